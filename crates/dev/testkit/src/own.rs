@@ -124,8 +124,15 @@ fn is_current(binary: &Path) -> bool {
             let path = entry.path();
             let name = entry.file_name();
             if path.is_dir() {
-                if !["tests", "benches", "testkit", "sim", "bench"]
-                    .contains(&&*name.to_string_lossy())
+                if ![
+                    "tests",
+                    "benches",
+                    "testkit",
+                    "sim",
+                    "bench",
+                    "node_modules",
+                ]
+                .contains(&&*name.to_string_lossy())
                 {
                     folders.push(path);
                 }

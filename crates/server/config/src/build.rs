@@ -81,6 +81,8 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         bcrypt_cost: s.unsigned("bcrypt-cost"),
         auth_token_ttl: Duration::from_secs(s.unsigned("auth-token-ttl")),
         enable_pprof: s.flag("enable-pprof"),
+        enable_console: s.flag("enable-console"),
+        enable_console_edit: s.flag("enable-console-edit"),
         extensive_metrics: s.text("metrics") == "extensive",
         logging,
         warning_unary_request_duration: or_default(

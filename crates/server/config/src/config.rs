@@ -113,6 +113,10 @@ pub struct Config {
     pub auth_token_ttl: Duration,
     /// `--enable-pprof`
     pub enable_pprof: bool,
+    /// `--enable-console`.
+    pub enable_console: bool,
+    /// `--enable-console-edit`.
+    pub enable_console_edit: bool,
     /// Whether `--metrics` is `extensive`.
     pub extensive_metrics: bool,
     /// The logging flags.

@@ -32,6 +32,8 @@ const EXCLUDED: &[&str] = &[
     "backup-interval",
     "backup-retention",
     "backup-url",
+    "enable-console",
+    "enable-console-edit",
     "integrity-report-only",
     "memory-budget-bytes",
     "ready-file",

@@ -469,6 +469,8 @@ const EXTENSIONS: &[&str] = &[
     "backup-interval",
     "backup-retention",
     "backup-url",
+    "enable-console",
+    "enable-console-edit",
     "integrity-report-only",
     "memory-budget-bytes",
     "ready-file",

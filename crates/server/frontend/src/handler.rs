@@ -8,7 +8,7 @@ use net::{Handler, Incoming, Prepared};
 use service::Frontend;
 
 use crate::grpc::{ResponseBody, ResponseFuture, Services};
-use crate::http::{Endpoints, Filter, Gateway, reply};
+use crate::http::{Endpoints, Filter, Gateway, Mount, drain, reply};
 
 /// The handler of a client listener: gRPC over HTTP/2, and the endpoints over HTTP/1. Either may be
 /// absent (`--listen-client-http-urls`).
@@ -18,6 +18,8 @@ pub struct ClientHandler<F> {
     endpoints: Option<Arc<Endpoints<F>>>,
     /// The JSON gateway, which is served with the endpoints.
     gateway: Option<Arc<Gateway<F>>>,
+    /// The console, which is served with the endpoints.
+    mount: Option<Arc<dyn Mount>>,
     filter: Arc<Filter>,
     remote: Option<SocketAddr>,
 }
@@ -33,6 +35,7 @@ impl<F: Frontend> ClientHandler<F> {
             services,
             endpoints,
             gateway: None,
+            mount: None,
             filter: Arc::new(filter),
             remote: None,
         }
@@ -42,6 +45,21 @@ impl<F: Frontend> ClientHandler<F> {
     pub fn with_gateway(self, gateway: Option<Arc<Gateway<F>>>) -> Self {
         Self { gateway, ..self }
     }
+
+    /// Serves the paths of `mount` in addition to the endpoints.
+    pub fn with_mount(self, mount: Option<Arc<dyn Mount>>) -> Self {
+        Self { mount, ..self }
+    }
+
+    fn handle_mounted(&self, mount: &Arc<dyn Mount>, request: Request<Incoming>) -> ResponseFuture {
+        let Some(rejection) = self.filter.reject(&request) else {
+            return Arc::clone(mount).handle(request);
+        };
+        Box::pin(async move {
+            drain(&mut request.into_body()).await;
+            rejection
+        })
+    }
 }
 
 impl<F> Clone for ClientHandler<F> {
@@ -50,6 +68,7 @@ impl<F> Clone for ClientHandler<F> {
             services: self.services.clone(),
             endpoints: self.endpoints.clone(),
             gateway: self.gateway.clone(),
+            mount: self.mount.clone(),
             filter: Arc::clone(&self.filter),
             remote: self.remote,
         }
@@ -70,6 +89,11 @@ impl<F: Frontend> Handler for ClientHandler<F> {
                 Arc::clone(services).call(request, self.remote)
             }
             (_, Some(endpoints)) => {
+                if let Some(mount) = &self.mount
+                    && mount.serves(request.uri().path())
+                {
+                    return self.handle_mounted(mount, request);
+                }
                 let (endpoints, filter) = (Arc::clone(endpoints), Arc::clone(&self.filter));
                 let gateway = self.gateway.clone();
                 if let Some(remote) = self.remote {

@@ -34,6 +34,7 @@ mod serving;
 mod settings;
 mod snapshot;
 mod space;
+mod statuses;
 mod tasks;
 
 pub use applying::applier::ApplyObserver;
@@ -51,6 +52,7 @@ pub use runtime::Runtime;
 pub use serving::log_serving_status;
 pub use settings::{Intervals, Limits, Settings};
 pub use space::{DefragPolicy, GrowthWarning, Turn};
+pub use statuses::MemberStatus;
 
 use peers::PeerSink;
 use propose::ids::IdGenerator;

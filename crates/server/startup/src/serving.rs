@@ -7,9 +7,10 @@ use std::sync::mpsc::Sender;
 
 use bootstrap::{Boot, Bootstrap, DataDir, Observers};
 use config::Config;
+use console::Console;
 use disk::Fs;
 use frontend::grpc::{Services, Settings};
-use frontend::http::{Endpoints, Filter, Gateway};
+use frontend::http::{Endpoints, Filter, Gateway, Mount};
 use frontend::{ClientHandler, MetricsHandler};
 use go_compat::Hex;
 use member::{DiskObserver, Launch, Member, Running, log_serving_status};
@@ -215,6 +216,10 @@ impl Server {
             );
             Gateway::new(Arc::clone(&services), legacy, calls)
         });
+        let console = config.enable_console.then(|| -> Arc<dyn Mount> {
+            let (member, activity) = (Arc::clone(self.member()), Arc::clone(services.activity()));
+            Console::start(member, activity, console_options(config))
+        });
         for ClientPort { port, traffic } in std::mem::take(&mut self.clients) {
             let connection = net::Options {
                 max_connections: self.max_connections,
@@ -226,7 +231,8 @@ impl Server {
                 (traffic != Traffic::Grpc).then(|| Arc::clone(&self.endpoints)),
                 Filter::new(config.cors.clone(), config.host_whitelist.clone(), false),
             )
-            .with_gateway(gateway.clone());
+            .with_gateway(gateway.clone())
+            .with_mount(console.clone());
             self.unannounced.push(ServedPort::of(&port, traffic));
             self.threads.serve(port, handler, connection)?;
         }
@@ -377,6 +383,15 @@ fn settings(config: &Config, tracer: Option<Arc<otlp::Tracer>>) -> Settings {
         watch_progress_interval: config.watch_progress_notify_interval,
         warning_unary_duration: config.warning_unary_request_duration,
         tracer,
+    }
+}
+
+fn console_options(config: &Config) -> console::Options {
+    let urls = config.advertise_client_urls.iter();
+    let advertised = urls.map(|url| url.hostname().to_owned());
+    console::Options {
+        allows_edits: config.enable_console_edit,
+        hosts: advertised.chain(config.host_whitelist.clone()).collect(),
     }
 }
 

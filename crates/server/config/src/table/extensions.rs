@@ -60,6 +60,18 @@ pub(super) static FLAGS: &[Flag] = &[
         "Where to write continuous backups: file:///path or s3://bucket/prefix. Empty disables them.",
     ),
     extension(
+        "enable-console",
+        Kind::Bool,
+        "false",
+        "Serve the web console at /console/ on the client URLs.",
+    ),
+    extension(
+        "enable-console-edit",
+        Kind::Bool,
+        "false",
+        "Let users of the web console change the keys that their roles may write. Has no effect without --enable-console.",
+    ),
+    extension(
         "integrity-report-only",
         Kind::Bool,
         "false",

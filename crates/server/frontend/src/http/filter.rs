@@ -33,7 +33,7 @@ impl Filter {
     }
 
     /// Returns the error response if the request must be rejected.
-    pub(super) fn reject<B>(&self, request: &Request<B>) -> Option<Reply> {
+    pub(crate) fn reject<B>(&self, request: &Request<B>) -> Option<Reply> {
         if let Some(text) = bad_host(request) {
             return Some(reply::malformed(text));
         }

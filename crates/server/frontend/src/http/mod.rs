@@ -11,6 +11,7 @@ mod filter;
 mod gateway;
 mod health;
 mod json;
+mod mount;
 pub mod path;
 mod query;
 pub mod reply;
@@ -20,8 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use debug::{DebugOptions, PPROF, serve_profile};
+pub use drain::drain;
 pub use filter::Filter;
 pub use gateway::Gateway;
+pub use mount::Mount;
 pub use routes::metrics;
 
 use metrics::Metrics;

@@ -1,6 +1,7 @@
 //! Tests of what Stele adds for operators: automatic maintenance and inspection.
 
 mod auto_defrag;
+mod console;
 mod du;
 mod top;
 

@@ -1,0 +1,406 @@
+//! The web console: its routes through curl, and its pages in Chromium.
+
+use std::process::{Command, Stdio};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value, json};
+use testkit::certs::Ca;
+use testkit::{
+    Cluster, Server, Skip, Version, cache, etcdctl, interop, need, own, third_party, wait, web,
+};
+
+use super::enable_auth;
+
+const FLAGS: [&str; 3] = [
+    "--enable-console",
+    "--enable-console-edit",
+    "--bcrypt-cost=4",
+];
+
+/// A client of the console's routes.
+#[derive(Clone)]
+struct Api {
+    url: String,
+    curl_args: Vec<String>,
+}
+
+impl Api {
+    fn new(server: &Server) -> Self {
+        Self {
+            url: server.url(),
+            curl_args: Vec::new(),
+        }
+    }
+
+    fn with(&self, args: &[&str]) -> Self {
+        let mut api = self.clone();
+        api.curl_args.extend(args.iter().map(|&arg| arg.to_owned()));
+        api
+    }
+
+    fn signed_in(&self, name: &str) -> Self {
+        let login = self.ok("login", json!({ "name": name, "password": "secret" }));
+        self.with(&[
+            "-H",
+            &format!("authorization: Bearer {}", login["token"].as_str().unwrap()),
+        ])
+    }
+
+    /// Returns the status and the body. The fields that hold bytes are encoded here.
+    fn call(&self, route: &str, mut request: Value) -> (u16, Value) {
+        for name in ["key", "value", "prefix", "text"] {
+            if let Some(Value::String(text)) = request.get_mut(name) {
+                *text = BASE64_STANDARD.encode(&text);
+            }
+        }
+        let output = Command::new("curl")
+            .args([
+                "-sS",
+                "--noproxy",
+                "*",
+                "-w",
+                "\n%{http_code}",
+                "-H",
+                "content-type: application/json",
+            ])
+            .args([
+                "-d",
+                &request.to_string(),
+                &format!("{}/console/api/{route}", self.url),
+            ])
+            .args(&self.curl_args)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let text = String::from_utf8(output.stdout).unwrap();
+        let (body, status) = text.rsplit_once('\n').unwrap();
+        (status.parse().unwrap(), serde_json::from_str(body).unwrap())
+    }
+
+    fn status(&self, route: &str, request: Value) -> u16 {
+        self.call(route, request).0
+    }
+
+    fn ok(&self, route: &str, request: Value) -> Value {
+        let (status, body) = self.call(route, request);
+        assert_eq!(status, 200, "{route}: {body}");
+        body
+    }
+}
+
+/// Returns a base64 field of each element of a list.
+fn names(list: &Value, field: &str) -> Vec<String> {
+    let decode = |item: &Value| {
+        BASE64_STANDARD
+            .decode(item[field].as_str().unwrap())
+            .unwrap()
+    };
+    list.as_array()
+        .unwrap()
+        .iter()
+        .map(|item| String::from_utf8(decode(item)).unwrap())
+        .collect()
+}
+
+#[test]
+fn is_off_then_read_only_by_default_and_serves_only_its_own_origin() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let mut server = Server::fresh(own::etcd());
+    assert_eq!(web::get(&server.endpoint(), "/console/").status, 404);
+    server.add_arg("--enable-console");
+    server.restart().unwrap();
+    let origin = [("Origin", "http://other.test")];
+    let page = web::send(&server.endpoint(), "GET", "/console/", &origin);
+    assert!(
+        page.header("content-security-policy")
+            .unwrap()
+            .starts_with("default-src 'none'")
+    );
+    let preflight = web::send(
+        &server.endpoint(),
+        "OPTIONS",
+        "/console/api/children",
+        &origin,
+    );
+    assert_eq!((page.status, preflight.status), (200, 403));
+    for response in [page, preflight] {
+        assert_eq!(response.header("access-control-allow-origin"), None);
+    }
+    assert_eq!(
+        web::get(&server.endpoint(), "/console/../Cargo.toml").status,
+        404
+    );
+
+    let api = Api::new(&server);
+    for (header, status) in [
+        (&*format!("origin: {}", server.url()), 200),
+        ("origin: http://other.test", 403),
+        ("host: other.test", 421),
+    ] {
+        assert_eq!(
+            api.with(&["-H", header]).status("children", json!({})),
+            status,
+            "{header}"
+        );
+    }
+    assert_eq!(
+        api.status(
+            "put",
+            json!({ "key": "a", "value": "b", "mod_revision": 0 })
+        ),
+        403
+    );
+    for request in [
+        json!({}),
+        json!({ "key": 1 }),
+        json!({ "key": "a", "revision": i64::MAX }),
+    ] {
+        assert_eq!(api.status("value", request), 400);
+    }
+    for from in [i64::MIN, i64::MAX] {
+        api.ok("changes", json!({ "from": from }));
+    }
+}
+
+#[test]
+fn users_see_and_change_only_what_their_roles_allow() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let server = Server::builder(own::etcd()).args(&FLAGS).start().unwrap();
+    let etcdctl = server.etcdctl(own::etcdctl());
+    for keys in [&["/app/key"][..], &["/app/shared", "/private/key"], &[]] {
+        let grant = etcdctl.ok(&["lease", "grant", "600"]);
+        for key in keys {
+            etcdctl.ok(&[
+                "put",
+                key,
+                "old",
+                "--lease",
+                grant.split(' ').nth(1).unwrap(),
+            ]);
+        }
+    }
+    etcdctl.ok(&["put", "/registry/secrets/a", "hunter2"]);
+    enable_auth(&etcdctl);
+    let anonymous = Api::new(&server);
+    let (ann, root) = (anonymous.signed_in("ann"), anonymous.signed_in("root"));
+    let routes =
+        "overview children search value history changes put delete leases watchers top access";
+    for route in routes.split(' ') {
+        assert_eq!(anonymous.status(route, json!({})), 401, "{route}");
+    }
+    let private = json!({ "key": "/private/key", "value": "", "mod_revision": 4 });
+    for route in ["value", "history", "put", "delete", "top", "access"] {
+        assert_eq!(ann.status(route, private.clone()), 403, "{route}");
+    }
+    let tree = ann.ok("children", json!({}));
+    assert_eq!(names(&tree["children"], "name"), ["/app/"]);
+    assert_eq!(tree["total"]["keys"], 2);
+    assert_eq!(
+        names(
+            &ann.ok("search", json!({ "text": "key" }))["children"],
+            "name"
+        ),
+        ["/app/key"]
+    );
+    assert_eq!(
+        names(&ann.ok("changes", json!({ "from": 1 }))["changes"], "key"),
+        ["/app/shared", "/app/key"]
+    );
+    assert!(ann.ok("overview", json!({}))["backup"].is_null());
+    assert_eq!(
+        root.ok("overview", json!({}))["backup"]["is_enabled"],
+        false
+    );
+    assert_eq!(ann.ok("leases", json!({}))["count"], 1);
+    assert_eq!(root.ok("leases", json!({}))["count"], 3);
+    assert!(
+        !root.ok("access", json!({})).to_string().contains("$2"),
+        "no password hash"
+    );
+
+    let watch = ["--user=root:secret", "watch", "/private/key"];
+    let mut watcher = etcdctl.command(watch).spawn().unwrap();
+    let is_listed = wait::until(wait::TIMEOUT, || {
+        (root.ok("watchers", json!({}))["count"] == 1).then_some(())
+    });
+    let seen_by_ann = ann.call("watchers", json!({})).1;
+    watcher.kill().and_then(|()| watcher.wait()).unwrap();
+    assert_eq!(
+        (is_listed, seen_by_ann),
+        (Some(()), json!({ "count": 0, "watchers": [] }))
+    );
+
+    let secret = |reveal| {
+        root.ok(
+            "value",
+            json!({ "key": "/registry/secrets/a", "reveal": reveal }),
+        )
+    };
+    assert!(secret(false)["pair"]["value"].is_null() && secret(true)["pair"]["value"].is_string());
+
+    let edit = |revision| json!({ "key": "/app/key", "value": "new", "mod_revision": revision });
+    assert_eq!(
+        [0, 2, 2].map(|revision| ann.status("put", edit(revision))),
+        [409, 200, 409]
+    );
+    assert_eq!(ann.status("delete", edit(2)), 409);
+
+    // The version that was current at a compaction stays readable, and older ones do not.
+    etcdctl.ok(&["--user=root:secret", "compact", "6"]);
+    assert_eq!(
+        ann.ok("value", json!({ "key": "/app/shared", "revision": 3 }))["pair"]["mod_revision"],
+        3
+    );
+    assert_eq!(
+        ann.status("value", json!({ "key": "/app/key", "revision": 2 })),
+        400
+    );
+
+    etcdctl.ok(&["--user=root:secret", "user", "revoke-role", "ann", "app"]);
+    assert!(
+        !ann.call("children", json!({}))
+            .1
+            .to_string()
+            .contains("\"name\"")
+    );
+}
+
+#[test]
+fn client_certificates_and_jwt_identify_users() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let (dir, issuer) = (tempfile::tempdir().unwrap(), Ca::new("authority"));
+    let ca = issuer.write(dir.path(), "ca.crt");
+    let [server_pair, ann, stranger] =
+        ["server", "ann", "stranger"].map(|name| issuer.issue(dir.path(), name, name));
+    let server = Server::builder(own::etcd())
+        .secure_clients()
+        .args(&FLAGS)
+        .args(&server_pair.server_flags("").each_ref().map(String::as_str))
+        .args(&["--client-cert-auth", "--trusted-ca-file", &ca])
+        .arg(format!("--auth-token=jwt,priv-key={ca},sign-method=HS256"))
+        .start()
+        .unwrap();
+    let mut etcdctl =
+        testkit::Etcdctl::new(own::etcdctl(), format!("https://{}", server.endpoint()));
+    for (name, path) in [("CACERT", &ca), ("CERT", &ann.cert), ("KEY", &ann.key)] {
+        etcdctl.env.push((format!("ETCDCTL_{name}"), path.clone()));
+    }
+    etcdctl.ok(&["put", "/app/key", "value"]);
+    etcdctl.ok(&["put", "/private/key", "value"]);
+    enable_auth(&etcdctl);
+    let api = Api {
+        url: format!("https://{}", server.endpoint()),
+        curl_args: Vec::new(),
+    };
+    let [ann, stranger] = [ann, stranger]
+        .map(|pair| api.with(&["--cacert", &ca, "--cert", &pair.cert, "--key", &pair.key]));
+    assert_eq!(ann.ok("session", json!({}))["user"], "ann");
+    assert_eq!(
+        names(&ann.ok("children", json!({}))["children"], "name"),
+        ["/app/"]
+    );
+    assert_eq!(
+        ann.with(&["-H", "origin: https://other.test"])
+            .status("children", json!({})),
+        403
+    );
+    assert_eq!(stranger.status("children", json!({})), 403);
+    let root = stranger.signed_in("root");
+    assert_eq!(root.ok("session", json!({}))["user"], "root");
+    assert_eq!(root.ok("children", json!({}))["total"]["keys"], 2);
+}
+
+#[test]
+fn overview_includes_etcd_members() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let theirs = need!(interop::etcd(Version::V37));
+    let mut cluster = Cluster::start(&[own::etcd(), theirs.clone(), theirs], &[]);
+    cluster.servers[0].stop();
+    cluster.servers[0].add_arg("--enable-console");
+    cluster.servers[0].restart().unwrap();
+    let api = Api::new(&cluster.servers[0]);
+    let is_complete = || {
+        let overview = api.ok("overview", json!({}));
+        let members = overview["members"].as_array().unwrap().iter();
+        let known = members
+            .filter(|m| m["is_stele"] == false && m["version"].is_string() && m["lag"].is_u64());
+        (known.count() == 2).then_some(())
+    };
+    wait::until(wait::TIMEOUT, is_complete).expect("both etcd members are described");
+}
+
+/// Installs Playwright into `target` once, and returns the command that runs the browser script.
+fn browser_script() -> Result<Command, Skip> {
+    if let Some(missing) = ["chromium", "node", "npm"]
+        .iter()
+        .find(|name| !third_party::is_installed(name))
+    {
+        return Err(Skip::new(format!(
+            "the console's browser test needs {missing}"
+        )));
+    }
+    let (home, source) = (
+        cache::dir("console-browser"),
+        cache::workspace().join("crates/server/console"),
+    );
+    let copy = |from: &str, to: &str| std::fs::copy(source.join(from), home.join(to)).unwrap();
+    if std::fs::read(home.join(".stamp")).ok()
+        != std::fs::read(source.join("package-lock.json")).ok()
+    {
+        copy("package.json", "package.json");
+        copy("package-lock.json", "package-lock.json");
+        let install = [
+            "ci",
+            "--omit=dev",
+            "--no-audit",
+            "--no-fund",
+            "--ignore-scripts",
+        ];
+        third_party::prepare(Command::new("npm").args(install).current_dir(&home))?;
+        copy("package-lock.json", ".stamp");
+    }
+    // Node resolves packages relative to the script.
+    copy("tests/browser.js", "browser.js");
+    let mut command = Command::new("node");
+    command
+        .arg(home.join("browser.js"))
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    Ok(command)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_page_works_in_chromium() {
+    let mut script = need!(browser_script());
+    let backups = tempfile::tempdir().unwrap();
+    let backup_url = format!("--backup-url=file://{}", backups.path().display());
+    let args = [
+        &FLAGS[..],
+        &[
+            "--election-timeout=3000",
+            "--backup-interval=1s",
+            &backup_url,
+        ],
+    ]
+    .concat();
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &args);
+    let leader = cluster.leader().await;
+    let (read_only, killed) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.servers[read_only].stop();
+    cluster.servers[read_only].remove_arg("--enable-console-edit");
+    cluster.servers[read_only].restart().unwrap();
+    script.arg(own::etcdctl());
+    script.args([leader, read_only].map(|member| cluster.servers[member].url()));
+    script.arg(cluster.servers[killed].pid().unwrap().to_string());
+    let output = etcdctl::finish(script, &[]);
+    assert_eq!(output.code, 0, "{}{}", output.out(), output.err());
+}

@@ -1,0 +1,233 @@
+//! Leases, watchers, the top list, users and roles.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use activity::Activity;
+use api::authpb::{Role, User};
+use api::etcdserverpb::LeaseTimeToLiveRequest;
+use api::stelepb::{SlowRequest, TopRequest, Traffic, Watcher};
+use backend::{Bucket, View};
+use futures_util::future::join_all;
+use member::Member;
+use mvcc::KeyRanges;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use service::{Caller, Inspect as _, Lease as _, State as _};
+
+use crate::Console;
+use crate::wire::{Failure, Response, base64, base64_start};
+
+const LEASE_PAGE_LEN: usize = 25;
+/// Number of keys that are shown per lease.
+const KEYS_PER_LEASE: usize = 3;
+/// How long to wait for the leader, which alone knows a lease's remaining time.
+const TIME_TO_LIVE_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_WATCHERS: usize = 500;
+/// Maximum number of users, and of roles.
+const MAX_ACCOUNTS: usize = 1000;
+/// Maximum number of roles that are shown per user, and of permissions per role.
+const MAX_GRANTS: usize = 50;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Leases {
+    /// The number of leases on the previous pages.
+    offset: usize,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Top {
+    window_seconds: u32,
+}
+
+impl Console {
+    pub(super) async fn leases(&self, caller: &Caller, request: Leases) -> Response {
+        let visible = self.member.readable_keys(caller).await?;
+        let visible = (!self.is_root(caller).await).then_some(visible);
+        let member = Arc::clone(&self.member);
+        let list = move || list_leases(&member, visible.as_ref(), request.offset);
+        let (count, page) = self.member.inspect(list).await?;
+        let leases = page.into_iter().map(|(id, mut lease)| async move {
+            let query = self
+                .member
+                .lease_time_to_live(caller, LeaseTimeToLiveRequest { id, keys: false });
+            if let Ok(Ok(response)) = tokio::time::timeout(TIME_TO_LIVE_TIMEOUT, query).await {
+                lease["ttl"] = response.ttl.max(0).into();
+            }
+            lease
+        });
+        Ok(json!({ "count": count, "page_len": LEASE_PAGE_LEN, "leases": join_all(leases).await }))
+    }
+
+    /// Lists all watchers for root, and their own for other users.
+    pub(super) async fn watchers(&self, caller: &Caller) -> Response {
+        let user = if self.is_root(caller).await {
+            None
+        } else {
+            Some(
+                self.member
+                    .user_name(caller)
+                    .ok_or(api::Error::PermissionDenied)?,
+            )
+        };
+        let hub = Arc::clone(self.member.watch_hub());
+        let list = move || {
+            let (count, watchers) = hub.watchers(user.as_deref(), MAX_WATCHERS);
+            json!({ "count": count, "watchers": watchers.iter().map(watcher).collect::<Value>() })
+        };
+        Ok(self.member.inspect(list).await?)
+    }
+
+    pub(super) async fn top(&self, request: Top) -> Response {
+        let request = TopRequest {
+            window_seconds: request.window_seconds,
+            limit: 10,
+        };
+        let slow_watchers = self.member.slow_watchers(Activity::limit(&request)).await?;
+        let top = self.activity.report(Instant::now(), &request);
+        let list = |rows: &[Traffic]| rows.iter().map(traffic).collect::<Value>();
+        Ok(json!({
+            "window_millis": top.window_millis,
+            "total": traffic(&top.total.unwrap_or_default()),
+            "prefixes": list(&top.prefixes),
+            "users": list(&top.users),
+            "clients": list(&top.clients),
+            "methods": list(&top.methods),
+            "slow_watchers": slow_watchers.iter().map(watcher).collect::<Value>(),
+            "slow_requests": top.slow_requests.iter().map(slow_request).collect::<Value>(),
+        }))
+    }
+
+    /// Lists users and roles from the database, because the Auth service would need a proposal for
+    /// each.
+    pub(super) async fn access(&self) -> Response {
+        let view = self.member.store().backend().view();
+        let list = move || {
+            let (users, more_users) = accounts(&view, Bucket::AuthUsers, user)?;
+            let (roles, more_roles) = accounts(&view, Bucket::AuthRoles, role)?;
+            Ok(json!({ "users": users, "roles": roles, "has_more": more_users || more_roles }))
+        };
+        self.member.inspect(list).await?
+    }
+}
+
+/// Returns the number of leases, and a page of them by ID. With `visible`, only those count that
+/// have keys and no key outside of it.
+fn list_leases(
+    member: &Member,
+    visible: Option<&KeyRanges>,
+    offset: usize,
+) -> (usize, Vec<(i64, Value)>) {
+    let listing = member.lessor().leases();
+    let mut ids = listing.sorted();
+    if let Some(visible) = visible {
+        ids.retain(|id| {
+            let lessor = member.lessor();
+            let mut keys = lessor.keys(*id).into_iter().flatten().peekable();
+            keys.peek().is_some() && keys.all(|key| visible.contains(key))
+        });
+    }
+    ids.sort_unstable();
+    let page = ids.iter().skip(offset).take(LEASE_PAGE_LEN).map(|&id| {
+        let lessor = member.lessor();
+        // Keys may have been attached since the check above.
+        let keys = || {
+            let all = lessor.keys(id).into_iter().flatten();
+            all.filter(|key| visible.is_none_or(|visible| visible.contains(key)))
+        };
+        let lease = json!({
+            "id": format!("{id:016x}"),
+            "granted_ttl": lessor.granted_ttl(id).unwrap_or_default(),
+            "ttl": null,
+            "key_count": keys().count(),
+            "keys": keys().take(KEYS_PER_LEASE).map(|key| base64_start(key)).collect::<Value>(),
+        });
+        (id, lease)
+    });
+    (ids.len(), page.collect())
+}
+
+/// Returns the first records of a bucket, and whether it has more.
+fn accounts<M: prost::Message + Default>(
+    view: &View,
+    bucket: Bucket,
+    show: fn(&M) -> Value,
+) -> Result<(Vec<Value>, bool), Failure> {
+    let (mut shown, mut has_more) = (Vec::new(), false);
+    view.for_each(bucket, b"", None, &mut |_, record| {
+        has_more = shown.len() == MAX_ACCOUNTS;
+        if has_more {
+            return ControlFlow::Break(());
+        }
+        shown.extend(M::decode(record).ok().as_ref().map(show));
+        ControlFlow::Continue(())
+    })
+    .map_err(Failure::internal)?;
+    Ok((shown, has_more))
+}
+
+fn user(user: &User) -> Value {
+    json!({
+        "name": base64_start(&user.name),
+        "has_password": !user.options.is_some_and(|options| options.no_password),
+        "role_count": user.roles.len(),
+        "roles": user.roles[..user.roles.len().min(MAX_GRANTS)],
+    })
+}
+
+fn role(role: &Role) -> Value {
+    let permissions = role
+        .key_permission
+        .iter()
+        .take(MAX_GRANTS)
+        .map(|permission| {
+            json!({
+                "type": permission.perm_type().as_str_name(),
+                "key": base64_start(&permission.key),
+                "range_end": base64_start(&permission.range_end),
+            })
+        });
+    json!({
+        "name": base64_start(&role.name),
+        "permission_count": role.key_permission.len(),
+        "permissions": permissions.collect::<Value>(),
+    })
+}
+
+fn watcher(watcher: &Watcher) -> Value {
+    json!({
+        "key": base64_start(&watcher.key),
+        "range_end": base64_start(&watcher.range_end),
+        "client": watcher.client,
+        "user": watcher.user,
+        "lag": watcher.lag,
+        "is_blocked": watcher.blocked,
+    })
+}
+
+fn traffic(traffic: &Traffic) -> Value {
+    json!({
+        "name": base64(&traffic.name),
+        "requests": traffic.requests,
+        "nanoseconds": traffic.nanoseconds,
+        "bytes": traffic.received_bytes + traffic.sent_bytes + traffic.watch_bytes,
+    })
+}
+
+fn slow_request(request: &SlowRequest) -> Value {
+    json!({
+        "age_millis": request.age_millis,
+        "method": request.method,
+        "key": base64(&request.key),
+        "client": request.client,
+        "user": request.user,
+        "nanoseconds": request.nanoseconds,
+        "queue": request.queue_nanoseconds,
+        "raft": request.raft_nanoseconds,
+        "sync": request.sync_nanoseconds,
+        "apply": request.apply_nanoseconds,
+    })
+}

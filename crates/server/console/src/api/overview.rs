@@ -1,0 +1,123 @@
+//! The state of the cluster.
+
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::AlarmType;
+use api::stelepb::BackupStatusResponse;
+use futures_util::future::join;
+use member::MemberStatus;
+use serde_json::{Value, json};
+use service::{Caller, Maintenance as _, State as _};
+use tokio::sync::Mutex;
+
+use crate::Console;
+use crate::findings::Facts;
+use crate::wire::Response;
+
+/// How long the members' statuses are reused, so that open pages do not multiply the requests to
+/// peers.
+const SURVEY_LIFETIME: Duration = Duration::from_secs(2);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the other members have reported.
+#[derive(Clone)]
+struct Reports {
+    members: Vec<MemberStatus>,
+    /// `None` if the request timed out, and an error if no member writes backups.
+    backup: Option<Result<BackupStatusResponse, api::Error>>,
+}
+
+/// The latest reports, and when they arrived.
+#[derive(Default)]
+pub(crate) struct Survey(Mutex<Option<(Instant, Reports)>>);
+
+impl Console {
+    async fn reports(&self) -> Reports {
+        let mut cached = self.survey.0.lock().await;
+        if let Some((at, reports)) = &*cached
+            && at.elapsed() < SURVEY_LIFETIME
+        {
+            return reports.clone();
+        }
+        let backup = tokio::time::timeout(BACKUP_TIMEOUT, self.member.backup_status());
+        let (members, backup) = join(self.member.member_statuses(), backup).await;
+        let reports = Reports {
+            members,
+            backup: backup.ok(),
+        };
+        *cached = Some((Instant::now(), reports.clone()));
+        reports
+    }
+
+    /// Reports what any user can learn from the Status call and `/metrics`. Only root sees key
+    /// names and the backups.
+    pub(super) async fn overview(&self, caller: &Caller) -> Response {
+        let Reports { members, backup } = self.reports().await;
+        let (gauges, is_root) = (self.member.gauges(), self.is_root(caller).await);
+        let backup = backup.filter(|_| is_root);
+        let mut growth = self.member.growth_warning();
+        if !is_root && let Some(growth) = &mut growth {
+            growth.prefix.clear();
+        }
+        let raft = self.member.raft_status();
+        let facts = Facts {
+            id: self.member.id,
+            leader: raft.leader,
+            revision: gauges.current_revision,
+            compacted: gauges.compact_revision.max(0),
+            slow_watchers: gauges.slow_watchers,
+            members,
+            alarms: self.member.alarms(),
+            growth,
+            backup_error: backup
+                .iter()
+                .flatten()
+                .map(|status| &*status.error)
+                .collect(),
+        };
+        let alarms = facts
+            .alarms
+            .iter()
+            .map(|alarm| AlarmType::as_str_name(&alarm.alarm()));
+        Ok(json!({
+            "cluster_id": format!("{:x}", self.member.cluster_id),
+            "cluster_version": self.member.versions().cluster,
+            "term": raft.term,
+            "revision": facts.revision,
+            "compacted": facts.compacted,
+            "size": gauges.db_size,
+            "in_use": gauges.db_size_in_use,
+            "quota": gauges.quota_bytes,
+            "alarms": alarms.collect::<std::collections::BTreeSet<_>>(),
+            "members": facts.members.iter().map(|status| member(&facts, status)).collect::<Value>(),
+            "backup": backup.map(|status| backup_state(status.ok().as_ref())),
+            "findings": facts.findings(),
+            "samples": self.graphs.samples(),
+        }))
+    }
+}
+
+fn member(facts: &Facts, status: &MemberStatus) -> Value {
+    let member = &status.member;
+    json!({
+        "id": format!("{:x}", member.id),
+        "name": member.name,
+        "client_urls": member.client_urls,
+        "is_local": member.id == facts.id,
+        "is_leader": member.id == facts.leader,
+        "is_learner": member.is_learner,
+        "is_stele": status.is_stele,
+        "version": status.version,
+        "lag": facts.lag(status),
+        "size": status.space.map(|space| space.size),
+        "in_use": status.space.map(|space| space.in_use),
+    })
+}
+
+fn backup_state(status: Option<&BackupStatusResponse>) -> Value {
+    json!({
+        "is_enabled": status.is_some(),
+        "age_micros": status.map(|status| status.age_micros).filter(|age| *age >= 0),
+        "revision": status.map_or(0, |status| status.revision),
+    })
+}

@@ -1,0 +1,154 @@
+//! The web console at `/console/`: embedded files, and the JSON routes that they call.
+//!
+//! `docs/operating/console.md` describes what users see, and `docs/internals/console.md` the routes
+//! and the security rules. The browser's side is in `web/`.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the simulator does not run the console"
+)]
+
+mod api;
+mod files;
+mod findings;
+mod graphs;
+mod origin;
+mod wire;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use activity::Activity;
+use frontend::grpc::ResponseFuture;
+use frontend::http::reply::{self, Reply};
+use frontend::http::{Mount, drain};
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use member::Member;
+use net::Incoming;
+use service::Caller;
+use tokio::sync::Semaphore;
+
+use crate::api::Survey;
+use crate::graphs::Graphs;
+use crate::wire::Failure;
+
+const ROOT: &str = "/console";
+/// Maximum number of API requests in progress. Further ones are rejected.
+const MAX_REQUESTS: usize = 32;
+/// Maximum duration of an API request, including the transfer of its body.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Allows only the console's own files. Trusted Types make the browser reject markup from strings.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+    img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+const RESPONSE_HEADERS: [(&str, &str); 7] = [
+    ("content-security-policy", CONTENT_SECURITY_POLICY),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// The console's settings.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Whether users may change keys.
+    pub allows_edits: bool,
+    /// The host names that plaintext requests may use, besides `localhost` and IP addresses.
+    pub hosts: Vec<String>,
+}
+
+/// The console of one member.
+pub struct Console {
+    member: Arc<Member>,
+    activity: Arc<Activity>,
+    options: Options,
+    graphs: Arc<Graphs>,
+    survey: Survey,
+    requests: Semaphore,
+}
+
+impl Console {
+    /// Creates the console, and starts to sample the data for its graphs.
+    pub fn start(member: Arc<Member>, activity: Arc<Activity>, options: Options) -> Arc<Self> {
+        Arc::new(Self {
+            graphs: Graphs::start(&member, Arc::clone(&activity)),
+            member,
+            activity,
+            options,
+            survey: Survey::default(),
+            requests: Semaphore::new(MAX_REQUESTS),
+        })
+    }
+
+    async fn respond(&self, request: &mut Request<Incoming>) -> Result<Reply, Failure> {
+        origin::check_host(request, &self.options.hosts)?;
+        let path = request.uri().path().strip_prefix(ROOT).unwrap_or_default();
+        let Some(route) = path.strip_prefix("/api/").map(str::to_owned) else {
+            if ![Method::GET, Method::HEAD].contains(request.method()) {
+                return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "use GET"));
+            }
+            return files::serve(path);
+        };
+        origin::check_api_request(request)?;
+        let Ok(_permit) = self.requests.try_acquire() else {
+            let message = "the console has too many requests in progress";
+            return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
+        };
+        let caller = self.caller(request);
+        let call = self.call(&route, &caller, request.body_mut());
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
+        let response = response.map_err(|_| ::api::Error::Timeout)??;
+        Ok(reply::json(response.to_string()))
+    }
+
+    /// Returns the request's credentials. As in gRPC, a token takes precedence over a certificate.
+    fn caller(&self, request: &Request<Incoming>) -> Caller {
+        // A page that was open when authentication was disabled still sends its token.
+        if !self.member.auth_view().enabled() {
+            return Caller::Anonymous;
+        }
+        if let Some(value) = request.headers().get(header::AUTHORIZATION) {
+            let value = value.to_str().unwrap_or("?");
+            return Caller::Token(value.strip_prefix("Bearer ").unwrap_or(value).into());
+        }
+        let name = net::secured(request).and_then(|secured| secured.common_name.clone());
+        name.filter(|name| !name.is_empty())
+            .map_or(Caller::Anonymous, Caller::CommonName)
+    }
+}
+
+impl Mount for Console {
+    fn serves(&self, path: &str) -> bool {
+        path.strip_prefix(ROOT)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
+    fn handle(self: Arc<Self>, mut request: Request<Incoming>) -> ResponseFuture {
+        Box::pin(async move {
+            let mut reply = self
+                .respond(&mut request)
+                .await
+                .unwrap_or_else(Failure::into_reply);
+            drain(request.body_mut()).await;
+            for (name, value) in RESPONSE_HEADERS {
+                reply
+                    .headers_mut()
+                    .insert(name, HeaderValue::from_static(value));
+            }
+            reply
+        })
+    }
+}
+
+impl std::fmt::Debug for Console {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Console")
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,152 @@
+//! Checks that keep other web sites from using the console through an operator's browser.
+
+use std::net::IpAddr;
+
+use http::uri::Authority;
+use http::{Method, Request, StatusCode, header};
+
+use crate::wire::Failure;
+
+/// Returns the host and port that the client addressed.
+fn authority<B>(request: &Request<B>) -> Option<Authority> {
+    let from_header = || {
+        request
+            .headers()
+            .get(header::HOST)?
+            .to_str()
+            .ok()?
+            .parse()
+            .ok()
+    };
+    request.uri().authority().cloned().or_else(from_header)
+}
+
+/// Rejects a plaintext request for an unknown host name. Any site can point a name of its own at
+/// this member, and would then be of the same origin. Over TLS, the certificate prevents that.
+pub(crate) fn check_host<B>(request: &Request<B>, hosts: &[String]) -> Result<(), Failure> {
+    let Some(authority) = authority(request) else {
+        return Err(Failure::new(
+            StatusCode::BAD_REQUEST,
+            "the request has no valid Host header",
+        ));
+    };
+    let host = authority.host();
+    let mut names = hosts
+        .iter()
+        .map(String::as_str)
+        .filter(|name| *name != "*")
+        .chain(["localhost"]);
+    if net::secured(request).is_some()
+        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || names.any(|name| name.eq_ignore_ascii_case(host))
+    {
+        return Ok(());
+    }
+    let message =
+        format!("to use the console as {host} without TLS, add that name to --host-whitelist");
+    Err(Failure::new(StatusCode::MISDIRECTED_REQUEST, message))
+}
+
+/// Accepts only requests that a page of another origin cannot make. Browsers send client
+/// certificates by themselves, so these checks matter with authentication too.
+pub(crate) fn check_api_request<B>(request: &Request<B>) -> Result<(), Failure> {
+    let header = |name| {
+        request
+            .headers()
+            .get(name)
+            .map(|value| value.to_str().unwrap_or("?"))
+    };
+    let is_own = |origin: &str| {
+        // A reverse proxy may have terminated TLS.
+        let plain = origin
+            .strip_prefix("http://")
+            .filter(|_| net::secured(request).is_none());
+        let theirs = plain.or_else(|| origin.strip_prefix("https://"));
+        theirs
+            .zip(authority(request))
+            .is_some_and(|(theirs, ours)| ours == theirs)
+    };
+    if !header("origin").is_none_or(is_own)
+        || header("sec-fetch-site").is_some_and(|site| site != "same-origin")
+    {
+        let message = "the console accepts requests only from its own origin";
+        return Err(Failure::new(StatusCode::FORBIDDEN, message));
+    }
+    if request.method() != Method::POST {
+        return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "use POST"));
+    }
+    // Another origin needs a preflight request for this type, and none succeeds.
+    let media_type = header("content-type").and_then(|value| value.split(';').next());
+    if !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
+        let message = "the content type must be application/json";
+        return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    fn request(is_tls: bool, headers: &[(&str, &str)]) -> Request<()> {
+        let mut request = Request::post("/console/api/session");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        if is_tls {
+            request = request.extension(Arc::new(net::Secured::default()));
+        }
+        request.body(()).unwrap()
+    }
+
+    #[test]
+    fn plaintext_requests_need_an_address_or_a_known_name() {
+        let hosts = ["*".to_owned(), "db.test".to_owned()];
+        let passes = |is_tls, host| check_host(&request(is_tls, &[("host", host)]), &hosts).is_ok();
+        for host in ["127.0.0.1:2379", "[::1]:2379", "localhost", "DB.test:80"] {
+            assert!(passes(false, host), "{host}");
+        }
+        for host in [
+            "other.test",
+            "localhost.other.test",
+            "127.0.0.1.other.test",
+            "*",
+            "",
+        ] {
+            assert!(!passes(false, host), "{host}");
+        }
+        assert!(passes(true, "other.test"));
+    }
+
+    #[test]
+    fn api_requests_need_the_same_origin_and_json() {
+        let passes = |is_tls, media_type, extra| {
+            let headers = [
+                ("host", "db.test:2379"),
+                ("content-type", media_type),
+                extra,
+            ];
+            check_api_request(&request(is_tls, &headers)).is_ok()
+        };
+        let (json, own) = (
+            "application/json; charset=utf-8",
+            ("origin", "http://db.test:2379"),
+        );
+        assert!(passes(false, json, own));
+        assert!(passes(false, json, ("user-agent", "curl")));
+        assert!(passes(true, json, ("origin", "https://db.test:2379")));
+        assert!(!passes(true, json, own));
+        assert!(!passes(false, "text/plain; application/json", own));
+        assert!(!passes(false, json, ("sec-fetch-site", "same-site")));
+        for origin in [
+            "null",
+            "http://db.test",
+            "http://db.test:2380",
+            "http://a.db.test:2379",
+        ] {
+            assert!(!passes(false, json, ("origin", origin)), "{origin}");
+        }
+    }
+}
