@@ -52,12 +52,13 @@ const COLUMNS: [Column; 9] = [
     },
 ];
 
-const WORKLOADS: [Workload; 5] = [
+const WORKLOADS: [Workload; 6] = [
     workload::SEQUENTIAL_PUT,
     workload::PUT,
     workload::TXN,
     workload::LINEARIZABLE,
     workload::SERIALIZABLE,
+    workload::KEEPALIVE,
 ];
 
 /// Timeout for a cluster to serve reads, and for a leadership transfer.

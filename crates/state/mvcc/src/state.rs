@@ -9,8 +9,8 @@ use bytes::Bytes;
 use crate::index::Tree;
 use crate::{Error, Revision};
 
-/// Cost of a cached value in addition to its bytes, for the shared allocation's header.
-const VALUE_OVERHEAD_BYTES: usize = 64;
+/// Cost of a cached value in addition to its bytes, for its handle and its reference count.
+const VALUE_OVERHEAD_BYTES: usize = 80;
 /// Maximum number of leaves that one eviction call sweeps, which bounds how long the lock is held.
 const MAX_EVICTION_LEAVES: usize = 8;
 

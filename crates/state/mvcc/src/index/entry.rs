@@ -67,8 +67,8 @@ pub(crate) struct Entry {
     version: i64,
     /// Shared with copies of the entry until one of them changes.
     history: Option<Arc<History>>,
-    /// The latest pair, if it is cached.
-    value: Option<RawKv>,
+    /// The latest pair, if it is cached. Boxed, because most keys of a large store have none.
+    value: Option<Box<RawKv>>,
     deleted: bool,
     /// The CLOCK reference bit: set if the value was used since the hand last passed.
     used: AtomicBool,
@@ -396,19 +396,22 @@ impl Entry {
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
         }
-        self.value.as_ref()
+        self.value.as_deref()
     }
 
     /// Sets or clears the cached pair. Returns the previous one.
     pub fn set_cached(&mut self, value: Option<RawKv>) -> Option<RawKv> {
-        std::mem::replace(&mut self.value, value)
+        match (&mut self.value, value) {
+            (Some(old), Some(new)) => Some(std::mem::replace(old, new)),
+            (old, new) => std::mem::replace(old, new.map(Box::new)).map(|old| *old),
+        }
     }
 
     /// Performs a CLOCK step: clears the reference bit, and evicts and returns the cached pair if
     /// the bit was not set.
     pub fn age(&mut self) -> Option<RawKv> {
         if self.value.is_some() && !self.used.swap(false, Ordering::Relaxed) {
-            self.value.take()
+            self.set_cached(None)
         } else {
             None
         }
