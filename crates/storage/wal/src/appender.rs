@@ -18,11 +18,6 @@ const BUFFER_BYTES: usize = 128 * 1024;
 const PAGE_SIZE: u64 = 4096;
 /// A buffer that a huge entry has grown beyond this capacity is shrunk again.
 const MAX_RETAINED_BUFFER_BYTES: usize = 4 * BUFFER_BYTES;
-/// Size of the zeros that are written ahead of small syncs.
-const ZERO_FILL_BYTES: u64 = 128 * 1024;
-/// Maximum size of a sync that zeros are written ahead of. Larger syncs gain little, and the zeros
-/// would double their write volume.
-const MAX_ZERO_FILLED_SYNC_BYTES: u64 = 16 * 1024;
 /// A sync that takes longer than this is logged.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 
@@ -39,9 +34,6 @@ pub(crate) struct Appender {
     written: u64,
     /// Offset up to which the file is known to be durable.
     synced: u64,
-    /// Offset up to which zeros were written ahead of the records.
-    zeroed: u64,
-    segment_size: u64,
     crc: u32,
     observer: Arc<dyn Observer>,
     no_sync: bool,
@@ -63,8 +55,6 @@ impl Appender {
             buf: Vec::with_capacity(BUFFER_BYTES + PAGE_SIZE as usize),
             written: offset,
             synced: offset,
-            zeroed: 0,
-            segment_size: options.segment_size,
             crc,
             observer: Arc::clone(&options.observer),
             no_sync: options.no_sync,
@@ -79,7 +69,6 @@ impl Appender {
         self.path = path;
         self.written = 0;
         self.synced = 0;
-        self.zeroed = 0;
     }
 
     /// Returns the length of the segment, including buffered records.
@@ -141,29 +130,9 @@ impl Appender {
         if self.no_sync {
             self.synced = self.written;
         } else {
-            self.zero_fill()?;
             self.sync_data()?;
         }
         failpoint::pass!(walAfterSync);
-        Ok(())
-    }
-
-    /// Writes zeros into the preallocated space after a small write that crossed into a new page.
-    /// The first write to a preallocated block changes the file's metadata, which costs its sync a
-    /// journal commit. One sync pays that for all of these blocks.
-    fn zero_fill(&mut self) -> Result<(), Error> {
-        let start = self.written.next_multiple_of(PAGE_SIZE);
-        let end = (start + ZERO_FILL_BYTES) / ZERO_FILL_BYTES * ZERO_FILL_BYTES;
-        let is_small = self.written - self.synced <= MAX_ZERO_FILLED_SYNC_BYTES;
-        let is_in_new_page = start > self.zeroed.max(self.synced.next_multiple_of(PAGE_SIZE));
-        if !is_small || !is_in_new_page || self.synced == 0 || end > self.segment_size {
-            return Ok(());
-        }
-        self.file
-            .write_all_at(&vec![0; (end - start) as usize], start)
-            .inspect_err(|_| self.truncate_unsynced())
-            .at(&self.path)?;
-        self.zeroed = end;
         Ok(())
     }
 
