@@ -59,11 +59,11 @@ pub struct Args {
     /// Number of keys with small values in the scale section.
     #[arg(long, default_value_t = 20_000_000)]
     pub small_keys: usize,
-    /// Do not measure etcd in the growth and scale sections, where it takes most of the time.
+    /// Do not measure etcd in the fairness, growth and scale sections.
     #[arg(long)]
     pub ours_only: bool,
     /// Sections to run. `scale` needs about 60 GB of disk space and runs only on request.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kubernetes", "throughput", "light", "security", "tails", "restart", "memory", "cluster", "follower", "tools", "growth"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kubernetes", "throughput", "light", "security", "tails", "fairness", "restart", "memory", "cluster", "follower", "tools", "growth"])]
     pub only: Vec<Section>,
     /// Run only workloads whose name contains this string; separate alternatives with `|`. In the
     /// cluster section, cluster names match too.
@@ -85,6 +85,8 @@ pub enum Section {
     Light,
     /// Tail latency in an open loop during background work.
     Tails,
+    /// Latency of a modest client while another one floods the member.
+    Fairness,
     /// Startup time with many keys.
     Restart,
     /// Memory use when idle.
@@ -116,7 +118,7 @@ impl Args {
         self.filter.split('|').any(|part| name.contains(part))
     }
 
-    /// Returns the sides that the growth and scale sections measure.
+    /// Returns the sides that the fairness, growth and scale sections measure.
     pub fn sides(&self) -> &'static [Side] {
         if self.ours_only {
             &[Side::Ours]

@@ -29,6 +29,13 @@ const MAX_LATENCY_MICROS: u64 = 120_000_000;
 /// How long to wait for the last responses.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The requests of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mix {
+    Puts,
+    GetsAndPuts,
+}
+
 /// The results of an open-loop run.
 #[derive(Debug)]
 pub struct Outcome {
@@ -49,7 +56,14 @@ impl Outcome {
 /// its own runtime and pacer thread.
 pub fn run(endpoints: &[String], rate: u32, time: Duration) -> Result<Outcome, Error> {
     let total = (f64::from(rate) * time.as_secs_f64()) as u64;
-    run_while(endpoints, rate, move |sent| sent < total)
+    run_while(endpoints, rate, Mix::Puts, move |sent| sent < total)
+}
+
+/// Like [`run`], but alternates gets and puts on one connection.
+pub fn reads_and_writes(endpoint: &str, rate: u32, time: Duration) -> Result<Outcome, Error> {
+    let total = (f64::from(rate) * time.as_secs_f64()) as u64;
+    let endpoints = [endpoint.to_owned()];
+    run_while(&endpoints, rate, Mix::GetsAndPuts, move |sent| sent < total)
 }
 
 /// Like [`run`], but for as long as `work` runs on the calling thread.
@@ -61,8 +75,11 @@ pub fn during<T>(
     let running = Arc::new(());
     let observed = Arc::downgrade(&running);
     std::thread::scope(|scope| {
-        let load =
-            scope.spawn(move || run_while(endpoints, rate, move |_| observed.strong_count() > 0));
+        let load = scope.spawn(move || {
+            run_while(endpoints, rate, Mix::Puts, move |_| {
+                observed.strong_count() > 0
+            })
+        });
         let result = work();
         drop(running);
         Ok((result, load.join().map_err(|_| Error::ServerExited)??))
@@ -73,6 +90,7 @@ pub fn during<T>(
 fn run_while(
     endpoints: &[String],
     rate: u32,
+    mix: Mix,
     continues: impl Fn(u64) -> bool + Send + 'static,
 ) -> Result<Outcome, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -81,7 +99,12 @@ fn run_while(
     let (due, queue) = mpsc::channel(MAX_BACKLOG);
     let connections = runtime.block_on(async {
         let mut all = Vec::new();
-        for endpoint in endpoints.iter().cycle().take(CONNECTIONS) {
+        for endpoint in
+            endpoints
+                .iter()
+                .cycle()
+                .take(if mix == Mix::Puts { CONNECTIONS } else { 1 })
+        {
             all.push(database::connect(endpoint).await?);
         }
         Ok::<_, Error>(all)
@@ -101,7 +124,7 @@ fn run_while(
             dropped
         })?;
     let local = tokio::task::LocalSet::new();
-    let mut outcome = local.block_on(&runtime, drive(connections, queue))?;
+    let mut outcome = local.block_on(&runtime, drive(connections, mix, queue))?;
     outcome.failed += pacer.join().map_err(|_| Error::ServerExited)?;
     Ok(outcome)
 }
@@ -109,6 +132,7 @@ fn run_while(
 /// Sends each put when it is due and records the responses.
 async fn drive(
     connections: Vec<Client>,
+    mix: Mix,
     mut queue: mpsc::Receiver<Instant>,
 ) -> Result<Outcome, Error> {
     let latency = Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3)
@@ -128,11 +152,15 @@ async fn drive(
                 value,
                 ..Default::default()
             };
-            let result = connection.put(put).await;
+            let result = if mix == Mix::GetsAndPuts && next.is_multiple_of(2) {
+                connection.range(client::get(put.key)).await.map(drop)
+            } else {
+                connection.put(put).await.map(drop)
+            };
             let micros = at.elapsed().as_micros() as u64;
             let mut outcome = outcome.borrow_mut();
             match result {
-                Ok(_) => outcome.latency.saturating_record(micros.max(1)),
+                Ok(()) => outcome.latency.saturating_record(micros.max(1)),
                 Err(_) => outcome.failed += 1,
             }
         });

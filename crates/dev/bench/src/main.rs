@@ -11,6 +11,7 @@
 //! * `light`: closed loops with a lightweight load generator that leaves the CPU to the server;
 //! * `tails`: 3,000 puts per second in an open loop (latency counts from when a put was *due*)
 //!   during heavy background work;
+//! * `fairness`: a modest client while another one floods the member;
 //! * `restart`: startup time and memory with many keys;
 //! * `memory`: memory use of idle servers;
 //! * `security`: closed loops with authentication and TLS;
@@ -33,6 +34,7 @@ mod args;
 mod background;
 mod cluster;
 mod database;
+mod fairness;
 mod follower;
 mod growth;
 mod kubeload;
@@ -113,6 +115,7 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Throughput => throughput::run(args, &binaries)?,
             Section::Light => light::run(args, &binaries)?,
             Section::Tails => tails::run(args, &binaries)?,
+            Section::Fairness => fairness::run(args, &binaries)?,
             Section::Restart => restart::run(args, &binaries)?,
             Section::Memory => memory::run(args, &binaries)?,
             Section::Security => security::run(args, &binaries)?,

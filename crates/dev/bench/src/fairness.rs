@@ -1,0 +1,163 @@
+//! Fairness section: the latency of a modest client while another client floods the member.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::RangeRequest;
+use client::Client;
+use futures_util::future::join_all;
+use prost::Message as _;
+use testkit::Server;
+
+use crate::args::Args;
+use crate::pair::{Binaries, order};
+use crate::report::{Column, Table};
+use crate::{Error, database, load};
+
+const COLUMNS: [Column; 6] = [
+    Column {
+        name: "p50 ms",
+        digits: 2,
+    },
+    Column {
+        name: "p99 ms",
+        digits: 2,
+    },
+    Column {
+        name: "p99 / idle",
+        digits: 1,
+    },
+    Column {
+        name: "failed",
+        digits: 0,
+    },
+    Column {
+        name: "flood MiB/s",
+        digits: 0,
+    },
+    Column {
+        name: "flood failed",
+        digits: 0,
+    },
+];
+
+const PREFIX: &str = "data/";
+/// Number of keys that the flood lists.
+const KEY_COUNT: usize = 20_000;
+const VALUE_BYTES: usize = 512;
+/// Number of requests that the flood keeps in flight, on one connection.
+const FLOOD_CONCURRENCY: usize = 32;
+/// Requests per second of the modest client.
+const MODEST_RATE: u32 = 500;
+/// Time for the flood to reach a steady state.
+const WARM_UP: Duration = Duration::from_millis(300);
+
+/// What the noisy client sends.
+#[derive(Clone, Copy, Debug)]
+enum Flood {
+    /// Lists of this many keys.
+    Lists(i64),
+    /// Puts of this many bytes.
+    Puts(usize),
+}
+
+const FLOODS: [(&str, Flood); 4] = [
+    ("lists of 20,000 keys", Flood::Lists(0)),
+    ("pages of 500 keys", Flood::Lists(500)),
+    ("puts of 100 KiB", Flood::Puts(100 << 10)),
+    ("puts of 1 MiB", Flood::Puts(1 << 20)),
+];
+
+/// What the flood has achieved.
+#[derive(Debug, Default)]
+struct Progress {
+    bytes: AtomicU64,
+    failed: AtomicU64,
+}
+
+/// Measures each flood against a new server, after measuring that server without it.
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
+    let note = format!(
+        "One client alternates gets and puts of 256 bytes at {MODEST_RATE} requests/s in an open loop. Another \
+         keeps {FLOOD_CONCURRENCY} requests in flight on one connection. `p99 / idle` compares with the same \
+         server just before the flood."
+    );
+    let mut table = Table::new("Fairness", note, &COLUMNS);
+    let floods = FLOODS.iter().filter(|(name, _)| args.matches_filter(name));
+    for &(name, flood) in floods {
+        for repetition in 0..args.rounds() {
+            let sides = order(repetition).into_iter();
+            for side in sides.filter(|side| args.sides().contains(side)) {
+                let server = binaries.start(side)?;
+                let row = measure(args, &server, flood);
+                table.add(name, side.label(), repetition, row);
+            }
+        }
+    }
+    Ok(vec![table])
+}
+
+fn measure(args: &Args, server: &Server, flood: Flood) -> Result<Vec<Option<f64>>, Error> {
+    let endpoint = server.endpoint();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        // The flooding client stands for another machine, so it must not take the server's CPU.
+        .on_thread_start(|| {
+            let _ = rustix::process::setpriority_process(None, 19);
+        })
+        .enable_all()
+        .build()?;
+    runtime.block_on(database::fill(&endpoint, PREFIX, KEY_COUNT, VALUE_BYTES))?;
+    let client = runtime.block_on(database::connect(&endpoint))?;
+    let modest = || load::reads_and_writes(&endpoint, MODEST_RATE, args.run_time());
+    let idle = modest()?;
+
+    let progress = std::sync::Arc::new(Progress::default());
+    let shared = std::sync::Arc::clone(&progress);
+    runtime.spawn(async move {
+        join_all((0..FLOOD_CONCURRENCY).map(|number| flood.run(&client, number, &shared))).await
+    });
+    std::thread::sleep(WARM_UP);
+    progress.bytes.store(0, Ordering::Relaxed);
+    let start = Instant::now();
+    let flooded = modest()?;
+    let mebibytes = progress.bytes.load(Ordering::Relaxed) as f64 / f64::from(1 << 20);
+    Ok(vec![
+        Some(flooded.millis(50.0)),
+        Some(flooded.millis(99.0)),
+        Some(flooded.millis(99.0) / idle.millis(99.0)),
+        Some(flooded.failed as f64),
+        Some(mebibytes / start.elapsed().as_secs_f64()),
+        Some(progress.failed.load(Ordering::Relaxed) as f64),
+    ])
+}
+
+impl Flood {
+    /// Sends requests back to back until the future is dropped.
+    async fn run(self, client: &Client, number: usize, progress: &Progress) {
+        let (method, request) = match self {
+            Self::Lists(limit) => {
+                let list = RangeRequest {
+                    range_end: database::key(PREFIX, KEY_COUNT).into(),
+                    limit,
+                    ..client::get(PREFIX)
+                };
+                ("/etcdserverpb.KV/Range", list.encode_to_vec())
+            }
+            Self::Puts(bytes) => {
+                let put = client::put(format!("flood/{number}"), database::value(1, bytes));
+                ("/etcdserverpb.KV/Put", put.encode_to_vec())
+            }
+        };
+        let request = bytes::Bytes::from(request);
+        loop {
+            match client.relay(method, request.clone()).await {
+                Ok(response) => {
+                    let bytes = request.len() + response.len();
+                    progress.bytes.fetch_add(bytes as u64, Ordering::Relaxed)
+                }
+                Err(_) => progress.failed.fetch_add(1, Ordering::Relaxed),
+            };
+        }
+    }
+}
