@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::command::StreamId;
 use crate::history::{History, HistoryError};
 use crate::index::Index;
 use crate::item::{Filters, Part};
@@ -24,6 +25,7 @@ pub(crate) const MAX_BATCH_REVISIONS: usize = 1000;
 #[derive(Debug, Clone)]
 pub(crate) struct Cursor {
     pub watcher: Handle,
+    pub stream: StreamId,
     pub range: KeyRange,
     pub filters: Filters,
     /// The next revision that the watcher needs.
@@ -92,6 +94,8 @@ impl<'a> Matcher<'a> {
 /// A job for the history thread: cursors whose revisions are no longer in the event log.
 pub(crate) struct CatchUp {
     pub cursors: Vec<Cursor>,
+    /// The revision to start at. Cursors before it wait for a later job.
+    pub start: i64,
     /// The last revision to deliver. It is the dispatcher's position, which no watcher may pass.
     pub upto: i64,
     pub history: Arc<dyn History>,
@@ -117,15 +121,17 @@ pub(crate) enum Outcome {
     Compacted(i64),
     /// The next revision that the watcher needs is corrupt.
     Corrupt,
-    /// The batch ended before the cursor, so the watcher waits for a later one.
+    /// The batch does not contain the cursor, so the watcher waits for a later one.
     Deferred,
 }
 
 impl CatchUp {
-    /// Reads one batch of history, starting at the oldest cursor.
+    /// Reads one batch of history, starting at the oldest cursor from `start` on.
     pub(crate) fn run(mut self) -> CatchUpResult {
         let mut outcomes = Vec::with_capacity(self.cursors.len());
         self.remove_compacted(&mut outcomes);
+        let behind = self.cursors.extract_if(.., |it| it.next < self.start);
+        outcomes.extend(behind.map(|cursor| (cursor.watcher, Outcome::Deferred)));
         let Some(from) = self.cursors.iter().map(|cursor| cursor.next).min() else {
             return CatchUpResult {
                 outcomes,

@@ -21,6 +21,7 @@ use crate::queue::{Pushed, Queue};
 use crate::range::KeyRange;
 use crate::spec::WatchSpec;
 use crate::stats::Stats;
+use crate::turns::Turns;
 use crate::watcher::{Handle, State, Stream, Watcher};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
@@ -51,6 +52,10 @@ pub(crate) struct Dispatcher {
     pub(crate) waiting: VecDeque<Handle>,
     /// Waiting watchers that need the history thread.
     pub(crate) needs_history: VecDeque<Handle>,
+    /// The order of the batches from the event log.
+    pub(crate) log_turns: Turns,
+    /// The order of the batches from the store.
+    pub(crate) history_turns: Turns,
     /// Whether the history thread is working on a job.
     pub(crate) history_read_in_flight: bool,
     /// Maximum size in bytes of a response with several revisions.
@@ -76,6 +81,8 @@ impl Dispatcher {
             index: Index::default(),
             waiting: VecDeque::new(),
             needs_history: VecDeque::new(),
+            log_turns: Turns::default(),
+            history_turns: Turns::default(),
             history_read_in_flight: false,
             batch_bytes,
             wakers: Vec::new(),

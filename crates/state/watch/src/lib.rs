@@ -19,6 +19,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod turns;
 mod unsynced;
 mod watcher;
 

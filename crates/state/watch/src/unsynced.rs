@@ -30,28 +30,31 @@ impl Dispatcher {
         }
         let mut cursors = self.take_waiting();
         cursors.sort_by_key(|cursor| cursor.next);
-        let mut rest = &cursors[..];
         for _ in 0..MAX_BATCHES_PER_PASS {
-            let Some(first) = rest.first() else { break };
+            let Some(start) = self.log_turns.next_start(&cursors) else {
+                break;
+            };
             let mut batch = Vec::new();
             let bounds = (MAX_BATCH_REVISIONS, self.batch_bytes);
             let read = self
                 .shared
                 .log()
-                .read(first.next, self.position, bounds, &mut batch);
+                .read(start, self.position, bounds, &mut batch);
             let Some(last) = batch.last() else {
                 debug_assert!(read != Read::Done, "the log is never behind the dispatcher");
                 break;
             };
             let next = last.revision + 1;
-            let (now, later) = rest.split_at(rest.partition_point(|cursor| cursor.next < next));
+            let position = |revision| cursors.partition_point(|cursor| cursor.next < revision);
+            let served = position(start)..position(next);
+            let now = &cursors[served.clone()];
             for (cursor, parts) in now.iter().zip(matching(now, &batch)) {
                 self.deliver_batch(cursor.watcher, parts, next);
             }
-            rest = later;
+            cursors.drain(served);
         }
         self.waiting
-            .extend(rest.iter().map(|cursor| cursor.watcher));
+            .extend(cursors.iter().map(|cursor| cursor.watcher));
     }
 
     /// Dequeues up to one group of waiting watchers. Returns the cursors of those that the event
@@ -131,12 +134,11 @@ impl Dispatcher {
                 cursors.push(watcher.cursor(handle));
             }
         }
-        if cursors.is_empty() {
-            return None;
-        }
+        let start = self.history_turns.next_start(&cursors)?;
         self.history_read_in_flight = true;
         Some(CatchUp {
             cursors,
+            start,
             upto: self.position,
             history: self.shared.history(),
             max_bytes: self.batch_bytes,

@@ -63,6 +63,7 @@ impl Watcher {
     pub(crate) fn cursor(&self, watcher: Handle) -> Cursor {
         Cursor {
             watcher,
+            stream: self.stream,
             range: self.range.clone(),
             filters: self.filters,
             next: self.next,

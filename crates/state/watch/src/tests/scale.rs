@@ -115,3 +115,33 @@ fn publishing_thread_delivers_only_a_few_events_itself() {
         assert_eq!(delivered(&sim), before + events);
     }
 }
+
+#[test]
+fn watchers_of_old_revisions_do_not_starve_another_stream() {
+    for in_event_log in [true, false] {
+        let mut sim = Sim::with(crate::LogLimits::default(), 1);
+        for _ in 0..1000 {
+            if in_event_log {
+                sim.put("a");
+            } else {
+                sim.write_unpublished(&[("a".into(), Some("value".into()))]);
+            }
+        }
+        if !in_event_log {
+            sim.restored();
+        }
+        let (noisy, mut noisy_events) = sim.stream();
+        let (modest, mut events) = sim.stream();
+        for start in 1..=8 {
+            noisy.create(watch(0, "a", 20 * start)).unwrap();
+        }
+        modest.create(watch(0, "a", 1001)).unwrap();
+        for _ in 0..5 {
+            sim.run_pass();
+            sim.read_history();
+            drain(&mut noisy_events);
+        }
+        let received = super::sim::summarize(&drain(&mut events));
+        assert_eq!(received, ["0 created @1001", "0 events 1001 @1001"]);
+    }
+}
