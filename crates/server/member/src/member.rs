@@ -175,7 +175,7 @@ impl Member {
 
     /// Proposes a request on the member's own behalf and waits until it is applied locally.
     pub(crate) async fn propose(&self, op: Op) -> Result<Response, api::Error> {
-        self.check_can_propose(&op)?;
+        self.wait_until_can_propose(&op).await?;
         self.proposer.propose(None, op).await
     }
 
@@ -185,7 +185,7 @@ impl Member {
         caller: &Caller,
         op: Op,
     ) -> Result<Response, api::Error> {
-        self.check_can_propose(&op)?;
+        self.wait_until_can_propose(&op).await?;
         self.check_quarantine(caller)?;
         let info = if self.proposer.baseline.is_old() {
             Box::pin(self.check_before_proposing(caller, &op)).await?
@@ -193,6 +193,22 @@ impl Member {
             self.identify(caller).await?
         };
         self.proposer.propose(info, op).await
+    }
+
+    /// Delays a proposal while too many entries wait to be applied.
+    async fn wait_until_can_propose(&self, op: &Op) -> Result<(), api::Error> {
+        let check = || self.check_can_propose(op);
+        match check() {
+            Err(api::Error::TooManyRequests) => {}
+            result => return result,
+        }
+        let bytes = match op {
+            Op::Put(put) => prost::Message::encoded_len(put),
+            Op::DeleteRange(delete) => prost::Message::encoded_len(delete),
+            Op::Txn(txn) => prost::Message::encoded_len(txn),
+            _ => 0,
+        };
+        Box::pin(self.proposer.delayed.retry(&*self.runtime, bytes, check)).await
     }
 
     fn check_can_propose(&self, op: &Op) -> Result<(), api::Error> {

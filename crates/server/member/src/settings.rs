@@ -21,9 +21,6 @@ pub struct Limits {
     pub strict_reconfig: bool,
     /// `--warning-apply-duration`: slower applies and reads are logged.
     pub warning_apply: Duration,
-    /// Feature `PriorityRequest`: leases can still be revoked while backpressure rejects other
-    /// requests.
-    pub priority_requests: bool,
     /// Feature `StopGRPCServiceOnDefrag`: the health service reports `NOT_SERVING` during
     /// defragmentation.
     pub stop_serving_on_defrag: bool,
@@ -41,7 +38,6 @@ impl Limits {
             request_timeout: config.request_timeout(),
             strict_reconfig: config.strict_reconfig_check,
             warning_apply: config.warning_apply_duration,
-            priority_requests: gates.is_enabled(Feature::PriorityRequest),
             stop_serving_on_defrag: gates.is_enabled(Feature::StopGrpcServiceOnDefrag),
             report_only: config.integrity_report_only,
         }

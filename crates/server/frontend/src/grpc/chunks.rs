@@ -1,15 +1,13 @@
 //! Chunked encoding of large Range responses.
 
-use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use api::RawKv;
 use api::etcdserverpb as pb;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::frame;
 use super::in_flight::{self, InFlight};
@@ -37,47 +35,9 @@ pub struct RangeChunks {
     /// Whether a chunk has been produced since the last yield.
     must_yield: bool,
     in_flight: InFlight,
-    /// This list's share of the [`SendBudget`], released when the list is sent or the client
-    /// disconnects.
+    /// This list's share of the lists that are sent concurrently, released when the list is sent or
+    /// the client disconnects.
     permit: Option<OwnedSemaphorePermit>,
-}
-
-/// Limits the total size of the large lists that are sent concurrently.
-///
-/// Lists compete with other requests for CPU time, on both the server and the clients, so lists
-/// beyond the budget are queued. The purpose is scheduling, not a memory bound: a list in flight
-/// uses little memory. A list that has waited too long, perhaps behind a client that does not read,
-/// is therefore sent anyway.
-#[derive(Debug)]
-pub(super) struct SendBudget(Arc<Semaphore>);
-
-/// Total size of the lists that are sent concurrently.
-const BUDGET_BYTES: usize = 32 << 20;
-/// Bytes that one semaphore permit stands for.
-const BYTES_PER_PERMIT: usize = 64 << 10;
-/// Smaller lists are exempt from the budget.
-const MIN_BUDGETED_BYTES: usize = 1 << 20;
-/// How long a list waits for the budget before it is sent anyway.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
-
-impl Default for SendBudget {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(BUDGET_BYTES / BYTES_PER_PERMIT)))
-    }
-}
-
-impl SendBudget {
-    /// Waits until the list may be sent.
-    pub async fn admit(&self, chunks: &mut RangeChunks) {
-        if chunks.length < MIN_BUDGETED_BYTES {
-            return;
-        }
-        let permits = (chunks.length.min(BUDGET_BYTES) / BYTES_PER_PERMIT) as u32;
-        let acquire = Arc::clone(&self.0).acquire_many_owned(permits);
-        if let Ok(Ok(permit)) = tokio::time::timeout(ADMISSION_TIMEOUT, acquire).await {
-            chunks.permit = Some(permit);
-        }
-    }
 }
 
 impl RangeChunks {
@@ -117,6 +77,11 @@ impl RangeChunks {
             in_flight: InFlight::default(),
             permit: None,
         })
+    }
+
+    /// Keeps `permit` until the list has been sent.
+    pub fn hold(&mut self, permit: Option<OwnedSemaphorePermit>) {
+        self.permit = permit;
     }
 
     /// Returns the length of the whole message, excluding its frame header.

@@ -8,6 +8,7 @@
 //! from the transport's buffers without copying, sends large lists in chunks, and rejects requests
 //! with the grpc-go messages that clients expect.
 
+mod admission;
 mod auth;
 mod backup;
 mod body;
@@ -16,6 +17,7 @@ mod chunks;
 mod cluster;
 mod election;
 mod events;
+mod fair_queue;
 mod frame;
 mod health;
 mod in_flight;

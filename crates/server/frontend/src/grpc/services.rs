@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::ResponseFuture;
+use super::admission::Admission;
 use super::body::ResponseBody;
 use super::call::{self, Call, CallHead};
-use super::chunks::SendBudget;
 use super::frame::{self, Encoding, LocalMessages, Messages};
 use super::outbox::Outbox;
 use super::stream::OpenStream;
@@ -61,7 +61,7 @@ pub struct Services<F> {
     pub(super) metrics: Arc<Metrics>,
     /// Canceled at shutdown, which terminates all streams.
     pub(super) stop: CancellationToken,
-    pub(super) lists: SendBudget,
+    pub(super) admission: Admission,
     /// Encoder for response headers.
     pub(super) headers: Headers,
     pub(super) activity: Arc<Activity>,
@@ -81,8 +81,8 @@ impl<F: Frontend> Services<F> {
             settings,
             metrics,
             stop,
-            lists: SendBudget::default(),
             activity: Arc::new(Activity::new(Instant::now())),
+            admission: Admission::default(),
         })
     }
 

@@ -6,18 +6,19 @@ use std::time::{Duration, Instant};
 use api::Error;
 use apply::{Op, Request};
 use auth::AuthInfo;
-use consensus::{Node, Proposal, ProposalsRejected};
+use bytes::Bytes;
+use consensus::{Node, Proposal};
 use metrics::{Metrics, op_name};
 use tokio::sync::mpsc;
 
 use crate::compat::Baseline;
+use crate::propose::overload::Delayed;
 use crate::propose::pending::{Outcome, Proposed};
 use crate::{Environment, IdGenerator, Limits, Pending, Runtime, Wait};
 
-/// Number of committed but unapplied entries above which proposals are rejected.
+/// Number of committed but unapplied entries above which proposals are delayed, and then rejected.
 const MAX_APPLY_GAP: u64 = 5000;
-/// The limit for lease revocations with the `PriorityRequest` feature. It is higher because they
-/// free resources.
+/// The limit for lease revocations and compactions. It is higher because they free resources.
 const MAX_PRIORITY_GAP: u64 = 2 * MAX_APPLY_GAP;
 /// Capacity of the queue of internal proposals. Overflow is dropped; the originator retries.
 const MAX_INTERNAL_PROPOSALS: usize = 16;
@@ -28,6 +29,7 @@ pub(crate) struct Proposer {
     pub ids: IdGenerator,
     /// Proposals that wait for their entry to be applied.
     pub pending: Pending,
+    pub delayed: Delayed,
     /// The oldest release that must be able to apply the proposals.
     pub(crate) baseline: Baseline,
     pub(crate) runtime: Arc<dyn Runtime>,
@@ -54,6 +56,7 @@ impl Proposer {
         Self {
             ids,
             pending: Pending::default(),
+            delayed: Delayed::default(),
             baseline,
             node: node.clone(),
             limits,
@@ -67,7 +70,7 @@ impl Proposer {
 
     /// Rejects a request if the commit index is too far ahead of `applied`.
     pub fn admit(&self, op: &Op, applied: u64) -> Result<(), Error> {
-        let has_priority = self.limits.priority_requests && matches!(op, Op::LeaseRevoke(_));
+        let has_priority = matches!(op, Op::LeaseRevoke(_) | Op::Compaction(_));
         let gap = if has_priority {
             MAX_PRIORITY_GAP
         } else {
@@ -99,12 +102,12 @@ impl Proposer {
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
         let wait = self.pending.register(id, proposed, started);
-        if let Err(rejected) = self.submit(Proposal { id, data }, &wait) {
-            let error = if rejected.stopped {
-                Error::Stopped
-            } else {
-                Error::TooManyRequests
-            };
+        let submit = || self.submit(id, &data, &wait);
+        let mut submitted = submit();
+        if matches!(submitted, Err(Error::TooManyRequests)) {
+            submitted = Box::pin(self.delayed.retry(&*self.runtime, data.len(), submit)).await;
+        }
+        if let Err(error) = submitted {
             self.pending.reject(id, error);
         }
         let synced = self.metrics.disk.total_sync_time();
@@ -119,13 +122,22 @@ impl Proposer {
     /// Submits a proposal to consensus. In a single-member cluster, the consensus thread takes it
     /// and writes the WAL. Otherwise the calling thread runs the next Ready loop iteration later,
     /// once for all its clients.
-    fn submit<T>(&self, proposal: Proposal, wait: &Wait<T>) -> Result<(), ProposalsRejected> {
-        if self.node.is_single_member() {
-            return self.node.propose(vec![proposal]);
-        }
-        self.node.enqueue_proposals(vec![proposal])?;
-        wait.run_later(&self.node);
-        Ok(())
+    fn submit<T>(&self, id: u64, data: &Bytes, wait: &Wait<T>) -> Result<(), Error> {
+        let data = data.clone();
+        let proposals = vec![Proposal { id, data }];
+        let result = if self.node.is_single_member() {
+            self.node.propose(proposals)
+        } else {
+            let result = self.node.enqueue_proposals(proposals);
+            result.inspect(|()| wait.run_later(&self.node))
+        };
+        result.map_err(|rejected| {
+            if rejected.stopped {
+                Error::Stopped
+            } else {
+                Error::TooManyRequests
+            }
+        })
     }
 
     /// Records the latency breakdown for the slow-request log. `synced` is the cumulative WAL sync

@@ -1,22 +1,22 @@
-//! Overload: when more than 5,000 committed entries await apply, a member rejects new proposals
-//! with etcd's error, and later recovers automatically.
+//! Overload: when more than 5,000 committed entries await apply, a member delays new proposals,
+//! then rejects them with etcd's error, and later recovers automatically.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request as Op;
 use testkit::grpc::Clients;
-use testkit::interop::{self, Version};
-use testkit::{Server, need, own, wait};
+use testkit::{Server, own, wait};
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::{Code, Status};
 
 /// Number of keys that the slow transaction sorts.
 const KEY_COUNT: usize = 20_000;
 /// How long the slow transaction blocks the apply thread.
-const APPLY_BLOCK_DURATION: Duration = Duration::from_secs(5);
+const APPLY_BLOCK_DURATION: Duration = Duration::from_secs(6);
+/// How long a member delays a proposal before it rejects it.
+const MAX_DELAY: Duration = Duration::from_secs(3);
 /// Number of concurrent puts, somewhat above the limit of unapplied entries.
 const FLOOD_PUTS: usize = 5500;
 
@@ -126,23 +126,21 @@ async fn block(
     Some((busy, flood))
 }
 
-fn describe<T>(label: &str, result: Result<T, Status>) -> String {
-    match result {
-        Ok(_) => format!("{label}: done"),
-        Err(status) => format!("{label}: {:?} {}", status.code(), status.message()),
-    }
+/// Runs a call and returns whether it succeeded. It may fail only after the delay.
+async fn accepted<T>(call: impl Future<Output = Result<T, Status>>) -> bool {
+    let start = Instant::now();
+    let Err(status) = call.await else { return true };
+    assert_eq!(status.code(), Code::Unknown, "{status}");
+    assert_eq!(status.message(), "etcdserver: too many requests");
+    assert!(start.elapsed() >= MAX_DELAY, "{:?}", start.elapsed());
+    false
 }
 
-/// Returns the results that clients get during and after an overload.
-async fn overload(binary: &Path) -> Vec<String> {
-    let args = [
-        "--max-txn-ops=1000000",
-        // This raises the request timeout to 15 seconds.
-        "--election-timeout=5000",
-        // Lease revocations are then accepted at a higher backlog than other requests.
-        "--feature-gates=PriorityRequest=true",
-    ];
-    let builder = Server::builder(binary).args(&args);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lagging_member_delays_proposals_before_it_rejects_them() {
+    // The election timeout raises the request timeout to 25 seconds.
+    let args = ["--max-txn-ops=1000000", "--election-timeout=10000"];
+    let builder = Server::builder(&own::etcd()).args(&args);
     let server = tokio::task::block_in_place(|| builder.start()).unwrap();
     let mut clients = Clients::new(&server.url());
     fill(&mut clients).await;
@@ -158,67 +156,38 @@ async fn overload(binary: &Path) -> Vec<String> {
     }
     let (busy, flood) = blocked.expect("the flood is too slow every time");
 
+    // Requests that free resources are not held back, so they succeed once apply continues.
     let mut other = clients.clone();
-    let revoked = tokio::spawn(async move {
-        let lease = pb::LeaseRevokeRequest { id: 7 };
-        other.lease.lease_revoke(lease).await
+    let freeing = tokio::spawn(async move {
+        let revoke = other.lease.lease_revoke(pb::LeaseRevokeRequest { id: 7 });
+        let compact = other.kv.compact(pb::CompactionRequest {
+            revision: 2,
+            physical: false,
+        });
+        tokio::try_join!(revoke, compact).map(drop)
     });
-    let mut results = Vec::new();
-    results.push(describe("put", clients.kv.put(put("late")).await));
-    results.push(describe("txn", clients.kv.txn(slow_txn(1)).await));
-    let delete = pb::DeleteRangeRequest {
-        key: b"000001".to_vec().into(),
-        ..Default::default()
-    };
-    results.push(describe("delete", clients.kv.delete_range(delete).await));
-    let compaction = pb::CompactionRequest {
-        revision: 2,
-        physical: false,
-    };
-    results.push(describe("compaction", clients.kv.compact(compaction).await));
-    let lease = pb::LeaseGrantRequest { ttl: 600, id: 8 };
-    results.push(describe("grant", clients.lease.lease_grant(lease).await));
-    let user = pb::AuthUserAddRequest {
-        name: "u".into(),
-        password: "p".into(),
-        ..Default::default()
-    };
-    results.push(describe("user", clients.auth.user_add(user).await));
     let read = pb::RangeRequest {
         key: b"000001".to_vec().into(),
         serializable: true,
         ..Default::default()
     };
-    results.push(describe("read", clients.kv.range(read).await));
-    assert!(!busy.is_finished(), "the member had caught up: {results:?}");
+    clients.kv.range(read).await.unwrap();
+    let lease = pb::LeaseGrantRequest { ttl: 600, id: 8 };
+    tokio::join!(
+        accepted(clients.kv.put(put("late"))),
+        accepted(clients.lease.lease_grant(lease)),
+    );
 
-    results.push(describe("busy", busy.await.unwrap()));
-    results.push(describe("revoke", revoked.await.unwrap()));
-    let rejected = |result: Result<(), Status>| match result {
-        Ok(()) => 0,
-        Err(status) => {
-            assert_eq!(status.code(), Code::Unknown, "{status}");
-            assert_eq!(status.message(), "etcdserver: too many requests");
-            1
-        }
-    };
-    let rejected: usize = flood.join_all().await.into_iter().map(rejected).sum();
-    assert!(rejected < FLOOD_PUTS - 5000 + 1, "{rejected} were rejected");
-    let recovered = async { while clients.kv.put(put("late")).await.is_err() {} };
+    let recovered = async { while !accepted(clients.kv.put(put("late"))).await {} };
     tokio::time::timeout(wait::TIMEOUT, recovered)
         .await
         .expect("the member accepts requests again");
-    results.push(describe("put", clients.kv.put(put("late")).await));
-    results
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lagging_member_rejects_proposals_like_etcd() {
-    let ours = overload(&own::etcd()).await;
-    let rejections = ours
-        .iter()
-        .filter(|line| line.contains("too many requests"));
-    assert_eq!(rejections.count(), 6, "{ours:#?}");
-    let real = need!(interop::etcd(Version::V37));
-    assert_eq!(ours, overload(&real).await);
+    busy.await.unwrap().unwrap();
+    freeing.await.unwrap().unwrap();
+    let mut rejected = 0;
+    for status in flood.join_all().await.into_iter().filter_map(Result::err) {
+        assert_eq!(status.message(), "etcdserver: too many requests");
+        rejected += 1;
+    }
+    assert!(rejected <= FLOOD_PUTS - 5000, "{rejected} were rejected");
 }
