@@ -20,14 +20,16 @@ use super::tally::Tally;
 const EXECUTION_LIMITS: Limits = Limits {
     allowance: 64 << 10,
     window: 1 << 20,
+    hold_time: Duration::from_millis(20),
     max_wait: Duration::from_secs(5),
 };
 
 /// Limits for sending large lists, which compete with other requests for CPU time on both the
-/// server and the clients. The wait is short, because a client that does not read keeps its share.
+/// server and the clients.
 const SENDING_LIMITS: Limits = Limits {
     allowance: 0,
     window: 32 << 20,
+    hold_time: Duration::from_millis(250),
     max_wait: Duration::from_secs(1),
 };
 

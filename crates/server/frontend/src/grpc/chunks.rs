@@ -7,10 +7,10 @@ use api::etcdserverpb as pb;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::frame;
 use super::in_flight::{self, InFlight};
+use super::window::Permit;
 
 /// Target size of a chunk.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -37,7 +37,7 @@ pub struct RangeChunks {
     in_flight: InFlight,
     /// This list's share of the lists that are sent concurrently, released when the list is sent or
     /// the client disconnects.
-    permit: Option<OwnedSemaphorePermit>,
+    permit: Option<Permit>,
 }
 
 impl RangeChunks {
@@ -80,7 +80,7 @@ impl RangeChunks {
     }
 
     /// Keeps `permit` until the list has been sent.
-    pub fn hold(&mut self, permit: Option<OwnedSemaphorePermit>) {
+    pub fn hold(&mut self, permit: Option<Permit>) {
         self.permit = permit;
     }
 

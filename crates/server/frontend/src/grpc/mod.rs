@@ -41,6 +41,7 @@ mod trace;
 pub mod validate;
 mod wake_gated;
 mod watch;
+mod window;
 
 pub use body::ResponseBody;
 pub(crate) use frame::{HEADER_BYTES as FRAME_HEADER, LocalMessages, put_header};
