@@ -5,6 +5,7 @@
 //! thread is idle, the thread that learns of the commit applies the entries itself. It does so only
 //! for a few cheap entries, because Raft waits for it meanwhile.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -54,7 +55,7 @@ impl SharedApplier {
             return None;
         }
         let applier = self.applier.try_lock().ok()?;
-        let member = &applier.as_ref()?.member;
+        let member = &applier.as_ref().filter(|it| !it.is_paused())?.member;
         let is_cheap = batch.entries.iter().all(|entry| is_cheap(member, entry));
         // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
         (is_cheap && member.backend.is_keeping_up()).then_some(applier)
@@ -87,6 +88,7 @@ pub(crate) struct ApplySender {
 /// The work of the apply thread. Production calls [`ApplyThread::run`]; the simulator calls [`ApplyThread::step`].
 pub struct ApplyThread {
     batches: Receiver<ApplyBatch>,
+    is_paused: Cell<bool>,
     shared: Arc<SharedApplier>,
 }
 
@@ -98,7 +100,15 @@ pub(crate) fn apply_thread() -> (ApplySender, ApplyThread) {
         batches: sender,
         shared: Arc::clone(&shared),
     };
-    (to_applier, ApplyThread { batches, shared })
+    let is_paused = Cell::new(false);
+    (
+        to_applier,
+        ApplyThread {
+            batches,
+            is_paused,
+            shared,
+        },
+    )
 }
 
 impl ApplyThread {
@@ -109,9 +119,8 @@ impl ApplyThread {
 
     /// Applies batches until Raft has stopped.
     pub fn run(&self) {
-        let mut is_paused = false;
         loop {
-            let batch = if is_paused {
+            let batch = if self.is_paused() {
                 self.batches.recv_timeout(PAUSE_POLL_INTERVAL)
             } else {
                 self.batches
@@ -121,7 +130,7 @@ impl ApplyThread {
             if matches!(batch, Err(RecvTimeoutError::Disconnected)) {
                 return;
             }
-            is_paused = self.work(batch.ok());
+            self.work(batch.ok());
         }
     }
 
@@ -135,13 +144,13 @@ impl ApplyThread {
         self.shared.waiting.load(Ordering::Acquire)
     }
 
-    /// Returns whether an entry is waiting for the repair of a record.
+    /// Returns whether this thread has found an entry waiting for the repair of a record.
     pub fn is_paused(&self) -> bool {
-        self.shared.lock().as_ref().is_some_and(Applier::is_paused)
+        self.is_paused.get()
     }
 
-    /// Retries a paused entry, then applies the batch. Returns whether apply is paused afterwards.
-    fn work(&self, batch: Option<ApplyBatch>) -> bool {
+    /// Retries a paused entry, then applies the batch.
+    fn work(&self, batch: Option<ApplyBatch>) {
         let mut applier = self.shared.lock();
         if let Some(applier) = &mut *applier {
             applier.retry();
@@ -153,7 +162,7 @@ impl ApplyThread {
         let is_paused = applier.as_ref().is_some_and(Applier::is_paused);
         drop(applier);
         self.shared.waiting.fetch_sub(taken, Ordering::Release);
-        is_paused
+        self.is_paused.set(is_paused);
     }
 }
 
@@ -179,9 +188,13 @@ impl consensus::Apply for ApplySender {
     }
 
     fn apply_inline(&self, batch: ApplyBatch) {
-        match self.shared.try_lock_inline(&batch) {
-            Some(mut applier) => apply(&mut applier, batch),
-            None => self.apply(batch),
+        let Some(mut applier) = self.shared.try_lock_inline(&batch) else {
+            return self.apply(batch);
+        };
+        apply(&mut applier, batch);
+        if applier.as_ref().is_some_and(Applier::is_paused) {
+            // Only the apply thread retries a paused entry, so it must wake up.
+            self.apply(ApplyBatch::default());
         }
     }
 }
