@@ -72,6 +72,8 @@ pub struct Core {
     unpersisted_bytes: usize,
     /// The tick of the last leadership transfer caused by a stalled disk.
     stall_transfer_at: u64,
+    /// While the log is full: the applied index, and the tick since which it has not changed.
+    apply_stall: Option<(u64, u64)>,
     /// A durable Ready that could not be acknowledged yet; see [`Core::removed_leader`].
     unacknowledged: Option<u64>,
     window: Window,
@@ -136,6 +138,7 @@ impl Core {
             unpersisted: VecDeque::new(),
             unpersisted_bytes: 0,
             stall_transfer_at: 0,
+            apply_stall: None,
             unacknowledged: None,
             window: Window::new(
                 start.applied,
@@ -478,6 +481,11 @@ impl Core {
     /// Returns the first and last index of the in-memory log.
     pub fn log_range(&self) -> (u64, u64) {
         (self.node.store().first(), self.node.store().last())
+    }
+
+    /// Returns the size of the held proposals in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.proposals.bytes()
     }
 
     /// Returns the size of the in-memory log in bytes.

@@ -258,12 +258,14 @@ impl Node {
     ) -> Result<(), ProposalsRejected> {
         let size: usize = proposals.iter().map(|proposal| proposal.data.len()).sum();
         let limits = &self.inner.config;
+        // Held proposals count too. The caller can retry a rejection, but never learns of a drop.
+        let held = self.inner.shared.held_bytes();
         let mut proposals = Some(proposals);
         let taken = push(&mut |queue| {
             let count = proposals.as_ref().map_or(0, Vec::len);
+            let queued = queue.proposal_bytes + held;
             let full = queue.proposals.len() + count > limits.max_queued_items
-                || (queue.proposal_bytes + size > limits.max_queued_bytes
-                    && !queue.proposals.is_empty());
+                || (queued + size > limits.max_queued_bytes && queued > 0);
             if full {
                 return;
             }

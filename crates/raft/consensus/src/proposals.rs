@@ -44,6 +44,10 @@ impl Proposals {
         self.queue.is_empty()
     }
 
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Queues an entry. Returns its ID as the error if the queue is full.
     pub fn push(&mut self, id: Option<u64>, entry: Entry, now: u64) -> Result<(), Option<u64>> {
         let size = entry_size(&entry);

@@ -43,6 +43,8 @@ pub(crate) struct SharedStatus {
     first_index: AtomicU64,
     last_index: AtomicU64,
     log_bytes: AtomicUsize,
+    /// Size of the proposals that the core holds.
+    held_bytes: AtomicUsize,
     /// Read index that needs no ReadIndex round; 0 if unavailable.
     sole_voter_read_index: AtomicU64,
     /// Whether this is a single-member cluster.
@@ -81,6 +83,7 @@ impl SharedStatus {
         self.first_index.store(first, Ordering::Relaxed);
         self.last_index.store(last, Ordering::Relaxed);
         self.log_bytes.store(core.log_bytes(), Ordering::Relaxed);
+        self.held_bytes.store(core.held_bytes(), Ordering::Relaxed);
     }
 
     /// Disables reads without a ReadIndex round, for shutdown.
@@ -90,6 +93,10 @@ impl SharedStatus {
 
     pub fn sole_voter_read_index(&self) -> Option<u64> {
         Some(self.sole_voter_read_index.load(Ordering::SeqCst)).filter(|index| *index > 0)
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes.load(Ordering::Relaxed)
     }
 
     pub fn is_single_member(&self) -> bool {

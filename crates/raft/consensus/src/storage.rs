@@ -128,12 +128,19 @@ impl LogStorage {
         self.base = Position { index, term };
     }
 
-    /// Returns the index to compact to so that the log keeps at most `max_entries` applied entries
-    /// and `max_bytes` in total. Never exceeds `applied`.
+    /// Returns the index to compact to so that the log keeps at most `max_entries` applied entries,
+    /// of at most `max_bytes`. Unapplied entries do not count, or a burst would evict the entries that
+    /// a follower still needs.
     pub fn compaction_target(&self, applied: u64, max_entries: u64, max_bytes: usize) -> u64 {
         let mut target = applied.saturating_sub(max_entries).max(self.base.index);
         let skipped = (target - self.base.index) as usize;
-        let mut bytes = self.bytes - self.entries.range(..skipped).map(entry_size).sum::<usize>();
+        let unapplied = self
+            .entries
+            .iter()
+            .rev()
+            .take_while(|it| it.index > applied);
+        let uncounted = self.entries.range(..skipped).chain(unapplied);
+        let mut bytes = self.bytes - uncounted.map(entry_size).sum::<usize>();
         for entry in self.entries.range(skipped..) {
             if bytes <= max_bytes || entry.index > applied {
                 break;
@@ -272,7 +279,7 @@ mod tests {
     fn compaction_obeys_the_bound_that_is_reached_first() {
         let log = storage(84);
         assert_eq!(log.compaction_target(8, 3, usize::MAX), 5);
-        assert_eq!(log.compaction_target(8, 100, 600), 4);
+        assert_eq!(log.compaction_target(8, 100, 600), 2);
         assert_eq!(log.compaction_target(8, 100, 0), 8);
         assert_eq!(log.compaction_target(8, 100, usize::MAX), 0);
     }

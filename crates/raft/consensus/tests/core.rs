@@ -1005,3 +1005,33 @@ fn log_stops_growing_while_apply_lags() {
     assert_eq!(core.log_bytes(), 200);
     core.step(append(61, 62, 61)).unwrap();
 }
+
+#[test]
+fn leader_whose_log_is_full_and_not_applied_transfers_leadership() {
+    let config = Config {
+        catchup_bytes: 200,
+        max_log_bytes: 1000,
+        ..Config::new(1)
+    };
+    let timeout = config.election_ticks;
+    let mut core = Core::new(config, start(members(&[1, 2, 3], &[])), 1).unwrap();
+    core.campaign();
+    settle(&mut core);
+    for vote in [MessageType::MsgPreVoteResp, MessageType::MsgVoteResp] {
+        core.step(message(vote, 2, 3)).unwrap();
+        settle(&mut core);
+    }
+    core.propose(proposals(100));
+    let mut transfers_within = |ticks| {
+        (0..ticks).any(|_| {
+            let out = core.poll();
+            persist(&mut core, &out.persist);
+            core.tick();
+            acknowledge(&mut core, 2, 111);
+            acknowledge(&mut core, 3, 111);
+            !of_kind(&out, MessageType::MsgTimeoutNow).is_empty()
+        })
+    };
+    assert!(!transfers_within(timeout));
+    assert!(transfers_within(timeout));
+}

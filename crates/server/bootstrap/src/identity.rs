@@ -210,7 +210,7 @@ impl Files<'_> {
             Err(error @ wal::Error::MissingAppliedEntries { .. }) => {
                 self.accept_short_log(backend, &error)?;
                 open(wal::Options {
-                    applied: 0,
+                    accepts_stale: true,
                     ..options
                 })
             }

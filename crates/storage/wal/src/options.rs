@@ -34,6 +34,8 @@ pub struct Options {
     /// Index of the last entry applied to the database. A log that ends before it is stale, and
     /// opening it fails.
     pub applied: u64,
+    /// Opens a log that ends before `applied` nevertheless.
+    pub accepts_stale: bool,
     /// Size of the entries, in bytes, above which replay discards the data of the oldest applied
     /// ones. See [`crate::Recovered::discarded_to`].
     pub max_replay_bytes: usize,
@@ -49,6 +51,7 @@ impl Default for Options {
             no_sync: false,
             observer: Arc::new(NoObserver),
             applied: 0,
+            accepts_stale: false,
             max_replay_bytes: usize::MAX,
             is_always_needed: |_| true,
         }

@@ -146,6 +146,7 @@ impl Wal {
             .as_ref()
             .map_or_else(Error::is_unexpected_eof, |()| true)
             && replay.last_index < options.applied
+            && !options.accepts_stale
         {
             // Fail before anything is repaired or cleared, so that the operator can inspect the
             // log.
