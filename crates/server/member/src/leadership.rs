@@ -1,6 +1,7 @@
 //! Leadership tracking: classifies request timeouts, and confirms that this member is still the
 //! leader.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use service::State as _;
 use tokio::sync::watch;
 
 use crate::Member;
+use crate::propose::read_index::Awaits;
 
 /// How often to check for a leader change while a forwarded request is in flight.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -154,11 +156,37 @@ impl Member {
     /// The result must not be cached: pausing a virtual machine also pauses its clock, so the
     /// member cannot measure how old the result is.
     pub(crate) async fn confirm_leadership(&self) -> bool {
+        self.confirm_leadership_by(self.linearizable()).await
+    }
+
+    /// Like [`Self::confirm_leadership`], but waits only briefly for apply. A lease must not expire
+    /// because its renewal was waiting for another client's slow request.
+    pub(crate) async fn confirm_leadership_for_renewal(&self) -> bool {
+        self.confirm_leadership_by(async {
+            self.read_index(Awaits::Confirmation).await?;
+            // The wait lets a renewal see a revocation that is already committed. After it has timed
+            // out once, renewals skip it until apply has caught up.
+            let skip_until = &self.renewals.skip_wait_until;
+            let limit = self.limits.election_timeout / 10;
+            if self.applied() >= skip_until.load(Ordering::Relaxed)
+                && self.wait_applied_committed(limit).await.is_err()
+            {
+                skip_until.store(self.node.status().committed, Ordering::Relaxed);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn confirm_leadership_by(
+        &self,
+        round: impl Future<Output = Result<(), api::Error>>,
+    ) -> bool {
         let term = self.node.term();
         if !self.is_leader() {
             return false;
         }
-        if let Err(error) = self.linearizable().await {
+        if let Err(error) = round.await {
             tracing::warn!(%error, "Failed to check current member's leadership");
             return false;
         }

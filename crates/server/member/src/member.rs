@@ -18,6 +18,7 @@ use crate::backups::Backups;
 use crate::integrity::Integrity;
 use crate::leadership::Leadership;
 use crate::propose::proposer::Proposer;
+use crate::propose::read_index::Awaits;
 use crate::rpc::inspect::Inspections;
 use crate::rpc::renewals::Renewals;
 use crate::serving::Serving;
@@ -203,6 +204,9 @@ impl Member {
             result => return result,
         }
         let bytes = match op {
+            // After a delay, an expiry could revoke a lease that a new leader has renewed, and a
+            // checkpoint would hold up a keep-alive stream.
+            Op::LeaseRevoke(_) | Op::LeaseCheckpoint(_) => return Err(api::Error::TooManyRequests),
             Op::Put(put) => prost::Message::encoded_len(put),
             Op::DeleteRange(delete) => prost::Message::encoded_len(delete),
             Op::Txn(txn) => prost::Message::encoded_len(txn),
@@ -219,12 +223,20 @@ impl Member {
     }
 
     /// Waits until everything that was committed when the call began is applied locally.
-    pub(crate) async fn linearizable(&self) -> Result<(), api::Error> {
+    pub(crate) fn linearizable(&self) -> impl Future<Output = Result<(), api::Error>> {
+        self.read_index(Awaits::Apply)
+    }
+
+    /// Obtains a read index that covers everything committed when the call began.
+    pub(crate) async fn read_index(&self, awaits: Awaits) -> Result<(), api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
         // A sole voter is its own quorum, so its commit index is the read index.
         if let Some(index) = self.node.read_index_now() {
+            if awaits == Awaits::Confirmation {
+                return Ok(());
+            }
             return match self.reads.wait_applied(index, || self.applied()) {
                 None => Ok(()),
                 Some(wait) => wait.await,
@@ -233,7 +245,7 @@ impl Member {
         if self.proposer.baseline.get() < Version::V3_1 {
             return Box::pin(self.read_through_log()).await;
         }
-        let (wait, start) = self.reads.join(self.runtime.now());
+        let (wait, start) = self.reads.join(awaits, self.runtime.now());
         self.start_read_round(start);
         wait.await
     }

@@ -54,3 +54,75 @@ impl Delayed {
         Err(api::Error::TooManyRequests)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::time::Instant;
+
+    use futures_util::FutureExt;
+    use transport::BoxFuture;
+
+    use super::*;
+
+    /// A clock that only sleeping advances.
+    struct Clock(Mutex<Instant>);
+
+    impl Runtime for Clock {
+        fn now(&self) -> Instant {
+            *self.0.lock().unwrap()
+        }
+
+        fn unix_time(&self) -> Duration {
+            unreachable!()
+        }
+
+        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+            *self.0.lock().unwrap() += duration;
+            Box::pin(async {})
+        }
+
+        fn spawn(&self, _: BoxFuture<'static, ()>) {
+            unreachable!()
+        }
+
+        fn spawn_blocking(
+            &self,
+            _: &'static str,
+            _: Box<dyn FnOnce() + Send>,
+        ) -> std::io::Result<()> {
+            unreachable!()
+        }
+    }
+
+    /// Returns whether a proposal is accepted during an overload of this length, and its delay.
+    fn propose(delayed: &Delayed, overload: Duration) -> (bool, Duration) {
+        let start = Instant::now();
+        let clock = Clock(Mutex::new(start));
+        let attempt = || {
+            let is_over = clock.now() - start >= overload;
+            is_over.then_some(()).ok_or(api::Error::TooManyRequests)
+        };
+        let result = delayed.retry(&clock, 100, attempt).now_or_never().unwrap();
+        (result.is_ok(), clock.now() - start)
+    }
+
+    #[test]
+    fn proposal_outlasts_a_short_overload_but_not_a_long_one() {
+        let delayed = Delayed::default();
+        let (is_accepted, delay) = propose(&delayed, MAX_DELAY / 2);
+        assert!(is_accepted && delay <= MAX_DELAY / 2 + MAX_PAUSE);
+        let (is_accepted, delay) = propose(&delayed, 2 * MAX_DELAY);
+        assert!(!is_accepted && (MAX_DELAY..=MAX_DELAY + MAX_PAUSE).contains(&delay));
+        assert_eq!(delayed.bytes.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn proposal_is_rejected_at_once_when_too_many_are_delayed() {
+        let bytes = AtomicUsize::new(MAX_DELAYED_BYTES);
+        assert_eq!(
+            propose(&Delayed { bytes }, FIRST_PAUSE),
+            (false, Duration::ZERO)
+        );
+    }
+}

@@ -9,7 +9,16 @@ use crate::propose::waiter::{Slot, Wait, WakeBatch};
 /// The result of waiting until everything that was committed when a read began is applied locally.
 pub type ReadOutcome = Result<(), api::Error>;
 
-type Waiters = Vec<Arc<Slot<ReadOutcome>>>;
+/// What a reader waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaits {
+    /// The read index is known.
+    Confirmation,
+    /// The read index is applied locally.
+    Apply,
+}
+
+type Waiters = Vec<(Arc<Slot<ReadOutcome>>, Awaits)>;
 
 /// Linearizable reads that wait for their read index or for the apply thread to reach it.
 ///
@@ -43,14 +52,14 @@ impl PendingReads {
     }
 
     /// Joins the next round; the second value says whether this reader must start it.
-    pub fn join(&self, now: Instant) -> (Wait<ReadOutcome>, StartRound) {
+    pub fn join(&self, awaits: Awaits, now: Instant) -> (Wait<ReadOutcome>, StartRound) {
         let (slot, wait) = Slot::new();
         let mut state = self.lock();
         if let Some(error) = &state.closed {
             slot.complete(Err(error.clone()), &mut WakeBatch::default());
             return (wait, None);
         }
-        state.next.push(slot);
+        state.next.push((slot, awaits));
         let start = state.begin_round(now);
         (wait, start)
     }
@@ -70,7 +79,11 @@ impl PendingReads {
             slot.complete(Err(error.clone()), &mut WakeBatch::default());
             return Some(wait);
         }
-        state.confirmed.entry(index).or_default().push(slot);
+        state
+            .confirmed
+            .entry(index)
+            .or_default()
+            .push((slot, Awaits::Apply));
         Some(wait)
     }
 
@@ -88,18 +101,22 @@ impl PendingReads {
     ) -> StartRound {
         let mut wakes = WakeBatch::default();
         let mut state = self.lock();
-        let waiters = match state.round.take() {
+        let mut waiters = match state.round.take() {
             Some((current, _, waiters)) if current == number => waiters,
             other => {
                 state.round = other;
                 return None;
             }
         };
-        if applied() >= index {
-            for slot in waiters {
+        let is_applied = applied() >= index;
+        waiters.retain(|(slot, awaits)| {
+            let is_done = is_applied || *awaits == Awaits::Confirmation;
+            if is_done {
                 slot.complete(Ok(()), &mut wakes);
             }
-        } else {
+            !is_done
+        });
+        if !waiters.is_empty() {
             state.confirmed.entry(index).or_default().extend(waiters);
         }
         state.begin_round(now)
@@ -117,7 +134,7 @@ impl PendingReads {
         let mut state = self.lock();
         match state.round.take() {
             Some((current, _, waiters)) if number.is_none_or(|n| n == current) => {
-                for slot in waiters {
+                for (slot, _) in waiters {
                     slot.complete(Err(error.clone()), &mut wakes);
                 }
                 state.begin_round(now)
@@ -136,7 +153,7 @@ impl PendingReads {
             if *first.key() > applied {
                 break;
             }
-            for slot in first.remove() {
+            for (slot, _) in first.remove() {
                 slot.complete(Ok(()), wakes);
             }
         }
@@ -165,7 +182,7 @@ impl PendingReads {
             .unwrap_or_default();
         let next = std::mem::take(&mut state.next);
         let confirmed = std::mem::take(&mut state.confirmed);
-        for slot in round
+        for (slot, _) in round
             .into_iter()
             .chain(next)
             .chain(confirmed.into_values().flatten())
@@ -211,7 +228,7 @@ mod tests {
     fn an_index_applied_while_its_round_is_confirmed_wakes_the_readers() {
         block_on(async {
             let reads = PendingReads::default();
-            let (wait, round) = reads.join(Instant::now());
+            let (wait, round) = reads.join(Awaits::Apply, Instant::now());
             // The apply thread reaches the index just before the confirmation takes the lock, and
             // finds no readers.
             let applied = Cell::new(9);
@@ -227,7 +244,7 @@ mod tests {
     fn readers_wait_until_their_index_is_applied_and_not_for_more() {
         block_on(async {
             let reads = PendingReads::default();
-            let (wait, round) = reads.join(Instant::now());
+            let (wait, round) = reads.join(Awaits::Apply, Instant::now());
             let later = reads.wait_applied(11, || 9).unwrap();
             reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
             let mut wakes = WakeBatch::default();
@@ -244,12 +261,20 @@ mod tests {
     }
 
     #[test]
+    fn confirmation_does_not_wait_for_apply() {
+        let reads = PendingReads::default();
+        let (wait, round) = reads.join(Awaits::Confirmation, Instant::now());
+        reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
+        assert!(block_on(with_timeout(wait)).is_ok());
+    }
+
+    #[test]
     fn readers_arriving_during_a_round_share_the_next_one() {
         block_on(async {
             let reads = PendingReads::default();
-            let (first, one) = reads.join(Instant::now());
-            let (second, none) = reads.join(Instant::now());
-            let (third, none_either) = reads.join(Instant::now());
+            let (first, one) = reads.join(Awaits::Apply, Instant::now());
+            let (second, none) = reads.join(Awaits::Apply, Instant::now());
+            let (third, none_either) = reads.join(Awaits::Apply, Instant::now());
             assert_eq!((one, none, none_either), (Some(1), None, None));
             let next = reads.round_confirmed(1, 5, || 5, Instant::now());
             assert_eq!(next, Some(2));
@@ -265,8 +290,8 @@ mod tests {
     fn expired_round_fails_its_readers_and_starts_the_next() {
         block_on(async {
             let (reads, begin) = (PendingReads::default(), Instant::now());
-            let (wait, _) = reads.join(begin);
-            let (_next, _) = reads.join(begin);
+            let (wait, _) = reads.join(Awaits::Apply, begin);
+            let (_next, _) = reads.join(Awaits::Apply, begin);
             let limit = Duration::from_secs(7);
             assert_eq!(reads.expire(begin + limit / 2, limit), None);
             assert_eq!(reads.expire(begin + limit, limit), Some(2));
@@ -278,9 +303,9 @@ mod tests {
     fn reads_fail_after_stop() {
         block_on(async {
             let reads = PendingReads::default();
-            let (before, _) = reads.join(Instant::now());
+            let (before, _) = reads.join(Awaits::Apply, Instant::now());
             reads.fail_all(&api::Error::Stopped);
-            let (after, round) = reads.join(Instant::now());
+            let (after, round) = reads.join(Awaits::Apply, Instant::now());
             assert_eq!(round, None);
             let applied = reads.wait_applied(5, || 4).unwrap();
             for wait in [before, after, applied] {

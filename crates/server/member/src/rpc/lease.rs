@@ -66,7 +66,9 @@ impl Lease for Member {
         loop {
             let renewed = match self.leader_urls() {
                 Some(urls) => self.renew_at_leader(&urls, id).await,
-                None if self.confirm_leadership().await => self.renew_locally(id).await?,
+                None if self.confirm_leadership_for_renewal().await => {
+                    self.renew_locally(id).await?
+                }
                 None => None,
             };
             match renewed {
@@ -214,7 +216,7 @@ impl Member {
     /// Renews a lease for a peer that considers this member the leader.
     pub(crate) async fn renew_for_peer(&self, id: i64) -> Result<i64, api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
-        while self.confirm_leadership().await {
+        while self.confirm_leadership_for_renewal().await {
             match self.renew_locally(id).await? {
                 Some(0) => return Err(api::Error::LeaseNotFound),
                 Some(ttl) => return Ok(ttl),

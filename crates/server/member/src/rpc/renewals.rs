@@ -5,6 +5,7 @@
 //! the leases that need no waiting, so that no lease delays another. Every other outcome, including
 //! a leader without this route, leaves the renewal to etcd's protocol.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,12 +19,14 @@ const MAX_BATCH_RENEWALS: usize = 4096;
 /// How long renewals are forwarded one by one after a batch has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A follower's renewals that wait to be forwarded.
+/// The state that a member's renewals share.
 #[derive(Debug, Default)]
 pub(crate) struct Renewals {
     queue: Mutex<Queue>,
-    /// Held by the caller that sends a batch.
-    sender: tokio::sync::Mutex<()>,
+    /// On a leader, the applied index below which renewals do not wait for apply.
+    pub skip_wait_until: AtomicU64,
+    /// Signals the first renewal of a batch.
+    queued: tokio::sync::Notify,
 }
 
 #[derive(Debug, Default)]
@@ -49,7 +52,7 @@ impl Batch {
 
 impl Drop for Batch {
     fn drop(&mut self) {
-        // The client of the sending caller has canceled.
+        // The batch has failed, or there is no leader to send it to.
         self.complete(&[]);
     }
 }
@@ -64,26 +67,30 @@ impl Member {
     /// Renews a lease at the leader as part of a batch. Returns `None` if the caller must forward the
     /// renewal on its own.
     pub(crate) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
-        let mut renewed = {
+        let renewed = {
             let mut queue = self.renewals.queue();
             let is_paused = |failed_at| self.runtime.since(failed_at) < RETRY_INTERVAL;
-            if queue.failed_at.is_some_and(is_paused) {
+            let is_full = queue.waiting.0.len() >= MAX_BATCH_RENEWALS;
+            if is_full || queue.failed_at.is_some_and(is_paused) || self.is_stopping() {
                 return None;
             }
-            if queue.waiting.0.len() >= MAX_BATCH_RENEWALS {
-                // Canceled callers may have filled the queue, and they would never send it.
-                queue.waiting.complete(&[]);
+            if queue.waiting.0.is_empty() {
+                self.renewals.queued.notify_one();
             }
             let (slot, renewed) = Slot::new();
             queue.waiting.0.push((id, slot));
             renewed
         };
-        tokio::select! {
-            biased;
-            ttl = &mut renewed => return ttl,
-            _sender = self.renewals.sender.lock() => self.send_renewals().await,
-        }
         renewed.await
+    }
+
+    /// Sends the batches. This is a task of its own, because a call is not polled while its client
+    /// does not read, and would then hold up the renewals of all other clients.
+    pub(crate) async fn forward_renewals(self: Arc<Self>) {
+        loop {
+            self.renewals.queued.notified().await;
+            self.send_renewals().await;
+        }
     }
 
     async fn send_renewals(&self) {
@@ -111,7 +118,7 @@ impl Member {
         // etcd's failpoints delay single renewals.
         let may_sleep = failpoint::may_sleep!(beforeServeHTTPLeaseRenew)
             || failpoint::may_sleep!(beforeCheckpointInLeaseRenew);
-        if may_sleep || !self.confirm_leadership().await {
+        if may_sleep || !self.confirm_leadership_for_renewal().await {
             return vec![0; ids.len()];
         }
         let (mut lessor, now) = (self.lessor(), self.now());

@@ -62,6 +62,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(expire_requests);
     member.spawn(run_internal_proposals);
     member.spawn(expire_leases);
+    member.spawn(Member::forward_renewals);
     member.spawn(sweep_tokens);
     member.spawn(evict_cold_values);
     crate::tasks::versions::start(member, config.downgrade_check_time);

@@ -140,12 +140,12 @@ async fn accepted<T>(call: impl Future<Output = Result<T, Status>>) -> bool {
 async fn lagging_member_delays_proposals_before_it_rejects_them() {
     // The election timeout raises the request timeout to 25 seconds.
     let args = ["--max-txn-ops=1000000", "--election-timeout=10000"];
-    let builder = Server::builder(&own::etcd()).args(&args);
+    let builder = Server::builder(own::etcd()).args(&args);
     let server = tokio::task::block_in_place(|| builder.start()).unwrap();
     let mut clients = Clients::new(&server.url());
     fill(&mut clients).await;
-    let lease = pb::LeaseGrantRequest { ttl: 600, id: 7 };
-    clients.lease.lease_grant(lease).await.unwrap();
+    clients.grant(6, 600).await.unwrap();
+    clients.grant(7, 600).await.unwrap();
     let mut blocked = None;
     for _ in 0..5 {
         let times = calibrate_sorts(&mut clients).await;
@@ -173,10 +173,22 @@ async fn lagging_member_delays_proposals_before_it_rejects_them() {
     };
     clients.kv.range(read).await.unwrap();
     let lease = pb::LeaseGrantRequest { ttl: 600, id: 8 };
-    tokio::join!(
-        accepted(clients.kv.put(put("late"))),
-        accepted(clients.lease.lease_grant(lease)),
-    );
+    let mut other = clients.clone();
+    let late = tokio::spawn(async move {
+        let put = accepted(other.kv.put(put("late")));
+        tokio::join!(put, accepted(other.lease.lease_grant(lease)))
+    });
+    // A renewal does not wait for apply.
+    let renewer = client::Client::new(client::Config::new([server.endpoint()]))
+        .await
+        .unwrap();
+    let mut stream = renewer.lease_keep_alive_stream().await.unwrap();
+    stream
+        .send(&pb::LeaseKeepAliveRequest { id: 6 })
+        .await
+        .unwrap();
+    assert_eq!(stream.message().await.unwrap().unwrap().ttl, 600);
+    late.await.unwrap();
 
     let recovered = async { while !accepted(clients.kv.put(put("late"))).await {} };
     tokio::time::timeout(wait::TIMEOUT, recovered)
