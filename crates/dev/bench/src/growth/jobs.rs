@@ -77,7 +77,7 @@ static WATCHERS: &[Probe] = &[
         p.watcher.watch(population::watch_request(0)).await?
     }),
     probe!(job "all: one event for each", |p| {
-        database::put_all(&p.client, p.size, 0, |i| put(database::key(PREFIX, i), "")).await?
+        database::put_all(&p.client, p.size, 0, |i| put(database::key(PREFIX, i), "")).await?;
     }),
 ];
 

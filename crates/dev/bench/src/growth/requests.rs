@@ -46,7 +46,7 @@ pub(super) static ALL: &[Probe] = &[
     probe!(request "lock and unlock", |p| {
         let session = Session::new(&p.client, population::LEASE_TTL_SECONDS).await?;
         session.lock("lock").await?.unlock().await?;
-        session.close().await?
+        session.close().await?;
     }),
     probe!(request "status", |p| p.admin.status(pb::StatusRequest {}).await?),
     probe!(request "member list", |p| p.admin.member_list(pb::MemberListRequest::default()).await?),

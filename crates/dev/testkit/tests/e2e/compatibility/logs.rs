@@ -74,7 +74,7 @@ fn assert_same(ours: &[Line], real: &[Line], known: &[&str]) {
 }
 
 /// Startup and shutdown messages that are known to differ.
-const KNOWN_DIFFERENCES: [&str; 13] = [
+const KNOWN_DIFFERENCES: [&str; 14] = [
     // Logged by etcd's libraries.
     "Opening db file",
     "Opening bbolt db",
@@ -84,6 +84,8 @@ const KNOWN_DIFFERENCES: [&str; 13] = [
     // Each of etcd's listeners exits with an error.
     "setting up serving from embedded etcd failed.",
     "insecure grpc server due to error",
+    // etcd has no memory budget.
+    "sized caches and buffers",
     // Stele has no separate monitors to stop.
     "server has stopped; stopping",
     // A single voter sends no messages to itself.
