@@ -119,18 +119,22 @@ fn rewrite(
     };
     failpoint::pass!(defragBeforeCopy);
     failpoint::fail!(defragdbFail => |error| Error::io(path, error));
-    while copy.step()? {
+    let check = |copied| {
         check_alive(shared)?;
-        if !on_progress(copy.copied) {
+        if !on_progress(copied) {
             return Err(Error::Rewrite("the operation was canceled"));
         }
-        check_free_space(shared, path, 0)?;
+        check_free_space(shared, path, 0)
+    };
+    while copy.step()? {
+        check(copy.copied)?;
     }
+    check_alive(shared)?;
     for _ in 0..MAX_CATCH_UP_PASSES {
-        check_alive(shared)?;
         if copy.catch_up()? <= MAX_FINAL_STALE_KEYS {
             break;
         }
+        check(copy.copied)?;
     }
     copy.switch_files(path)
 }

@@ -214,6 +214,12 @@ impl Backend {
         self.shared.in_use()
     }
 
+    /// Frees the pages of readers that have finished since the last commit, which otherwise count as
+    /// in use until the next one. Does nothing while a commit is running.
+    pub fn reclaim(&self) {
+        self.shared.try_reclaim();
+    }
+
     /// Returns the highest [`Backend::size_in_use`] since the last call.
     pub fn take_peak_in_use(&self) -> u64 {
         self.shared.take_peak_in_use()

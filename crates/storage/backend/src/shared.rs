@@ -124,6 +124,13 @@ impl BackendState {
         self.peak_in_use.fetch_max(in_use, Ordering::Relaxed);
     }
 
+    pub fn try_reclaim(&self) {
+        if let Ok(store) = self.store.try_lock() {
+            store.db.reclaim();
+            self.refresh_sizes(&store.db);
+        }
+    }
+
     pub fn take_peak_in_use(&self) -> u64 {
         self.peak_in_use.swap(self.in_use(), Ordering::Relaxed)
     }

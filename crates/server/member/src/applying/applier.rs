@@ -186,6 +186,7 @@ impl Applier {
         // A database that is ahead of its log may already contain the snapshot.
         if self.machine.position().index < metadata.index {
             self.replace_database(snapshot)?;
+            self.member.space.on_restore();
         }
         self.conf_state = metadata.conf_state.clone();
         let index = self.machine.position().index;

@@ -76,7 +76,7 @@ impl Maintenance for Member {
             Arc::clone(&self.serving),
             self.limits.stop_serving_on_defrag,
         );
-        let throttle_budget = self.throttle_budget(deadline);
+        let (space, throttle_budget) = (Arc::clone(&self.space), self.throttle_budget(deadline));
         // The cleanup runs on the thread too, because the client may disconnect before the end.
         let work = move || {
             if stop_serving {
@@ -88,14 +88,14 @@ impl Maintenance for Member {
                 );
                 serving.set_suspended(true);
             }
-            metrics.disk.defrag_inflight.set(1);
             // Do not throttle while the member reports NOT_SERVING, so that it serves again sooner.
-            let result = if stop_serving {
-                backend.defrag()
-            } else {
-                backend.defrag_throttled(throttle_budget)
-            };
-            metrics.disk.defrag_inflight.set(0);
+            let result = space.defragment(&metrics, || {
+                if stop_serving {
+                    backend.defrag()
+                } else {
+                    backend.defrag_throttled(throttle_budget)
+                }
+            });
             match &result {
                 Ok(()) => tracing::info!("finished defragment"),
                 Err(error) => tracing::warn!(%error, "failed to defragment"),

@@ -122,11 +122,7 @@ impl Member {
             "current-db-size" = human_bytes(size),
             "finished automatic defragmentation"
         );
-        let mut state = self.space.state();
-        state.rewritten_after = Some(compactions);
-        // A peak above the new size would hide the growth from here on.
-        self.backend.take_peak_in_use();
-        state.peaks.forget(size);
+        self.space.state().last_rewrite = Some((compactions, size));
     }
 
     fn back_off(&self, failures: u32, error: &str) {
@@ -176,15 +172,17 @@ impl Member {
         let length = self.backend.size_in_use();
         self.check_disk(length)?;
         let throttle = RefCell::new(self.backend.throttle(length, self.throttle_budget(None)));
-        self.metrics.disk.defrag_inflight.set(1);
-        let result = self.backend.defrag_while(&|copied| {
+        let continues = |copied| {
             throttle.borrow_mut().on_progress(copied);
             if let Err(reason) = self.check_disk(0) {
                 abort.get_or_init(|| reason);
+            } else if self.space.state().defrags > 1 {
+                abort.get_or_init(|| "a manual defragmentation is waiting".to_owned());
             }
             abort.get().is_none() && !self.is_stopping()
-        });
-        self.metrics.disk.defrag_inflight.set(0);
+        };
+        let copy = || self.backend.defrag_while(&continues);
+        let result = self.space.defragment(&self.metrics, copy);
         result.map_err(|error| abort.get().cloned().unwrap_or_else(|| error.to_string()))
     }
 

@@ -49,14 +49,16 @@ pub(super) async fn run(member: Arc<Member>) {
     // The checks since the last logged warning, and the time that was left then.
     let mut logged: Option<(usize, Duration)> = None;
     while !member.is_stopping() {
-        // Replaying the log or installing a snapshot is not growth.
-        if !member.serving.is_published() {
-            samples.clear();
-        }
         if samples.len() > AVERAGED_INTERVALS {
             samples.pop_front();
         }
-        samples.push_back(member.sample_space());
+        let (is_published, sample) = (member.serving.is_published(), member.sample_space());
+        // Replaying the log or installing a snapshot is not growth.
+        if std::mem::take(&mut member.space.state().is_replaced) || !is_published {
+            samples.clear();
+        } else {
+            samples.push_back(sample);
+        }
         let warning = member.forecast(&samples).await;
         let seconds = warning.as_ref().map_or(0, |w| w.time_left.as_secs().max(1));
         member.metrics.own.quota_forecast.set(seconds as i64);
@@ -76,6 +78,8 @@ pub(super) async fn run(member: Arc<Member>) {
 
 impl Member {
     fn sample_space(&self) -> Sample {
+        // During NOSPACE, no commit may come that would do this.
+        self.backend.reclaim();
         let (space, at) = (&self.space, self.runtime.now());
         let (interval, in_use) = (space.policy.interval, self.backend.size_in_use());
         space.state().peaks.tick(at, interval, in_use);

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use backend::Backend;
 use config::Config;
+use metrics::Metrics;
 use transport::SpaceReport;
 
 pub use growth::GrowthWarning;
@@ -76,8 +77,12 @@ struct State {
     turn: Turn,
     /// No attempt is made before this time, because the last one failed.
     backoff_until: Option<Instant>,
-    /// The number of compactions before the last automatic defragmentation.
-    rewritten_after: Option<u64>,
+    /// The number of compactions before the last automatic defragmentation, and the size after it.
+    last_rewrite: Option<(u64, u64)>,
+    /// Number of defragmentations that are running or waiting, manual ones included.
+    defrags: u32,
+    /// Whether a snapshot was installed since the last growth sample.
+    is_replaced: bool,
     warning: Option<GrowthWarning>,
 }
 
@@ -87,7 +92,9 @@ impl Space {
             peaks: Peaks::new(backend.size()),
             turn: Turn::Idle,
             backoff_until: None,
-            rewritten_after: None,
+            last_rewrite: None,
+            defrags: 0,
+            is_replaced: false,
             warning: None,
         };
         Self {
@@ -106,6 +113,34 @@ impl Space {
         let peaks = &mut self.state().peaks;
         peaks.observe(self.backend.take_peak_in_use());
         peaks.on_compaction(self.backend.size_in_use());
+    }
+
+    /// Records that a snapshot from the leader has replaced the database.
+    pub fn on_restore(&self) {
+        let mut state = self.state();
+        (state.is_replaced, state.last_rewrite) = (true, None);
+    }
+
+    /// Runs a manual or automatic defragmentation, and shows it to peers and in the metrics.
+    pub fn defragment(
+        &self,
+        metrics: &Metrics,
+        work: impl FnOnce() -> Result<(), backend::Error>,
+    ) -> Result<(), backend::Error> {
+        let count = |change: i32| {
+            let mut state = self.state();
+            state.defrags = state.defrags.saturating_add_signed(change);
+            metrics.disk.defrag_inflight.set((state.defrags > 0).into());
+        };
+        count(1);
+        let result = work();
+        if result.is_ok() {
+            // A peak above the new size would hide the growth from here on.
+            self.backend.take_peak_in_use();
+            self.state().peaks.forget(self.backend.size());
+        }
+        count(-1);
+        result
     }
 
     /// Returns the highest use of the database over the last few compactions.
@@ -180,9 +215,12 @@ impl Member {
         let clears_alarm = self.alarms.no_space()
             && !is_safely_below(size, quota)
             && is_safely_below(self.backend.size_in_use(), quota);
-        // A second rewrite gains nothing unless a compaction has freed pages since the first.
-        (clears_alarm || space.policy.is_oversized(size, needed))
-            && state.rewritten_after != Some(state.peaks.compactions())
+        // A second rewrite gains nothing unless a compaction has freed pages, or the file has grown.
+        let is_unchanged = state.last_rewrite.is_some_and(|(compactions, rewritten)| {
+            compactions == state.peaks.compactions()
+                && size < rewritten.saturating_add(space.policy.min_gain_bytes)
+        });
+        (clears_alarm || space.policy.is_oversized(size, needed)) && !is_unchanged
     }
 
     fn is_corrupt(&self) -> bool {
@@ -190,6 +228,6 @@ impl Member {
     }
 
     fn is_defragmenting(&self) -> bool {
-        self.metrics.disk.defrag_inflight.get() > 0
+        self.space.state().defrags > 0
     }
 }

@@ -18,6 +18,8 @@ use crate::Member;
 
 /// How many of a follower's check intervals the leader waits for it to become due as well.
 const FOLLOWER_GRACE_INTERVALS: u32 = 2;
+/// How long the leader waits for a follower's compaction, which may have failed.
+const MAX_COMPACTION_WAIT: Duration = Duration::from_mins(30);
 
 /// How far a member is in its turn to defragment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,8 @@ impl Member {
         let mut reports = Vec::new();
         for (peer, result) in peers.iter().zip(results) {
             match result {
+                // A learner may never get its turn, so the leader does not wait for it to be done.
+                Ok(Some(report)) if peer.is_learner && !report.has_turn => {}
                 Ok(report) => reports.extend(report),
                 Err(_) if peer.is_learner => {}
                 Err(reason) => {
@@ -129,7 +133,8 @@ fn precedes_leader(
     let grace =
         Duration::from_millis(peer.interval_millis).saturating_mul(FOLLOWER_GRACE_INTERVALS);
     let may_become_due = waited < grace && policy.is_oversized(peer.size, peer.in_use);
-    let is_compacting = peer.interval_millis > 0 && peer.compacted < compacted;
+    let is_compacting =
+        peer.interval_millis > 0 && peer.compacted < compacted && waited < MAX_COMPACTION_WAIT;
     peer.is_due || may_become_due || is_compacting
 }
 
@@ -170,6 +175,11 @@ mod tests {
             },
             1000
         ));
+        let never_compacted = SpaceReport {
+            compacted: 6,
+            ..done
+        };
+        assert!(!waits(never_compacted, MAX_COMPACTION_WAIT.as_secs()));
         let oversized = SpaceReport { in_use: 10, ..done };
         assert!(waits(oversized, 19));
         assert!(!waits(oversized, 20), "it may be backing off");

@@ -47,6 +47,10 @@ impl Relay for Service {
                 let response = self.forward(info, request).await;
                 response.and_then(|response| self.time_to_live(&response))
             }
+            // The responses would show the keys of all namespaces.
+            Method::Top | Method::Usage if !self.namespace.is_empty() => Err(
+                Status::unimplemented("grpc-proxy does not serve this call with --namespace"),
+            ),
             Method::MemberList => match self.registry.members() {
                 Some(members) => Ok(members.encode_to_vec().into()),
                 None => self.forward(info, request).await,

@@ -159,8 +159,8 @@ async fn nospace_stays_until_the_etcd_member_has_room_too() {
     let [etcd, first, second] = &cluster.servers[..] else {
         unreachable!()
     };
-    // Each member checks its own size when it applies a put, so stay clear of the quota.
-    assert!(fill(first, "/jobs/", 38).await);
+    // This fills 90% of the quota. The holes in etcd's file may raise the alarm already.
+    fill(first, "/jobs/", 38).await;
     cluster.assert_same_history().await;
     for server in [etcd, first, second] {
         Clients::new(&server.url()).flush_to_disk().await.unwrap();
