@@ -262,10 +262,12 @@ mod tests {
 
     #[test]
     fn confirmation_does_not_wait_for_apply() {
-        let reads = PendingReads::default();
-        let (wait, round) = reads.join(Awaits::Confirmation, Instant::now());
-        reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
-        assert!(block_on(with_timeout(wait)).is_ok());
+        block_on(async {
+            let reads = PendingReads::default();
+            let (wait, round) = reads.join(Awaits::Confirmation, Instant::now());
+            reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
+            assert!(with_timeout(wait).await.is_ok());
+        });
     }
 
     #[test]
