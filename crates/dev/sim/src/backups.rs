@@ -184,6 +184,11 @@ impl World {
                 }
             }
         }
+        // A writer leaves a history that is more than an hour ahead of its clock.
+        let shifts = self.hosts.iter().map(|host| host.clocks.wall_shifts);
+        if shifts.sum::<Duration>() > Duration::from_hours(1) {
+            return Ok(());
+        }
         // The cluster never went back, so every later history is due to an unannounced or lost ID.
         let forked = histories.iter().filter_map(|history| history.tips().pop());
         for tip in forked {

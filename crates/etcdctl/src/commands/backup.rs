@@ -12,6 +12,9 @@ use crate::print::{Fields, Lines, Printable};
 use crate::{Ctl, online};
 
 const FULL: Flag<bool> = Flag::switch("full", "make a full copy, not only an increment");
+/// The hint for scripts that were written for the `backup` command of etcd 2.
+const HINT: &str = "`backup` takes `status` or `now`. For a file use `etcdctl snapshot save FILE`, or `etcdutl backup` for a \
+                    member with v2 keys";
 
 pub(super) fn command() -> Command {
     let status = Command::new("status", "Shows the state of the continuous backups");
@@ -25,6 +28,10 @@ pub(super) fn command() -> Command {
             "Manages the continuous backups of members that run with --backup-url. For a single file use `etcdctl snapshot \
              save FILE`, and for a stopped member with v2 keys `etcdutl backup`.",
         )
+        // Printing the help and exiting with 0 would let a script believe that it has a backup.
+        .run(|_| Err(Failure::error(HINT)))
+        // The command's own name is on every command line, so any unknown flag prints the hint.
+        .retired("backup", HINT)
         .command(status.exactly(0).run(online(show_status)))
         .command(now.flag(&FULL).exactly(0).run(online(back_up)))
 }

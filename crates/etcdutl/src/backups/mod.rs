@@ -119,11 +119,39 @@ impl<'i> Backups<'i> {
         )))
     }
 
-    /// Returns the moment of the history at position `at` that `target` selects.
-    pub fn moment(&self, at: usize, target: Target) -> Result<Moment, Error> {
+    /// Returns the moment of the history at position `at` that `target` selects, and warns if it
+    /// is not exact.
+    pub fn moment(&mut self, at: usize, target: Target) -> Result<Moment, Error> {
         let line = self.line(&self.histories[at])?;
         check_time(&line, target)?;
-        Ok(self.find_moment(at, &line, target)?)
+        let found = self.find_moment(at, &line, target);
+        let moment = found.or_else(|error| self.avoid(at, target, error))?;
+        warn_if_inexact(&moment);
+        Ok(moment)
+    }
+
+    /// Returns the moment of `target` without the corrupt full copy that has caused `error`. Fails
+    /// with `error` if it has another cause, or no earlier full copy can stand in.
+    pub fn avoid(
+        &mut self,
+        at: usize,
+        target: Target,
+        error: backup::Error,
+    ) -> Result<Moment, Error> {
+        let mut last = error.clone();
+        while let Some(object) = last.damaged_object()
+            && self.histories[at].exclude_full_copy(object)
+        {
+            match self.find_moment(at, &self.line(&self.histories[at])?, target) {
+                Ok(moment) => {
+                    tracing::warn!(%error, "reading an earlier full copy instead");
+                    return Ok(moment);
+                }
+                Err(backup::Error::Cancelled) => return Err(Error::Interrupted),
+                Err(next) => last = next,
+            }
+        }
+        Err(error.into())
     }
 
     fn find_moment(&self, at: usize, line: &Line, target: Target) -> Result<Moment, backup::Error> {
@@ -175,6 +203,27 @@ fn parse_choice(text: &str) -> Result<(Option<Id>, Option<Id>), Error> {
         Some((history, branch)) => Ok((parse(history)?, parse(branch)?)),
         None if text.is_empty() => Ok((None, None)),
         None => Ok((parse(text)?, None)),
+    }
+}
+
+fn warn_if_inexact(moment: &Moment) {
+    if let Some(last) = moment.may_lack_until {
+        tracing::warn!(
+            revision = moment.revision,
+            "as-of" = format_time(moment.time),
+            "undated-until-revision" = last,
+            "undated-until-time" = format_time(moment.manifest().time),
+            "the state at the requested time is unknown, so an earlier one is used: the writing member was down or behind, \
+             and did not record when the following revisions were created. Select one of them by its number"
+        );
+    }
+    if moment.is_approximate {
+        tracing::warn!(
+            revision = moment.revision,
+            "exact-from-revision" = moment.manifest().exact_from,
+            "the writing member restarted around this moment: the keys are those of this revision, the leases are derived \
+             from them, and the users are those of the previous backup"
+        );
     }
 }
 

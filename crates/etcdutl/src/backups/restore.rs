@@ -66,8 +66,12 @@ impl Backups<'_> {
     ) -> Result<Outcome, Error> {
         let at = self.select(&[target])?;
         let moment = self.moment(at, target)?;
-        if path.is_dir() {
-            return Err(Error::Other(format!("{} is a directory", path.display())));
+        // The final rename would replace a device or other special file.
+        if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+            return Err(Error::Other(format!(
+                "{} is not a regular file",
+                path.display()
+            )));
         }
         let (fs, mut name) = (disk::for_file(path), path.as_os_str().to_owned());
         name.push(".part");
@@ -165,14 +169,6 @@ impl Backups<'_> {
                 Err(error) => moment = self.avoid(at, moment.target(), error)?,
             }
         };
-        if moment.is_approximate {
-            tracing::warn!(
-                revision = moment.revision,
-                "exact-from-revision" = moment.manifest().exact_from,
-                "the writing member restarted around this moment: the keys are exact, the leases are derived from them, and \
-                 the users and times may be those of a few seconds earlier"
-            );
-        }
         let bump = match bump {
             Bump::By(bump) => bump,
             Bump::Automatic => {
@@ -185,20 +181,6 @@ impl Backups<'_> {
             restored,
             bump,
         })
-    }
-
-    /// Returns the same moment from an earlier full copy than the one that has caused `error`.
-    fn avoid(&mut self, at: usize, target: Target, error: backup::Error) -> Result<Moment, Error> {
-        let object = error.damaged_object();
-        if !object.is_some_and(|object| self.histories[at].exclude_full_copy(object)) {
-            return Err(error.into());
-        }
-        let line = self.line(&self.histories[at])?;
-        let Ok(moment) = self.find_moment(at, &line, target) else {
-            return Err(error.into());
-        };
-        tracing::warn!(%error, "restoring from an earlier full copy");
-        Ok(moment)
     }
 
     /// Returns the SHA-256 of the first `len` bytes of `file`.

@@ -12,7 +12,7 @@ use super::backups::{HISTORY, IDENTITY, is_json, print_json, source};
 use super::{interruptible, lock_timeout};
 use crate::Error;
 use crate::check::Survivor;
-use crate::recover::{BackupEnd, Method, Recovery};
+use crate::recover::{BackupEnd, Identity, Method, Recovery};
 
 const BACKUP: Flag<String> = Flag::text(
     "backup",
@@ -23,6 +23,16 @@ const WAL_DIR: Flag<Vec<String>> = Flag::list(
     "wal-dir",
     &[],
     "The WAL directory of each data directory, in the same order, if they are separate",
+);
+const NAME: Flag<String> = Flag::text(
+    "name",
+    "",
+    "Name of the first member of the recovered cluster, if its directory does not have it",
+);
+const PEER_URLS: Flag<Vec<String>> = Flag::list(
+    "initial-advertise-peer-urls",
+    &[],
+    "Peer URLs of the first member of the recovered cluster, if its directory does not have them",
 );
 const APPLY: Flag<bool> = Flag::switch(
     "apply",
@@ -38,6 +48,8 @@ pub(super) fn command() -> Command {
     .flag(&HISTORY)
     .flag(&IDENTITY)
     .flag(&WAL_DIR)
+    .flag(&NAME)
+    .flag(&PEER_URLS)
     .flag(&APPLY)
     .run(run)
 }
@@ -58,6 +70,10 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         (is_json(call)?, lock_timeout(call), call.flags.get(&APPLY));
     let backup =
         Some(source(call, &call.flags.get(&BACKUP))).filter(|source| !source.url.is_empty());
+    let identity = Identity {
+        name: call.flags.get(&NAME),
+        peer_urls: call.flags.get(&PEER_URLS),
+    };
     let (recovery, applied) = interruptible(|interrupt| {
         let survivors = dirs.iter().enumerate().map(|(at, dir)| {
             let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
@@ -65,7 +81,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         });
         let survivors = survivors.collect::<Result<Vec<_>, Error>>()?;
         let backup = backup.map(|source| BackupEnd::find(source, &survivors, interrupt));
-        let recovery = Recovery::assess(survivors, backup.transpose()?)?;
+        let recovery = Recovery::assess(survivors, backup.transpose()?, identity)?;
         let applies = wants_apply && recovery.method != Method::Restart;
         let kept = applies.then(|| recovery.apply(interrupt)).transpose()?;
         Ok((recovery, kept.map(|kept| Applied { kept })))
@@ -98,11 +114,11 @@ fn describe(survivor: &Survivor) -> String {
     };
     format!(
         "{dir}: member {}, revision {} at entry {}; committed up to entry {} of {}",
-        Hex(data.member_id),
+        Hex(survivor.member_id),
         data.revision,
         data.applied,
         data.committed,
-        data.last
+        survivor.last
     )
 }
 
@@ -149,11 +165,11 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
         let data = survivor.data.as_ref();
         json!({
             "path": survivor.dir.to_string_lossy(),
-            "member_id": data.map(|data| data.member_id),
+            "member_id": survivor.has_wal.then_some(survivor.member_id),
             "revision": data.map(|data| data.revision),
             "applied_index": data.map(|data| data.applied),
             "committed_index": data.map(|data| data.committed),
-            "last_index": data.map(|data| data.last),
+            "last_index": (survivor.has_wal || data.is_some()).then_some(survivor.last),
             "problems": survivor.problems,
         })
     };

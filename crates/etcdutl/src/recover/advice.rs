@@ -1,13 +1,13 @@
 //! The texts of a recovery: what is lost, and the commands that lead to a working cluster.
 
 use std::net::IpAddr;
-use std::path::Path;
 
 use backup::format_time;
 use go_compat::{Url, join_host_port, shell_word};
 use membership::Member;
 
-use super::apply::KEPT_SUFFIX;
+use super::identity::named;
+use super::keep::{self, path_word};
 use super::{Method, Recovery};
 use crate::check::Survivor;
 
@@ -28,10 +28,6 @@ fn step(text: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
         text: text.into(),
         commands: commands.into_iter().collect(),
     }
-}
-
-fn path_word(path: &Path) -> String {
-    shell_word(&path.components().as_path().to_string_lossy())
 }
 
 impl Recovery {
@@ -59,33 +55,31 @@ impl Recovery {
 
     /// Returns what the recovery loses.
     pub fn loss(&self) -> String {
+        if self.method == Method::Restart {
+            return "nothing".to_owned();
+        }
         let (index, _) = self.kept_by(self.method);
-        match (self.method, self.discarded_entries()) {
-            (Method::Restart, _) => "nothing".to_owned(),
-            (_, 0) => format!(
-                "nothing that these copies have, but any writes that the lost members took after entry {index}"
-            ),
-            (_, count) => format!(
-                "entries {} to {}, which may have been acknowledged but are uncommitted or unreadable here, and any later \
-                 writes that the lost members took",
+        let mut parts = Vec::new();
+        if let count @ 1.. = self.discarded_entries() {
+            parts.push(format!(
+                "entries {} to {}, which may have been acknowledged but are uncommitted or unreadable here",
                 index + 1,
                 index + count
-            ),
+            ));
         }
-    }
-
-    /// Returns the first member of the recovered cluster. Without a record, it has etcd's defaults.
-    pub(super) fn first_member(&self) -> Member {
-        let data = self.survivors[self.home()].data.as_ref();
-        data.and_then(|data| data.member()).map_or_else(
-            || Member {
-                name: "default".to_owned(),
-                peer_urls: vec!["http://localhost:2380".to_owned()],
-                client_urls: vec!["http://localhost:2379".to_owned()],
-                ..Member::default()
-            },
-            named,
-        )
+        let lacks_wal =
+            |survivor: &&Survivor| !survivor.has_wal && survivor.dir.join("member").exists();
+        parts.extend(self.survivors.iter().filter(lacks_wal).map(|survivor| {
+            format!(
+                "any later entries in the WAL of {}, which was not found (if it is elsewhere, pass --wal-dir)",
+                survivor.dir.display()
+            )
+        }));
+        let later = format!("any writes that the lost members took after entry {index}");
+        if parts.is_empty() {
+            return format!("nothing that these copies have, but {later}");
+        }
+        format!("{}, and {later}", parts.join(", "))
     }
 
     /// Returns the steps that remain. `is_applied` means that the first member's directory is
@@ -94,21 +88,25 @@ impl Recovery {
         if self.method == Method::Restart {
             let members = self
                 .intact()
-                .filter_map(|(survivor, data)| Some(start(survivor, &named(data.member()?))));
+                .filter_map(|(survivor, _)| Some(start(survivor, &self.member_of(survivor)?)));
             return vec![step(
                 "Start these members, each on its host and with its other usual flags.",
                 members,
             )];
         }
-        let (home, first) = (&self.survivors[self.home()], self.first_member());
+        let (home, known) = (&self.survivors[self.home()], self.first_member());
+        let first = known.clone().unwrap_or_else(|| Member {
+            name: "NAME".to_owned(),
+            peer_urls: vec!["PEER_URL".to_owned()],
+            ..Member::default()
+        });
         let mut steps = vec![step(
             "Make sure that no other member of the old cluster can start again.",
             [],
         )];
         let usual = "with its other usual flags";
         if matches!(self.method, Method::Force(_)) && !is_applied {
-            let copies = directories(home).map(|dir| format!("cp -a {dir} {dir}{KEPT_SUFFIX}"));
-            steps.push(step("Keep a copy.", copies));
+            steps.push(step("Keep a copy.", keep::copy(home)));
             steps.push(step(
                 format!("Start {} as a single-member cluster, {usual}. Remove --force-new-cluster before its next start.", first.name),
                 [format!("{} --force-new-cluster", start(home, &first))],
@@ -125,14 +123,18 @@ impl Recovery {
                 [start(home, &first)],
             ));
         }
-        steps.extend(self.additions(&first));
+        if known.is_some() {
+            steps.extend(self.additions(&first));
+        } else {
+            let text = "The files do not say which member this is. Run recover again with --name and \
+                        --initial-advertise-peer-urls to fill in NAME and PEER_URL, and to get the commands for the other members.";
+            steps.insert(0, step(text, []));
+        }
         steps
     }
 
     fn restore_commands(&self, home: &Survivor, first: &Member) -> Vec<String> {
-        let mut commands: Vec<String> = directories(home)
-            .map(|dir| format!("mv {dir} {dir}{KEPT_SUFFIX}"))
-            .collect();
+        let mut commands: Vec<String> = keep::move_aside(home).into_iter().collect();
         let restore = match self
             .backup
             .as_ref()
@@ -156,9 +158,9 @@ impl Recovery {
                 )
             }
             None => format!(
-                "etcdutl snapshot restore {}{KEPT_SUFFIX}/member/snap/db --skip-hash-check --bump-revision {DATABASE_BUMP} \
+                "etcdutl snapshot restore {}/member/snap/db --skip-hash-check --bump-revision {DATABASE_BUMP} \
                  --mark-compacted",
-                path_word(&home.dir)
+                path_word(&keep::place(home))
             ),
         };
         commands.push(format!(
@@ -177,23 +179,25 @@ impl Recovery {
 
     /// Returns one step for each other member.
     fn additions(&self, first: &Member) -> Vec<Step> {
-        let data = self
-            .survivors
-            .iter()
-            .filter_map(|survivor| survivor.data.as_ref());
-        let members = data
-            .max_by_key(|data| data.applied)
-            .map(|data| &data.members[..]);
-        let others = members
-            .unwrap_or_default()
-            .iter()
-            .filter(|member| member.peer_urls != first.peer_urls);
+        // A member that has got other URLs keeps its ID.
+        let is_first = |member: &Member| {
+            member.id == first.id
+                || member.name == first.name
+                || member
+                    .peer_urls
+                    .iter()
+                    .any(|url| first.peer_urls.contains(url))
+        };
+        let others = self.old_members().iter().filter(|member| !is_first(member));
+        let endpoints = match &first.client_urls[..] {
+            [] => "CLIENT_URL".to_owned(),
+            urls => shell_word(&urls.join(",")),
+        };
         let (mut cluster, mut steps) = (vec![first.clone()], Vec::new());
         for member in others.map(named) {
             cluster.push(member.clone());
             let add = format!(
-                "etcdctl --endpoints {} member add {} --peer-urls {}{}",
-                shell_word(&first.client_urls.join(",")),
+                "etcdctl --endpoints {endpoints} member add {} --peer-urls {}{}",
                 shell_word(&member.name),
                 shell_word(&member.peer_urls.join(",")),
                 if member.is_learner { " --learner" } else { "" }
@@ -215,30 +219,6 @@ impl Recovery {
         }
         steps
     }
-}
-
-/// Returns a member with a name that can be printed. One that has never started has none.
-fn named(member: &Member) -> Member {
-    let name: String = member.name.chars().filter(|c| !c.is_control()).collect();
-    Member {
-        name: if name.is_empty() {
-            format!("member-{:x}", member.id)
-        } else {
-            name
-        },
-        ..member.clone()
-    }
-}
-
-/// Returns a survivor's data directory and its WAL directory, if that lies elsewhere.
-fn directories(survivor: &Survivor) -> impl Iterator<Item = String> {
-    let wal_dir = survivor
-        .wal_dir
-        .iter()
-        .filter(|dir| !dir.starts_with(&survivor.dir));
-    std::iter::once(&survivor.dir)
-        .chain(wal_dir)
-        .map(|dir| path_word(dir))
 }
 
 pub(super) fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {
@@ -294,6 +274,7 @@ fn listen_urls(advertised: &[String]) -> String {
     let listen = |text: &String| match Url::parse(text) {
         Ok(url)
             if !url.is_unix()
+                && !url.hostname().is_empty()
                 && url.hostname() != "localhost"
                 && url.hostname().parse::<IpAddr>().is_err() =>
         {

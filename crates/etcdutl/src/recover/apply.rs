@@ -6,22 +6,20 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::etcdserverpb::Metadata;
 use api::raftpb::{Entry, EntryType, HardState};
 use backup::read::Leases;
 use backup::write::{MARKER_FILE, Marker};
 use disk::{Fs, OpenOptions};
-use membership::{Change, Membership, Replay, Settings, Version};
+use membership::{Change, Member, Membership, Replay, Settings};
 use prost::Message as _;
 
 use super::advice::{DATABASE_BUMP, initial_cluster};
-use super::{Method, Recovery, own_history};
+use super::{Method, Recovery, keep, own_history};
 use crate::backups::{Backups, Bump};
-use crate::files::{self, Database, Layout};
+use crate::check::Data;
+use crate::files::{self, Layout};
 use crate::{Error, Interrupt, Progress, Restore};
 
-/// The suffix of the directory that keeps the data from before a recovery.
-pub(super) const KEPT_SUFFIX: &str = ".before-recovery";
 /// The data directory in which the new `member` directory is built, inside the real one.
 const STAGING_DIR: &str = "recovering";
 /// The name of the finished `member` directory before the swap.
@@ -38,6 +36,12 @@ impl Recovery {
             let advice = "--apply cannot replace a separate WAL directory; run the commands that recover prints without it";
             return Err(Error::Other(advice.to_owned()));
         }
+        let Some(first) = self.first_member() else {
+            return Err(Error::Other(format!(
+                "{} does not say which member it belongs to; pass --name and --initial-advertise-peer-urls",
+                home.dir.display()
+            )));
+        };
         let (fs, old) = (
             disk::for_member(&home.dir, None),
             Layout::new(&home.dir, None),
@@ -55,11 +59,13 @@ impl Recovery {
                 finished.display()
             )));
         }
-        let built = self.build(&fs, &old, &staging, interrupt).and_then(|()| {
-            interrupt.check()?;
-            fs.rename(&staging.join("member"), &finished)
-                .map_err(Error::file("rename", &finished))
-        });
+        let built = self
+            .build(&fs, &old, &staging, &first, interrupt)
+            .and_then(|()| {
+                interrupt.check()?;
+                fs.rename(&staging.join("member"), &finished)
+                    .map_err(Error::file("rename", &finished))
+            });
         if let Err(error) = fs.remove_dir_all(&staging) {
             tracing::warn!(path = %staging.display(), %error, "failed to remove a staging directory");
         }
@@ -73,33 +79,34 @@ impl Recovery {
         fs: &Arc<dyn Fs>,
         old: &Layout,
         staging: &Path,
+        first: &Member,
         interrupt: &Interrupt,
     ) -> Result<(), Error> {
-        let first = self.first_member();
         let restore = Restore {
             snapshot: old.db(),
             data_dir: staging.to_path_buf(),
             wal_dir: None,
             name: first.name.clone(),
-            initial_cluster: initial_cluster([&first]),
+            initial_cluster: initial_cluster([first]),
             initial_cluster_token: self.token(),
             initial_advertise_peer_urls: first.peer_urls.join(","),
             skip_hash_check: true,
             initial_memory_map_size: 0,
             bump_revision: DATABASE_BUMP,
         };
-        match (self.method, &self.backup) {
-            (Method::Backup, Some(backup)) => {
+        let home = &self.survivors[self.home()];
+        match (self.method, &self.backup, &home.data) {
+            (Method::Backup, Some(backup), _) => {
                 let mut backups = Backups::open(&backup.source, interrupt)?;
                 backups.restore_data_dir(backup.target, Leases::Keep, &restore, Bump::Automatic)?;
             }
-            (Method::Database(_), _) => restore.run(interrupt)?,
-            (Method::Force(at), _) => {
+            (Method::Database(_), ..) => restore.run(interrupt)?,
+            (Method::Force(_), _, Some(data)) => {
                 let new = Layout::new(staging, None);
                 copy_files(fs.as_ref(), &old.snap, &new.snap, interrupt)?;
                 copy_files(fs.as_ref(), &old.wal, &new.wal, interrupt)?;
-                stand_alone(fs, &new)?;
-                if let Some(history) = own_history(&self.survivors[at]) {
+                stand_alone(fs, &new, data)?;
+                if let Some(history) = own_history(home) {
                     let path = staging.join("member").join(MARKER_FILE);
                     files::write_durably(
                         fs.as_ref(),
@@ -130,14 +137,7 @@ fn swap(fs: &dyn Fs, root: &Path, finished: &Path) -> Result<Option<PathBuf>, Er
             .map(|()| None)
             .map_err(Error::file("sync", root));
     }
-    let names = (1..u32::MAX).map(|number| match number {
-        1 => root.join(format!("member{KEPT_SUFFIX}")),
-        _ => root.join(format!("member{KEPT_SUFFIX}.{number}")),
-    });
-    let kept = names
-        .into_iter()
-        .find(|name| !fs.exists(name))
-        .unwrap_or_default();
+    let kept = keep::unused_name(&member);
     files::replace(fs, finished, &member, &kept).map(|()| Some(kept))
 }
 
@@ -176,11 +176,8 @@ fn copy_files(fs: &dyn Fs, from: &Path, to: &Path, interrupt: &Interrupt) -> Res
 
 /// Does to the WAL what a start with `--force-new-cluster` does: replaces the uncommitted entries
 /// by committed ones that remove all other members.
-fn stand_alone(fs: &Arc<dyn Fs>, layout: &Layout) -> Result<(), Error> {
-    let database = Database::open(Arc::clone(fs), &layout.db(), None)?;
-    let applied = backend::read_position(&database.tx)?
-        .unwrap_or_default()
-        .index;
+fn stand_alone(fs: &Arc<dyn Fs>, layout: &Layout, data: &Data) -> Result<(), Error> {
+    let (applied, stored) = (data.applied, &data.membership);
     let start = wal::valid_snapshots(fs.as_ref(), &layout.wal)?
         .pop()
         .unwrap_or_default();
@@ -193,16 +190,18 @@ fn stand_alone(fs: &Arc<dyn Fs>, layout: &Layout) -> Result<(), Error> {
         ..wal::Options::for_tools()
     };
     let (mut wal, log) = wal::Wal::open(Arc::clone(fs), &layout.wal, &start, options)?;
-    let other = |error: &dyn std::fmt::Display| Error::Other(error.to_string());
-    let metadata = Metadata::decode(&log.metadata[..]).map_err(|error| other(&error))?;
+    // A start repairs the stored membership before it replays the log, so this does too.
     let settings = Settings {
-        local_id: metadata.node_id,
-        cluster_id: metadata.cluster_id,
         max_learners: usize::MAX,
-        server_version: Version::RELEASE,
+        ..stored.settings()
     };
-    let mut replay =
-        Replay::after(&Membership::load(settings, &database).map_err(|error| other(&error))?);
+    let repaired = Membership::of(
+        settings,
+        stored.members().cloned(),
+        stored.removed(),
+        stored.version(),
+    );
+    let mut replay = Replay::after(&repaired);
     let commit = log.hard_state.commit.max(applied);
     let committed = log.entries.iter().filter(|entry| entry.index <= commit);
     committed
@@ -212,7 +211,7 @@ fn stand_alone(fs: &Arc<dyn Fs>, layout: &Layout) -> Result<(), Error> {
     let members = replay.finish();
     let local = members
         .local()
-        .ok_or_else(|| other(&"the member was removed from its cluster"))?;
+        .ok_or_else(|| Error::Other("the member was removed from its cluster".to_owned()))?;
     let promotion = local.is_learner.then_some(Change::Promote(local.id));
     let removals = members.members().filter(|member| member.id != local.id);
     let changes = promotion

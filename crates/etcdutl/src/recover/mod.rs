@@ -2,14 +2,15 @@
 
 mod advice;
 mod apply;
+mod identity;
+mod keep;
+mod origin;
 
-use std::collections::BTreeSet;
-
-use backup::write::{MARKER_FILE, Marker};
 use backup::{Id, Manifest, Target};
-use go_compat::Hex;
 
 pub use self::advice::Step;
+pub use self::identity::Identity;
+use self::origin::own_history;
 use crate::Error;
 use crate::backups::{Backups, Source};
 use crate::check::{Data, Survivor};
@@ -45,6 +46,8 @@ pub struct Recovery {
     pub survivors: Vec<Survivor>,
     /// The backup, if one was given.
     pub backup: Option<BackupEnd>,
+    /// What the operator has said about the first member of the recovered cluster.
+    pub identity: Identity,
     /// The best way to a working cluster.
     pub method: Method,
 }
@@ -99,34 +102,18 @@ impl BackupEnd {
     }
 }
 
-/// Returns the history that a directory's cluster has written to.
-fn own_history(survivor: &Survivor) -> Option<Id> {
-    let content = std::fs::read(survivor.dir.join("member").join(MARKER_FILE)).ok()?;
-    let marker = Marker::decode(&content)?;
-    // Otherwise it only names the history that the directory was restored from.
-    (marker.directory != 0).then_some(marker.lineage.history)
-}
-
 impl Recovery {
     /// Chooses the method that keeps the most entries.
-    pub fn assess(survivors: Vec<Survivor>, backup: Option<BackupEnd>) -> Result<Self, Error> {
-        let data = survivors
-            .iter()
-            .filter_map(|survivor| survivor.data.as_ref());
-        let clusters = data.map(|data| data.cluster_id).filter(|id| *id != 0);
-        let clusters: BTreeSet<u64> = clusters
-            .chain(backup.iter().map(|b| b.manifest.cluster.0))
-            .collect();
-        if clusters.len() > 1 {
-            let ids: Vec<String> = clusters.iter().map(|id| Hex(*id).to_string()).collect();
-            return Err(Error::Other(format!(
-                "the copies belong to different clusters: {}",
-                ids.join(", ")
-            )));
-        }
+    pub fn assess(
+        survivors: Vec<Survivor>,
+        backup: Option<BackupEnd>,
+        identity: Identity,
+    ) -> Result<Self, Error> {
+        origin::check_comparable(&survivors, backup.as_ref())?;
         let mut recovery = Self {
             survivors,
             backup,
+            identity,
             method: Method::Backup,
         };
         recovery.method = recovery.best_method().ok_or_else(|| {
@@ -142,6 +129,7 @@ impl Recovery {
                 "no directory has usable data; pass --backup, or restore a snapshot:{problems}"
             ))
         })?;
+        recovery.check_identity()?;
         Ok(recovery)
     }
 
@@ -177,7 +165,7 @@ impl Recovery {
             .chain(self.backup.as_ref().map(|_| Method::Backup))
             .max_by_key(rank);
         // A quorum has every committed entry, unless its directories are old copies.
-        let newest = self.intact().map(|(_, data)| data.last).max();
+        let newest = self.intact().map(|(survivor, _)| survivor.last).max();
         let is_complete = best.is_some_and(|best| newest >= Some(self.kept_by(best).0));
         if self.has_quorum() && is_complete {
             Some(Method::Restart)
@@ -191,9 +179,10 @@ impl Recovery {
             return false;
         };
         let voters = newest.members.iter().filter(|member| !member.is_learner);
-        let present = voters
-            .clone()
-            .filter(|voter| self.intact().any(|(_, data)| data.member_id == voter.id));
+        let present = voters.clone().filter(|voter| {
+            self.intact()
+                .any(|(survivor, _)| survivor.member_id == voter.id)
+        });
         present.count() > voters.count() / 2
     }
 
@@ -203,7 +192,7 @@ impl Recovery {
         let kept = match method {
             Method::Restart => self
                 .intact()
-                .map(|(_, data)| (data.last, data.revision))
+                .map(|(survivor, data)| (survivor.last, data.revision))
                 .max(),
             Method::Force(at) => data(at).map(|data| (data.committed, data.revision)),
             Method::Database(at) => data(at).map(|data| (data.applied, data.revision)),
@@ -217,24 +206,8 @@ impl Recovery {
 
     /// Returns the number of entries that some directory has, and the method does not keep.
     pub fn discarded_entries(&self) -> u64 {
-        let data = self
-            .survivors
-            .iter()
-            .filter_map(|survivor| survivor.data.as_ref());
-        let last = data.map(|data| data.last).max().unwrap_or(0);
-        last.saturating_sub(self.kept_by(self.method).0)
-    }
-
-    /// Returns the position of the directory in which the first member of the recovered cluster
-    /// runs.
-    pub fn home(&self) -> usize {
-        let has_member =
-            |survivor: &Survivor| survivor.data.as_ref().and_then(Data::member).is_some();
-        match self.method {
-            Method::Force(at) | Method::Database(at) => at,
-            Method::Restart | Method::Backup => {
-                self.survivors.iter().position(has_member).unwrap_or(0)
-            }
-        }
+        let last = self.survivors.iter().map(|survivor| survivor.last).max();
+        last.unwrap_or(0)
+            .saturating_sub(self.kept_by(self.method).0)
     }
 }

@@ -63,7 +63,7 @@ impl Bootstrap<'_> {
             client.get_members(&urls, PROBE_TIMEOUT, false).await
         })?;
         let mut started = response.map(|cluster| cluster.members).unwrap_or_default();
-        super::wiped::log_advice(own.id, &started);
+        super::wiped::log_advice(own, &started);
         started.retain(|m| !m.client_urls.is_empty());
         if started.iter().any(|m| m.id == own.id) {
             return Err(failed(format!(
@@ -103,7 +103,7 @@ impl Bootstrap<'_> {
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
         if let Some(own) = members.iter().find(|m| m.name == self.config.name) {
-            super::wiped::log_advice(own.id, &cluster.members);
+            super::wiped::log_advice(own, &cluster.members);
         }
         let (name, own) = (&self.config.name, self.release()?);
         let (compatible, version) =

@@ -4,14 +4,23 @@
 use go_compat::{Hex, shell_word};
 use membership::Member;
 
-/// Logs the commands that re-add member `id`, if `cluster` knows it as started.
-pub(super) fn log_advice(id: u64, cluster: &[Member]) {
-    let Some(own) = cluster
+/// Logs the commands that re-add the member that the flags describe, if `cluster` knows it as
+/// started. After a re-add or a restore, its ID is not the one that the flags give.
+pub(super) fn log_advice(configured: &Member, cluster: &[Member]) {
+    let is_same = |member: &&Member| {
+        member.id == configured.id
+            || member
+                .peer_urls
+                .iter()
+                .any(|url| configured.peer_urls.contains(url))
+    };
+    let mut started = cluster
         .iter()
-        .find(|m| m.id == id && !m.client_urls.is_empty())
-    else {
+        .filter(|member| !member.client_urls.is_empty());
+    let Some(own) = started.find(is_same) else {
         return;
     };
+    let id = own.id;
     let others = cluster
         .iter()
         .filter(|member| member.id != id && !member.is_learner);

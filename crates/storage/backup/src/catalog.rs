@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::format::{self, MAX_MANIFEST_BYTES};
-use crate::store::{Object, Store};
+use crate::store::{Child, Object, Store};
 use crate::{Digest, Error, Id, Kind, Line, Manifest, Name};
 
 /// Number of unknown manifests that are read to find out whether a newer release wrote them.
@@ -34,8 +34,7 @@ pub struct History {
 impl History {
     /// Lists all histories that have a manifest, by the time of their first one.
     pub fn list_all(store: &dyn Store) -> Result<Vec<Self>, Error> {
-        let dirs = store.directories()?;
-        let ids = dirs.iter().filter_map(|dir| dir.parse().ok());
+        let ids = history_ids(store)?.into_iter();
         let mut all: Vec<Self> = ids
             .map(|id| Self::list(store, id))
             .collect::<Result<_, _>>()?;
@@ -47,12 +46,8 @@ impl History {
     /// Returns the highest revision in any history.
     pub fn highest_revision(store: &dyn Store) -> Result<i64, Error> {
         let mut highest = 0;
-        for id in store
-            .directories()?
-            .iter()
-            .filter_map(|dir| dir.parse().ok())
-        {
-            let manifests = store.list(&format::manifest_dir(id), "")?;
+        for id in history_ids(store)? {
+            let manifests = list_groups(store, &format::manifest_dir(id))?;
             let names = manifests
                 .iter()
                 .filter_map(|object| Name::parse(id, &object.name));
@@ -64,8 +59,8 @@ impl History {
     /// Lists one history, which may be empty.
     pub fn list(store: &dyn Store, id: Id) -> Result<Self, Error> {
         // Manifests first: they are written last, so all their pieces are in the second listing.
-        let manifests = store.list(&format::manifest_dir(id), "")?;
-        let pieces = store.list(&format::data_dir(id), "")?;
+        let manifests = list_groups(store, &format::manifest_dir(id))?;
+        let pieces = list_groups(store, &format::data_dir(id))?;
         let mut uploaded: HashMap<Id, u64> = HashMap::new();
         for piece in &pieces {
             if let Some(upload) = format::parse_piece(&piece.name) {
@@ -141,6 +136,25 @@ impl History {
         let copy = copies.find(|entry| Some(entry.name.upload) == upload);
         copy.is_some_and(|copy| std::mem::replace(&mut copy.is_complete, false))
     }
+}
+
+fn history_ids(store: &dyn Store) -> Result<Vec<Id>, Error> {
+    let dirs = store.children("")?.into_iter().filter(|child| child.is_dir);
+    Ok(dirs.filter_map(|dir| dir.name.parse().ok()).collect())
+}
+
+/// Lists all objects below `dir`, with one call for each group, so that no call's duration grows
+/// with the history. Files outside the groups are not part of the format, and get no size.
+fn list_groups(store: &dyn Store, dir: &str) -> Result<Vec<Object>, Error> {
+    let mut objects = Vec::new();
+    for Child { name, is_dir } in store.children(dir)? {
+        if is_dir {
+            objects.extend(store.list(&name, "")?);
+        } else {
+            objects.push(Object { name, bytes: 0 });
+        }
+    }
+    Ok(objects)
 }
 
 /// A later format may name its manifests differently. Ignoring them would restore an old state as

@@ -21,6 +21,8 @@ pub struct Clocks {
     suspended_before: u64,
     /// The offset of the wall clock, in microseconds.
     wall_offset: i64,
+    /// The sum of all shifts of the wall clock, in either direction.
+    pub wall_shifts: Duration,
 }
 
 impl Clocks {
@@ -32,6 +34,7 @@ impl Clocks {
             suspension: (0, 0),
             suspended_before: 0,
             wall_offset: 0,
+            wall_shifts: Duration::ZERO,
         }
     }
 
@@ -43,6 +46,7 @@ impl Clocks {
     /// Moves the wall clock forward, or back if `micros` is negative.
     pub fn shift_wall_clock(&mut self, micros: i64) {
         self.wall_offset += micros;
+        self.wall_shifts += Duration::from_micros(micros.unsigned_abs());
     }
 
     /// Suspends the host until `until`. The monotonic clock stops too, as in a virtual machine or

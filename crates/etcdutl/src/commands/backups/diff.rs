@@ -61,19 +61,24 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         ));
     }
     let (revisions, differences) = interruptible(|interrupt| {
-        let backups = Backups::open(&source, interrupt)?;
+        let mut backups = Backups::open(&source, interrupt)?;
         let at = backups.select(&[from, to])?;
-        let (from, to) = (backups.moment(at, from)?, backups.moment(at, to)?);
-        let differences = backups.track(
-            "comparing",
-            from.bytes().saturating_add(to.bytes()),
-            |progress| {
+        let (mut from, mut to) = (backups.moment(at, from)?, backups.moment(at, to)?);
+        loop {
+            let bytes = from.bytes().saturating_add(to.bytes());
+            let compared = backups.track("comparing", bytes, |progress| {
                 backups
                     .reader
                     .differences((&from, &to), &prefix, is_json || emits_puts, progress)
-            },
-        )?;
-        Ok(((from.revision, to.revision), differences))
+            });
+            match compared {
+                Ok(differences) => return Ok(((from.revision, to.revision), differences)),
+                Err(error) => {
+                    from = backups.avoid(at, from.target(), error)?;
+                    to = backups.moment(at, to.target())?;
+                }
+            }
+        }
     })?;
     if is_json {
         write!(

@@ -69,7 +69,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
 
 fn to_line(event: &Event) -> String {
     let (revision, key) = (event.revision, quote_bytes(&event.kv.key));
-    let before = if event.is_from_full_copy {
+    let before = if event.is_time_upper_bound {
         "before "
     } else {
         ""
@@ -90,6 +90,7 @@ fn to_json(event: &Event) -> serde_json::Value {
     json!({
         "revision": event.revision,
         "time": format_time(event.time),
+        "time_is_upper_bound": event.is_time_upper_bound,
         "from_full_copy": event.is_from_full_copy,
         "type": if event.is_deletion { "DELETE" } else { "PUT" },
         "key": base64(&event.kv.key),

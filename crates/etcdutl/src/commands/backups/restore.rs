@@ -141,7 +141,8 @@ fn same_moment(call: &Invocation, outcome: &Outcome) -> String {
     let history = chosen.unwrap_or_else(|| outcome.moment.manifest().history.to_string());
     let target = match outcome.moment.target() {
         Target::Revision(revision) => format!("--to-revision {revision}"),
-        _ => format!("--to-time {}", format_time(outcome.moment.time)),
+        Target::Time(time) => format!("--to-time {}", format_time(time)),
+        Target::Latest => format!("--to-time {}", format_time(outcome.moment.time)),
     };
     let leases = if call.flags.get(&DROP_LEASES) {
         " --drop-leases"
@@ -181,11 +182,16 @@ impl Report {
         } = &self.outcome;
         let (history, time) = (moment.manifest().history, format_time(moment.time));
         let (size, leases, users) = (human_bytes(restored.bytes), restored.leases, restored.users);
+        let or_earlier = if moment.is_time_upper_bound {
+            " or earlier"
+        } else {
+            ""
+        };
         let mut lines = vec![
             (
                 "Restored",
                 format!(
-                    "revision {} of history {history}, as of {time}",
+                    "revision {} of history {history}, as of {time}{or_earlier}",
                     moment.revision
                 ),
             ),
@@ -194,6 +200,13 @@ impl Report {
                 format!("{}: {size}; leases: {leases}, users: {users}", self.path),
             ),
         ];
+        if let Some(last) = moment.may_lack_until {
+            let (first, end) = (moment.revision + 1, format_time(moment.manifest().time));
+            let text = format!(
+                "revisions {first} to {last}, which were created at unknown times before {end}"
+            );
+            lines.push(("Left out", text));
+        }
         if restored.dropped_keys > 0 {
             let (keys, revision) = (restored.dropped_keys, restored.revision);
             lines.push((
@@ -236,7 +249,9 @@ impl Report {
             "history": moment.manifest().history,
             "revision": moment.revision,
             "time": format_time(moment.time),
-            "approximate": moment.is_approximate,
+            "time_is_upper_bound": moment.is_time_upper_bound,
+            "may_lack_until_revision": moment.may_lack_until,
+            "approximate": moment.is_approximate || moment.may_lack_until.is_some(),
             "path": self.path,
             "bytes": restored.bytes,
             "leases": restored.leases,

@@ -97,7 +97,9 @@ fn decide(
 ) -> bool {
     let own = backups.report(member);
     let is_writer = elect(poll.reports.iter().chain([&own])) == Some(member.id);
+    let suspects = suspects(member, poll);
     let mut shared = backups.shared();
+    shared.suspects.extend(suspects);
     let newest = poll
         .reports
         .iter()
@@ -146,6 +148,22 @@ fn decide(
         backups.journal.saved(point);
     }
     is_settled && is_current
+}
+
+/// Returns the members whose uploads may differ from the cluster's data.
+fn suspects(member: &Member, poll: &Poll) -> Vec<u64> {
+    let reported = poll.reports.iter().filter(|report| report.is_suspect);
+    let stopped = member
+        .shutdown_notices()
+        .into_iter()
+        .map(|notice| notice.id);
+    // A member that merely has corrupt records cannot make a better copy itself.
+    let own = member.condition().is_quarantined().then_some(member.id);
+    reported
+        .map(|report| report.member)
+        .chain(stopped)
+        .chain(own)
+        .collect()
 }
 
 impl super::Shared {

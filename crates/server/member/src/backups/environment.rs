@@ -40,6 +40,7 @@ impl BackupEnvironment {
         let cancel: Cancel = Arc::new(move || flag.load(Ordering::Acquire));
         let store = location.open(OpenOptions {
             data_dir: Some(&config.data_dir),
+            wal_dir: config.wal_dir.as_deref(),
             ..OpenOptions::new(Arc::clone(&cancel))
         });
         let mut seed = [0; 32];

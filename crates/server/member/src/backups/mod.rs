@@ -13,6 +13,7 @@ mod environment;
 mod requests;
 mod write;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use apply::StateMachine;
 use backup::store::Store;
 use backup::write::{Ids, Journal, Lineage, Report, Settings, Status};
+use membership::Version;
 use tokio::sync::Notify;
 use transport::Condition;
 
@@ -64,6 +66,8 @@ struct Shared {
     /// The newest moment that is known to be restorable.
     saved_at: Option<Duration>,
     wants_full: bool,
+    /// The members that have reported corrupt or diverged data since this one's last full copy.
+    suspects: BTreeSet<u64>,
     /// The member is about to stop, and waits for one last increment.
     is_closing: bool,
     status: Status,
@@ -104,6 +108,7 @@ impl Backups {
             failing_until: Duration::ZERO,
             saved_at: None,
             wants_full: false,
+            suspects: BTreeSet::new(),
             is_closing: false,
             status: Status {
                 url: env.url,
@@ -144,6 +149,7 @@ impl Backups {
             member: member.id,
             // A member with corrupt records can still save the others, and never uploads those.
             is_eligible: !condition.is_quarantined() && !member.is_stopping(),
+            is_suspect: condition.is_quarantined() || condition == Condition::Degraded,
             is_current: shared
                 .current_at
                 .is_some_and(|at| now <= at + CURRENT_FOR_POLLS * poll),
@@ -168,13 +174,29 @@ impl Backups {
         }
         let read = member
             .runtime
-            .timeout(member.intervals.peer_request, member.linearizable());
+            .timeout(member.intervals.peer_request, catch_up(member));
         let is_current = matches!(read.await, Some(Ok(())));
         if is_current {
             self.shared().current_at = Some(started);
+            self.journal
+                .confirm_current(member.now().saturating_sub(started));
         }
         is_current
     }
+}
+
+/// Waits until the member has applied everything that is committed, without writing to the log.
+async fn catch_up(member: &Member) -> Result<(), api::Error> {
+    if member.proposer.baseline.get() >= Version::V3_1 {
+        return member.linearizable().await;
+    }
+    // etcd 3.0 has no read index, so a linearizable read would propose an entry.
+    if member.node.leader() == 0 {
+        return Err(api::Error::NoLeader);
+    }
+    member
+        .wait_applied_committed(member.intervals.peer_request)
+        .await
 }
 
 /// Spawns the backup tasks, if the member has a backup URL.

@@ -97,7 +97,7 @@ impl Member {
         let mut asked: Option<Report> = None;
         loop {
             // Without a quorum, the writer could wait forever.
-            self.linearizable().await?;
+            super::catch_up(self).await?;
             let Some(first) = &asked else {
                 let id = self.find_writer().await?.member;
                 asked = self
@@ -121,6 +121,10 @@ impl Member {
             }
             if now.failures > before.failures && !now.error.is_empty() {
                 return Err(failed(&now.error));
+            }
+            // A failure cancels the request for a full copy, even if an increment has worked since.
+            if now.failures > before.failures && full {
+                return Err(failed("see the log of the member that writes"));
             }
             self.runtime.sleep(PROGRESS_INTERVAL).await;
         }

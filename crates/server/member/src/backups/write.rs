@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use backup::Error;
-use backup::write::{Lineage, Outcome, Progress, Round, Writer, WriterParts};
+use backup::write::{Lineage, Outcome, Progress, Round, Settings, Writer, WriterParts};
 
 use super::Backups;
 use crate::Member;
@@ -64,7 +64,7 @@ impl WriterState {
 
 /// Writes backups whenever this member is the writer, until it stops.
 pub(super) async fn run(member: Arc<Member>, backups: Arc<Backups>) {
-    let cancelled = Arc::clone(&backups.cancelled);
+    let (cancelled, clock) = (Arc::clone(&backups.cancelled), Arc::clone(&member));
     let parts = WriterParts {
         settings: backups.settings.clone(),
         store: Arc::clone(&backups.store),
@@ -72,6 +72,7 @@ pub(super) async fn run(member: Arc<Member>, backups: Arc<Backups>) {
         journal: Arc::clone(&backups.journal),
         cluster: member.cluster_id,
         member: member.id,
+        uptime: Box::new(move || clock.now()),
         cancel: Arc::new(move || cancelled.load(Ordering::Acquire)),
     };
     let writer = Writer::new(parts, backups.shared().ids.split());
@@ -152,14 +153,25 @@ impl Driver {
         };
         // When a whole cluster stops, there is no quorum to wait for.
         let is_current = !is_closing && self.backups.confirm_current(&self.member).await;
-        self.next_round = now + self.backups.settings.interval;
+        // Only a round of a member that is up to date completes a request and resets the age.
+        let Settings {
+            interval,
+            poll_interval,
+            ..
+        } = self.backups.settings;
+        self.next_round = now
+            + if is_current {
+                interval
+            } else {
+                poll_interval.min(interval)
+            };
         (self.round_started, self.round_request) = (is_current.then_some(now), request);
         let round = Round {
             lineage,
-            now,
             is_current,
             is_forced: is_forced && is_current,
             wants_full,
+            suspects: self.backups.shared().suspects.iter().copied().collect(),
         };
         let outcome = self.call(move |writer| writer.begin(&round)).await;
         self.conclude(outcome, lineage).await;
@@ -208,7 +220,10 @@ impl Driver {
             metrics.revision.set(point.revision);
         }
         let mut shared = self.backups.shared();
-        shared.wants_full &= after.fulls == before.fulls;
+        if after.fulls > before.fulls {
+            shared.wants_full = false;
+            shared.suspects.clear();
+        }
         shared.status.progress = after;
         outcome
     }
@@ -256,6 +271,8 @@ impl Driver {
             tracing::warn!(%error, "failed to write a backup");
         }
         let mut shared = self.backups.shared();
+        // The client that asked for a full copy gets the error.
+        shared.wants_full = false;
         shared.status.failures += 1;
         shared.status.error = error.to_string();
         if self.consecutive_failures >= FAILURES_BEFORE_HANDOVER {

@@ -50,6 +50,9 @@ pub struct Manifest {
     pub time: i64,
     /// In an increment, the leases and users of revisions below this one are approximate.
     pub exact_from: i64,
+    /// In an increment, the times of the revisions up to this one are only upper bounds.
+    #[serde(default)]
+    pub late_until: i64,
     /// The database's `storageVersion`.
     pub storage_version: Option<String>,
     /// Keyed hashes of the first record of the last revisions, newest first.
@@ -107,6 +110,11 @@ impl Manifest {
             serde_json::from_slice(json).map_err(|error| Error::corrupt(&object, error))?;
         if manifest.name(json) != *name {
             return Err(Error::corrupt(&object, "its name contradicts its content"));
+        }
+        let is_oversized =
+            |piece: &Piece| piece.bytes.max(piece.raw_bytes) > super::piece::MAX_BYTES;
+        if manifest.pieces.iter().any(is_oversized) {
+            return Err(Error::corrupt(&object, "it describes an oversized piece"));
         }
         Ok(manifest)
     }

@@ -15,6 +15,10 @@ const COMPRESSION_LEVEL: i32 = 1;
 /// A manifest can make a reader allocate this many bytes before the data confirms the size.
 const MAX_PREALLOCATED_BYTES: u64 = 16 << 20;
 
+/// Maximum size of a piece in bytes, stored or decoded. It bounds what a manifest can make a reader
+/// allocate. A piece exceeds its usual size by at most one record.
+pub(super) const MAX_BYTES: u64 = 256 << 20;
+
 /// Returns the object for `raw`, and its description without revisions and times.
 pub(crate) fn seal(
     content: Content,
@@ -24,6 +28,12 @@ pub(crate) fn seal(
     let compressed = zstd::bulk::compress(raw, COMPRESSION_LEVEL)
         .map_err(|error| Error::Store(format!("cannot compress a piece: {error}")))?;
     let stored = recipients.encrypt(compressed)?;
+    if raw.len().max(stored.len()) as u64 > MAX_BYTES {
+        let limit = go_compat::human_bytes(MAX_BYTES);
+        return Err(Error::Store(format!(
+            "a value is too large for a backup piece of {limit}"
+        )));
+    }
     let piece = Piece {
         content,
         bytes: stored.len() as u64,

@@ -14,11 +14,17 @@ pub struct Moment {
     until: Target,
     /// Its revision.
     pub revision: i64,
-    /// Its time, in microseconds since the Unix epoch.
+    /// Its time, in microseconds since the Unix epoch. With `may_lack_until`, that is earlier than
+    /// the requested time.
     pub time: i64,
+    /// Whether its revision may have been created long before `time`.
+    pub is_time_upper_bound: bool,
+    /// For a moment that was selected by time: the later revisions up to this one were noted late,
+    /// and so may have been created before the requested time.
+    pub may_lack_until: Option<i64>,
     /// Whether no member noted the changes around it as they happened, as after a crash. Its keys
-    /// are exact for its revision. Its leases are derived from them, its users are those of a
-    /// slightly earlier moment, and the times of revisions are upper bounds.
+    /// are exact for its revision. Its leases are derived from them, and its users are those of the
+    /// previous manifest.
     pub is_approximate: bool,
 }
 
@@ -70,17 +76,26 @@ impl Reader {
         if self.identities.is_empty() && manifests.iter().any(|manifest| manifest.encrypted) {
             return Err(Error::NeedsIdentity);
         }
+        let late_until = manifests.last().map_or(0, |last| last.late_until);
         let (revision, time) = match (&manifests[..], plan.until) {
             ([.., last], Target::Latest) => (last.end.revision, last.time),
             ([.., last], Target::Revision(revision)) => (revision, self.time_of(last, revision)?),
-            ([.., previous, last], Target::Time(time)) => (
-                self.revision_at(last, time)?
-                    .unwrap_or(previous.end.revision),
-                time,
-            ),
+            ([.., previous, last], Target::Time(time)) => match self.revision_at(last, time)? {
+                Some(revision) if revision < late_until => {
+                    (revision, self.time_of(last, revision)?)
+                }
+                Some(revision) => (revision, time),
+                None if previous.end.revision < late_until => {
+                    (previous.end.revision, previous.time)
+                }
+                None => (previous.end.revision, time),
+            },
             _ => return Err(Error::Target("the plan has no full copy".to_owned())),
         };
+        let is_by_time = matches!(plan.until, Target::Time(_));
         Ok(Moment {
+            is_time_upper_bound: plan.until == Target::Revision(revision) && revision <= late_until,
+            may_lack_until: (is_by_time && revision < late_until).then_some(late_until),
             is_approximate: manifests
                 .last()
                 .is_some_and(|last| revision < last.exact_from),

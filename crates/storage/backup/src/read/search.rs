@@ -17,7 +17,9 @@ pub struct Event {
     pub revision: i64,
     /// Its time in microseconds since the Unix epoch.
     pub time: i64,
-    /// Whether the change is known only from a full copy, and so may be much older than `time`.
+    /// Whether the change may be much older than `time`.
+    pub is_time_upper_bound: bool,
+    /// Whether the change is known only from a full copy, which has no times.
     pub is_from_full_copy: bool,
     /// Whether the key was deleted.
     pub is_deletion: bool,
@@ -70,6 +72,8 @@ impl Reader {
                         visit(Event {
                             revision: row.revision.main,
                             time: time.unwrap_or(piece.manifest.time),
+                            is_time_upper_bound: time.is_none()
+                                || row.revision.main <= piece.manifest.late_until,
                             is_from_full_copy: time.is_none(),
                             is_deletion: row.is_tombstone,
                             kv: piece.decode(&row)?,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Cancel, Object, Store};
+use super::{Cancel, Child, Object, Store};
 use crate::Error;
 
 /// How often a waiting call checks for cancellation.
@@ -99,8 +99,9 @@ impl Store for Detached {
         self.call(move |store| store.list(&dir, &after))
     }
 
-    fn directories(&self) -> Result<Vec<String>, Error> {
-        self.call(|store| store.directories())
+    fn children(&self, dir: &str) -> Result<Vec<Child>, Error> {
+        let dir = dir.to_owned();
+        self.call(move |store| store.children(&dir))
     }
 
     fn delete(&self, names: &[String]) -> Result<(), Error> {

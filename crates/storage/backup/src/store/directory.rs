@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use disk::{Fs, OpenOptions};
+use disk::{DirEntry, Fs, OpenOptions};
 
-use super::{Object, Store, check_size};
+use super::{Child, Object, Store, check_size};
 use crate::Error;
 
 /// Backups contain password hashes, so only their owner may read them.
@@ -16,8 +16,8 @@ const DIR_MODE: u32 = 0o700;
 /// A file is written back in chunks of this many bytes, so that the syncs of a WAL on the same disk
 /// do not wait for all of it.
 const WRITE_CHUNK_BYTES: usize = 512 << 10;
-/// Bytes that backups leave free on the member's own file system: room for WAL segments and for the
-/// database to grow.
+/// Bytes that backups leave free on the member's own file systems, besides room for a copy of the
+/// database: for WAL segments and for the database to grow.
 const RESERVED_BYTES: u64 = 256 << 20;
 /// The format nests no deeper, and the limit ends a cycle of links.
 const MAX_DEPTH: usize = 3;
@@ -29,6 +29,8 @@ pub struct Directory {
     root: PathBuf,
     /// The data directory of the member that writes.
     data_dir: Option<PathBuf>,
+    /// The separate WAL directory of that member.
+    wal_dir: Option<PathBuf>,
     /// Whether the root has ever been seen. If it vanishes later, its volume is probably unmounted,
     /// and a new directory would fill the disk below.
     has_existed: AtomicBool,
@@ -49,8 +51,16 @@ impl Directory {
             fs,
             root: root.to_path_buf(),
             data_dir: data_dir.map(Path::to_path_buf),
+            wal_dir: None,
             has_existed: AtomicBool::new(false),
         }
+    }
+
+    /// Sets the writer's `--wal-dir`, whose file system must not fill up either.
+    #[must_use]
+    pub fn with_wal_dir(mut self, wal_dir: Option<&Path>) -> Self {
+        self.wal_dir = wal_dir.map(Path::to_path_buf);
+        self
     }
 
     fn require_root(&self) -> Result<(), Error> {
@@ -63,21 +73,46 @@ impl Directory {
         Ok(())
     }
 
+    /// Returns the bytes that must stay free for the member, or `None` if it uses another file
+    /// system.
+    fn reserve(&self) -> Option<u64> {
+        let device = |path: &Path| self.fs.id(path).ok().map(|id| id.device);
+        let own = device(&self.root)?;
+        let is_shared = |dir: &Path| device(dir) == Some(own);
+        let data_dir = self.data_dir.as_deref()?;
+        let database = data_dir.join("member/snap/db");
+        if is_shared(data_dir) || is_shared(&database) {
+            // A defragmentation or a snapshot from the leader writes a second database.
+            let bytes = std::fs::metadata(&database).map_or(0, |file| file.len());
+            return Some(RESERVED_BYTES.saturating_add(bytes));
+        }
+        let default = data_dir.join("member/wal");
+        is_shared(self.wal_dir.as_deref().unwrap_or(&default)).then_some(RESERVED_BYTES)
+    }
+
     /// Fails if writing `bytes` would leave too little space for the member, which a full disk
     /// stops.
     fn check_space(&self, bytes: u64) -> Result<(), Error> {
-        let device = |path: &Path| self.fs.id(path).ok().map(|id| id.device);
-        let is_shared =
-            (self.data_dir.as_deref()).is_some_and(|dir| device(dir) == device(&self.root));
-        let free = || self.fs.free_space(&self.root).unwrap_or(u64::MAX);
-        if is_shared && free() < RESERVED_BYTES + bytes {
+        let Some(reserve) = self.reserve() else {
+            return Ok(());
+        };
+        if self.fs.free_space(&self.root).unwrap_or(u64::MAX) < reserve.saturating_add(bytes) {
             return Err(Error::Store(format!(
                 "{} is on the member's own file system, where backups leave {} free",
                 self.root.display(),
-                go_compat::human_bytes(RESERVED_BYTES)
+                go_compat::human_bytes(reserve)
             )));
         }
         Ok(())
+    }
+
+    /// Returns the entries of `dir`, which need not exist.
+    fn entries(&self, dir: &str) -> Result<Vec<DirEntry>, Error> {
+        let path = self.root.join(dir);
+        match self.fs.read_dir(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            entries => entries.map_err(failed("open", &path)),
+        }
     }
 
     fn write(&self, path: &Path, content: &[u8]) -> io::Result<()> {
@@ -104,12 +139,7 @@ impl Directory {
         depth: usize,
         found: &mut Vec<Object>,
     ) -> Result<(), Error> {
-        let path = self.root.join(dir);
-        let entries = match self.fs.read_dir(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            entries => entries.map_err(failed("open", &path))?,
-        };
-        for entry in entries {
+        for entry in self.entries(dir)? {
             let name = format!("{dir}/{}", entry.name);
             if entry.is_dir {
                 if depth < MAX_DEPTH && (*name > *after || after.starts_with(&name)) {
@@ -184,13 +214,18 @@ impl Store for Directory {
         Ok(found)
     }
 
-    fn directories(&self) -> Result<Vec<String>, Error> {
-        let entries = self
-            .fs
-            .read_dir(&self.root)
-            .map_err(failed("open", &self.root))?;
-        let dirs = entries.into_iter().filter(|entry| entry.is_dir);
-        Ok(dirs.map(|entry| entry.name).collect())
+    fn children(&self, dir: &str) -> Result<Vec<Child>, Error> {
+        self.require_root()?;
+        let entries = self.entries(dir)?;
+        // An unmounted volume must not look like an empty history.
+        self.require_root()?;
+        let child = |entry: DirEntry| Child {
+            name: format!("{dir}/{}", entry.name)
+                .trim_start_matches('/')
+                .to_owned(),
+            is_dir: entry.is_dir,
+        };
+        Ok(entries.into_iter().map(child).collect())
     }
 
     fn delete(&self, names: &[String]) -> Result<(), Error> {

@@ -41,6 +41,8 @@ pub struct OpenOptions<'a> {
     pub cancel: Cancel,
     /// The data directory of the member that writes. `None` for a reader.
     pub data_dir: Option<&'a Path>,
+    /// The separate WAL directory of that member.
+    pub wal_dir: Option<&'a Path>,
 }
 
 impl OpenOptions<'_> {
@@ -55,6 +57,7 @@ impl OpenOptions<'_> {
             variables: variables.collect(),
             cancel,
             data_dir: None,
+            wal_dir: None,
         }
     }
 }
@@ -95,7 +98,7 @@ impl Location {
         match &self.0 {
             Place::Directory(path) => {
                 let fs = Arc::new(disk::RealFs);
-                Arc::new(Directory::new(fs, path, options.data_dir))
+                Arc::new(Directory::new(fs, path, options.data_dir).with_wal_dir(options.wal_dir))
             }
             #[cfg(feature = "s3")]
             Place::Bucket(bucket) => Arc::new(super::s3::S3::new(bucket.clone(), options)),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::{Object, Store, check_size};
+use super::{Child, Object, Store, check_size};
 use crate::Error;
 
 /// How one client of a [`Memory`] store misbehaves.
@@ -107,14 +107,22 @@ impl Store for Memory {
         Ok(objects.map(object).collect())
     }
 
-    fn directories(&self) -> Result<Vec<String>, Error> {
+    fn children(&self, dir: &str) -> Result<Vec<Child>, Error> {
         let (contents, _) = self.connect()?;
-        let dirs = contents
-            .objects
-            .keys()
-            .filter_map(|name| name.split_once('/'));
-        let dirs: BTreeSet<&str> = dirs.map(|(dir, _)| dir).collect();
-        Ok(dirs.into_iter().map(str::to_owned).collect())
+        let prefix = if dir.is_empty() {
+            String::new()
+        } else {
+            format!("{dir}/")
+        };
+        let children = contents.objects.keys().filter_map(|name| {
+            let rest = name.strip_prefix(&prefix)?;
+            let first = rest.split('/').next()?;
+            Some(Child {
+                name: format!("{prefix}{first}"),
+                is_dir: first != rest,
+            })
+        });
+        Ok(children.collect::<BTreeSet<_>>().into_iter().collect())
     }
 
     fn delete(&self, names: &[String]) -> Result<(), Error> {

@@ -1,7 +1,5 @@
 //! Stores: where backups are kept.
 
-#[cfg(feature = "s3")]
-mod credentials;
 mod detached;
 mod directory;
 mod location;
@@ -31,6 +29,15 @@ pub struct Object {
     pub bytes: u64,
 }
 
+/// An object or a directory in a directory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Child {
+    /// The name, relative to the root of the store.
+    pub name: String,
+    /// Whether it is a directory.
+    pub is_dir: bool,
+}
+
 /// A flat set of named objects. All calls block. A put that fails may still take effect, also much
 /// later.
 pub trait Store: Send + Sync + std::fmt::Debug {
@@ -44,10 +51,10 @@ pub trait Store: Send + Sync + std::fmt::Debug {
     /// Lists, in any order, all objects below `dir` whose names sort after `after`.
     fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error>;
 
-    /// Lists the directories at the root.
-    fn directories(&self) -> Result<Vec<String>, Error>;
+    /// Lists what is directly in `dir`, which is empty for the root.
+    fn children(&self, dir: &str) -> Result<Vec<Child>, Error>;
 
-    /// Deletes objects, earlier ones first. Missing objects are ignored.
+    /// Deletes objects, roughly in order. Missing objects are ignored.
     fn delete(&self, names: &[String]) -> Result<(), Error>;
 }
 

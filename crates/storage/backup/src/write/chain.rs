@@ -36,6 +36,8 @@ pub(super) struct Chain {
     /// Whether the head was written by another process. Only its keys can be compared, so the next
     /// increment repeats the small buckets.
     pub is_adopted: bool,
+    /// The members whose uploads the writer has continued since its own last full copy.
+    pub authors: BTreeSet<u64>,
     /// The manifests with at least the head's sequence number.
     recent: BTreeSet<Digest>,
     /// The tips that are known to be in the member's past.
@@ -70,7 +72,7 @@ impl Chain {
         lineage: &Lineage,
         is_current: bool,
     ) -> Result<Verdict, Error> {
-        let (tips, capture) = (history.tips(), Capture::take(source)?);
+        let tips = history.tips();
         let (mut ahead, mut end) = (BTreeSet::new(), None);
         for (number, tip) in tips.iter().enumerate() {
             if number > 0 && self.verified.contains(&tip.id) {
@@ -80,8 +82,9 @@ impl Chain {
                 Err(error) if error.damaged_object().is_some() => continue,
                 manifest => manifest?,
             };
-            end = end.or((number == 0).then_some(manifest.end));
-            match capture.relate(source, lineage, &manifest)? {
+            end = end.or((number == 0).then_some((manifest.end, manifest.member.0)));
+            // No quota limits this view, so it must not wait for the store.
+            match Capture::take(source)?.relate(source, lineage, &manifest)? {
                 Relation::Past => drop(self.verified.insert(tip.id)),
                 Relation::Ahead if is_current && self.ahead.contains(&tip.id) => {
                     return Ok(Verdict::Forked(
@@ -106,15 +109,18 @@ impl Chain {
         Ok(Verdict::Own)
     }
 
-    /// Makes `tip` the head. `end` is `None` if its manifest is corrupt.
-    fn follow(&mut self, history: &History, tip: Option<&Name>, end: Option<Point>) {
+    /// Makes `tip` the head. `end` is its state and author, or `None` if its manifest is corrupt.
+    fn follow(&mut self, history: &History, tip: Option<&Name>, end: Option<(Point, u64)>) {
         self.base = None;
         // If the store was emptied, the old head stays, so that the next start records a gap.
         let Some(tip) = tip else { return };
-        self.is_adopted |= self.head.is_none_or(|head| head.name != *tip);
+        if self.head.is_none_or(|head| head.name != *tip) {
+            self.is_adopted = true;
+            self.authors.extend(end.map(|(_, author)| author));
+        }
         self.head = Some(Head {
             name: *tip,
-            end: end.unwrap_or_default(),
+            end: end.unwrap_or_default().0,
         });
         let recent = history
             .entries
@@ -134,6 +140,7 @@ impl Chain {
             self.bytes_since_base += name.bytes;
         } else {
             (self.base, self.bytes_since_base) = (Some(name), bytes_since);
+            self.authors.clear();
         }
         if name.kind != Kind::Full {
             (self.head, self.is_adopted) = (Some(Head { name, end }), false);

@@ -12,6 +12,8 @@ pub struct Report {
     pub member: u64,
     /// Whether its data is intact and it is not shutting down.
     pub is_eligible: bool,
+    /// Whether it has found its own data to be corrupt or diverged.
+    pub is_suspect: bool,
     /// Whether a quorum has recently confirmed that it is up to date.
     pub is_current: bool,
     /// Whether its recent attempts to write have all failed.

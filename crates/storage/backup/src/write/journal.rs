@@ -6,7 +6,6 @@
 //! data.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use backend::{Backend, Bucket, EntryWrites, Position, Tap, View};
 use bytes::Bytes;
 use mvcc::Revision;
 
+use super::chunks::{Chunks, dump_state};
 use super::lock;
 use super::pins::{Pins, Reading};
 use crate::format::record::{Record, Stamp};
@@ -25,10 +25,11 @@ const MAX_TIMES: usize = 1 << 17;
 const MAX_CHANGE_BYTES: usize = 16 << 20;
 /// Memory of a noted change besides its key and value, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 160;
-/// Encoded records are collected in chunks of about this many bytes.
-const CHUNK_BYTES: usize = 64 << 10;
+/// A noted time counts as the time of its revision if the member was up to date at most this many
+/// microseconds earlier.
+const MAX_LAG_MICROS: i64 = 10_000_000;
 
-/// Returns the wall-clock time since the Unix epoch.
+/// Returns the current time of a clock.
 pub type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 
 /// A member's notes on the entries that it has applied since the last backup.
@@ -60,6 +61,10 @@ struct Notes {
     times: VecDeque<(i64, i64)>,
     /// Times that differ only in this many low bits share a note.
     ignored_time_bits: u32,
+    /// The last time by which the member is known to have applied all committed entries.
+    current_at: Option<i64>,
+    /// The last revision that may have been created long before its noted time.
+    late_until: i64,
     changes: VecDeque<Change>,
     change_bytes: usize,
 }
@@ -85,13 +90,16 @@ pub(super) struct Extract {
     pub state: Chunks,
     /// Pairs of a revision and the time by which it and all earlier ones were applied.
     pub times: Vec<(i64, i64)>,
+    /// The revisions up to this one may have been created long before their times.
+    pub late_until: i64,
     /// The first revision whose leases and users `state` has exactly. `None` if changes were
     /// forgotten, so that only a complete state at the end is exact.
     pub exact_from: Option<i64>,
 }
 
 impl Journal {
-    /// Creates an empty journal. [`Journal::restart`] must follow before the first entry.
+    /// Creates an empty journal that reads the time since the Unix epoch from `clock`.
+    /// [`Journal::restart`] must follow before the first entry.
     pub fn new(clock: Clock, on_compaction: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             clock,
@@ -130,6 +138,13 @@ impl Journal {
         notes.add_time(revision, time);
     }
 
+    /// Records that the member has applied everything that was committed `ago`. Without a recent
+    /// call, the member may be catching up, and the times that it notes are only upper bounds.
+    pub fn confirm_current(&self, ago: Duration) {
+        let time = self.now().saturating_sub(ago.as_micros() as i64);
+        lock(&self.notes).current_at = Some(time);
+    }
+
     /// Records that the backup contains everything up to `point`.
     pub fn saved(&self, point: Point) {
         let mut notes = lock(&self.notes);
@@ -158,6 +173,11 @@ impl Journal {
     pub(super) fn uploaded(&self, revision: i64) {
         let released = lock(&self.pins).set_uploaded(revision);
         drop(released);
+    }
+
+    /// Records that an upload has made progress, which restarts the time limit of the pins.
+    pub(super) fn progressed(&self) {
+        lock(&self.pins).progressed();
     }
 
     /// Returns the pinned views that have been held for longer than `hold`, or have used up half of
@@ -212,6 +232,8 @@ impl Journal {
         let changes: Vec<Change> = notes.changes.iter().filter(wanted).cloned().collect();
         let (older, newer) = notes.times.as_slices();
         let times = [older, newer].concat();
+        let late_until =
+            Some(notes.late_until.min(to.revision)).filter(|late| *late > from.revision);
         drop(notes);
 
         let mut state = Chunks::default();
@@ -240,6 +262,7 @@ impl Journal {
         Ok(Extract {
             state,
             times,
+            late_until: late_until.unwrap_or(0),
             exact_from,
         })
     }
@@ -296,6 +319,9 @@ impl Tap for Journal {
 impl Notes {
     fn add_time(&mut self, revision: i64, time: i64) {
         self.revision = revision;
+        if self.current_at.is_none_or(|at| time - at > MAX_LAG_MICROS) {
+            self.late_until = revision;
+        }
         let bits = self.ignored_time_bits;
         match self.times.back_mut() {
             Some(last) if last.0 >= revision => return,
@@ -325,56 +351,6 @@ impl Notes {
             (self.since, self.initial) = (oldest.index, None);
         }
     }
-}
-
-/// Encoded records, in chunks that end at record boundaries.
-#[derive(Default)]
-pub(super) struct Chunks {
-    full: Vec<Bytes>,
-    open: Vec<u8>,
-}
-
-impl Chunks {
-    fn push(&mut self, record: &Record<'_>) {
-        record.encode(&mut self.open);
-        if self.open.len() >= CHUNK_BYTES {
-            self.close();
-        }
-    }
-
-    fn close(&mut self) {
-        if !self.open.is_empty() {
-            self.full.push(std::mem::take(&mut self.open).into());
-        }
-    }
-
-    /// Appends the replacement of all small buckets by `content`, the result of [`dump_state`].
-    pub fn reset(&mut self, stamp: Stamp, content: Vec<Bytes>) {
-        self.push(&Record::Stamp(stamp));
-        self.push(&Record::Reset);
-        self.close();
-        self.full.extend(content);
-    }
-
-    pub fn finish(mut self) -> Vec<Bytes> {
-        self.close();
-        self.full
-    }
-}
-
-/// Encodes the content of all buckets except `key`.
-pub(super) fn dump_state(view: &View) -> Result<Vec<Bytes>, Error> {
-    let (view, mut chunks) = (view.with_checked_reads(), Chunks::default());
-    for bucket in Bucket::ALL
-        .into_iter()
-        .filter(|bucket| *bucket != Bucket::Key)
-    {
-        view.for_each(bucket, b"", None, &mut |key, value| {
-            chunks.push(&Record::Change(bucket, key, Some(value)));
-            ControlFlow::Continue(())
-        })?;
-    }
-    Ok(chunks.finish())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! members exchange [`Report`]s and [`elect`] one of them, which runs the [`Writer`].
 
 mod chain;
+mod chunks;
 mod election;
 mod journal;
 mod lineage;

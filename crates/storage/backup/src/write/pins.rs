@@ -61,6 +61,8 @@ pub(super) struct Pins {
     /// The state that a full copy reads.
     copy: Option<(View, Reading)>,
     last: Reading,
+    /// When a start or an increment last stored an object.
+    progress_at: Duration,
 }
 
 impl Pins {
@@ -115,16 +117,24 @@ impl Pins {
         self.copy.as_ref().map(|(view, _)| view.clone())
     }
 
-    /// Releases the views that are older than `hold` or have cost too much space.
+    /// Records that the upload which the held views wait for has stored an object.
+    pub fn progressed(&mut self) {
+        self.progress_at = self.last.now;
+    }
+
+    /// Releases the views that have waited for `hold` without progress, or have cost too much
+    /// space.
     pub fn enforce(&mut self, now: Reading, hold: Duration) -> Vec<View> {
         self.last = now;
         let is_nearly_full = now.room() < now.quota / NEARLY_FULL_DIVISOR;
-        let hold = if is_nearly_full {
-            hold.min(NEARLY_FULL_HOLD)
-        } else {
-            hold
+        let is_over = |held: &Held| {
+            let deadline = if is_nearly_full {
+                held.since.now + hold.min(NEARLY_FULL_HOLD)
+            } else {
+                held.since.now.max(self.progress_at) + hold
+            };
+            now.has_halved(held.since) || now.now > deadline
         };
-        let is_over = |held: &Held| now.has_halved(held.since) || now.now > held.since.now + hold;
         let mut released = Vec::new();
         // The later views are useless without the first.
         if self.held.front().is_some_and(is_over) {

@@ -81,6 +81,14 @@ impl Upload {
         matches!(self.pending, Some((_, _, Some(_))))
     }
 
+    /// Returns the names of the pieces that may have reached the store.
+    pub fn piece_objects(&self) -> Vec<String> {
+        let numbers = 0..self.manifest.pieces.len();
+        numbers
+            .map(|number| self.manifest.piece_object(number))
+            .collect()
+    }
+
     /// Stores the next object. After an error the step can be repeated.
     pub fn step(&mut self, parts: &WriterParts) -> Result<Step, Error> {
         if self.pending.is_none() && !self.prepare(parts)? {
@@ -92,6 +100,9 @@ impl Upload {
         let bytes = content.len() as u64;
         parts.store.put(&object, content)?;
         self.pending = None;
+        if self.manifest.kind != Kind::Full {
+            parts.journal.progressed();
+        }
         if self.manifest.kind == Kind::Increment {
             parts.journal.uploaded(self.next.main - 1);
         }

@@ -3,7 +3,9 @@
 // The tests use real files.
 #![allow(clippy::disallowed_methods)]
 
+mod clocks;
 mod histories;
 mod restores;
 mod rig;
 mod stores;
+mod troubles;

@@ -30,8 +30,13 @@ pub struct Rig {
     pub store: Arc<dyn Store>,
     pub settings: Settings,
     pub lineage: Lineage,
-    /// The wall clock in microseconds. Each entry advances it.
+    /// The true time in microseconds. Each entry advances it.
     pub clock: Arc<AtomicU64>,
+    /// How far the wall clock is ahead, in microseconds.
+    pub skew: Arc<AtomicU64>,
+    /// Whether entries are applied without a recent linearizable read.
+    pub is_lagging: bool,
+    pub suspects: Vec<u64>,
     index: u64,
     starts: u8,
     /// The time and the content after each entry, with its revision.
@@ -68,8 +73,9 @@ fn writer(
     journal: &Arc<Journal>,
     store: &Arc<dyn Store>,
     settings: &Settings,
-    seed: &[u8],
+    (clock, seed): (&Arc<AtomicU64>, &[u8]),
 ) -> Writer {
+    let clock = Arc::clone(clock);
     let parts = WriterParts {
         settings: settings.clone(),
         store: Arc::clone(store),
@@ -77,6 +83,7 @@ fn writer(
         journal: Arc::clone(journal),
         cluster: 1,
         member: 2,
+        uptime: Box::new(move || Duration::from_micros(clock.load(Ordering::SeqCst))),
         cancel: Arc::new(|| false),
     };
     Writer::new(parts, Ids::new(seed))
@@ -91,14 +98,23 @@ impl Rig {
         let (backend, mut db) = backend::open(Arc::new(RealFs), config).unwrap();
         let opened = mvcc::open(backend, mvcc::Config::default()).unwrap();
         let clock = Arc::new(AtomicU64::new(1_700_000_000 * SECOND));
-        let time = Arc::clone(&clock);
-        let now = move || Duration::from_micros(time.load(Ordering::SeqCst));
+        let skew = Arc::new(AtomicU64::new(0));
+        let (time, ahead) = (Arc::clone(&clock), Arc::clone(&skew));
+        let now = move || {
+            Duration::from_micros(time.load(Ordering::SeqCst) + ahead.load(Ordering::SeqCst))
+        };
         let journal = Arc::new(Journal::new(Box::new(now), || ()));
         journal.restart(&opened.store);
         drop(journal.release_pins(Duration::ZERO, settings.hold, 0, QUOTA));
         db.set_tap(Arc::clone(&journal) as _);
         let mut rig = Self {
-            writer: writer(&opened.store, &journal, &store, &settings, name.as_bytes()),
+            writer: writer(
+                &opened.store,
+                &journal,
+                &store,
+                &settings,
+                (&clock, name.as_bytes()),
+            ),
             kv: opened.writer,
             db,
             source: opened.store,
@@ -107,6 +123,9 @@ impl Rig {
             settings,
             lineage: Lineage::new(&mut Ids::new(b"history"), None, 0),
             clock,
+            skew,
+            is_lagging: false,
+            suspects: Vec::new(),
             index: 0,
             starts: 0,
             moments: Vec::new(),
@@ -120,6 +139,24 @@ impl Rig {
         Self::new(name, Arc::new(memory.client()), settings())
     }
 
+    /// Returns a member with a retention of 100 s, after 120 s with a backup every 10 s and a full
+    /// copy every 30 s.
+    pub fn aged(store: Arc<dyn Store>) -> Self {
+        let second = Duration::from_secs(1);
+        let mut rig = Self::new("a", store, Settings::new(second, 100 * second, 30 * second));
+        for _ in 0..12 {
+            rig.tick(10 * SECOND);
+            rig.put("k", "v", 0);
+            rig.save();
+        }
+        rig
+    }
+
+    /// Returns the oldest restorable revision.
+    pub fn oldest(&self) -> i64 {
+        self.history().line().spans()[0].first.revision
+    }
+
     /// Forgets everything that a process keeps in memory.
     pub fn restart(&mut self) {
         self.tick(SECOND);
@@ -130,7 +167,7 @@ impl Rig {
             &self.journal,
             &self.store,
             &self.settings,
-            &[self.starts],
+            (&self.clock, &[self.starts]),
         );
     }
 
@@ -144,6 +181,9 @@ impl Rig {
 
     fn end_entry(&mut self) {
         let time = self.tick(10);
+        if !self.is_lagging {
+            self.journal.confirm_current(Duration::ZERO);
+        }
         self.index += 1;
         self.db.end_entry(Position {
             index: self.index,
@@ -214,13 +254,13 @@ impl Rig {
     }
 
     pub fn begin(&mut self, wants_full: bool) -> Result<Outcome, Error> {
-        let now = Duration::from_micros(self.tick(10) as u64);
+        self.tick(10);
         self.writer.begin(&Round {
             lineage: self.lineage,
-            now,
             is_current: true,
             is_forced: false,
             wants_full,
+            suspects: self.suspects.clone(),
         })
     }
 

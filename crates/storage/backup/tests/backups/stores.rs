@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::read::{Leases, Reader};
-use backup::store::{Directory, Location};
+use backup::store::{Directory, Location, Store as _};
 use backup::write::Settings;
 use backup::{History, Identities, Target};
 use disk::testing::RecordingFs;
@@ -74,6 +74,35 @@ fn backups_leave_room_on_the_members_own_disk_and_notice_a_vanished_volume() {
     fs.remove_dir_all(&dir).unwrap();
     rig.put("k", "v", 0);
     assert!(rig.back_up(false).is_err() && !dir.exists());
+}
+
+#[test]
+fn the_reserve_covers_a_copy_of_the_database_and_the_disk_of_the_wal() {
+    let root = tempfile::tempdir().unwrap();
+    let (fs, dir) = (
+        RecordingFs::new(root.path()).unwrap(),
+        root.path().join("backups"),
+    );
+    let has_room = |data_dir: &str, wal_dir, free| {
+        fs.set_free_space(free);
+        let store = Directory::new(
+            Arc::new(fs.clone()),
+            &dir,
+            Some(&root.path().join(data_dir)),
+        );
+        store.with_wal_dir(wal_dir).put("a/b", "x".into()).is_ok()
+    };
+    // A directory that does not exist is on no file system.
+    assert!(has_room("elsewhere", None, 100 << 20));
+    assert!(!has_room("elsewhere", Some(root.path()), 100 << 20));
+    let snap = root.path().join("data/member/snap");
+    std::fs::create_dir_all(&snap).unwrap();
+    std::fs::File::create(snap.join("db"))
+        .unwrap()
+        .set_len(1 << 30)
+        .unwrap();
+    assert!(!has_room("data", None, 1 << 30));
+    assert!(has_room("data", None, 2 << 30));
 }
 
 #[test]

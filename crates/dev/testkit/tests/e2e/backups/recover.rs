@@ -3,7 +3,7 @@
 use serde_json::Value;
 use testkit::{Cluster, Server, Version, files, interop, need, own, wait};
 
-use super::{Backup, back_up, ctl, shell, value};
+use super::{Backup, IDENTITY, back_up, ctl, shell, value};
 
 fn recover(backup: &Backup, servers: &[&Server], flags: &[&str]) -> Value {
     let dirs: Vec<&str> = servers
@@ -14,6 +14,15 @@ fn recover(backup: &Backup, servers: &[&Server], flags: &[&str]) -> Value {
         .etcdutl()
         .ok(&[&["recover", "-w", "json"], &dirs[..], flags].concat());
     serde_json::from_str(&output).unwrap()
+}
+
+/// Runs the commands of the step of `plan` that keeps the old data.
+fn keep_data(backup: &Backup, plan: &Value, server: &Server) {
+    let mut script = format!("cd '{}'", backup.path("").display());
+    for command in plan["steps"][1]["commands"].as_array().unwrap() {
+        script.extend(["\n", command.as_str().unwrap()]);
+    }
+    shell(&script, server);
 }
 
 /// Puts a key through a member that may just have lost its leader.
@@ -76,6 +85,10 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
         ["force-new-cluster", new.data_dir().to_str().unwrap()]
     );
 
+    keep_data(&backup, &plan, new);
+    let copy = format!("{}.before-recovery/member/wal", new.data_dir().display());
+    assert!(std::path::Path::new(&copy).is_dir());
+
     let check = |server: &mut Server, flags: &[&str], binary| {
         let applied = recover(&backup, &[server], &[flags, &["--apply"]].concat());
         assert!(
@@ -96,11 +109,24 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
     check(new, &[], etcd);
     // Without its WAL, only the database is left.
     std::fs::remove_dir_all(backup.path("copy/member/wal")).unwrap();
+    let advice = backup.etcdutl().ok(&["recover", "copy"]);
     assert!(
-        backup
-            .etcdutl()
-            .ok(&["recover", "copy", "--apply"])
-            .contains("the database in copy holds the most")
+        advice.contains("--name NAME") && !advice.contains("member add"),
+        "{advice}"
+    );
+    assert_eq!(advice.matches("pass --wal-dir").count(), 2, "{advice}");
+    let unknown = backup.etcdutl().run(["recover", "copy", "--apply"]);
+    assert!(unknown.err().contains("pass --name"), "{}", unknown.err());
+    let advice = backup
+        .etcdutl()
+        .ok(&["recover", "copy", "--apply", "--name=m2"]);
+    assert!(
+        advice.contains("the database in copy holds the most"),
+        "{advice}"
+    );
+    assert!(
+        advice.matches("member add").count() == 2 && !advice.contains("add m2"),
+        "{advice}"
     );
     assert_eq!(
         value(
@@ -112,6 +138,68 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
         ),
         "new"
     );
+}
+
+#[test]
+fn copies_from_before_and_after_a_restore_are_not_compared() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    (0..8).for_each(|_| put(&server, "old"));
+    back_up(&server, &[]);
+    server.stop();
+    let old = server.data_dir().to_str().unwrap();
+    backup
+        .run("restore", &[&IDENTITY[..], &["--data-dir=new"]].concat())
+        .ok();
+    let mut restored = Server::builder(own::etcd())
+        .data_dir(backup.path("new"))
+        .start()
+        .unwrap();
+    restored.stop();
+    let fails = |part: &str| {
+        for others in [&[old][..], &["--backup", &backup.url]] {
+            let output = backup.etcdutl().run([&["recover", "new"], others].concat());
+            assert!(
+                output.code != 0 && output.err().contains(part),
+                "{}",
+                output.err()
+            );
+        }
+    };
+    fails("new was restored from history");
+    // As after `snapshot restore`.
+    std::fs::remove_file(backup.path("new/member/backup-history")).unwrap();
+    fails("has revision 9 at entry");
+}
+
+#[test]
+fn the_printed_commands_keep_the_data_of_a_linked_directory_under_an_unused_name() {
+    let backup = Backup::directory();
+    let mut server = backup.member().arg("--backup-interval=1h").start().unwrap();
+    put(&server, "saved");
+    back_up(&server, &[]);
+    put(&server, "unsaved");
+    server.kill();
+    std::os::unix::fs::symlink(server.data_dir(), backup.path("link")).unwrap();
+    std::fs::create_dir(backup.path("link.before-recovery")).unwrap();
+    std::fs::write(backup.path("link/member/snap/db"), "garbage").unwrap();
+    let flags = [
+        "recover",
+        "link",
+        "-w=json",
+        "--backup",
+        &backup.url,
+        IDENTITY[0],
+        IDENTITY[2],
+    ];
+    let plan: Value = serde_json::from_str(&backup.etcdutl().ok(&flags)).unwrap();
+    assert_eq!(plan["method"], "restore-backup");
+    assert_ne!(plan["discarded_entries"], 0, "the WAL has the unsaved put");
+    keep_data(&backup, &plan, &server);
+    let kept = std::fs::read(backup.path("link.before-recovery.2/member/snap/db"));
+    assert_eq!(kept.unwrap(), b"garbage");
+    server.restart().unwrap();
+    assert_eq!(value(&server, "k"), "saved");
 }
 
 #[test]
@@ -151,4 +239,14 @@ fn a_wiped_member_logs_the_commands_that_add_it_again() {
     }
     wiped.restart().unwrap();
     assert_eq!(value(wiped, "k"), "v");
+
+    // Its ID is no longer the one that the flags of a new cluster give.
+    wiped.kill();
+    put(first, "w");
+    put(second, "w");
+    std::fs::remove_dir_all(wiped.data_dir()).unwrap();
+    wiped.add_arg("--initial-cluster-state=new");
+    wiped.respawn();
+    let log = wiped.wait_for_log("has run before");
+    assert!(!log.contains(advice["remove"].as_str().unwrap()), "{log}");
 }

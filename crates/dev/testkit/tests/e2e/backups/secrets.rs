@@ -227,6 +227,97 @@ fn instance_metadata_is_asked_only_when_selected_and_errors_hide_the_token() {
     );
 }
 
+/// Starts a server that responds to each request with the body that `respond` returns for it.
+fn serve(respond: impl Fn(&str) -> String + Send + 'static) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut buffer = [0; 8192];
+            let read = stream.read(&mut buffer).unwrap_or(0);
+            let body = respond(&String::from_utf8_lossy(&buffer[..read]));
+            let head = format!(
+                "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}",
+                body.len()
+            );
+            let _ = write!(stream, "{head}\r\n\r\n{body}");
+        }
+    });
+    port
+}
+
+/// The S3 library panics on each of these, which would abort a member.
+#[test]
+fn malformed_s3_settings_are_errors() {
+    let (port, requests) = mock(true);
+    let (good, bad) = (
+        format!("http://127.0.0.1:{port}"),
+        format!("http://127.0.0.1:{port}/a b"),
+    );
+    let fails = |query: &str, variables: &[(&str, &str)], part: &str| {
+        let mut backup = Backup::bucket(s3::environment(port));
+        std::fs::write(backup.path("token"), "token\n").unwrap();
+        backup.url.push_str(query);
+        set(&mut backup.env, variables);
+        backup.fails("list", &[], part);
+    };
+    fails("?endpoint=http://127.0.0.256:9000", &[], "must be a URL");
+    fails(&"x".repeat(70_000), &[], "invalid S3 prefix");
+    let web_identity = [
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("AWS_SECRET_ACCESS_KEY", ""),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "token"),
+        ("AWS_ROLE_ARN", "role"),
+        ("AWS_ENDPOINT_URL_STS", &bad),
+    ];
+    fails("", &web_identity, "AWS_ENDPOINT_URL_STS is not");
+    let instance = "?credentials=instance";
+    for name in [
+        "AWS_EC2_METADATA_SERVICE_ENDPOINT",
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+    ] {
+        fails(instance, &[(name, &bad)], &format!("{name} is not"));
+    }
+    let container = [
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &good[..]),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "token"),
+    ];
+    fails(instance, &container, "line break");
+    assert_eq!(requests.try_iter().count(), 0);
+}
+
+/// The S3 library would put each of these into its next request, and panic.
+#[test]
+fn malformed_s3_responses_are_errors() {
+    let key = r#"{"AccessKeyId":"a","SecretAccessKey":"b","Token":"c\n","Expiration":"2999-01-01T00:00:00Z"}"#;
+    for (token, role, part) in [
+        ("a\nb", "role", "malformed token or role"),
+        ("token", "<a page>", "malformed token or role"),
+        ("token", "role", "malformed key"),
+    ] {
+        // The mock is both the endpoint and the metadata service.
+        let port = serve(move |request| {
+            let path = request.split(' ').nth(1).unwrap_or_default();
+            match path.rsplit('/').next() {
+                Some("token") => token,
+                Some("") => role,
+                _ => key,
+            }
+            .to_owned()
+        });
+        let mut backup = Backup::bucket(s3::environment(port));
+        backup.url.push_str("?credentials=instance");
+        backup.fails("list", &[], part);
+    }
+    let port = serve(|_| {
+        let token = "t".repeat(70_000);
+        format!(
+            "<ListBucketResult><NextContinuationToken>{token}</NextContinuationToken></ListBucketResult>"
+        )
+    });
+    Backup::bucket(s3::environment(port)).fails("list", &[], "invalid continuation token");
+}
+
 #[test]
 fn a_store_that_hangs_stops_neither_writes_nor_a_shutdown() {
     let (port, requests) = mock(false);

@@ -220,6 +220,19 @@ fn bad_backups_and_bad_requests_give_clear_errors_and_no_result() {
         "last"
     );
 
+    let diff = || backup.run("diff", &["--from=2"]).ok();
+    assert_eq!(diff(), "MODIFIED  \"k\"\n");
+    std::fs::write(&backup.files("-full-")[0], "garbage").unwrap();
+    assert_eq!(diff(), "MODIFIED  \"k\"\n");
+    assert_eq!(
+        backup.json("restore", &["--output=restored.db"])["revision"],
+        3
+    );
+
+    let fifo = backup.path("fifo").display().to_string();
+    testkit::Etcdctl::offline("mkfifo").ok(&[&fifo]);
+    backup.fails("restore", &["--output", &fifo], "is not a regular file");
+
     if let Ok(small) = Tmpfs::mount(1) {
         std::fs::write(small.path().join("filler"), vec![0; 1000 << 10]).unwrap();
         backup.fails(
@@ -272,6 +285,37 @@ fn an_outage_beyond_the_hold_leaves_a_recorded_gap_and_never_fills_the_quota() {
         "cannot be restored",
     );
     backup.run("verify", &[]).ok();
+}
+
+#[test]
+fn a_time_whose_state_is_unknown_is_not_claimed() {
+    let backup = Backup::directory();
+    let mut server = backup.member().arg("--backup-interval=1h").start().unwrap();
+    put(&server, &["k", "saved"]);
+    let saved = back_up(&server, &[])["time"].as_str().unwrap().to_owned();
+    put(&server, &["k", "unsaved"]);
+    let time = testkit::Etcdctl::offline("date").ok(&["-u", "+%Y-%m-%dT%H:%M:%S.%6NZ"]);
+    let time = time.trim_end();
+    server.restart().unwrap();
+    back_up(&server, &[]);
+    let event = backup.json("history", &["k"])[1].clone();
+    assert_eq!(event["time_is_upper_bound"], true);
+    let restored = backup.run("restore", &["--to-time", time, "--output=out.db"]);
+    let diff = backup.run("diff", &["--from", time, "--emit-puts"]);
+    for output in [&restored, &diff] {
+        assert!(
+            output
+                .err()
+                .contains("the state at the requested time is unknown"),
+            "{}",
+            output.err()
+        );
+    }
+    let report = restored.ok();
+    assert!(
+        report.contains(&format!("as of {saved}\n")) && report.contains("revisions 3 to 3"),
+        "{report}"
+    );
 }
 
 #[test]

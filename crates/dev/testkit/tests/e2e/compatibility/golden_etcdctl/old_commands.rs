@@ -52,3 +52,23 @@ fn old_commands_print_a_hint() {
         assert_eq!(ours, normaliser.output(theirs, false), "{line}");
     }
 }
+
+#[test]
+fn backup_without_a_known_subcommand_fails_with_a_hint() {
+    let client = testkit::Etcdctl::offline(own::etcdctl());
+    for line in [
+        "backup",
+        "backup --data-dir=x",
+        "backup save x.db",
+        "backup /dir",
+        "backup nwo",
+    ] {
+        let output = client.run(line.split(' '));
+        let error = output.err();
+        assert_eq!(output.code, 1, "{line}");
+        assert!(
+            error.contains("snapshot save") && error.contains("etcdutl backup"),
+            "{line}: {error}"
+        );
+    }
+}

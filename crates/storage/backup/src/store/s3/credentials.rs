@@ -83,11 +83,7 @@ impl Credentials {
 impl Key {
     /// Rejects text that cannot be sent in a header, on which the request signer would panic.
     fn checked(self, source: &str) -> Result<Credentials, Error> {
-        let mut sent = self
-            .id
-            .bytes()
-            .chain(self.token.iter().flat_map(|token| token.bytes()));
-        if !sent.all(|byte| byte.is_ascii_graphic()) {
+        if !super::guards::is_sendable(&self.id, self.token.as_deref()) {
             return Err(config(format!(
                 "{source} contains white space or non-ASCII characters"
             )));

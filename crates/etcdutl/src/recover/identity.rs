@@ -1,0 +1,107 @@
+//! The first member of the recovered cluster: its directory, its name and its URLs.
+
+use membership::Member;
+
+use super::{Method, Recovery};
+use crate::Error;
+use crate::check::Survivor;
+
+/// The flags that describe the first member. Both may be empty.
+#[derive(Clone, Debug, Default)]
+pub struct Identity {
+    /// `--name`.
+    pub name: String,
+    /// `--initial-advertise-peer-urls`.
+    pub peer_urls: Vec<String>,
+}
+
+impl Recovery {
+    /// Returns the members according to the newest database.
+    pub(super) fn old_members(&self) -> &[Member] {
+        let data = self
+            .survivors
+            .iter()
+            .filter_map(|survivor| survivor.data.as_ref());
+        data.max_by_key(|data| data.applied)
+            .map_or(&[], |data| &data.members)
+    }
+
+    /// Returns the member that a directory belongs to, if the files show that.
+    pub(super) fn member_of(&self, survivor: &Survivor) -> Option<Member> {
+        let own = survivor.data.as_ref().map_or(&[][..], |data| &data.members);
+        let found = match own {
+            [only] if !survivor.has_wal => Some(only),
+            _ => own
+                .iter()
+                .chain(self.old_members())
+                .find(|member| member.id == survivor.member_id),
+        };
+        found.map(named)
+    }
+
+    /// Returns the position of the directory in which the first member runs.
+    pub fn home(&self) -> usize {
+        match self.method {
+            Method::Force(at) | Method::Database(at) => at,
+            Method::Restart | Method::Backup => {
+                let is_named = |survivor: &Survivor| {
+                    self.member_of(survivor)
+                        .is_some_and(|member| member.name == self.identity.name)
+                };
+                let is_known = |survivor: &Survivor| self.member_of(survivor).is_some();
+                let position =
+                    |is_it: &dyn Fn(&Survivor) -> bool| self.survivors.iter().position(is_it);
+                position(&is_named)
+                    .or_else(|| position(&is_known))
+                    .unwrap_or(0)
+            }
+        }
+    }
+
+    /// Returns the first member, unless neither the files nor the flags say who it is.
+    pub(super) fn first_member(&self) -> Option<Member> {
+        let Identity { name, peer_urls } = &self.identity;
+        let is_meant = |member: &Member| member.name == *name || member.peer_urls == *peer_urls;
+        let old = self.old_members().iter().map(named).find(is_meant);
+        let own = self.member_of(&self.survivors[self.home()]);
+        let mut member = old.or(own).unwrap_or_default();
+        if !name.is_empty() {
+            member.name.clone_from(name);
+        }
+        if !peer_urls.is_empty() {
+            member.peer_urls.clone_from(peer_urls);
+        }
+        (!member.name.is_empty() && !member.peer_urls.is_empty()).then_some(member)
+    }
+
+    /// Fails if the flags contradict a directory that keeps its member.
+    pub(super) fn check_identity(&self) -> Result<(), Error> {
+        let home = &self.survivors[self.home()];
+        match (self.method, self.member_of(home), self.first_member()) {
+            (Method::Force(_), Some(own), Some(first))
+                if own.name != first.name || own.peer_urls != first.peer_urls =>
+            {
+                Err(Error::Other(format!(
+                    "{} keeps its member {} at {}; leave out --name and --initial-advertise-peer-urls",
+                    home.dir.display(),
+                    own.name,
+                    go_compat::quote(&own.peer_urls.join(","))
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns a member with a name that can be printed. One that has never started has none.
+pub(super) fn named(member: &Member) -> Member {
+    let name: String = member.name.chars().filter(|c| !c.is_control()).collect();
+    Member {
+        name: if name.is_empty() {
+            format!("member-{:x}", member.id)
+        } else {
+            name
+        },
+        ..member.clone()
+    }
+}

@@ -1,0 +1,167 @@
+//! Audits: complete listings of the history, which find damage and obsolete objects.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::{Round, Writer};
+use crate::write::chain::{Chain, Verdict};
+use crate::write::retention::{self, Window};
+use crate::{Error, History, Id};
+
+/// Maximum number of objects that one step deletes.
+const MAX_DELETIONS_PER_STEP: usize = 200;
+/// Number of abandoned uploads that are remembered. Older ones stay until retention removes them.
+const MAX_ABANDONED: usize = 64;
+/// Increments wait for an audit, so the pause after one is at least this many times its duration.
+const PAUSE_PER_DURATION: u32 = 10;
+
+/// The schedule of the audits, and what they have found to delete.
+#[derive(Debug, Default)]
+pub(super) struct Audits {
+    /// When the next one is due. `None` means that nothing may be written before one succeeds.
+    next: Option<Duration>,
+    window: Window,
+    /// The uploads of this writer that never got a manifest.
+    abandoned: Vec<Id>,
+    /// The objects to delete, in order.
+    garbage: VecDeque<String>,
+}
+
+impl Audits {
+    /// Forgets the result of the last audit.
+    pub fn invalidate(&mut self) {
+        (self.next, self.garbage) = (None, VecDeque::new());
+    }
+
+    /// Makes the next audit due.
+    pub fn hasten(&mut self) {
+        self.next = self.next.and(Some(Duration::ZERO));
+    }
+
+    pub fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
+    }
+
+    pub fn note_abandoned(&mut self, upload: Id) {
+        if self.abandoned.len() == MAX_ABANDONED {
+            self.abandoned.remove(0);
+        }
+        self.abandoned.push(upload);
+    }
+}
+
+impl Writer {
+    pub(super) fn is_audit_due(&self) -> bool {
+        self.audits.next.is_none_or(|due| due <= self.now())
+    }
+
+    fn schedule_audit(&mut self, last_started: Duration) {
+        let now = self.now();
+        let pause = now.saturating_sub(last_started) * PAUSE_PER_DURATION;
+        self.audits.next = Some(now + pause.max(self.parts.settings.audit_interval));
+    }
+
+    /// Returns whether the writer may append. Lists the end of the history, and all of it if that
+    /// has changed or an audit is due.
+    pub(super) fn check_history(&mut self, round: &Round) -> Result<Verdict, Error> {
+        let is_unchanged =
+            self.audits.next.is_some() && self.chain.is_unchanged(self.parts.store.as_ref())?;
+        if is_unchanged && !self.is_audit_due() {
+            return Ok(Verdict::Own);
+        }
+        let started = self.now();
+        match self.audit(round) {
+            Ok(Verdict::Own) => {}
+            Err(Error::NewerFormat { .. }) => {
+                self.audits.invalidate();
+                return Ok(Verdict::Forked("a newer release wrote the backup"));
+            }
+            // An increment needs only the end of the history.
+            Err(error @ Error::Store(_)) if is_unchanged => {
+                tracing::warn!(%error, "failed to list the backups");
+            }
+            other => {
+                self.audits.invalidate();
+                return other;
+            }
+        }
+        self.schedule_audit(started);
+        Ok(Verdict::Own)
+    }
+
+    /// Lists the whole history, checks that it is this cluster's, and finds what to delete.
+    fn audit(&mut self, round: &Round) -> Result<Verdict, Error> {
+        let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
+        let before = self.chain.head.map(|head| head.name);
+        let history = History::list(store, round.lineage.history)?;
+        let verdict =
+            self.chain
+                .adopt(&history, (store, source), &round.lineage, round.is_current)?;
+        if verdict != Verdict::Own {
+            return Ok(verdict);
+        }
+        if self.chain.head.map(|head| head.name) != before || self.chain.base.is_none() {
+            // The copy's predecessor may be on another branch now.
+            self.abandon_copy();
+        }
+        if let Some((end, _)) = self.progress().head {
+            self.parts.journal.saved(end);
+        }
+        // The window must see the history before this writer's clock has added to it.
+        let oldest_time = self.oldest_time(&history);
+        if round.is_current {
+            self.find_garbage(&history, oldest_time);
+        }
+        Ok(Verdict::Own)
+    }
+
+    /// Finds what to delete while an upload keeps failing, because the store may be full.
+    pub(super) fn audit_while_stuck(&mut self) {
+        let Some(lineage) = self.lineage else { return };
+        let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
+        let started = self.now();
+        // The writer's own chain must stay as the upload found it.
+        let is_own = |history: &History| {
+            let verdict = Chain::default().adopt(history, (store, source), &lineage, false);
+            matches!(verdict, Ok(Verdict::Own))
+        };
+        // The upload reports a store that cannot be reached.
+        if let Some(history) = History::list(store, lineage.history).ok().filter(is_own) {
+            let oldest_time = self.oldest_time(&history);
+            self.find_garbage(&history, oldest_time);
+        }
+        self.schedule_audit(started);
+    }
+
+    fn oldest_time(&mut self, history: &History) -> Option<i64> {
+        let clocks = (self.parts.journal.now(), self.now());
+        self.audits
+            .window
+            .start(history, clocks, self.parts.settings.retention)
+    }
+
+    fn find_garbage(&mut self, history: &History, oldest_time: Option<i64>) {
+        self.audits.garbage =
+            retention::obsolete(history, oldest_time, &self.audits.abandoned).into();
+        if self.audits.has_garbage() {
+            let objects = self.audits.garbage.len();
+            tracing::info!(history = %history.id, objects, "deleting old backups");
+        }
+    }
+
+    /// Deletes the next few obsolete objects.
+    pub(super) fn delete_garbage(&mut self) {
+        let garbage = &mut self.audits.garbage;
+        let names: Vec<String> = garbage
+            .drain(..garbage.len().min(MAX_DELETIONS_PER_STEP))
+            .collect();
+        if let Err(error) = self.parts.store.delete(&names) {
+            // A locked bucket refuses deletions, and the backups are complete without them.
+            tracing::warn!(%error, "failed to delete old backups");
+            garbage.clear();
+        }
+        if garbage.is_empty() {
+            garbage.shrink_to_fit();
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! The writer: a state machine that decides what to upload next.
+//!
+//! Its owner calls [`Writer::begin`] once per interval, and [`Writer::step`] while
+//! [`Writer::is_busy`]. Each call blocks for a few requests to the store.
+
+mod audit;
+mod prepare;
+mod steps;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use self::audit::Audits;
+use super::chain::{Chain, Head, Verdict};
+use super::upload::{self, Upload};
+use super::witness::Capture;
+use super::{Clock, Ids, Journal, Lineage, Settings};
+use crate::store::{Cancel, Store};
+use crate::{Error, Point};
+
+/// Times in a history never decrease, so a history whose end is more than this many microseconds
+/// ahead of the clock cannot record the times of further changes.
+const MAX_HEAD_LEAD_MICROS: i64 = 3_600_000_000;
+
+/// The components of a [`Writer`].
+pub struct WriterParts {
+    /// When and how to write.
+    pub settings: Settings,
+    /// Where to write.
+    pub store: Arc<dyn Store>,
+    /// The member's data.
+    pub source: Arc<mvcc::Store>,
+    /// The member's journal.
+    pub journal: Arc<Journal>,
+    /// The cluster's ID.
+    pub cluster: u64,
+    /// The member's ID.
+    pub member: u64,
+    /// The monotonic clock.
+    pub uptime: Clock,
+    /// Aborts long work.
+    pub cancel: Cancel,
+}
+
+/// The circumstances of one call of [`Writer::begin`].
+#[derive(Clone, Debug)]
+pub struct Round {
+    /// The history to write to.
+    pub lineage: Lineage,
+    /// Whether a linearizable read has succeeded since the previous call on the writer returned.
+    pub is_current: bool,
+    /// Whether to write an increment even if nothing has changed.
+    pub is_forced: bool,
+    /// Whether to make a full copy, unless one is in progress.
+    pub wants_full: bool,
+    /// The members that have found their own data to be corrupt or diverged.
+    pub suspects: Vec<u64>,
+}
+
+/// What a call on the [`Writer`] has achieved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Work remains, or a full copy has made progress.
+    Working,
+    /// Everything that the member had applied at the last [`Writer::begin`] is restorable.
+    Saved,
+    /// Nothing can be written until the member is up to date. The next round should follow soon.
+    Waiting,
+    /// The history is not this cluster's, for this reason. The owner must start a new one.
+    Forked(&'static str),
+}
+
+/// What a writer knows to be in the store, and what it has put there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    /// The newest restorable state, and its time in microseconds since the Unix epoch.
+    pub head: Option<(Point, i64)>,
+    /// The revision and the time of the newest full copy.
+    pub full: Option<(i64, i64)>,
+    /// The number of full copies written.
+    pub fulls: u64,
+    /// The number of gaps recorded.
+    pub gaps: u64,
+    /// The size of the pieces written, in bytes.
+    pub uploaded_bytes: u64,
+}
+
+/// A full copy next to the increments.
+struct Copy {
+    upload: Upload,
+    /// The size of the increments since its state, in bytes.
+    bytes_since: u64,
+    failures: u32,
+}
+
+/// The pause after a start that was given up. Each attempt uploads the whole database again.
+struct Backoff {
+    pause: Duration,
+    until: Duration,
+    /// Why it was given up. Rounds fail with this error during the pause.
+    error: Error,
+}
+
+/// Writes the backups of one member.
+pub struct Writer {
+    parts: WriterParts,
+    ids: Ids,
+    lineage: Option<Lineage>,
+    chain: Chain,
+    audits: Audits,
+    /// When the next full copy may begin, after one was given up.
+    next_copy: Duration,
+    /// Set if the last start was given up.
+    backoff: Option<Backoff>,
+    /// The start or increment in progress.
+    next: Option<Upload>,
+    /// Whether the last step of `next` has failed.
+    is_stuck: bool,
+    copy: Option<Copy>,
+    /// Whether the last step belonged to `copy`.
+    was_copying: bool,
+    /// Whether the last step deleted old backups.
+    was_pruning: bool,
+    counts: Progress,
+}
+
+impl Writer {
+    /// Creates a writer that knows nothing about the store yet.
+    pub fn new(parts: WriterParts, ids: Ids) -> Self {
+        Self {
+            parts,
+            ids,
+            lineage: None,
+            chain: Chain::default(),
+            audits: Audits::default(),
+            next_copy: Duration::ZERO,
+            backoff: None,
+            next: None,
+            is_stuck: false,
+            copy: None,
+            was_copying: false,
+            was_pruning: false,
+            counts: Progress::default(),
+        }
+    }
+
+    /// Returns whether [`Writer::step`] has work.
+    pub fn is_busy(&self) -> bool {
+        self.next.is_some() || self.copy.is_some() || self.audits.has_garbage()
+    }
+
+    /// Returns whether the last round is over. A full copy may still be in progress.
+    pub fn can_begin(&self) -> bool {
+        self.next.is_none()
+    }
+
+    /// Returns whether the last step belonged to a full copy, whose steps the owner should pace.
+    pub fn was_copying(&self) -> bool {
+        self.was_copying
+    }
+
+    /// Returns the state of the backup.
+    pub fn progress(&self) -> Progress {
+        let head = self.chain.head.filter(|_| self.chain.base.is_some());
+        Progress {
+            head: head.map(|head| (head.end, head.name.time)),
+            full: self.chain.base.map(|base| (base.revision, base.time)),
+            ..self.counts
+        }
+    }
+
+    /// Abandons all uploads, because another member writes now.
+    pub fn resign(&mut self) {
+        self.abandon_uploads();
+        (self.lineage, self.chain) = (None, Chain::default());
+        self.audits.invalidate();
+    }
+
+    /// Returns the time on the monotonic clock.
+    fn now(&self) -> Duration {
+        (self.parts.uptime)()
+    }
+
+    /// Captures the member's state, and decides what to upload. Requires [`Writer::can_begin`].
+    pub fn begin(&mut self, round: &Round) -> Result<Outcome, Error> {
+        if self.lineage != Some(round.lineage) {
+            self.resign();
+            self.lineage = Some(round.lineage);
+        }
+        self.was_copying = false;
+        if !self.is_audit_due() && self.is_idle(round, Capture::take(&self.parts.source)?.point) {
+            return Ok(Outcome::Saved);
+        }
+        match self.check_history(round)? {
+            Verdict::Own => {}
+            Verdict::Ahead => return Ok(Outcome::Waiting),
+            Verdict::Forked(reason) => return Ok(Outcome::Forked(reason)),
+        }
+        let capture = Capture::take(&self.parts.source)?;
+        if self.is_idle(round, capture.point) {
+            return Ok(Outcome::Saved);
+        }
+        let lead = |head: Head| head.name.time - self.parts.journal.now();
+        if round.is_current && self.chain.head.map_or(0, lead) > MAX_HEAD_LEAD_MICROS {
+            return Ok(Outcome::Forked(
+                "the backup's last time is far ahead of this member's clock",
+            ));
+        }
+        match self.continuable_head()? {
+            Some(head) => self.begin_increment(round, capture, head)?,
+            // An isolated member must not pass its stale state off as the cluster's.
+            None if !round.is_current => return Ok(Outcome::Waiting),
+            None => {
+                // Abandoning a copy waits for the store, and no quota limits this view.
+                drop(capture);
+                self.abandon_copy();
+                self.begin_start(round)?;
+            }
+        }
+        Ok(Outcome::Working)
+    }
+
+    /// Returns whether the backup already has the state at `point`, and no full copy is due.
+    fn is_idle(&self, round: &Round, point: Point) -> bool {
+        let is_saved = |head: Head| {
+            head.end.revision == point.revision && !self.parts.journal.has_changes(head.end, point)
+        };
+        let is_restorable = self.chain.base.is_some() && self.chain.head.is_some_and(is_saved);
+        is_restorable && !round.is_forced && !self.is_copy_due(round)
+    }
+
+    fn is_copy_due(&self, round: &Round) -> bool {
+        let (Some(base), Some(head), None) = (self.chain.base, self.chain.head, &self.copy) else {
+            return false;
+        };
+        let settings = &self.parts.settings;
+        let age = Duration::from_micros((self.parts.journal.now() - base.time).max(0) as u64);
+        let is_old = age >= settings.full_interval && head.name.sequence > base.sequence;
+        let is_long =
+            self.chain.bytes_since_base > base.bytes.max(settings.min_bytes_between_fulls);
+        // Increments never correct what a diverged member has uploaded.
+        let is_tainted = round
+            .suspects
+            .iter()
+            .any(|id| self.chain.authors.contains(id));
+        round.wants_full || (is_old || is_long || is_tainted) && self.next_copy <= self.now()
+    }
+
+    /// Returns the head if an increment can follow it.
+    fn continuable_head(&self) -> Result<Option<Head>, Error> {
+        let Some(head) = self.chain.head.filter(|_| self.chain.base.is_some()) else {
+            return Ok(None);
+        };
+        Ok(upload::view_after(&self.parts, head.end.revision)?.map(|_| head))
+    }
+}

@@ -1,0 +1,134 @@
+//! The preparation of uploads: their manifests, their state records and their pinned views.
+
+use backend::Bucket;
+
+use super::{Copy, Round, Writer};
+use crate::format::record::Stamp;
+use crate::write::Lineage;
+use crate::write::chain::Head;
+use crate::write::chunks::{Chunks, dump_state};
+use crate::write::upload::Upload;
+use crate::write::witness::Capture;
+use crate::{Error, FORMAT, Id, Kind, Manifest, Recipients};
+
+impl Writer {
+    /// Returns the manifest that follows the head, without pieces.
+    fn manifest(
+        &mut self,
+        kind: Kind,
+        lineage: &Lineage,
+        capture: &Capture,
+    ) -> Result<Manifest, Error> {
+        let head = self.chain.head.map(|head| head.name);
+        let version = capture.view.get(Bucket::Meta, b"storageVersion")?;
+        Ok(Manifest {
+            format: FORMAT,
+            kind,
+            history: lineage.history,
+            parent: lineage.parent,
+            sequence: head.map_or(1, |head| head.sequence + 1),
+            previous: head.map(|head| head.id),
+            upload: self.ids.id(),
+            cluster: Id(self.parts.cluster),
+            member: Id(self.parts.member),
+            end: capture.point,
+            // The previous writer's clock may have been ahead.
+            time: self
+                .parts
+                .journal
+                .now()
+                .max(head.map_or(0, |head| head.time) + 1),
+            exact_from: 0,
+            late_until: 0,
+            storage_version: version.map(|version| String::from_utf8_lossy(&version).into_owned()),
+            witnesses: capture.witnesses(&self.parts.source, lineage)?,
+            encrypted: !self.parts.settings.recipients.is_empty(),
+            pieces: Vec::new(),
+        })
+    }
+
+    fn recipients(&self) -> Result<Recipients, Error> {
+        Recipients::load(&self.parts.settings.recipients)
+    }
+
+    /// Prepares the upload of all of `capture`, and pins it.
+    fn full_upload(&self, manifest: Manifest, capture: Capture) -> Result<Upload, Error> {
+        let mut state = Chunks::default();
+        state.reset(end_stamp(&manifest, false), dump_state(&capture.view)?);
+        let upload = Upload::new(
+            manifest,
+            self.recipients()?,
+            state.finish(),
+            (-1, Vec::new()),
+        );
+        self.parts.journal.set_copy(Some(capture.view));
+        Ok(upload)
+    }
+
+    /// Prepares a full copy that begins the history, or resumes it after a gap.
+    pub(super) fn begin_start(&mut self, round: &Round) -> Result<(), Error> {
+        if let Some(backoff) = self
+            .backoff
+            .as_ref()
+            .filter(|backoff| self.now() < backoff.until)
+        {
+            return Err(backoff.error.clone());
+        }
+        let capture = Capture::take(&self.parts.source)?;
+        let (manifest, revision) = (
+            self.manifest(Kind::Start, &round.lineage, &capture)?,
+            capture.point.revision,
+        );
+        self.next = Some(self.full_upload(manifest, capture)?);
+        self.parts.journal.uploaded(revision);
+        Ok(())
+    }
+
+    /// Prepares the increment after `head`, and a full copy of its end if one is due.
+    pub(super) fn begin_increment(
+        &mut self,
+        round: &Round,
+        capture: Capture,
+        head: Head,
+    ) -> Result<(), Error> {
+        let mut manifest = self.manifest(Kind::Increment, &round.lineage, &capture)?;
+        let mut extract = self.parts.journal.extract(head.end, capture.point)?;
+        manifest.exact_from = extract.exact_from.unwrap_or(capture.point.revision);
+        manifest.late_until = extract.late_until;
+        if extract.exact_from.is_none() || self.chain.is_adopted {
+            let with_revision =
+                extract.exact_from.is_none() && manifest.exact_from > head.end.revision;
+            extract.state.reset(
+                end_stamp(&manifest, with_revision),
+                dump_state(&capture.view)?,
+            );
+        }
+        let mut earliest = head.name.time + 1;
+        for (_, time) in &mut extract.times {
+            earliest = (*time).clamp(earliest, manifest.time);
+            *time = earliest;
+        }
+        let (state, keys) = (extract.state.finish(), (head.end.revision, extract.times));
+        let increment = Upload::new(manifest.clone(), self.recipients()?, state, keys);
+        if self.is_copy_due(round) {
+            // Its predecessor is filled in once the increment has an ID.
+            (manifest.kind, manifest.upload) = (Kind::Full, self.ids.id());
+            (manifest.previous, manifest.exact_from, manifest.late_until) = (None, 0, 0);
+            self.copy = Some(Copy {
+                upload: self.full_upload(manifest, capture)?,
+                bytes_since: 0,
+                failures: 0,
+            });
+        }
+        self.next = Some(increment);
+        Ok(())
+    }
+}
+
+fn end_stamp(manifest: &Manifest, with_revision: bool) -> Stamp {
+    Stamp {
+        revision: manifest.end.revision,
+        with_revision,
+        time: manifest.time,
+    }
+}

@@ -1,0 +1,181 @@
+//! The steps of uploads, and what follows their success or failure.
+
+use super::{Backoff, Copy, Outcome, Writer};
+use crate::write::chain::Head;
+use crate::write::upload::{Step, Upload};
+use crate::{Error, Kind, Name, Point, format_time};
+
+/// A full copy gives up its view after this many consecutive failures.
+const MAX_COPY_FAILURES: u32 = 5;
+
+impl Writer {
+    /// Stores the next object, or deletes some. Increments, a full copy and deletions take turns,
+    /// so that none of them starves.
+    pub fn step(&mut self) -> Result<Outcome, Error> {
+        if self.is_stuck && self.is_audit_due() {
+            self.audit_while_stuck();
+        }
+        let has_upload = self.next.is_some() || self.copy.is_some();
+        let may_prune = self.is_stuck || !has_upload || !self.was_pruning;
+        self.was_pruning = may_prune && self.audits.has_garbage();
+        if self.was_pruning {
+            self.delete_garbage();
+            return Ok(Outcome::Working);
+        }
+        let is_linked = |copy: &Copy| copy.upload.manifest.previous.is_some();
+        let is_turn = self.next.is_none() || !self.was_copying;
+        if is_turn && self.copy.as_ref().is_some_and(is_linked) {
+            self.was_copying = true;
+            return self.step_copy();
+        }
+        self.step_next()
+    }
+
+    fn step_next(&mut self) -> Result<Outcome, Error> {
+        let Some(upload) = &mut self.next else {
+            return Ok(Outcome::Working);
+        };
+        self.was_copying = upload.manifest.kind == Kind::Start;
+        let (end, is_start) = (upload.manifest.end, self.was_copying);
+        let step = upload.step(&self.parts);
+        self.is_stuck = step.is_err();
+        match step {
+            Ok(Step::Stored(bytes)) => self.counts.uploaded_bytes += bytes,
+            Ok(Step::Published(name)) => {
+                self.next = None;
+                self.published(name, end);
+                return Ok(Outcome::Saved);
+            }
+            Ok(Step::Lost) if is_start => return Err(self.give_up_start(outgrown())),
+            Ok(Step::Lost) => {
+                self.abandon_uploads();
+                self.chain.base = None;
+                return Ok(Outcome::Waiting);
+            }
+            // The pinned view keeps a corrupt record even after its repair.
+            Err(error @ Error::Source(_)) if is_start => return Err(self.give_up_start(error)),
+            Err(error) => return Err(error),
+        }
+        Ok(Outcome::Working)
+    }
+
+    fn step_copy(&mut self) -> Result<Outcome, Error> {
+        let Some(copy) = &mut self.copy else {
+            return Ok(Outcome::Working);
+        };
+        match copy.upload.step(&self.parts) {
+            Ok(Step::Stored(bytes)) => {
+                copy.failures = 0;
+                self.counts.uploaded_bytes += bytes;
+            }
+            Ok(Step::Published(name)) => {
+                self.chain
+                    .add(name, copy.upload.manifest.end, copy.bytes_since);
+                self.copy = None;
+                self.copied(&name);
+            }
+            Ok(Step::Lost) => {
+                self.abandon_copy();
+                return Err(outgrown());
+            }
+            Err(error) => {
+                copy.failures += 1;
+                if copy.failures >= MAX_COPY_FAILURES || matches!(error, Error::Source(_)) {
+                    self.abandon_copy();
+                }
+                return Err(error);
+            }
+        }
+        Ok(Outcome::Working)
+    }
+
+    /// Abandons a start, and delays the next one for twice as long as the last time.
+    fn give_up_start(&mut self, error: Error) -> Error {
+        self.abandon_uploads();
+        let settings = &self.parts.settings;
+        let last = self
+            .backoff
+            .as_ref()
+            .map_or(settings.poll_interval, |backoff| backoff.pause);
+        let pause = (2 * last).min(settings.hold);
+        self.backoff = Some(Backoff {
+            pause,
+            until: self.now() + pause,
+            error: error.clone(),
+        });
+        error
+    }
+
+    pub(super) fn abandon_uploads(&mut self) {
+        // This releases the pinned view of a start too.
+        self.abandon_copy();
+        self.is_stuck = false;
+        if let Some(upload) = self.next.take() {
+            self.delete_pieces(&upload);
+        }
+    }
+
+    pub(super) fn abandon_copy(&mut self) {
+        self.parts.journal.set_copy(None);
+        if let Some(copy) = self.copy.take() {
+            self.delete_pieces(&copy.upload);
+            self.next_copy = self.now() + self.parts.settings.hold;
+        }
+    }
+
+    /// Deletes the pieces of an abandoned upload, unless its manifest may still arrive.
+    fn delete_pieces(&mut self, upload: &Upload) {
+        let pieces = upload.piece_objects();
+        if upload.may_be_published() || pieces.is_empty() {
+            return;
+        }
+        // The next audit deletes what this call leaves, and what a failed put delivers late.
+        self.audits.note_abandoned(upload.manifest.upload);
+        if let Err(error) = self.parts.store.delete(&pieces) {
+            tracing::debug!(%error, "failed to delete an abandoned upload");
+        }
+    }
+
+    fn published(&mut self, name: Name, end: Point) {
+        if name.kind == Kind::Start {
+            if let Some(Head { name: before, .. }) = self.chain.head {
+                self.counts.gaps += 1;
+                tracing::warn!(
+                    history = %name.history,
+                    "after-revision" = before.revision,
+                    "after-time" = format_time(before.time),
+                    "before-revision" = name.revision,
+                    "the backup has a gap, because changes were lost before they could be uploaded"
+                );
+            }
+            self.copied(&name);
+        }
+        if let Some(copy) = &mut self.copy {
+            match &mut copy.upload.manifest.previous {
+                previous @ None => *previous = Some(name.id),
+                Some(_) => copy.bytes_since += name.bytes,
+            }
+        }
+        self.chain.add(name, end, 0);
+        self.parts.journal.saved(end);
+    }
+
+    fn copied(&mut self, name: &Name) {
+        self.parts.journal.set_copy(None);
+        self.counts.fulls += 1;
+        self.backoff = None;
+        self.audits.hasten();
+        tracing::info!(
+            history = %name.history,
+            revision = name.revision,
+            size = go_compat::human_bytes(name.bytes),
+            "saved a full backup"
+        );
+    }
+}
+
+fn outgrown() -> Error {
+    let reason =
+        "the full copy was aborted, because writes used half of the remaining quota meanwhile";
+    Error::Store(reason.to_owned())
+}

@@ -1,0 +1,196 @@
+//! Stores that are full or slow, uploads that are given up, and writers that have diverged.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use backup::store::{Child, Memory, Object, Store};
+use backup::{Error, Manifest, Name, Target};
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+
+use crate::rig::{QUOTA, Rig, SECOND, settings};
+
+/// A store that can refuse one kind of call, and whose listings of pieces can take time.
+#[derive(Debug, Default)]
+struct Troubled {
+    memory: Memory,
+    refused: Mutex<&'static str>,
+    /// The clock that each listing of pieces advances by 100 s.
+    clock: OnceLock<Arc<AtomicU64>>,
+}
+
+impl Troubled {
+    fn refuse(&self, call: &'static str) {
+        *self.refused.lock().unwrap() = call;
+    }
+
+    fn enter(&self, call: &str) -> Result<&Memory, Error> {
+        if *self.refused.lock().unwrap() == call {
+            return Err(Error::Store(format!("{call} refused")));
+        }
+        Ok(&self.memory)
+    }
+}
+
+impl Store for Troubled {
+    fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        self.enter("put")?.put(name, content)
+    }
+
+    fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, Error> {
+        self.memory.get(name, max_bytes)
+    }
+
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
+        assert!(
+            !after.is_empty() || dir.split('/').count() == 3,
+            "{dir} is more than a group"
+        );
+        if let Some(clock) = self.clock.get().filter(|_| dir.contains("/data")) {
+            clock.fetch_add(100 * SECOND, Ordering::SeqCst);
+        }
+        self.memory.list(dir, after)
+    }
+
+    fn children(&self, dir: &str) -> Result<Vec<Child>, Error> {
+        self.enter("children")?.children(dir)
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), Error> {
+        self.memory.delete(names)
+    }
+}
+
+/// Returns a member whose full copy has several pieces.
+fn large(memory: &Memory) -> Rig {
+    let mut rig = Rig::on(memory, "a");
+    (0..20).for_each(|number| rig.put(&format!("{number}"), &"v".repeat(200), 0));
+    rig
+}
+
+#[test]
+fn a_full_store_is_still_pruned() {
+    for restarts in [false, true] {
+        let store = Arc::new(Troubled::default());
+        let mut rig = Rig::aged(Arc::clone(&store) as _);
+        store.refuse("put");
+        rig.put("k", "v", 0);
+        assert!(rig.back_up(false).is_err());
+        let oldest = rig.oldest();
+        rig.tick(100 * SECOND);
+        if restarts {
+            rig.restart();
+        }
+        assert!(rig.back_up(false).is_err());
+        assert!(rig.oldest() > oldest, "restarts: {restarts}");
+        store.refuse("");
+        rig.save();
+        assert_eq!(&rig.restore(Target::Latest).unwrap().1, rig.latest());
+    }
+}
+
+#[test]
+fn a_start_that_is_given_up_leaves_no_pieces_and_is_repeated_ever_later() {
+    let memory = Memory::default();
+    let mut rig = large(&memory);
+    for pause in [2, 4, 8] {
+        rig.begin(false).unwrap();
+        for _ in 0..3 {
+            rig.writer.step().unwrap();
+        }
+        assert_eq!(memory.objects().len(), 3);
+        for in_use in [QUOTA / 3 * 2, 0] {
+            drop(
+                rig.journal
+                    .release_pins(Duration::ZERO, rig.settings.hold, in_use, QUOTA),
+            );
+        }
+        assert!(rig.back_up(false).is_err() && memory.objects().is_empty());
+        rig.tick((pause - 1) * SECOND);
+        assert!(rig.begin(false).is_err());
+        rig.tick(SECOND);
+    }
+    rig.save();
+}
+
+#[test]
+fn increments_go_on_while_the_complete_listing_fails() {
+    let store = Arc::new(Troubled::default());
+    let mut rig = Rig::new("a", Arc::clone(&store) as _, settings());
+    rig.save();
+    store.refuse("children");
+    rig.put("k", "v", 0);
+    rig.save();
+    // A writer that has not compared the history yet must not append.
+    rig.restart();
+    rig.put("k", "w", 0);
+    assert!(rig.back_up(false).is_err());
+    store.refuse("");
+    assert_eq!(rig.restore(Target::Latest).unwrap().0.revision, 2);
+}
+
+#[test]
+fn a_slow_listing_is_followed_by_a_longer_pause() {
+    let store = Arc::new(Troubled::default());
+    let mut rig = Rig::new("a", Arc::clone(&store) as _, settings());
+    rig.save();
+    store.clock.set(Arc::clone(&rig.clock)).unwrap();
+    let listed = [0, 900, 200].map(|pause| {
+        let before = rig.tick(pause * SECOND);
+        rig.put("k", "v", 0);
+        rig.save();
+        (rig.tick(0) - before) as u64 > SECOND
+    });
+    assert_eq!(listed, [true, false, true]);
+}
+
+#[test]
+fn compacted_records_are_held_while_a_slow_start_makes_progress() {
+    let mut rig = large(&Memory::default());
+    rig.begin(false).unwrap();
+    rig.put("k", "v", 0);
+    rig.put("k", "w", 0);
+    rig.compact(rig.revision());
+    let (hold, mut now) = (rig.settings.hold, Duration::ZERO);
+    while rig.writer.is_busy() {
+        now += hold / 2;
+        drop(rig.journal.release_pins(now, hold, 0, QUOTA));
+        rig.writer.step().unwrap();
+    }
+    rig.save();
+    assert!(now > 2 * hold && rig.history().line().gaps().is_empty());
+}
+
+#[test]
+fn the_uploads_of_a_suspect_member_are_superseded_by_one_full_copy() {
+    let memory = Memory::default();
+    let (mut a, mut b) = (Rig::on(&memory, "a"), Rig::on(&memory, "b"));
+    a.save();
+    // All rigs are member 2.
+    let copies = [vec![3], vec![2, 3], vec![2]].map(|suspects| {
+        b.suspects = suspects;
+        b.put("k", "v", 0);
+        b.save();
+        b.history().line().full_copies().count()
+    });
+    assert_eq!(copies, [1, 2, 2]);
+}
+
+#[test]
+fn a_manifest_cannot_demand_an_unbounded_allocation() {
+    let memory = Memory::default();
+    let mut rig = Rig::on(&memory, "a");
+    rig.save();
+    let name = rig.history().tips()[0];
+    let json = String::from_utf8(memory.objects()[&name.object()].to_vec()).unwrap();
+    let json = json.replace(r#""raw_bytes":"#, r#""raw_bytes":1000000000"#);
+    let hash = u128::from_be_bytes(Sha256::digest(&json)[..16].try_into().unwrap());
+    let forged = Name {
+        id: format!("{hash:032x}").parse().unwrap(),
+        ..name
+    };
+    memory.put(&forged.object(), json.into()).unwrap();
+    let error = Manifest::read(&memory, &forged).unwrap_err().to_string();
+    assert!(error.contains("oversized piece"), "{error}");
+}
