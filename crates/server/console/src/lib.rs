@@ -35,6 +35,8 @@ use crate::wire::Failure;
 const ROOT: &str = "/console";
 /// Maximum number of API requests in progress. Further ones are rejected.
 const MAX_REQUESTS: usize = 32;
+/// Maximum number of logins in progress. They have their own limit, because anyone can start them.
+const MAX_LOGINS: usize = 8;
 /// Maximum duration of an API request, including the transfer of its body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -70,6 +72,7 @@ pub struct Console {
     graphs: Arc<Graphs>,
     survey: Survey,
     requests: Semaphore,
+    logins: Semaphore,
 }
 
 impl Console {
@@ -82,6 +85,7 @@ impl Console {
             options,
             survey: Survey::default(),
             requests: Semaphore::new(MAX_REQUESTS),
+            logins: Semaphore::new(MAX_LOGINS),
         })
     }
 
@@ -95,7 +99,12 @@ impl Console {
             return files::serve(path);
         };
         origin::check_api_request(request)?;
-        let Ok(_permit) = self.requests.try_acquire() else {
+        let limit = if route == "login" {
+            &self.logins
+        } else {
+            &self.requests
+        };
+        let Ok(_permit) = limit.try_acquire() else {
             let message = "the console has too many requests in progress";
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
         };

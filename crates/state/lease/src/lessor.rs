@@ -209,7 +209,7 @@ impl Lessor {
     }
 
     /// Returns the attached keys in arbitrary order, for permission checks and responses.
-    pub fn keys(&self, id: i64) -> Result<impl Iterator<Item = &Bytes>, Error> {
+    pub fn keys(&self, id: i64) -> Result<impl ExactSizeIterator<Item = &Bytes>, Error> {
         self.table
             .get(id)
             .map(|lease| lease.keys.iter())

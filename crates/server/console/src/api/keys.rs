@@ -221,9 +221,10 @@ fn changes(store: &Store, visible: &KeyRanges, request: &Changes) -> Response {
 /// Recognizes a Kubernetes Secret by its default location, or by its type in protobuf or JSON.
 fn is_secret(key: &[u8], value: &[u8]) -> bool {
     let start = &value[..value.len().min(256)];
-    let contains = |text: &[u8]| memchr::memmem::find(start, text).is_some();
+    let contains = |text: &[u8]| memchr::memmem::find(value, text).is_some();
     key.starts_with(b"/registry/secrets/")
-        || (start.starts_with(b"k8s\0") && contains(b"\x12\x06Secret"))
+        || (start.starts_with(b"k8s\0") && memchr::memmem::find(start, b"\x12\x06Secret").is_some())
+        // In JSON, the kind may follow the data.
         || contains(br#""kind":"Secret""#)
         || contains(br#""kind": "Secret""#)
 }

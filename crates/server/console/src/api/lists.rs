@@ -22,6 +22,8 @@ use crate::wire::{Failure, Response, base64, base64_start};
 const LEASE_PAGE_LEN: usize = 25;
 /// Number of keys that are shown per lease.
 const KEYS_PER_LEASE: usize = 3;
+/// Maximum number of keys of a lease that are visited while the lessor is locked, which blocks apply.
+const MAX_CHECKED_KEYS: usize = 10_000;
 /// How long to wait for the leader, which alone knows a lease's remaining time.
 const TIME_TO_LIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_WATCHERS: usize = 500;
@@ -103,7 +105,9 @@ impl Console {
 
     /// Lists users and roles from the database, because the Auth service would need a proposal for
     /// each.
-    pub(super) async fn access(&self) -> Response {
+    pub(super) async fn access(&self, caller: &Caller) -> Response {
+        // As for keys, the member must not be quarantined, and catches up first.
+        self.member.readable_keys(caller).await?;
         let view = self.member.store().backend().view();
         let list = move || {
             let (users, more_users) = accounts(&view, Bucket::AuthUsers, user)?;
@@ -115,7 +119,7 @@ impl Console {
 }
 
 /// Returns the number of leases, and a page of them by ID. With `visible`, only those count that
-/// have keys and no key outside of it.
+/// have keys, no key outside of it, and few enough keys to check that.
 fn list_leases(
     member: &Member,
     visible: Option<&KeyRanges>,
@@ -126,8 +130,10 @@ fn list_leases(
     if let Some(visible) = visible {
         ids.retain(|id| {
             let lessor = member.lessor();
-            let mut keys = lessor.keys(*id).into_iter().flatten().peekable();
-            keys.peek().is_some() && keys.all(|key| visible.contains(key))
+            lessor.keys(*id).is_ok_and(|mut keys| {
+                (1..=MAX_CHECKED_KEYS).contains(&keys.len())
+                    && keys.all(|key| visible.contains(key))
+            })
         });
     }
     ids.sort_unstable();
@@ -135,14 +141,18 @@ fn list_leases(
         let lessor = member.lessor();
         // Keys may have been attached since the check above.
         let keys = || {
-            let all = lessor.keys(id).into_iter().flatten();
+            let all = lessor.keys(id).into_iter().flatten().take(MAX_CHECKED_KEYS);
             all.filter(|key| visible.is_none_or(|visible| visible.contains(key)))
+        };
+        let key_count = match visible {
+            None => lessor.keys(id).map_or(0, |keys| keys.len()),
+            Some(_) => keys().count(),
         };
         let lease = json!({
             "id": format!("{id:016x}"),
             "granted_ttl": lessor.granted_ttl(id).unwrap_or_default(),
             "ttl": null,
-            "key_count": keys().count(),
+            "key_count": key_count,
             "keys": keys().take(KEYS_PER_LEASE).map(|key| base64_start(key)).collect::<Value>(),
         });
         (id, lease)

@@ -57,7 +57,7 @@ impl Console {
             "leases" => self.leases(caller, read(body, MAX_BODY_BYTES).await?).await,
             "watchers" => self.watchers(caller).await,
             "top" => self.top(read(body, MAX_BODY_BYTES).await?).await,
-            "access" => self.access().await,
+            "access" => self.access(caller).await,
             _ => Err(Failure::not_found()),
         }
     }

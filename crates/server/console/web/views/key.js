@@ -118,6 +118,8 @@ export function keyView(key, { session, signal }, onEdit) {
       later(async () => {
         const current = await read();
         if (current?.value === null) return [note("The key now holds a Secret.")];
+        // Saving would create a key that never expires.
+        if (!current && pair.lease) return [note("It was deleted, and its lease may have ended.")];
         const accept = button("Keep my text and replace that change", () => {
           base = current?.mod_revision ?? 0;
           input.form?.requestSubmit();
@@ -191,7 +193,9 @@ export function keyView(key, { session, signal }, onEdit) {
     if (pairs.some((pair) => pair?.value === null)) return [hidden()];
     const [before, after] = pairs.map((pair) => atob(pair?.value ?? ""));
     const isCompacted = !previous && pairs[1]?.version !== 1;
-    if (!isCompacted) return [diffView(before, after)];
+    const isCut = [before, after].some((raw, index) => raw.length < (pairs[index]?.bytes ?? 0));
+    if (!isCompacted)
+      return [diffView(before, after), isCut && note("Only the start of the values is compared.")];
     return [note("The version before this one has been compacted."), pairs[1] && valueView(after)];
   }
 
@@ -242,7 +246,8 @@ export function keyView(key, { session, signal }, onEdit) {
   // The value follows the key. The history does not, because that would close its open entries.
   repeat(2000, signal, async () => {
     const isPaused = () => isEditing || (tab !== "Value" && shown !== null);
-    if (isPaused()) return;
+    // Polling continues during an edit, so that the token does not expire meanwhile.
+    if (isPaused() && !isEditing) return;
     try {
       const newest = (await call("history", request, signal)).changes[0]?.revision;
       fill(problem);

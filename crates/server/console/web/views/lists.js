@@ -46,7 +46,10 @@ export function leasesPage({ session, signal }) {
     const rows = page.leases.map((lease) => [
       h("span", "mono nowrap", lease.id),
       some(
-        lease.keys.map((key) => keyLink(atob(key))),
+        // The server sends only the first 1,024 bytes of a key, which may name another key.
+        lease.keys
+          .map(atob)
+          .map((key) => (key.length < 1024 ? keyLink(key) : h("span", "muted", "A long key"))),
         lease.key_count,
       ),
       duration(lease.granted_ttl),
