@@ -27,7 +27,9 @@ impl Program {
 fn push_commands(out: &mut String, path: &[&Command]) {
     for command in path[path.len() - 1].sorted() {
         let path = [path, &[command]].concat();
-        if command.handler.is_some() {
+        // A group's handler only rejects unknown subcommands, unless the group has flags of its own.
+        let is_group = !command.commands.is_empty() && command.flags.is_empty();
+        if command.handler.is_some() && !is_group {
             let above = names(&path[1..path.len() - 1]);
             let space = if above.is_empty() { "" } else { " " };
             let usage = escaped(&format!("{above}{space}{}", command.usage));

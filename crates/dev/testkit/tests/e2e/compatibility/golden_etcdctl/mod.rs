@@ -436,8 +436,6 @@ member remove
 member promote
 member list x
 [table fields] member remove 1
-endpoint
-endpoint --help
 endpoint hashkv --help
 endpoint health x --cluster
 [simple json fields table protobuf] endpoint hashkv --rev=1
