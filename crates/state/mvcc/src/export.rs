@@ -25,7 +25,7 @@ impl Store {
     /// error, the caller must discard them. `view` may be an earlier state of this store.
     ///
     /// Returns `false` if some were not in the index. They are then either compacted or have a
-    /// corrupt key, which [`Store::check_view`] tells apart.
+    /// corrupt key, which [`Store::check_view`] distinguishes.
     pub fn export(
         &self,
         view: &View,

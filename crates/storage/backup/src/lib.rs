@@ -6,7 +6,7 @@
 //!
 //! * [`store`] reaches a directory or an S3 bucket.
 //! * [`write`](mod@write) has the decisions of the member that writes.
-//! * [`History`] and [`Line`] tell from a listing alone what can be restored.
+//! * [`History`] and [`Line`] determine from a listing alone what can be restored.
 //! * [`read`] restores, verifies and searches.
 //!
 //! **Architecture invariants:**

@@ -28,7 +28,7 @@ struct Login {
 }
 
 impl Console {
-    /// Runs a route. Every route checks the caller's permissions anew.
+    /// Runs a route. Every route checks the caller's permissions again.
     pub(crate) async fn call(&self, route: &str, caller: &Caller, body: &mut Incoming) -> Response {
         match route {
             "session" => return Ok(self.session(caller).await),

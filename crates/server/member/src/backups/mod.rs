@@ -46,7 +46,7 @@ pub(crate) struct Backups {
     shared: Mutex<Shared>,
 }
 
-/// What the tasks tell each other. Times are on the clock of [`Member::now`].
+/// State that the tasks share. Times are on the clock of [`Member::now`].
 struct Shared {
     ids: Ids,
     lineage: Option<Lineage>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Lineage, Progress};
 
-/// What a member with a backup URL tells its peers. Fields that a peer lacks have their defaults.
+/// The report of a member with a backup URL. Fields that a peer lacks have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
