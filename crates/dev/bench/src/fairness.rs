@@ -15,30 +15,12 @@ use crate::report::{Column, Table};
 use crate::{Error, database, load};
 
 const COLUMNS: [Column; 6] = [
-    Column {
-        name: "p50 ms",
-        digits: 2,
-    },
-    Column {
-        name: "p99 ms",
-        digits: 2,
-    },
-    Column {
-        name: "p99 / idle",
-        digits: 1,
-    },
-    Column {
-        name: "failed",
-        digits: 0,
-    },
-    Column {
-        name: "flood MiB/s",
-        digits: 0,
-    },
-    Column {
-        name: "flood failed",
-        digits: 0,
-    },
+    Column::new("p50 ms", 2),
+    Column::new("p99 ms", 2),
+    Column::new("p99 / idle", 1),
+    Column::new("failed", 0),
+    Column::new("flood MiB/s", 0),
+    Column::new("flood failed", 0),
 ];
 
 const PREFIX: &str = "data/";
