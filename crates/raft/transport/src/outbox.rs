@@ -165,7 +165,7 @@ fn supersedes(message: &Message, before: &Message) -> bool {
 }
 
 /// Estimates the size of a queued message in bytes.
-fn size(message: &Message) -> usize {
+pub(crate) fn size(message: &Message) -> usize {
     let entries: usize = message
         .entries
         .iter()

@@ -16,11 +16,14 @@ use crate::runtime::PeerRuntime;
 use crate::server::{Listener, ListenerHandle, PeerServer};
 use crate::shared::{TransportContext, type_name};
 use crate::snapshot::{self, SnapshotToSend};
-use crate::{Config, Observer, PeerApi, Sink};
+use crate::{Config, Observer, PeerApi, Sink, outbox};
 
 /// Maximum number of remotes. Legitimate ones are as few as the members, but any sender can claim
 /// to be one.
 const MAX_REMOTES: usize = 64;
+/// Maximum size of the messages that [`Transport::send`] writes on the calling thread. Copying and
+/// encrypting more would delay Raft for longer than waking a `peer` thread takes.
+const MAX_INLINE_SEND_BYTES: usize = 64 << 10;
 /// Interval between checks for stalled streams.
 const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -233,8 +236,16 @@ impl Transport {
     /// Sends messages without blocking. A message that cannot be sent is dropped, and its peer is
     /// reported as unreachable.
     pub fn send(&self, messages: Vec<Message>) {
-        for message in messages {
-            self.members.send(message);
+        let bytes: usize = messages.iter().map(outbox::size).sum();
+        let send = || {
+            for message in messages {
+                self.members.send(message);
+            }
+        };
+        if bytes <= MAX_INLINE_SEND_BYTES {
+            threads::poll_inline(send);
+        } else {
+            send();
         }
     }
 

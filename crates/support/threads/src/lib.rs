@@ -5,6 +5,8 @@
 //! threads to exit, passes the host's `tracing` subscriber on to them, and holds the values that
 //! would otherwise be statics ([`local`], [`Charge`]).
 //!
+//! [`poll_inline`] lets one thread run a short step of another thread's task, to save a wake-up.
+//!
 //! Outside a group, threads and tasks behave as usual, and such values are shared by the process.
 //!
 //! Architecture invariant: nothing here changes the process. In particular, panics are caught where
@@ -12,10 +14,12 @@
 
 mod charge;
 mod group;
+mod inline;
 mod local;
 mod spawn;
 
 pub use charge::Charge;
 pub use group::{Entered, Group, Panic, has_panicked, is_closing};
+pub use inline::{InlinePhase, InlineTask, poll_inline};
 pub use local::local;
 pub use spawn::{catch, on_start, on_stop, spawn, supervised, task};

@@ -112,6 +112,13 @@ pub trait Service {
         let _ = frames;
     }
 
+    /// Returns whether calls with these headers may continue on the thread that wakes them, if the
+    /// connection is a [`threads::InlineTask`]. They must then do little work and never block.
+    fn may_run_inline(head: &Self::Head) -> bool {
+        let _ = head;
+        false
+    }
+
     /// Starts handling a call.
     fn call(&mut self, call: Call<Self::Head>) -> Self::ResponseFuture;
 }

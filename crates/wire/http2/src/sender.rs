@@ -81,6 +81,11 @@ impl Sender {
         self.output.len() > READ_PAUSE_BYTES
     }
 
+    /// Returns whether a stream is waiting for space in the output buffer.
+    pub fn is_blocked_on_output(&self) -> bool {
+        !self.blocked_on_output.is_empty()
+    }
+
     /// Returns how many bytes a stream with this window balance may send now.
     fn window_for(&self, balance: i64) -> usize {
         self.window.min(self.initial_window + balance).max(0) as usize

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake as _, Waker, ready};
 use std::time::Duration;
 
+use threads::InlinePhase;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -88,6 +89,7 @@ where
         unflushed: false,
         linger: None,
         write_closed: false,
+        inline_error: None,
     };
     serving.start_probe_timer();
     serving.await
@@ -125,6 +127,8 @@ struct ConnectionFuture<I, S: Service> {
     linger: Option<Pin<Box<Sleep>>>,
     /// Whether the write half is shut down.
     write_closed: bool,
+    /// The error of an inline write. The connection's own thread closes it and drops its calls.
+    inline_error: Option<io::Error>,
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for ConnectionFuture<I, S> {
@@ -132,6 +136,13 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Connectio
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        if InlinePhase::current() == InlinePhase::Polling {
+            this.poll_inline(cx);
+            return Poll::Pending;
+        }
+        if let Some(error) = this.inline_error.take() {
+            return Poll::Ready(Err(error));
+        }
         if this.linger.is_some() {
             return this.poll_linger(cx);
         }
@@ -175,6 +186,19 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Connectio
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, S> {
+    /// Sends the responses that another thread has just produced, on that thread. It reads nothing,
+    /// and wakes the connection's own thread for any other work.
+    fn poll_inline(&mut self, cx: &mut Context<'_>) {
+        let is_open = self.linger.is_none() && self.inline_error.is_none();
+        let is_done = is_open && self.connection.run_inline();
+        if is_done {
+            self.inline_error = self.write(cx).err();
+        }
+        if !is_done || self.inline_error.is_some() {
+            cx.waker().wake_by_ref();
+        }
+    }
+
     /// Writes as much queued output as the socket accepts. Returns whether anything was written.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut any = false;

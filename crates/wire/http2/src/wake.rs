@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 
+use threads::InlinePhase;
+
 /// The queue of woken streams.
 #[derive(Debug, Default)]
 pub(crate) struct ReadyQueue {
@@ -16,6 +18,8 @@ pub(crate) struct ReadyQueue {
 #[derive(Debug, Default)]
 struct State {
     streams: Vec<usize>,
+    /// Whether all of `streams` may run on the thread that has woken them.
+    may_run_inline: bool,
     task: Option<Waker>,
 }
 
@@ -41,6 +45,17 @@ impl ReadyQueue {
         state.streams.append(streams);
         std::mem::swap(&mut state.streams, streams);
     }
+
+    /// Like [`Self::take`], for an inline poll. Takes nothing and returns `false` if a stream needs
+    /// the connection's own thread.
+    pub fn take_inline(&self, streams: &mut Vec<usize>) -> bool {
+        let mut state = self.lock();
+        let may_run = state.may_run_inline || state.streams.is_empty();
+        if may_run {
+            streams.append(&mut state.streams);
+        }
+        may_run
+    }
 }
 
 /// The waker of one slot in a connection's stream table.
@@ -50,6 +65,8 @@ pub(crate) struct SlotWaker {
     slot: usize,
     /// Whether the slot was woken and has not been polled since.
     woken: AtomicBool,
+    /// The result of [`crate::Service::may_run_inline`] for the slot's call.
+    may_run_inline: AtomicBool,
 }
 
 impl SlotWaker {
@@ -58,7 +75,13 @@ impl SlotWaker {
             ready: Arc::clone(ready),
             slot,
             woken: AtomicBool::new(false),
+            may_run_inline: AtomicBool::new(false),
         })
+    }
+
+    /// Sets whether the slot's call may run on the thread that wakes it.
+    pub fn allow_inline(&self, is_allowed: bool) {
+        self.may_run_inline.store(is_allowed, Ordering::Relaxed);
     }
 
     /// Returns whether the slot was woken and has not been polled since.
@@ -82,7 +105,10 @@ impl Wake for SlotWaker {
         if self.woken.swap(true, Ordering::AcqRel) {
             return;
         }
+        let is_inline = self.may_run_inline.load(Ordering::Relaxed)
+            && InlinePhase::current() == InlinePhase::Waking;
         let mut state = self.ready.lock();
+        state.may_run_inline = is_inline && (state.may_run_inline || state.streams.is_empty());
         state.streams.push(self.slot);
         // The task takes the whole queue at once, so only the first entry needs to wake it.
         let task = (state.streams.len() == 1).then(|| state.task.clone());

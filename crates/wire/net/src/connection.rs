@@ -12,6 +12,7 @@ use http2::{PREFACE, Trace};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use threads::InlineTask;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -126,15 +127,11 @@ pub(super) async fn serve(
     trace.debug("a client has connected");
     let result = if first.starts_with(b"PRI ") {
         let options = options.http2(connection_service.secured.is_some());
-        let connection = http2::serve(
-            io,
-            &first,
-            connection_service,
-            &options,
-            trace.clone(),
-            stop,
-        );
-        connection.await.map_err(Into::into)
+        let trace = trace.clone();
+        let connection = async move {
+            http2::serve(io, &first, connection_service, &options, trace, stop).await
+        };
+        InlineTask::new(connection).await.map_err(Into::into)
     } else {
         Box::pin(serve_http1(io, &first, connection_service, stop)).await
     };
@@ -209,6 +206,10 @@ impl<H: Handler> http2::Service for ConnectionService<H> {
             Ok(prepared) => Head::Prepared(prepared),
             Err(headers) => Head::Request(Arc::from(headers)),
         }
+    }
+
+    fn may_run_inline(head: &Head<H::Body>) -> bool {
+        matches!(head, Head::Prepared(prepared) if prepared.may_run_inline())
     }
 
     fn on_responded(&mut self, frames: usize) {

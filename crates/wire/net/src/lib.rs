@@ -72,4 +72,10 @@ pub const VARYING_HEADER: &str = "grpc-timeout";
 pub trait Prepared<B>: Send + Sync {
     /// Handles one such call.
     fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> ResponseFuture<B>;
+
+    /// Returns whether the calls may continue on the thread that wakes them; see
+    /// [`http2::Service::may_run_inline`].
+    fn may_run_inline(&self) -> bool {
+        false
+    }
 }

@@ -122,7 +122,9 @@ async fn accept(
                         () = stop.cancelled() => None,
                     };
                     if let Some(io) = io {
-                        server.serve_connection(io, stop).await;
+                        // The thread that sends a small message writes it to the stream itself.
+                        let serve = async move { server.serve_connection(io, stop).await };
+                        threads::InlineTask::new(serve).await;
                     }
                 }));
             }

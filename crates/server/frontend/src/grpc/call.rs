@@ -30,6 +30,11 @@ pub struct CallHead {
 }
 
 impl CallHead {
+    /// Returns the method that is called.
+    pub const fn method(&self) -> Method {
+        self.method
+    }
+
     /// Parses the headers of a call.
     pub fn new(method: Method, encoding: Encoding, parts: Parts) -> Self {
         let secured = parts.extensions.get::<Arc<Secured>>();

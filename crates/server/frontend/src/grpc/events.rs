@@ -13,6 +13,7 @@ use bytes::Bytes;
 use metrics::WatchResponseKind;
 use prost::Message as _;
 use service::Frontend;
+use threads::InlinePhase;
 use tonic::Status;
 use watch::{Body, EventKind, Events, Origin, Previous, StreamReceiver, WatchItem};
 
@@ -30,6 +31,13 @@ const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// A framed response and its classification for the metrics.
 type EncodedResponse = (WatchResponseKind, Bytes);
 
+/// An item that could not be encoded yet.
+struct HeldItem {
+    item: WatchItem,
+    /// The time of the next attempt, if the item waits for the repair of a record.
+    retry: Option<Pin<Box<tokio::time::Sleep>>>,
+}
+
 /// The encoded responses for all watchers of one stream.
 pub(super) struct WatchResponses<F> {
     services: Arc<Services<F>>,
@@ -44,8 +52,7 @@ pub(super) struct WatchResponses<F> {
     sending: Option<(WatchResponseKind, Instant)>,
     /// Whether the last poll drained the receiver.
     idle: bool,
-    /// An item that waits for the repair of a record, and the time of its next attempt.
-    held: Option<Box<(WatchItem, Pin<Box<tokio::time::Sleep>>)>>,
+    held: Option<Box<HeldItem>>,
     /// Delays the next message in builds with failpoints.
     failpoint: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -80,14 +87,17 @@ impl<F: Frontend> WatchResponses<F> {
                 .record_events(&self.origin, events, started, message.len());
             return Some((WatchResponseKind::Events(events.len()), message));
         }
+        // Reading a previous value may block on the disk, which Raft must not wait for.
+        if InlinePhase::current() == InlinePhase::Polling {
+            self.held = Some(Box::new(HeldItem { item, retry: None }));
+            return None;
+        }
         let history = self.services.member.watch_hub().history();
         let limit = self.services.settings.max_receive_bytes();
         let header = self.services.member.header();
         let Ok(responses) = item.responses(header, &*history, limit) else {
-            self.held = Some(Box::new((
-                item,
-                Box::pin(tokio::time::sleep(REPAIR_RETRY_INTERVAL)),
-            )));
+            let retry = Some(Box::pin(tokio::time::sleep(REPAIR_RETRY_INTERVAL)));
+            self.held = Some(Box::new(HeldItem { item, retry }));
             return None;
         };
         let responses = responses.into_iter();
@@ -144,8 +154,10 @@ impl<F: Frontend> WatchResponses<F> {
     /// Polls for the next item. An item that was held back precedes those of the receiver.
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchItem>> {
         if let Some(held) = &mut self.held {
-            ready!(held.1.as_mut().poll(cx));
-            return Poll::Ready(self.held.take().map(|held| held.0));
+            if let Some(retry) = &mut held.retry {
+                ready!(retry.as_mut().poll(cx));
+            }
+            return Poll::Ready(self.held.take().map(|held| held.item));
         }
         let item = ready!(self.receiver.poll_recv(cx));
         self.idle = self.receiver.is_quiet();

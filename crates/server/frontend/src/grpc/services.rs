@@ -396,6 +396,14 @@ impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
             Err(rejection) => Box::pin(std::future::ready(*rejection)),
         }
     }
+
+    /// Once an entry is applied, these calls only encode a response.
+    fn may_run_inline(&self) -> bool {
+        matches!(
+            self.head.method(),
+            Method::Put | Method::Txn | Method::Watch
+        )
+    }
 }
 
 /// What a request requires of the member.

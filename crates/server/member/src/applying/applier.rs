@@ -15,6 +15,7 @@ use consensus::ApplyBatch;
 use membership::Version;
 use metrics::op_name;
 use process::{Event, StartError};
+use threads::InlinePhase;
 use wal::snap::Snapshotter;
 
 use crate::applying::pause::Pause;
@@ -280,9 +281,14 @@ impl Applier {
             .record_work(&work.since(&self.reported_work));
         self.reported_work = work;
         self.member.set_applied(index);
-        self.member.reads.applied(index, wakes);
+        // Reads may block on the disk, so they always run on their own threads.
+        self.member.reads.applied(index, &mut WakeBatch::default());
         self.member.hub.flush();
-        wakes.flush();
+        if InlinePhase::current() == InlinePhase::Waking {
+            wakes.wake_directly();
+        } else {
+            wakes.flush();
+        }
     }
 
     /// Splits the applier into the state machine and its host.

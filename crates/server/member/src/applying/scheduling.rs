@@ -3,7 +3,8 @@
 //!
 //! At a moderate rate, waking the apply thread costs more than applying an entry. So while the apply
 //! thread is idle, the thread that learns of the commit applies the entries itself. It does so only
-//! for a few cheap entries, because Raft waits for it meanwhile.
+//! for a few cheap entries, because Raft waits for it meanwhile. For the same reason as it applies
+//! them, it also writes their responses and watch events to the clients' connections.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -191,8 +192,11 @@ impl consensus::Apply for ApplySender {
         let Some(mut applier) = self.shared.try_lock_inline(&batch) else {
             return self.apply(batch);
         };
-        apply(&mut applier, batch);
-        if applier.as_ref().is_some_and(Applier::is_paused) {
+        let is_paused = threads::poll_inline(move || {
+            apply(&mut applier, batch);
+            applier.as_ref().is_some_and(Applier::is_paused)
+        });
+        if is_paused {
             // Only the apply thread retries a paused entry, so it must wake up.
             self.apply(ApplyBatch::default());
         }

@@ -193,6 +193,13 @@ impl WakeBatch {
         }
     }
 
+    /// Wakes the collected tasks one by one, so that [`threads::poll_inline`] can poll them.
+    pub fn wake_directly(&mut self) {
+        for (_, wakers) in &mut self.runtimes {
+            wakers.drain(..).for_each(Waker::wake);
+        }
+    }
+
     /// Passes the collected wakers to their runtimes, with one wake-up per runtime.
     pub fn flush(&mut self) {
         for (runtime, wakers) in &mut self.runtimes {

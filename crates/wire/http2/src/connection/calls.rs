@@ -101,6 +101,23 @@ impl<S: Service> Connection<S> {
         false
     }
 
+    /// Resumes the woken streams on the thread that has woken them. Returns `false` if work remains
+    /// for the connection's own thread.
+    pub fn run_inline(&mut self) -> bool {
+        let is_idle =
+            self.unstarted.is_empty() && self.woken.is_empty() && self.sender.output.is_empty();
+        if !is_idle || !self.ready.take_inline(&mut self.woken) {
+            return false;
+        }
+        while let Some(slot) = self.woken.pop() {
+            if let Some(stream) = self.streams.get(slot) {
+                stream.signal.reset();
+                self.advance(slot);
+            }
+        }
+        !self.sender.is_blocked_on_output() && !self.is_finished()
+    }
+
     /// Advances a call and charges it to `budget`. Large response chunks are charged by size.
     pub(super) fn poll_stream(&mut self, slot: usize, budget: &mut usize) {
         let before = self.sender.output.len();
@@ -125,6 +142,7 @@ impl<S: Service> Connection<S> {
             return;
         };
         self.calls_changed = true;
+        stream.signal.allow_inline(S::may_run_inline(&head));
         let early = stream.take_early();
         let (body, consumed) = if stream.remote_open {
             let step = self.options.stream_window as usize / 4;
