@@ -28,6 +28,7 @@ mod hash;
 mod history;
 mod image;
 mod index;
+mod key_order;
 mod observer;
 mod op_counts;
 mod options;

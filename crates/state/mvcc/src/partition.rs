@@ -8,7 +8,8 @@ use std::hash::BuildHasher;
 use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use crate::index::{Entry, LeafRun, Stamp};
+use crate::index::{Entry, Keyed, LeafRun, Sorted, Stamp};
+use crate::key_order;
 use crate::record::Parsed;
 
 /// Number of keys per allocation. One growing vector would waste up to half of its memory.
@@ -28,7 +29,18 @@ pub(crate) struct Record<'v> {
 pub(crate) struct Partitioner {
     hasher: DefaultHashBuilder,
     /// The lowest key of each partition but the first.
-    bounds: Vec<Vec<u8>>,
+    bounds: Sorted<Bound>,
+}
+
+#[derive(Debug)]
+struct Bound(Vec<u8>);
+
+impl Keyed for Bound {
+    const SKIP: usize = 0;
+
+    fn key(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl Partitioner {
@@ -37,6 +49,7 @@ impl Partitioner {
         bounds.sort_unstable();
         bounds.dedup();
         let hasher = DefaultHashBuilder::default();
+        let bounds = Sorted::new(bounds.into_iter().map(Bound).collect());
         Self { hasher, bounds }
     }
 
@@ -51,9 +64,10 @@ impl Partitioner {
         tombstone: bool,
         parsed: Parsed<'v>,
     ) -> (usize, Record<'v>) {
-        let partition = self
-            .bounds
-            .partition_point(|bound| bound[..] <= *parsed.key);
+        let partition = match self.bounds.search(parsed.key) {
+            Ok(bound) => bound + 1,
+            Err(next_bound) => next_bound,
+        };
         let hash = self.hasher.hash_one(parsed.key) as u32;
         (
             partition,
@@ -80,7 +94,8 @@ struct RebuiltKey {
 pub(crate) struct Partition {
     /// The hash and the number of each key.
     table: HashTable<(u32, u32)>,
-    blocks: Vec<Vec<RebuiltKey>>,
+    /// The keys by number. [`Partition::finish`] takes them out in another order.
+    blocks: Vec<Vec<Option<RebuiltKey>>>,
 }
 
 /// The part of the index for one partition.
@@ -104,6 +119,11 @@ fn locate(number: u32) -> (usize, usize) {
         number as usize / KEYS_PER_BLOCK,
         number as usize % KEYS_PER_BLOCK,
     )
+}
+
+fn key_of(blocks: &[Vec<Option<RebuiltKey>>], number: u32) -> &[u8] {
+    let (block, i) = locate(number);
+    blocks[block][i].as_ref().map_or(b"", |key| key.entry.key())
 }
 
 impl Partition {
@@ -135,11 +155,10 @@ impl Partition {
 
     fn find(&mut self, hash: u32, key: &[u8]) -> Option<&mut RebuiltKey> {
         let (_, number) = self.table.find(widen(hash), |(known, number)| {
-            let (block, i) = locate(*number);
-            *known == hash && self.blocks[block][i].entry.key() == key
+            *known == hash && key_of(&self.blocks, *number) == key
         })?;
         let (block, i) = locate(*number);
-        Some(&mut self.blocks[block][i])
+        self.blocks[block][i].as_mut()
     }
 
     fn insert(&mut self, hash: u32, key: RebuiltKey) {
@@ -149,7 +168,7 @@ impl Partition {
         if i == 0 {
             self.blocks.push(Vec::with_capacity(KEYS_PER_BLOCK));
         }
-        self.blocks[block].push(key);
+        self.blocks[block].push(Some(key));
         let rehash = |(hash, _): &(u32, u32)| widen(*hash);
         self.table
             .insert_unique(widen(hash), (hash, number), rehash);
@@ -157,12 +176,16 @@ impl Partition {
 
     /// Sorts the keys and builds their leaves.
     pub fn finish(self) -> Finished {
-        let mut keys = Vec::with_capacity(self.table.len());
+        let count = self.table.len() as u32;
         drop(self.table);
-        keys.extend(self.blocks.into_iter().flatten());
-        keys.sort_unstable_by(|a, b| a.entry.key().cmp(b.entry.key()));
+        let mut blocks = self.blocks;
+        let order = key_order::sorted(count, |number| key_of(&blocks, number));
+        let keys = order
+            .into_iter()
+            .map(locate)
+            .filter_map(|(block, i)| blocks[block][i].take());
         let (mut leases, mut revisions) = (Vec::new(), 0);
-        let leaves = LeafRun::new(keys.into_iter().map(|RebuiltKey { entry, lease }| {
+        let leaves = LeafRun::new(keys.map(|RebuiltKey { entry, lease }| {
             if lease != 0 && entry.is_live() {
                 leases.push((lease, Bytes::copy_from_slice(entry.key())));
             }

@@ -18,6 +18,7 @@ pub(crate) use entry::Entry;
 pub use entry::KeyMeta;
 pub(crate) use leaves::Leaves;
 pub(crate) use runs::Finger;
+pub(crate) use sorted::{Keyed, Sorted};
 pub(crate) use stamp::Stamp;
 pub(crate) use tree::Tree;
 pub use usage::Usage;

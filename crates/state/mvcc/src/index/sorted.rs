@@ -8,6 +8,9 @@
 /// memory unused.
 const GROWTH_SLOTS: usize = 16;
 
+/// Number of heads in a CPU cache line.
+const HEADS_PER_LINE: usize = 8;
+
 /// An item that has a key.
 pub(crate) trait Keyed {
     /// Number of leading items whose keys are ignored in searches. They cover all keys below the
@@ -38,6 +41,18 @@ fn head(rest: &[u8]) -> u64 {
             u64::from_be_bytes(bytes)
         }
     }
+}
+
+/// Returns the number of ascending `heads` below `target`. It loads all cache lines at once,
+/// whereas a binary search would wait for one after the other.
+fn count_below(heads: &[u64], target: u64) -> usize {
+    let (lines, _) = heads.as_chunks::<HEADS_PER_LINE>();
+    let lines_below = lines
+        .iter()
+        .filter(|line| line[HEADS_PER_LINE - 1] < target);
+    let start = lines_below.count() * HEADS_PER_LINE;
+    let line = heads[start..].iter().take(HEADS_PER_LINE);
+    start + line.filter(|head| **head < target).count()
 }
 
 /// Moves the items into an allocation of the exact size. `shrink_to_fit` is not enough, because the
@@ -98,10 +113,18 @@ impl<T: Keyed> Sorted<T> {
         &mut self.items[i]
     }
 
+    fn strip_prefix<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        // `memcmp` takes a slow path for the dangling pointer of an empty slice.
+        if self.prefix.is_empty() {
+            return Some(key);
+        }
+        key.strip_prefix(&*self.prefix)
+    }
+
     /// Returns the index of the key, or the index at which to insert it.
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let first = T::SKIP.min(self.items.len());
-        let Some(rest) = key.strip_prefix(&*self.prefix) else {
+        let Some(rest) = self.strip_prefix(key) else {
             return Err(if *key < *self.prefix {
                 first
             } else {
@@ -110,7 +133,7 @@ impl<T: Keyed> Sorted<T> {
         };
         let target = head(rest);
         let heads = &self.heads[first..];
-        let low = first + heads.partition_point(|head| *head < target);
+        let low = first + count_below(heads, target);
         let equal = self.heads[low..]
             .iter()
             .take_while(|head| **head == target)
@@ -124,7 +147,7 @@ impl<T: Keyed> Sorted<T> {
 
     /// Inserts an item at the index that [`Sorted::search`] returned.
     pub fn insert(&mut self, i: usize, item: T) {
-        let head = item.key().strip_prefix(&*self.prefix).map(head);
+        let head = self.strip_prefix(item.key()).map(head);
         if self.items.len() == self.items.capacity() {
             self.items.reserve_exact(GROWTH_SLOTS);
         }
