@@ -81,6 +81,10 @@ impl Changes {
         &self.events[first..]
     }
 
+    pub fn len(&self) -> usize {
+        self.events.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }

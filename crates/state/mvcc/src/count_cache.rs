@@ -1,11 +1,12 @@
 //! Cache of range counts at past revisions, which keeps the cost of a paginated list linear.
 //!
 //! Each page reports the number of keys from its start to the end of the list. That is the count of
-//! the previous page minus the keys between the two starts.
+//! the previous page minus the keys between the two starts. A descending list moves its end.
 //!
 //! The keys of a visible revision never change, whatever is written or compacted later, so an entry
 //! cannot become stale. Only a replaced database can differ, and it has another epoch.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -29,6 +30,30 @@ struct Counted {
     keys: usize,
 }
 
+impl Counted {
+    /// Returns whether `span` is this range, shortened at one end at most.
+    fn precedes(&self, span: Span<'_>) -> bool {
+        let end = self.end.as_deref();
+        let ends_later = span
+            .end
+            .is_some_and(|page| end.is_none_or(|end| page < end));
+        (end == span.end && *self.start <= *span.start)
+            || (ends_later && *self.start == *span.start)
+    }
+
+    /// Returns the part of this range that lies outside a span that it precedes.
+    fn outside<'k>(&'k self, span: Span<'k>) -> Span<'k> {
+        let end = self.end.as_deref();
+        match span.end {
+            Some(start) if span.end != end => Span { start, end },
+            _ => Span {
+                start: &self.start,
+                end: Some(span.start),
+            },
+        }
+    }
+}
+
 /// Recent counts, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct CountCache(Mutex<VecDeque<Arc<Counted>>>);
@@ -47,11 +72,7 @@ impl CountCache {
         }
         let previous = self.previous_page(epoch, span, at);
         let count = if let Some(previous) = &previous {
-            let between = Span {
-                start: &previous.start,
-                end: Some(span.start),
-            };
-            let passed = index.count(between, at);
+            let passed = index.count(previous.outside(span), at);
             Count {
                 keys: previous.keys - passed.keys,
                 ..passed
@@ -72,13 +93,12 @@ impl CountCache {
         count
     }
 
-    /// Returns the entry of the same list that starts closest before the span, or with it.
+    /// Returns the entry with the smallest range that contains the span and shares an end with it.
     fn previous_page(&self, epoch: u64, span: Span<'_>, at: i64) -> Option<Arc<Counted>> {
         self.lock()
             .iter()
-            .filter(|entry| entry.at == at && entry.epoch == epoch)
-            .filter(|entry| entry.end.as_deref() == span.end && *entry.start <= *span.start)
-            .max_by_key(|entry| &entry.start)
+            .filter(|entry| entry.at == at && entry.epoch == epoch && entry.precedes(span))
+            .max_by_key(|entry| (entry.end.as_ref().map(Reverse), &entry.start))
             .cloned()
     }
 
@@ -135,6 +155,38 @@ mod tests {
     #[test]
     fn the_cost_of_paging_is_linear() {
         assert!(leaves_for_lists(100_000) <= 12 * leaves_for_lists(10_000));
+    }
+
+    #[test]
+    fn the_cost_of_paging_backwards_is_linear() {
+        let leaves_for_list = |keys: u32| {
+            let (index, cache) = (index(keys), CountCache::default());
+            let mut leaves = cache.count(&index, 0, from(b""), 2).leaves;
+            for left in (500..keys).step_by(500).rev() {
+                let end = left.to_be_bytes();
+                let page = Span {
+                    start: b"",
+                    end: Some(&end),
+                };
+                let count = cache.count(&index, 0, page, 2);
+                assert_eq!(count.keys, left as usize);
+                leaves += count.leaves;
+            }
+            leaves
+        };
+        assert!(leaves_for_list(100_000) <= 12 * leaves_for_list(10_000));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn cached_counts_are_exact(spans in proptest::collection::vec((0..5_u32, 0..7_u32), 0..30)) {
+            let (index, cache) = (index(1500), CountCache::default());
+            for (start, end) in spans {
+                let keys = [start, end].map(|key| (key * 300).to_be_bytes());
+                let span = Span { start: &keys[0], end: (end > 0).then_some(&keys[1]) };
+                assert_eq!(cache.count(&index, 0, span, 2).keys, index.count(span, 2).keys);
+            }
+        }
     }
 
     #[test]

@@ -86,9 +86,12 @@ impl RangeOptions {
         by_key && !self.has_filters()
     }
 
-    /// Returns how many pairs to collect. One more than the limit is needed to determine `more`.
+    /// Returns how many pairs that pass the filters to collect. One more than the limit is needed
+    /// to determine `more`.
     pub(crate) fn read_limit(&self) -> usize {
-        if self.limit > 0 && self.limits_in_key_order() {
+        let is_ascending =
+            self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
+        if self.limit > 0 && (is_ascending || self.limits_in_key_order()) {
             usize::try_from(self.limit)
                 .unwrap_or(usize::MAX)
                 .saturating_add(1)

@@ -49,6 +49,15 @@ impl Store {
         }
     }
 
+    /// Returns the number of records of a range, including old and deleted versions. That bounds
+    /// the number of keys that a read at any revision visits.
+    pub fn count_records(&self, key: &[u8], end: &[u8]) -> u64 {
+        match Keys::new(key, end) {
+            Keys::One(_) => 1,
+            Keys::Span(span) => self.read().tree.usage(span).records,
+        }
+    }
+
     fn range_one(&self, key: &[u8], options: &RangeOptions) -> Result<RangeResult, Error> {
         loop {
             if let Some(result) = self.try_one(key, options)? {

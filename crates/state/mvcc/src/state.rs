@@ -81,9 +81,10 @@ impl Cache {
         self.bytes <= self.budget / 32
     }
 
-    /// Returns whether a value is small enough to be cached.
+    /// Returns whether a value may be cached. Eviction is done in small steps and can lag, so
+    /// nothing is cached while the budget is exceeded by more than a sixteenth.
     pub fn admits(&self, value: &RawKv) -> bool {
-        cost(value) <= self.budget / 4
+        cost(value) <= self.budget / 4 && self.bytes.saturating_sub(self.budget) <= self.budget / 16
     }
 }
 

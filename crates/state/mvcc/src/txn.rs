@@ -66,6 +66,11 @@ impl<'a> WriteTxn<'a> {
         !self.changes.is_empty()
     }
 
+    /// Returns the number of puts and deletions so far.
+    pub fn change_count(&self) -> usize {
+        self.changes.len()
+    }
+
     /// Returns the backend writer, for records in other buckets, such as leases.
     pub fn backend(&mut self) -> &mut backend::Writer {
         self.backend
@@ -186,7 +191,7 @@ impl<'a> WriteTxn<'a> {
                 if limit > 0 {
                     let shortlist = Shortlist::new(options, || self.changes.range(span).count());
                     self.each(span, from_index, shortlist, &mut |_, row| {
-                        rows.push(row);
+                        rows.extend(rows::passes(&row.meta, options).then_some(row));
                         if rows.len() < limit {
                             ControlFlow::Continue(())
                         } else {

@@ -820,6 +820,26 @@ fn compaction_of_unfinished_entry_does_not_block_shutdown() {
 }
 
 #[test]
+fn cache_stays_near_its_budget_while_eviction_passes_uncached_keys() {
+    const BUDGET: usize = 1 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let small = Config {
+        value_cache_bytes: BUDGET,
+        ..config()
+    };
+    let mut member = Member::open_with(real(), dir.path(), small);
+    for i in 0..40_000 {
+        member.put(&format!("a{i:05}"), "");
+    }
+    (0..2).for_each(|_| member.store.age_values(1.0));
+    let value = "v".repeat(BUDGET / 8);
+    for i in 0..40 {
+        member.put(&format!("z{i:02}"), &value);
+        assert!(member.store.stats().cached_bytes <= BUDGET + BUDGET / 4);
+    }
+}
+
+#[test]
 fn unused_values_are_evicted_and_reloaded() {
     let dir = tempfile::tempdir().unwrap();
     let roomy = Config {

@@ -23,7 +23,9 @@ pub(super) fn of(dimension: Dimension) -> &'static [Probe] {
 }
 
 static KEYS: &[Probe] = &[
-    probe!(job "all: paged list, a tenth changed", |p| list_in_pages(p).await?),
+    probe!(job "all: paged list, a tenth changed", |p| list_in_pages(p, 0).await?),
+    probe!(job "all: paged list with a filter", |p| list_in_pages(p, 1).await?),
+    probe!(job "all: paged list in descending order", |p| list_backwards(p).await?),
     probe!(job "all: list in a read-only txn", |p| {
         let keys = pb::RangeRequest { keys_only: true, ..get_prefix(PREFIX) };
         Txn::new().and_then(keys).commit(&p.client).await?
@@ -96,12 +98,27 @@ static USERS: &[Probe] = &[
     }),
 ];
 
-async fn list_in_pages(population: &Population) -> Result<(), Error> {
+async fn list_in_pages(population: &Population, min_mod_revision: i64) -> Result<(), Error> {
     for first in (0..population.size).step_by(PAGE_KEYS as usize) {
         let page = pb::RangeRequest {
             key: database::key(PREFIX, first).into(),
             limit: PAGE_KEYS,
             revision: population.revision,
+            min_mod_revision,
+            ..get_prefix(PREFIX)
+        };
+        population.client.range(page).await?;
+    }
+    Ok(())
+}
+
+async fn list_backwards(population: &Population) -> Result<(), Error> {
+    for end in (1..=population.size).rev().step_by(PAGE_KEYS as usize) {
+        let page = pb::RangeRequest {
+            range_end: database::key(PREFIX, end).into(),
+            limit: PAGE_KEYS,
+            revision: population.revision,
+            sort_order: SortOrder::Descend as i32,
             ..get_prefix(PREFIX)
         };
         population.client.range(page).await?;

@@ -207,7 +207,7 @@ impl Member {
         let read = ranges(request)
             .flatten()
             .map(|range| self.keys_read_by(range));
-        if compared.chain(read).sum::<i64>() <= MAX_INLINE_RANGE_KEYS {
+        if compared.chain(read).fold(0, i64::saturating_add) <= MAX_INLINE_RANGE_KEYS {
             return apply::read_only_txn(&self.store, request);
         }
         let (store, request) = (Arc::clone(&self.store), request.clone());
@@ -217,16 +217,23 @@ impl Member {
 
     /// Returns about how many keys a range has to visit.
     fn keys_read_by(&self, request: &pb::RangeRequest) -> i64 {
-        if request.range_end.is_empty() || request.count_only {
+        let is_past = (1..self.store.current_revision()).contains(&request.revision);
+        if request.range_end.is_empty() || (request.count_only && !is_past) {
             return 1;
         }
-        let plain = request.sort_target == 0
+        let plain = !request.count_only
+            && request.sort_target == 0
             && request.min_mod_revision == 0
             && request.max_mod_revision == 0
             && request.min_create_revision == 0
             && request.max_create_revision == 0;
         if plain && (1..=MAX_INLINE_RANGE_KEYS).contains(&request.limit) {
             return request.limit;
+        }
+        if is_past {
+            // The keys may have been deleted since.
+            let records = self.store.count_records(&request.key, &request.range_end);
+            return i64::try_from(records).unwrap_or(i64::MAX);
         }
         self.count_keys(&request.key, &request.range_end)
     }

@@ -253,20 +253,14 @@ impl Entry {
             let version = self.version - (revisions.len() - i) as i64;
             return Some(meta(change, self.create, version));
         }
-        for generation in self.generations().iter().rev() {
-            let revisions = &generation.revisions;
-            if revisions
-                .last()
-                .is_some_and(|last| last.revision().main <= at)
-            {
-                return None;
-            }
-            if let Some((i, change)) = newest_until(revisions, at) {
-                let version = generation.version - (revisions.len() - 1 - i) as i64;
-                return Some(meta(change, generation.create, version));
-            }
-        }
-        None
+        let generations = self.generations();
+        let started =
+            generations.partition_point(|generation| starts_by(&generation.revisions, at));
+        let generation = generations[..started].last()?;
+        let (i, change) = newest_until(&generation.revisions, at)?;
+        // The last change of a closed generation is its tombstone.
+        let later = generation.revisions.len() - 1 - i;
+        (later > 0).then(|| meta(change, generation.create, generation.version - later as i64))
     }
 
     /// Returns the checksum of a change's record, if the change is still in the index.
@@ -274,7 +268,12 @@ impl Entry {
         if self.head() == revision && self.deleted == tombstone {
             return Some(self.head.checksum);
         }
-        let closed = self.generations().iter().rev().map(|generation| {
+        let generations = self.generations();
+        let earlier = generations.partition_point(|generation| {
+            let last = generation.revisions.last();
+            last.is_some_and(|last| last.revision() < revision)
+        });
+        let closed = generations.get(earlier).map(|generation| {
             let all = &generation.revisions[..];
             let (puts, last) = all.split_at(all.len().saturating_sub(1));
             if tombstone { last } else { puts }
