@@ -1,7 +1,19 @@
 //! Put, DeleteRange and Range inside a write transaction, with their lease bookkeeping.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use api::etcdserverpb as pb;
 use lease::Lessor;
+
+/// Maximum number of changes that become visible under the lessor's lock, together with their lease
+/// attachments. Frontend and peer threads wait for that lock to renew leases, so a larger
+/// transaction does not hold it meanwhile. Queries for attached keys wait for apply in any case.
+pub(crate) const MAX_CHANGES_UNDER_LESSOR_LOCK: usize = 512;
+
+/// Locks the lessor. Only the applying thread adds or removes leases, so it may lock it in steps.
+pub(crate) fn lock(lessor: &Mutex<Lessor>) -> MutexGuard<'_, Lessor> {
+    lessor.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Converts a range request to the store's range options.
 pub fn range_options(request: &pb::RangeRequest) -> mvcc::RangeOptions {
@@ -65,10 +77,10 @@ pub fn store_error(error: mvcc::Error) -> api::Error {
 /// `ignore_value` or `ignore_lease` so must the key. The lease is checked first, as in etcd 3.7.
 pub(crate) fn check_put(
     txn: &mvcc::WriteTxn<'_>,
-    lessor: &Lessor,
+    lessor: &Mutex<Lessor>,
     put: &pb::PutRequest,
 ) -> Result<(), api::Error> {
-    if put.lease != 0 && !lessor.exists(put.lease) {
+    if put.lease != 0 && !lock(lessor).exists(put.lease) {
         return Err(api::Error::LeaseNotFound);
     }
     if (put.ignore_value || put.ignore_lease) && txn.meta(&put.key).is_none() {
@@ -137,8 +149,11 @@ pub(crate) fn delete_range(
 
 /// Finishes a transaction, then updates the lease attachments of its keys. In this order, a
 /// transaction that fails partway changes neither keys nor leases.
-pub(crate) fn finish(txn: mvcc::WriteTxn<'_>, lessor: &mut Lessor) {
-    for event in &*txn.finish().events {
+pub(crate) fn finish(txn: mvcc::WriteTxn<'_>, lessor: &Mutex<Lessor>) {
+    let held = (txn.change_count() <= MAX_CHANGES_UNDER_LESSOR_LOCK).then(|| lock(lessor));
+    let events = txn.finish().events;
+    let mut lessor = held.unwrap_or_else(|| lock(lessor));
+    for event in &*events {
         match event.kind {
             mvcc::EventKind::Put => lessor.reattach(&event.key, event.kv.lease()),
             mvcc::EventKind::Delete => lessor.detach_key(&event.key),

@@ -59,6 +59,8 @@ pub struct StateMachine {
     /// and must not change it again.
     consistent: Position,
     digest_recorder: DigestRecorder,
+    /// The lease that the current entry has revoked, and its keys.
+    revoked: Option<(i64, Vec<Bytes>)>,
 }
 
 /// The outcome of applying one entry.
@@ -138,6 +140,7 @@ impl StateMachine {
             rules: Rules::CURRENT,
             consistent,
             digest_recorder: DigestRecorder::new(consistent.index),
+            revoked: None,
         };
         machine.adopt_stored_version();
         Ok(machine)
@@ -245,6 +248,11 @@ impl StateMachine {
     fn end_entry(&mut self, at: Position) {
         self.consistent = at;
         self.db.end_entry(at);
+        // The list of corrupt records stores their leases. If it lost one before the entry could be
+        // committed, a replayed revocation would miss that key.
+        if let Some((id, keys)) = self.revoked.take() {
+            kv::lock(&self.lessor).detach_revoked(id, &keys);
+        }
         self.digest_recorder.end_entry(at.index, &mut self.kv);
     }
 
@@ -395,11 +403,10 @@ impl StateMachine {
     }
 
     fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, api::Error> {
-        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let mut txn = self.kv.begin(&mut self.db);
-        kv::check_put(&txn, &lessor, &request)?;
+        kv::check_put(&txn, &self.lessor, &request)?;
         let response = kv::put(&mut txn, request)?;
-        kv::finish(txn, &mut lessor);
+        kv::finish(txn, &self.lessor);
         Ok(response)
     }
 
@@ -407,10 +414,9 @@ impl StateMachine {
         &mut self,
         request: &pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, api::Error> {
-        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let mut txn = self.kv.begin(&mut self.db);
         let response = kv::delete_range(&mut txn, request)?;
-        kv::finish(txn, &mut lessor);
+        kv::finish(txn, &self.lessor);
         Ok(response)
     }
 
@@ -420,10 +426,9 @@ impl StateMachine {
         has_waiter: bool,
     ) -> Result<pb::TxnResponse, api::Error> {
         let compacted = self.kv.store().compact_revision();
-        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let mut txn = self.kv.begin(&mut self.db);
-        let response = txn::apply(&mut txn, &lessor, request, has_waiter, compacted)?;
-        kv::finish(txn, &mut lessor);
+        let response = txn::apply(&mut txn, &self.lessor, request, has_waiter, compacted)?;
+        kv::finish(txn, &self.lessor);
         Ok(response)
     }
 
@@ -462,13 +467,15 @@ impl StateMachine {
         &mut self,
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, api::Error> {
-        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lessor = kv::lock(&self.lessor);
         let keys = lessor
             .revoke(&mut self.db, request.id)
             .map_err(lease_error)?;
+        let _held = (keys.len() <= kv::MAX_CHANGES_UNDER_LESSOR_LOCK).then_some(lessor);
         let mut txn = self.kv.begin(&mut self.db);
         txn.delete_keys(&keys);
         txn.finish();
+        self.revoked = Some((request.id, keys));
         Ok(pb::LeaseRevokeResponse {
             header: kv::header(self.kv.store().current_revision()),
         })
@@ -639,13 +646,14 @@ impl StateMachine {
             .settings();
         let membership =
             Membership::load(settings, self.backend.as_ref()).map_err(|e| failed(&e))?;
+        // Building the index can take seconds, so other threads must not wait for the lessor
+        // meanwhile. They rely on it only after they have waited for apply.
+        let attached = self.kv.restore(Arc::clone(&self.backend));
+        let attached = attached.map_err(|e| failed(&e))?;
         {
-            // Hold the lock throughout, so that no thread sees new leases with old keys or vice
-            // versa.
-            let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut lessor = kv::lock(&self.lessor);
             lessor.recover(&self.backend).map_err(|e| failed(&e))?;
-            let attached = self.kv.restore(Arc::clone(&self.backend));
-            for (id, key) in attached.map_err(|e| failed(&e))? {
+            for (id, key) in attached {
                 if lessor.attach(id, key).is_err() {
                     tracing::error!("lease-id" = %format_args!("{id:016x}"), "failed to attach a lease");
                 }

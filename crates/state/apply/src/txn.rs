@@ -1,6 +1,7 @@
 //! Transactions: branch selection, validation and execution.
 
 use std::cmp::Ordering;
+use std::sync::Mutex;
 
 use api::RawKv;
 use api::etcdserverpb as pb;
@@ -22,7 +23,7 @@ type Path = Vec<bool>;
 /// otherwise a range at a compacted revision would make the members diverge.
 pub(crate) fn apply(
     txn: &mut mvcc::WriteTxn<'_>,
-    lessor: &Lessor,
+    lessor: &Mutex<Lessor>,
     request: pb::TxnRequest,
     execute_ranges: bool,
     compacted: i64,
@@ -274,7 +275,7 @@ fn next_branch(path: &mut std::slice::Iter<'_, bool>) -> bool {
 /// Validates all operations on the chosen path against the state before the transaction.
 fn check(
     txn: &mvcc::WriteTxn<'_>,
-    lessor: &Lessor,
+    lessor: &Mutex<Lessor>,
     request: &pb::TxnRequest,
     path: &mut std::slice::Iter<'_, bool>,
     compacted: i64,

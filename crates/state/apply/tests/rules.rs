@@ -2,6 +2,8 @@
 
 mod support;
 
+use std::sync::{Arc, Mutex};
+
 use api::Error;
 use api::etcdserverpb as pb;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
@@ -154,6 +156,33 @@ fn over_quota_request_is_applied_but_fails_and_proposes_alarm() {
     let applied = host.applied(Op::Put(put("b", "1")));
     assert!(applied.effect.is_none() && host.value("b").is_none());
     assert!(applied.result.unwrap().is_err());
+}
+
+/// The list of corrupt records takes their leases from the lessor, and then commits the completed
+/// entries.
+#[test]
+fn revoked_keys_stay_attached_until_the_entry_is_complete() {
+    #[derive(Debug)]
+    struct Probe(Arc<Mutex<lease::Lessor>>, Mutex<Option<i64>>);
+    impl backend::Tap for Probe {
+        fn on_entry(&self, _: &backend::Backend, _: Position, _: backend::EntryWrites) {
+            *self.1.lock().unwrap() = self.0.lock().unwrap().lease_of(b"a");
+        }
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut host = Host::open(dir.path(), -1);
+    host.grant(1);
+    let request = pb::PutRequest {
+        lease: 1,
+        ..put("a", "1")
+    };
+    host.run(Op::Put(request)).unwrap();
+    let probe = Arc::new(Probe(Arc::clone(&host.lessor), Mutex::default()));
+    host.machine.db().set_tap(probe.clone());
+    host.run(Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }))
+        .unwrap();
+    assert_eq!(*probe.1.lock().unwrap(), Some(1));
+    assert_eq!(host.lessor.lock().unwrap().lease_of(b"a"), None);
 }
 
 #[test]

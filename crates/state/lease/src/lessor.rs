@@ -119,18 +119,23 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// Deletes the lease and its record. Returns its keys in bytewise order, which the caller deletes
-    /// in the same log entry.
+    /// Deletes the lease and its record. Returns its keys in bytewise order, which the caller
+    /// deletes in the same log entry. [`Self::detach_revoked`] must follow before the next entry.
     pub fn revoke(&mut self, records: &mut impl Records, id: i64) -> Result<Vec<Bytes>, Error> {
         let lease = self.table.remove(id).ok_or(Error::NotFound)?;
-        // A scan reads the table in order, whereas each removal is a cache miss.
-        if lease.keys.len() > self.items.capacity() / MAX_SCANNED_PER_KEY {
-            self.items.retain(|_, attached_to| *attached_to != id);
-        } else {
-            lease.keys.iter().for_each(|key| _ = self.items.remove(key));
-        }
         records.delete(Bucket::Lease, &record::key(id));
         Ok(sorted(lease.keys))
+    }
+
+    /// Detaches the keys that [`Self::revoke`] has returned. Until then, [`Self::lease_of`] reports
+    /// the revoked lease.
+    pub fn detach_revoked(&mut self, id: i64, keys: &[Bytes]) {
+        // A scan reads the table in order, whereas each removal is a cache miss.
+        if keys.len() > self.items.capacity() / MAX_SCANNED_PER_KEY {
+            self.items.retain(|_, attached_to| *attached_to != id);
+        } else {
+            keys.iter().for_each(|key| _ = self.items.remove(key));
+        }
     }
 
     /// Returns whether a lease with this ID exists. ID 0 never does.

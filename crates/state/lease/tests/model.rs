@@ -107,7 +107,9 @@ impl Pair {
             }
             Op::Revoke(id) => {
                 let existed = model.leases.remove(&id).is_some();
-                assert_eq!(lessor.revoke(bucket, id).is_ok(), existed);
+                let keys = lessor.revoke(bucket, id);
+                assert_eq!(keys.is_ok(), existed);
+                lessor.detach_revoked(id, &keys.unwrap_or_default());
                 model.keys.retain(|_, lease| *lease != id);
             }
             Op::Reattach(key, id) => {
