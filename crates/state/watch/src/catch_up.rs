@@ -38,57 +38,19 @@ pub(crate) type Parts = SmallVec<[Part; 1]>;
 /// Returns the matching events of `batch` for each cursor, in cursor order.
 pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
     let mut parts = vec![Parts::new(); cursors.len()];
-    let matcher = Matcher::new(cursors);
-    let mut matches = Vec::new();
+    let mut index = Index::default();
+    for (number, cursor) in cursors.iter().enumerate() {
+        index.insert(&cursor.range, number);
+    }
     for entry in batch {
-        matches.clear();
-        matcher.find(entry, &mut matches);
-        matches.sort_unstable();
-        for group in matches.chunk_by(|a, b| a.0 == b.0) {
-            let number = group[0].0 as usize;
+        index.match_events(&entry.events, |number, selection| {
             let cursor = &cursors[number];
-            if entry.revision < cursor.next {
-                continue;
+            if entry.revision >= cursor.next {
+                parts[number].extend(cursor.filters.part(entry, selection));
             }
-            let indexes: SmallVec<[u32; 8]> = group.iter().map(|pair| pair.1).collect();
-            parts[number].extend(cursor.filters.part(entry, Some(&indexes)));
-        }
+        });
     }
     parts
-}
-
-/// Finds the matching (cursor, event) pairs. An index pays off only for more than a few cursors.
-enum Matcher<'a> {
-    Linear(&'a [Cursor]),
-    Indexed(Index<u32>),
-}
-
-impl<'a> Matcher<'a> {
-    fn new(cursors: &'a [Cursor]) -> Self {
-        if cursors.len() <= 8 {
-            return Self::Linear(cursors);
-        }
-        let mut index = Index::default();
-        for (number, cursor) in cursors.iter().enumerate() {
-            index.insert(&cursor.range, number as u32);
-        }
-        Self::Indexed(index)
-    }
-
-    fn find(&self, entry: &Revision, matches: &mut Vec<(u32, u32)>) {
-        let mut found = Vec::new();
-        for (event_index, event) in entry.events.iter().enumerate() {
-            found.clear();
-            match self {
-                Self::Linear(cursors) => found.extend(
-                    (0..cursors.len() as u32)
-                        .filter(|&n| cursors[n as usize].range.contains(&event.key)),
-                ),
-                Self::Indexed(index) => index.search(&event.key, &mut found),
-            }
-            matches.extend(found.iter().map(|&number| (number, event_index as u32)));
-        }
-    }
 }
 
 /// A job for the history thread: cursors whose revisions are no longer in the event log.

@@ -5,7 +5,7 @@
 //! `unsynced.rs`.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -15,7 +15,7 @@ use smallvec::smallvec;
 use crate::command::{Command, StreamId};
 use crate::hub_state::HubState;
 use crate::index::Index;
-use crate::item::{Body, WatchItem};
+use crate::item::{Body, Selection, WatchItem};
 use crate::log::{Read, Revision};
 use crate::queue::{Pushed, Queue};
 use crate::range::KeyRange;
@@ -50,6 +50,8 @@ pub(crate) struct Dispatcher {
     index: Index<Handle>,
     /// Unsynced watchers in state `Waiting`.
     pub(crate) waiting: VecDeque<Handle>,
+    /// Streams that still had parked watchers after some were resumed.
+    partly_resumed: BTreeSet<StreamId>,
     /// Waiting watchers that need the history thread.
     pub(crate) needs_history: VecDeque<Handle>,
     /// The order of the batches from the event log.
@@ -66,8 +68,7 @@ pub(crate) struct Dispatcher {
     // Scratch space.
     entries: Vec<Revision>,
     found: Vec<Handle>,
-    matches: Vec<(Handle, u32)>,
-    indexes: Vec<u32>,
+    matches: Vec<(Handle, Selection)>,
 }
 
 impl Dispatcher {
@@ -80,6 +81,7 @@ impl Dispatcher {
             streams: HashMap::new(),
             index: Index::default(),
             waiting: VecDeque::new(),
+            partly_resumed: BTreeSet::new(),
             needs_history: VecDeque::new(),
             log_turns: Turns::default(),
             history_turns: Turns::default(),
@@ -90,7 +92,6 @@ impl Dispatcher {
             entries: Vec::new(),
             found: Vec::new(),
             matches: Vec::new(),
-            indexes: Vec::new(),
         }
     }
 
@@ -106,8 +107,9 @@ impl Dispatcher {
         }
         self.commands = commands;
         self.serve_waiting();
+        self.resume_more();
         self.wake();
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || !self.partly_resumed.is_empty()
     }
 
     /// Dispatches the published revisions if they have few events and few matching watchers.
@@ -220,37 +222,16 @@ impl Dispatcher {
 
     /// Delivers one revision to the matching synced watchers.
     fn dispatch(&mut self, entry: &Revision) {
-        if let [event] = &entry.events[..] {
-            let mut found = std::mem::take(&mut self.found);
-            self.index.search(&event.key, &mut found);
-            for handle in found.drain(..) {
-                self.deliver(handle, entry, None);
-            }
-            self.found = found;
-            return;
-        }
         let mut matches = std::mem::take(&mut self.matches);
-        for (event_index, event) in entry.events.iter().enumerate() {
-            self.found.clear();
-            self.index.search(&event.key, &mut self.found);
-            matches.extend(
-                self.found
-                    .drain(..)
-                    .map(|handle| (handle, event_index as u32)),
-            );
+        let add = |handle, selection| matches.push((handle, selection));
+        self.index.match_events(&entry.events, add);
+        for (handle, selection) in matches.drain(..) {
+            self.deliver(handle, entry, selection);
         }
-        matches.sort_unstable();
-        let mut indexes = std::mem::take(&mut self.indexes);
-        for group in matches.chunk_by(|a, b| a.0 == b.0) {
-            indexes.clear();
-            indexes.extend(group.iter().map(|pair| pair.1));
-            self.deliver(group[0].0, entry, Some(&indexes));
-        }
-        matches.clear();
-        (self.matches, self.indexes) = (matches, indexes);
+        self.matches = matches;
     }
 
-    fn deliver(&mut self, handle: Handle, entry: &Revision, indexes: Option<&[u32]>) {
+    fn deliver(&mut self, handle: Handle, entry: &Revision, indexes: Selection) {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
@@ -287,7 +268,7 @@ impl Dispatcher {
         Stats::add(&self.shared.stats.queue_full, 1);
         watcher.state = State::Parked;
         if let Some(stream) = self.streams.get_mut(&watcher.stream) {
-            stream.parked.push(handle);
+            stream.parked.push_back(handle);
         }
     }
 
@@ -311,7 +292,7 @@ impl Dispatcher {
             Command::Cancel(stream, id) => self.cancel(stream, id),
             Command::Progress(stream) => self.progress(stream),
             Command::Tick(stream) => self.tick(stream),
-            Command::Drained(stream) => self.drained(stream),
+            Command::Drained(stream) => self.resume_parked(stream),
             Command::Close(stream) => self.close(stream),
             Command::CaughtUp(caught_up) => self.finish_catch_up(*caught_up),
         }
@@ -492,17 +473,33 @@ impl Dispatcher {
             .extend(stream.queue.push_ticks(items.into_iter()));
     }
 
-    /// Resumes a stream's parked watchers after the receiver has drained the queue.
-    fn drained(&mut self, stream_id: StreamId) {
+    /// Resumes as many of a stream's parked watchers as its queue has room for. Resuming all of
+    /// them would park most again, which is quadratic in their number.
+    fn resume_parked(&mut self, stream_id: StreamId) {
         let Some(stream) = self.streams.get_mut(&stream_id) else {
             return;
         };
-        for handle in stream.parked.drain(..) {
+        let count = stream.parked.len().min(stream.queue.capacity());
+        for handle in stream.parked.drain(..count) {
             if let Some(watcher) = self.watchers.get_mut(handle)
                 && watcher.state == State::Parked
             {
                 watcher.state = State::Waiting;
                 self.waiting.push_back(handle);
+            }
+        }
+        if !stream.parked.is_empty() {
+            self.partly_resumed.insert(stream_id);
+        }
+    }
+
+    /// Resumes more watchers of the streams whose queues the previous ones have not filled. The
+    /// receiver of a full queue reports when it has drained it.
+    fn resume_more(&mut self) {
+        for id in std::mem::take(&mut self.partly_resumed) {
+            let stream = self.streams.get(&id);
+            if stream.is_some_and(|stream| !stream.queue.is_blocked()) {
+                self.resume_parked(id);
             }
         }
     }

@@ -55,6 +55,11 @@ pub trait History: Send + Sync {
         Ok(self.kv_at(key, revision))
     }
 
+    /// Returns whether the store is small enough to stay in the page cache.
+    fn fits_in_memory(&self) -> bool {
+        false
+    }
+
     /// Returns the current revision.
     fn current_revision(&self) -> i64;
 
@@ -96,6 +101,10 @@ impl History for mvcc::Store {
             None => Ok(Self::kv_at(self, key, revision)),
             found => Ok(found),
         }
+    }
+
+    fn fits_in_memory(&self) -> bool {
+        self.backend().fits_in_page_cache()
     }
 
     fn current_revision(&self) -> i64 {

@@ -6,6 +6,8 @@ use std::hash::Hash;
 
 use bytes::Bytes;
 
+use crate::Event;
+use crate::item::Selection;
 use crate::range::{End, KeyRange};
 use crate::tree::IntervalTree;
 
@@ -64,10 +66,43 @@ impl<Id: Copy + Eq + Hash> Index<Id> {
 
     /// Appends all IDs whose range contains the key.
     pub(crate) fn search(&self, key: &[u8], found: &mut Vec<Id>) {
+        self.search_ranges(key, &mut |ids| found.extend_from_slice(ids));
+    }
+
+    /// Calls `found` with the IDs of each distinct range that contains the key.
+    fn search_ranges(&self, key: &[u8], found: &mut impl FnMut(&[Id])) {
         if let Some(list) = self.single.get(key) {
-            found.extend_from_slice(list);
+            found(list);
         }
         self.intervals.search(key, found);
+    }
+
+    /// Calls `matched` for each ID with the events in its range, if there are any. IDs with equal
+    /// ranges share the work and the selection.
+    pub(crate) fn match_events(&self, events: &[Event], mut matched: impl FnMut(Id, Selection)) {
+        if let [event] = events {
+            let found = &mut |ids: &[Id]| ids.iter().for_each(|id| matched(*id, None));
+            return self.search_ranges(&event.key, found);
+        }
+        let mut groups: Vec<(Vec<Id>, Vec<u32>)> = Vec::new();
+        let mut group_by_first_id = HashMap::new();
+        for (event, number) in events.iter().zip(0..) {
+            self.search_ranges(&event.key, &mut |ids| {
+                let group = *group_by_first_id
+                    .entry(ids.first().copied())
+                    .or_insert_with(|| {
+                        groups.push((ids.to_vec(), Vec::new()));
+                        groups.len() - 1
+                    });
+                groups[group].1.push(number);
+            });
+        }
+        for (ids, numbers) in groups {
+            let selection = (numbers.len() < events.len()).then(|| numbers.into());
+            for id in ids {
+                matched(id, selection.clone());
+            }
+        }
     }
 }
 

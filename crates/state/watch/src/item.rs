@@ -85,9 +85,11 @@ pub(crate) struct Part {
     pub events: Arc<[Event]>,
     /// The bytes of memory that `events` retains.
     pub bytes: usize,
-    /// Indexes of the selected events; `None` selects all.
-    pub selected: Option<Box<[u32]>>,
+    pub selected: Selection,
 }
+
+/// The indexes of some of a revision's events; `None` selects all.
+pub(crate) type Selection = Option<Arc<[u32]>>;
 
 impl Part {
     pub(crate) fn len(&self) -> usize {
@@ -126,9 +128,8 @@ impl Filters {
         }
     }
 
-    /// Selects the events at `indexes` (all for `None`) that pass the filters. Returns `None` if
-    /// there are none.
-    pub(crate) fn part(self, entry: &Revision, indexes: Option<&[u32]>) -> Option<Part> {
+    /// Returns the events of `indexes` that pass the filters, or `None` if there are none.
+    pub(crate) fn part(self, entry: &Revision, indexes: Selection) -> Option<Part> {
         let Revision {
             revision,
             events,
@@ -136,11 +137,9 @@ impl Filters {
         } = entry;
         let selected = if self == Self::default() {
             indexes
-                .filter(|indexes| indexes.len() < events.len())
-                .map(Box::from)
         } else {
             let passes = |index: &u32| self.pass(&events[*index as usize]);
-            let selected: Box<[u32]> = match indexes {
+            let selected: Arc<[u32]> = match indexes {
                 Some(indexes) => indexes.iter().copied().filter(passes).collect(),
                 None => (0..events.len() as u32).filter(passes).collect(),
             };

@@ -96,6 +96,16 @@ impl Queue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the maximum number of queued event responses.
+    pub(crate) fn capacity(&self) -> usize {
+        self.config.items.max(1)
+    }
+
+    /// Returns whether a response did not fit since the receiver last drained the queue.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.lock().blocked
+    }
+
     /// Queues an event response if there is room.
     pub(crate) fn push_events(&self, item: WatchItem, bytes: usize) -> Pushed {
         let mut inner = self.lock();

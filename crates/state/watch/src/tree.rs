@@ -85,12 +85,12 @@ impl<Id: Copy> IntervalTree<Id> {
         self.root = self.remove_below(self.root, begin, end);
     }
 
-    /// Appends the members of all intervals that contain the key.
-    pub(crate) fn search(&self, key: &[u8], found: &mut Vec<Id>) {
+    /// Calls `found` with the members of each interval that contains the key.
+    pub(crate) fn search(&self, key: &[u8], found: &mut impl FnMut(&[Id])) {
         self.search_below(self.root, key, found);
     }
 
-    fn search_below(&self, at: u32, key: &[u8], found: &mut Vec<Id>) {
+    fn search_below(&self, at: u32, key: &[u8], found: &mut impl FnMut(&[Id])) {
         if at == NIL {
             return;
         }
@@ -103,7 +103,7 @@ impl<Id: Copy> IntervalTree<Id> {
             return;
         }
         if ends_after(node.end.as_ref(), key) {
-            found.extend_from_slice(&node.members);
+            found(&node.members);
         }
         self.search_below(node.right, key, found);
     }

@@ -1,6 +1,6 @@
 //! The dispatcher's state for each watcher and stream.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use crate::catch_up::Cursor;
@@ -88,7 +88,7 @@ pub(crate) struct Stream {
     /// The ID at which the search for a free one starts.
     pub next_id: i64,
     /// Watchers that are waiting for room in the queue.
-    pub parked: Vec<Handle>,
+    pub parked: VecDeque<Handle>,
 }
 
 impl Stream {
@@ -97,7 +97,7 @@ impl Stream {
             queue,
             watchers: HashMap::new(),
             next_id: 0,
-            parked: Vec::new(),
+            parked: VecDeque::new(),
         }
     }
 

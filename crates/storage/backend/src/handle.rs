@@ -209,6 +209,12 @@ impl Backend {
         self.shared.size()
     }
 
+    /// Returns whether the file fits into the page cache with a wide margin, so that reads rarely
+    /// wait for the disk.
+    pub fn fits_in_page_cache(&self) -> bool {
+        self.size() <= self.shared.config.bbolt.max_prefetch_bytes / 2
+    }
+
     /// Returns [`Backend::size`] minus the free pages.
     pub fn size_in_use(&self) -> u64 {
         self.shared.in_use()

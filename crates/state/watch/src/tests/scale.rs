@@ -145,3 +145,50 @@ fn watchers_of_old_revisions_do_not_starve_another_stream() {
         assert_eq!(received, ["0 created @1001", "0 events 1001 @1001"]);
     }
 }
+
+#[test]
+fn watchers_of_a_slow_stream_are_parked_only_a_few_times() {
+    let mut sim = Sim::new();
+    let (control, mut receiver) = sim.stream_with(StreamConfig {
+        requests: WATCHERS,
+        ..StreamConfig::default()
+    });
+    for _ in 0..WATCHERS {
+        control.create(watch(0, "a", 0)).unwrap();
+    }
+    sim.settle();
+    drain(&mut receiver);
+    sim.put("a");
+    let mut received = 0;
+    while received < WATCHERS {
+        sim.settle();
+        let responses = drain(&mut receiver).len();
+        assert!(responses > 0, "a parked watcher was not resumed");
+        received += responses;
+    }
+    assert_eq!(received, WATCHERS);
+    assert!(sim.shared.stats.snapshot().queue_full <= 3 * WATCHERS as u64);
+}
+
+#[test]
+fn watchers_of_one_range_share_their_selection_of_a_transaction() {
+    let mut sim = Sim::new();
+    let mut receivers = open(&mut sim, |_| WatchSpec {
+        key: name(0),
+        end: name(50),
+        ..WatchSpec::default()
+    });
+    let changes: Vec<_> = (0..100).map(|n| (name(n), Some(Bytes::new()))).collect();
+    sim.write(&changes);
+    sim.settle();
+    let selections = receivers
+        .iter_mut()
+        .flat_map(drain)
+        .map(|item| match item.body {
+            crate::Body::Events(events) => events.parts[0].selected.clone().unwrap(),
+            other => panic!("unexpected response {other:?}"),
+        });
+    let selections: Vec<_> = selections.collect();
+    assert_eq!((selections.len(), selections[0].len()), (WATCHERS, 50));
+    assert_eq!(std::sync::Arc::strong_count(&selections[0]), WATCHERS);
+}
