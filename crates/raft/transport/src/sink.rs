@@ -40,7 +40,7 @@ pub trait SnapshotFile: Send {
 
 /// Receives the transport's metrics. IDs identify the peer. All methods default to doing nothing.
 pub trait Observer: Send + Sync + 'static {
-    /// A message was sent (`peer_sent_bytes_total`).
+    /// Messages were sent (`peer_sent_bytes_total`).
     fn sent(&self, _to: u64, _bytes: usize) {}
     /// A message was received (`peer_received_bytes_total`). The ID is 0 for link heartbeats.
     fn received(&self, _from: u64, _bytes: usize) {}

@@ -234,7 +234,7 @@ impl Transport {
     }
 
     /// Sends messages without blocking. A message that cannot be sent is dropped, and its peer is
-    /// reported as unreachable.
+    /// reported as unreachable. Small messages are written to their sockets on the calling thread.
     pub fn send(&self, messages: Vec<Message>) {
         let bytes: usize = messages.iter().map(outbox::size).sum();
         let send = || {

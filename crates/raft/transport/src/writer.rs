@@ -7,15 +7,19 @@ use std::time::Duration;
 
 use api::raftpb::Message;
 use bytes::{Bytes, BytesMut};
+use threads::InlinePhase;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use crate::codec::StreamEncoder;
 use crate::kind::StreamKind;
-use crate::outbox::{Outbox, Taken};
+use crate::outbox::{self, Outbox, Taken};
 use crate::peer::Peer;
 
 /// Interval between link heartbeats: a third of the peer's read timeout.
 const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_nanos(5_000_000_000 / 3);
+
+/// Upper bound on the size of a frame without entries.
+const FRAME_OVERHEAD_BYTES: usize = 96;
 
 /// The unbounded response body of a stream request. It encodes when the connection polls it, so it
 /// needs no task of its own. If it is dropped before its outbox is closed, it reports the stream as
@@ -26,8 +30,6 @@ pub(crate) struct StreamWriter {
     outbox: Arc<Outbox>,
     encoder: StreamEncoder,
     heartbeat: Interval,
-    /// Length of the previous chunk, used as the capacity of the next one.
-    last_chunk_len: usize,
     ended: bool,
 }
 
@@ -45,7 +47,6 @@ impl StreamWriter {
             kind,
             encoder: StreamEncoder::new(kind),
             heartbeat,
-            last_chunk_len: 0,
             ended: false,
         }
     }
@@ -55,8 +56,13 @@ impl StreamWriter {
         if self.ended {
             return Poll::Ready(None);
         }
-        let mut out = BytesMut::with_capacity(self.last_chunk_len);
+        let mut out = BytesMut::new();
         match self.outbox.poll_take(cx, std::time::Instant::now) {
+            // The connection's next request must not run inside the Ready loop.
+            Poll::Ready(Taken::Closed) if InlinePhase::current() == InlinePhase::Polling => {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             Poll::Ready(Taken::Closed) => {
                 self.ended = true;
                 return Poll::Ready(None);
@@ -69,17 +75,18 @@ impl StreamWriter {
                 // written.
             }
         }
-        self.last_chunk_len = out.len();
         Poll::Ready(Some(Ok(out.freeze())))
     }
 
     fn encode(&mut self, messages: &[Message], out: &mut BytesMut) {
-        let observer = &self.peer.link.shared.observer;
+        // The estimate can be a few bytes short per entry.
+        let estimate: usize = messages.iter().map(outbox::size).sum();
+        out.reserve(estimate + estimate / 8 + FRAME_OVERHEAD_BYTES);
         for message in messages {
-            let before = out.len();
             self.encoder.message(message, out);
-            observer.sent(self.peer.link.id, out.len() - before);
         }
+        let link = &self.peer.link;
+        link.shared.observer.sent(link.id, out.len());
     }
 }
 

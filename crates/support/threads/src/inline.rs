@@ -2,8 +2,8 @@
 //!
 //! At a moderate request rate most threads are parked, and waking one costs more CPU time than
 //! writing a small message to a socket. Both sides opt in: the task is wrapped in [`InlineTask`],
-//! and the waking thread wraps its wake-ups in [`poll_inline`]. Any other wake-up reaches the task's
-//! runtime as usual.
+//! and the waking thread wraps its wake-ups in [`poll_inline`]. Any other wake-up reaches the
+//! task's runtime as usual.
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -23,8 +23,8 @@ pub enum InlinePhase {
     Off,
     /// Running the closure of [`poll_inline`].
     Waking,
-    /// Polling a task of another thread. The task must not block, and wakes itself to leave longer
-    /// work to its own thread.
+    /// Polling a task of another thread. The task must not block. It must wake itself to leave
+    /// longer work to its own thread.
     Polling,
 }
 
@@ -62,7 +62,8 @@ pub fn poll_inline<T>(wake: impl FnOnce() -> T) -> T {
     result
 }
 
-/// A future that [`poll_inline`] may poll on another thread. It is still dropped by its owner.
+/// A future that [`poll_inline`] may poll on another thread. If it finishes there, it also drops
+/// its local variables there.
 pub struct InlineTask<F: Future> {
     cell: Arc<TaskCell<F>>,
     /// The only waker that the future ever sees, whichever thread polls it.

@@ -105,7 +105,10 @@ impl Encoder {
     }
 
     fn field(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
-        let is_match = |(n, v): &(&str, Box<[u8]>)| **v == *value && *n == name;
+        // `memcmp` is slow for the dangling pointer of an empty slice, as in `grpc-message`.
+        let is_match = |(n, v): &(&str, Box<[u8]>)| {
+            v.len() == value.len() && *n == name && (value.is_empty() || **v == *value)
+        };
         if let Some(index) = self.entries.iter().position(is_match) {
             // The newest entry has the lowest index.
             integer(STATIC_TABLE_LEN + self.entries.len() - index, 0x80, 7, out);

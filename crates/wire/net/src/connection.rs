@@ -217,6 +217,7 @@ impl<H: Handler> http2::Service for ConnectionService<H> {
     }
 
     fn call(&mut self, call: http2::Call<Head<H::Body>>) -> ResponseFuture<H::Body> {
+        yield_policy::record_call();
         let body = Incoming::Http2(call.body);
         let headers = match call.head {
             Head::Prepared(prepared) => return prepared.call(call.varying, body),

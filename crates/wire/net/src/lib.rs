@@ -1,8 +1,8 @@
 //! Client connections: listeners, TLS, and the threads that serve HTTP/1 and HTTP/2.
 //!
-//! Each thread runs its own tokio runtime, and a connection stays on one thread. A single listener
-//! per port accepts connections and assigns them round-robin, so binding a port either succeeds or
-//! fails as a whole.
+//! Each thread runs its own tokio runtime, and each connection belongs to one thread. Other threads
+//! may write small responses to it ([`threads::InlineTask`]). A single listener per port accepts
+//! connections and assigns them round-robin, so binding a port either succeeds or fails as a whole.
 //!
 //! Architecture invariant: this crate is independent of request and response contents, which are
 //! left to a [`Handler`].

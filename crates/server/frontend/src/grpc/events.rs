@@ -28,6 +28,9 @@ const OVERHEAD_BYTES: usize = 80;
 /// How long a response waits before it retries a previous value that is being repaired.
 const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Maximum number of previous values that an inline poll reads from the store for one response.
+const MAX_INLINE_STORE_READS: usize = 4;
+
 /// A framed response and its classification for the metrics.
 type EncodedResponse = (WatchResponseKind, Bytes);
 
@@ -87,12 +90,15 @@ impl<F: Frontend> WatchResponses<F> {
                 .record_events(&self.origin, events, started, message.len());
             return Some((WatchResponseKind::Events(events.len()), message));
         }
-        // Reading a previous value may block on the disk, which Raft must not wait for.
-        if InlinePhase::current() == InlinePhase::Polling {
+        let history = self.services.member.watch_hub().history();
+        // Raft waits for an inline poll, so that poll must not wait for the disk.
+        if InlinePhase::current() == InlinePhase::Polling
+            && let Body::Events(events) = &item.body
+            && (events.len() > MAX_INLINE_STORE_READS || !history.fits_in_memory())
+        {
             self.held = Some(Box::new(HeldItem { item, retry: None }));
             return None;
         }
-        let history = self.services.member.watch_hub().history();
         let limit = self.services.settings.max_receive_bytes();
         let header = self.services.member.header();
         let Ok(responses) = item.responses(header, &*history, limit) else {

@@ -397,7 +397,8 @@ impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
         }
     }
 
-    /// Once an entry is applied, these calls only encode a response.
+    /// An applied write and its events leave these calls only a response to encode. A read-only
+    /// transaction waits for a read index instead, which never wakes it inline.
     fn may_run_inline(&self) -> bool {
         matches!(
             self.head.method(),

@@ -3,8 +3,8 @@
 //!
 //! At a moderate rate, waking the apply thread costs more than applying an entry. So while the apply
 //! thread is idle, the thread that learns of the commit applies the entries itself. It does so only
-//! for a few cheap entries, because Raft waits for it meanwhile. For the same reason as it applies
-//! them, it also writes their responses and watch events to the clients' connections.
+//! for a few cheap entries, because Raft waits for it meanwhile. To save further wake-ups, it
+//! also writes their responses and watch events to the client connections.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -95,9 +95,7 @@ impl<S: Service> Connection<S> {
                 return true;
             }
         }
-        if self.slots.is_empty() && self.streams.len() > MAX_IDLE_SLOTS {
-            self.release_slots();
-        }
+        self.release_idle_slots();
         false
     }
 
@@ -115,6 +113,7 @@ impl<S: Service> Connection<S> {
                 self.advance(slot);
             }
         }
+        self.release_idle_slots();
         !self.sender.is_blocked_on_output() && !self.is_finished()
     }
 
@@ -126,8 +125,11 @@ impl<S: Service> Connection<S> {
         *budget = budget.saturating_sub(1 + sent / BYTES_PER_POLL);
     }
 
-    /// Frees the memory left behind by a burst of calls.
-    pub(super) fn release_slots(&mut self) {
+    /// Frees the memory left behind by a burst of calls, once all have finished.
+    fn release_idle_slots(&mut self) {
+        if !self.slots.is_empty() || self.streams.len() <= MAX_IDLE_SLOTS {
+            return;
+        }
         self.streams = Vec::new();
         self.free_slots = Vec::new();
         self.slots = HashMap::new();
