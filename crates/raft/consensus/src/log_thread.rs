@@ -5,11 +5,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use api::raftpb::{HardState, Snapshot};
+use threads::{BusyLoad, LoadMeter};
 use tokio::sync::oneshot;
 
 use crate::inbox::Inbox;
 use crate::ready_loop::ReadyLoop;
 use crate::{Error, Events, LogStore, Persist, StoreError};
+
+/// The load, in entries, above which the log thread yields the CPU before each write, so that one
+/// sync covers more of them.
+const BUSY_LOAD: BusyLoad = BusyLoad {
+    requests_per_second: 8000,
+    requests_per_batch: 4,
+};
 
 /// Work for the log thread.
 #[derive(Debug)]
@@ -25,6 +33,15 @@ pub enum Job {
     },
     /// Writes the queued jobs, then stops the thread.
     Stop,
+}
+
+impl Job {
+    fn entry_count(&self) -> usize {
+        match self {
+            Self::Persist(persist) => persist.entries.len(),
+            Self::Snapshot { .. } | Self::Stop => 0,
+        }
+    }
 }
 
 /// Job queue of the log thread. The core bounds its size; see `Config::max_unpersisted_bytes`.
@@ -55,7 +72,8 @@ impl JobQueue {
         self.unfinished.load(Ordering::Acquire) == 0
     }
 
-    fn take(&self, into: &mut Vec<Job>) {
+    /// Blocks until a job is queued.
+    fn wait(&self) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         while state.0.is_empty() {
             state.1 = true;
@@ -65,6 +83,11 @@ impl JobQueue {
                 .unwrap_or_else(PoisonError::into_inner);
         }
         state.1 = false;
+    }
+
+    /// Moves all queued jobs into `into`, which must be empty.
+    pub fn take(&self, into: &mut Vec<Job>) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         mem::swap(&mut state.0, into);
     }
 
@@ -213,14 +236,23 @@ pub(crate) struct LogThread {
 
 impl LogThread {
     pub fn run(self) {
-        let mut jobs = Vec::new();
-        while self.write_waiting(&mut jobs) {}
+        let mut load = LoadMeter::new(BUSY_LOAD);
+        let (mut jobs, mut entries) = (Vec::new(), 0);
+        loop {
+            self.jobs.wait();
+            if load.record(entries) {
+                std::thread::yield_now();
+            }
+            self.jobs.take(&mut jobs);
+            entries = jobs.iter().map(Job::entry_count).sum();
+            if !self.write_taken(&mut jobs) {
+                return;
+            }
+        }
     }
 
-    /// Waits for jobs and writes them. Returns false when the thread must exit. `jobs` is scratch
-    /// space.
-    pub fn write_waiting(&self, jobs: &mut Vec<Job>) -> bool {
-        self.jobs.take(jobs);
+    /// Writes the jobs taken from the queue. Returns false when the thread must exit.
+    pub fn write_taken(&self, jobs: &mut Vec<Job>) -> bool {
         let count = jobs.len();
         let stop = jobs.iter().any(|job| matches!(job, Job::Stop));
         if let Err(error) = self.write(jobs) {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -96,6 +96,8 @@ struct Inner {
     id: u64,
     config: Config,
     inbox: Arc<Inbox>,
+    /// Weak, so that queued jobs and their reply channels are dropped when the threads exit.
+    jobs: Weak<JobQueue>,
     ready_loop: Arc<ReadyLoop>,
     shared: Arc<SharedStatus>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -209,7 +211,7 @@ impl Node {
         let ready_loop = ReadyLoop::new(driver, Arc::clone(&inbox));
         let log = LogThread {
             writer,
-            jobs,
+            jobs: Arc::clone(&jobs),
             inbox: Arc::clone(&inbox),
             ready_loop: Arc::clone(&ready_loop),
             events: wiring.events,
@@ -218,6 +220,7 @@ impl Node {
             id: config.id,
             config,
             inbox,
+            jobs: Arc::downgrade(&jobs),
             ready_loop,
             shared,
             threads: Mutex::default(),
@@ -235,20 +238,20 @@ impl Node {
 
     /// Like [`Node::propose`], but does not wake the consensus thread, so that several callers on
     /// one thread can be batched. [`Node::run_waiting`] must follow as soon as they have all
-    /// proposed. In a single-member cluster, prefer [`Node::propose`]: its consensus thread writes
-    /// the WAL itself.
+    /// proposed. Prefer [`Node::propose`] if [`Node::writes_inline`] is true.
     pub fn enqueue_proposals(&self, proposals: Vec<Proposal>) -> Result<(), ProposalsRejected> {
         self.propose_with(proposals, |add| self.inner.inbox.enqueue(add))
-    }
-
-    /// Returns whether both handles refer to the same member.
-    pub fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.inner, &other.inner)
     }
 
     /// Returns whether this is a single-member cluster, without learners.
     pub fn is_single_member(&self) -> bool {
         self.inner.shared.is_single_member()
+    }
+
+    /// Returns whether the consensus thread would write a few new entries to the WAL itself: in a
+    /// single-member cluster, while the log thread is idle.
+    pub fn writes_inline(&self) -> bool {
+        self.is_single_member() && self.inner.jobs.upgrade().is_some_and(|jobs| jobs.is_idle())
     }
 
     fn propose_with(

@@ -40,7 +40,9 @@ impl Steps {
     /// Runs one iteration of the log thread, if it has jobs.
     pub fn write(&self) {
         if self.has_writes() {
-            self.log.write_waiting(&mut Vec::new());
+            let mut jobs = Vec::new();
+            self.log.jobs.take(&mut jobs);
+            self.log.write_taken(&mut jobs);
         }
     }
 }

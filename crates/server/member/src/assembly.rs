@@ -26,6 +26,7 @@ use crate::integrity::{HashClient, Integrity, Markers, Scrubber};
 use crate::leadership::Leadership;
 use crate::network::RaftTransport;
 use crate::propose::proposer::Proposer;
+use crate::propose::read_rounds::ReadRounds;
 use crate::rpc::inspect::Inspections;
 use crate::rpc::renewals::Renewals;
 use crate::snapshot::receive::SnapshotReceiver;
@@ -222,6 +223,11 @@ impl<'a> Loaded<'a> {
             let machine = &mut state.machine;
             Arc::new(Backups::new(backup, &env.runtime, machine, &state.store))
         });
+        let read_rounds = Arc::new(ReadRounds {
+            reads: Arc::<PendingReads>::default(),
+            node: node.clone(),
+            runtime: Arc::clone(&env.runtime),
+        });
         let member = Arc::new(Member {
             id,
             cluster_id,
@@ -258,7 +264,8 @@ impl<'a> Loaded<'a> {
             fs: log.fs,
             events: env.events,
             signals,
-            reads: PendingReads::default(),
+            reads: Arc::clone(&read_rounds.reads),
+            read_rounds,
             renewals: Renewals::default(),
             metrics: env.metrics,
             epoch,

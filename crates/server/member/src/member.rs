@@ -19,6 +19,7 @@ use crate::integrity::Integrity;
 use crate::leadership::Leadership;
 use crate::propose::proposer::Proposer;
 use crate::propose::read_index::Awaits;
+use crate::propose::read_rounds::ReadRounds;
 use crate::rpc::inspect::Inspections;
 use crate::rpc::renewals::Renewals;
 use crate::serving::Serving;
@@ -60,7 +61,8 @@ pub struct Member {
     pub(crate) fs: Arc<dyn disk::Fs>,
     pub(crate) events: Sender<Event>,
     pub(crate) signals: Arc<Signals>,
-    pub(crate) reads: PendingReads,
+    pub(crate) reads: Arc<PendingReads>,
+    pub(crate) read_rounds: Arc<ReadRounds>,
     pub(crate) renewals: Renewals,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) epoch: Instant,
@@ -245,21 +247,9 @@ impl Member {
         if self.proposer.baseline.get() < Version::V3_1 {
             return Box::pin(self.read_through_log()).await;
         }
-        let (wait, start) = self.reads.join(awaits, self.runtime.now());
-        self.start_read_round(start);
+        let wait = self.reads.join(awaits);
+        wait.submit_later(&self.read_rounds);
         wait.await
-    }
-
-    pub(crate) fn start_read_round(&self, mut start: Option<u64>) {
-        while let Some(number) = start {
-            start = match self.node.read_index(&[number]) {
-                Ok(()) => None,
-                Err(consensus::Stopped) => {
-                    self.reads
-                        .round_failed(Some(number), &api::Error::Stopped, self.runtime.now())
-                }
-            };
-        }
     }
 
     /// Waits, for at most `limit`, until the current commit index is applied locally.

@@ -6,6 +6,7 @@
 //! would otherwise be statics ([`local`], [`Charge`]).
 //!
 //! [`poll_inline`] lets one thread run a short step of another thread's task, to save a wake-up.
+//! [`LoadMeter`] tells a thread when to yield the CPU for larger batches.
 //!
 //! Outside a group, threads and tasks behave as usual, and such values are shared by the process.
 //!
@@ -15,11 +16,13 @@
 mod charge;
 mod group;
 mod inline;
+mod load_meter;
 mod local;
 mod spawn;
 
 pub use charge::Charge;
 pub use group::{Entered, Group, Panic, has_panicked, is_closing};
 pub use inline::{InlinePhase, InlineTask, poll_inline};
+pub use load_meter::{BusyLoad, LoadMeter};
 pub use local::local;
 pub use spawn::{catch, on_start, on_stop, spawn, supervised, task};

@@ -102,7 +102,7 @@ impl consensus::ReadSink for ReadIndexHook {
                     member.reads.round_failed(Some(number), &error, now)
                 }
             };
-            member.start_read_round(next);
+            member.read_rounds.start(next);
         }
     }
 }

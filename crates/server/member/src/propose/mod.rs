@@ -5,4 +5,5 @@ mod overload;
 pub(crate) mod pending;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
+pub(crate) mod read_rounds;
 pub(crate) mod waiter;

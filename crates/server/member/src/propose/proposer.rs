@@ -33,7 +33,7 @@ pub(crate) struct Proposer {
     /// The oldest release that must be able to apply the proposals.
     pub(crate) baseline: Baseline,
     pub(crate) runtime: Arc<dyn Runtime>,
-    node: Node,
+    node: Arc<Node>,
     limits: Limits,
     metrics: Arc<Metrics>,
     /// The origin of the member's clock.
@@ -58,7 +58,7 @@ impl Proposer {
             pending: Pending::default(),
             delayed: Delayed::default(),
             baseline,
-            node: node.clone(),
+            node: Arc::new(node.clone()),
             limits,
             runtime: Arc::clone(&env.runtime),
             metrics: Arc::clone(&env.metrics),
@@ -119,17 +119,16 @@ impl Proposer {
         completion.outcome
     }
 
-    /// Submits a proposal to consensus. In a single-member cluster, the consensus thread takes it
-    /// and writes the WAL. Otherwise the calling thread runs the next Ready loop iteration later,
-    /// once for all its clients.
+    /// Submits a proposal to consensus. Unless the consensus thread would write the WAL itself, the
+    /// calling thread runs the next Ready loop iteration later, once for all its clients.
     fn submit<T>(&self, id: u64, data: &Bytes, wait: &Wait<T>) -> Result<(), Error> {
         let data = data.clone();
         let proposals = vec![Proposal { id, data }];
-        let result = if self.node.is_single_member() {
+        let result = if self.node.writes_inline() {
             self.node.propose(proposals)
         } else {
             let result = self.node.enqueue_proposals(proposals);
-            result.inspect(|()| wait.run_later(&self.node))
+            result.inspect(|()| wait.submit_later(&self.node))
         };
         result.map_err(|rejected| {
             if rejected.stopped {

@@ -51,17 +51,20 @@ impl PendingReads {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Joins the next round; the second value says whether this reader must start it.
-    pub fn join(&self, awaits: Awaits, now: Instant) -> (Wait<ReadOutcome>, StartRound) {
+    /// Joins the next round. A call to [`Self::begin_round`] must follow.
+    pub fn join(&self, awaits: Awaits) -> Wait<ReadOutcome> {
         let (slot, wait) = Slot::new();
         let mut state = self.lock();
-        if let Some(error) = &state.closed {
-            slot.complete(Err(error.clone()), &mut WakeBatch::default());
-            return (wait, None);
+        match &state.closed {
+            Some(error) => slot.complete(Err(error.clone()), &mut WakeBatch::default()),
+            None => state.next.push((slot, awaits)),
         }
-        state.next.push((slot, awaits));
-        let start = state.begin_round(now);
-        (wait, start)
+        wait
+    }
+
+    /// Begins a round for the readers that have joined, unless one is in flight.
+    pub fn begin_round(&self, now: Instant) -> StartRound {
+        self.lock().begin_round(now)
     }
 
     /// Returns a wait for `index` to be applied, or `None` if it already is. Starts no round.
@@ -218,6 +221,10 @@ mod tests {
             .block_on(work)
     }
 
+    fn join(reads: &PendingReads, awaits: Awaits, now: Instant) -> (Wait<ReadOutcome>, StartRound) {
+        (reads.join(awaits), reads.begin_round(now))
+    }
+
     async fn with_timeout(wait: Wait<ReadOutcome>) -> ReadOutcome {
         tokio::time::timeout(Duration::from_secs(5), wait)
             .await
@@ -228,7 +235,7 @@ mod tests {
     fn an_index_applied_while_its_round_is_confirmed_wakes_the_readers() {
         block_on(async {
             let reads = PendingReads::default();
-            let (wait, round) = reads.join(Awaits::Apply, Instant::now());
+            let (wait, round) = join(&reads, Awaits::Apply, Instant::now());
             // The apply thread reaches the index just before the confirmation takes the lock, and
             // finds no readers.
             let applied = Cell::new(9);
@@ -244,7 +251,7 @@ mod tests {
     fn readers_wait_until_their_index_is_applied_and_not_for_more() {
         block_on(async {
             let reads = PendingReads::default();
-            let (wait, round) = reads.join(Awaits::Apply, Instant::now());
+            let (wait, round) = join(&reads, Awaits::Apply, Instant::now());
             let later = reads.wait_applied(11, || 9).unwrap();
             reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
             let mut wakes = WakeBatch::default();
@@ -264,7 +271,7 @@ mod tests {
     fn confirmation_does_not_wait_for_apply() {
         block_on(async {
             let reads = PendingReads::default();
-            let (wait, round) = reads.join(Awaits::Confirmation, Instant::now());
+            let (wait, round) = join(&reads, Awaits::Confirmation, Instant::now());
             reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
             assert!(with_timeout(wait).await.is_ok());
         });
@@ -274,9 +281,9 @@ mod tests {
     fn readers_arriving_during_a_round_share_the_next_one() {
         block_on(async {
             let reads = PendingReads::default();
-            let (first, one) = reads.join(Awaits::Apply, Instant::now());
-            let (second, none) = reads.join(Awaits::Apply, Instant::now());
-            let (third, none_either) = reads.join(Awaits::Apply, Instant::now());
+            let (first, one) = join(&reads, Awaits::Apply, Instant::now());
+            let (second, none) = join(&reads, Awaits::Apply, Instant::now());
+            let (third, none_either) = join(&reads, Awaits::Apply, Instant::now());
             assert_eq!((one, none, none_either), (Some(1), None, None));
             let next = reads.round_confirmed(1, 5, || 5, Instant::now());
             assert_eq!(next, Some(2));
@@ -292,8 +299,8 @@ mod tests {
     fn expired_round_fails_its_readers_and_starts_the_next() {
         block_on(async {
             let (reads, begin) = (PendingReads::default(), Instant::now());
-            let (wait, _) = reads.join(Awaits::Apply, begin);
-            let (_next, _) = reads.join(Awaits::Apply, begin);
+            let (wait, _) = join(&reads, Awaits::Apply, begin);
+            let (_next, _) = join(&reads, Awaits::Apply, begin);
             let limit = Duration::from_secs(7);
             assert_eq!(reads.expire(begin + limit / 2, limit), None);
             assert_eq!(reads.expire(begin + limit, limit), Some(2));
@@ -305,9 +312,9 @@ mod tests {
     fn reads_fail_after_stop() {
         block_on(async {
             let reads = PendingReads::default();
-            let (before, _) = reads.join(Awaits::Apply, Instant::now());
+            let (before, _) = join(&reads, Awaits::Apply, Instant::now());
             reads.fail_all(&api::Error::Stopped);
-            let (after, round) = reads.join(Awaits::Apply, Instant::now());
+            let (after, round) = join(&reads, Awaits::Apply, Instant::now());
             assert_eq!(round, None);
             let applied = reads.wait_applied(5, || 4).unwrap();
             for wait in [before, after, applied] {

@@ -2,7 +2,8 @@
 //!
 //! Waking a task on another thread's runtime costs a system call. The apply thread completes
 //! requests in batches, so it collects the wakers in the [`Wakeups`] of their runtime. At the end
-//! of a batch it wakes a single task there, which wakes the others from inside the runtime.
+//! of a batch it wakes a single task there, which wakes the others from inside the runtime. That
+//! task also submits each [`Batch`] of requests that the runtime's other tasks have queued.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -13,13 +14,25 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::task::AtomicWaker;
 
+/// Requests that callers have queued, and that are cheaper to submit together.
+pub trait Batch: std::fmt::Debug + Send + Sync {
+    /// Submits the queued requests.
+    fn submit(&self);
+}
+
+impl Batch for consensus::Node {
+    fn submit(&self) {
+        self.run_waiting();
+    }
+}
+
 /// The tasks of one runtime that are due to be woken together.
 #[derive(Debug, Default)]
 pub struct Wakeups {
     ready: Mutex<Vec<Waker>>,
     drain: AtomicWaker,
-    /// The node whose Ready loop should run once the currently runnable tasks have been polled.
-    deferred_node: Mutex<Option<consensus::Node>>,
+    /// The batches to submit once the currently runnable tasks have been polled.
+    open_batches: Mutex<Vec<Arc<dyn Batch>>>,
     /// Set once the runtime is gone, and with it the drain task.
     closed: AtomicBool,
 }
@@ -57,8 +70,8 @@ impl Wakeups {
         })
     }
 
-    fn deferred_node(&self) -> MutexGuard<'_, Option<consensus::Node>> {
-        self.deferred_node
+    fn open_batches(&self) -> MutexGuard<'_, Vec<Arc<dyn Batch>>> {
+        self.open_batches
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,9 +104,9 @@ impl Future for Drain {
         for waker in ready {
             waker.wake();
         }
-        let deferred_node = self.runtime.deferred_node().take();
-        if let Some(node) = deferred_node {
-            node.run_waiting();
+        let batches = std::mem::take(&mut *self.runtime.open_batches());
+        for batch in batches {
+            batch.submit();
         }
         Poll::Pending
     }
@@ -144,16 +157,27 @@ impl<T> Slot<T> {
 }
 
 impl<T> Wait<T> {
-    /// Schedules a Ready loop iteration for after this runtime's runnable tasks have been polled,
-    /// so that their proposals share it.
-    pub fn run_later(&self, node: &consensus::Node) {
+    /// Submits `batch` once this runtime's runnable tasks have been polled, so that it includes
+    /// their requests.
+    pub fn submit_later(&self, batch: &Arc<impl Batch + 'static>) {
         let runtime = &self.0.runtime;
-        let before = runtime.deferred_node().replace(node.clone());
-        match before {
-            None => runtime.drain.wake(),
-            // The drain task is already woken. Only tests run several members on one thread.
-            Some(other) if !other.is_same(node) => other.run_waiting(),
-            Some(_) => {}
+        let mut open = runtime.open_batches();
+        let is_same =
+            |other: &Arc<dyn Batch>| std::ptr::addr_eq(Arc::as_ptr(other), Arc::as_ptr(batch));
+        if !open.iter().any(is_same) {
+            open.push(Arc::clone(batch) as Arc<dyn Batch>);
+            drop(open);
+            runtime.drain.wake();
+        }
+    }
+}
+
+impl<T> Drop for Wait<T> {
+    fn drop(&mut self) {
+        // The waker may now belong to another call, which must not be polled inline for this one.
+        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if let State::Waiting(waker) = &mut *state {
+            *waker = None;
         }
     }
 }
@@ -268,6 +292,29 @@ mod tests {
                 thread.join().unwrap();
             });
         }
+    }
+
+    #[test]
+    fn canceled_wait_wakes_no_task() {
+        struct Unwanted;
+        impl std::task::Wake for Unwanted {
+            fn wake(self: Arc<Self>) {
+                panic!("a canceled wait woke its task");
+            }
+        }
+        let (wakeups, _drain) = Wakeups::with_task();
+        wakeups.enter();
+        let (slot, mut wait) = Slot::new();
+        let waker = Waker::from(Arc::new(Unwanted));
+        assert!(
+            Pin::new(&mut wait)
+                .poll(&mut Context::from_waker(&waker))
+                .is_pending()
+        );
+        drop(wait);
+        let mut wakes = WakeBatch::default();
+        slot.complete(1, &mut wakes);
+        wakes.wake_directly();
     }
 
     #[test]

@@ -97,7 +97,7 @@ async fn expire_requests(member: Arc<Member>) {
         if start.is_some() {
             member.record_slow_read();
         }
-        member.start_read_round(start);
+        member.read_rounds.start(start);
     }
 }
 
