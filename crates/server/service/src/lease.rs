@@ -32,7 +32,8 @@ pub trait Lease {
     ) -> impl Future<Output = Result<i64, Error>> + Send;
 
     /// Fast path of [`Self::lease_renew`] for a request that arrived at `at`. Returns the TTL in
-    /// seconds, or `None` if the renewal needs a permission check, another member or any waiting.
+    /// seconds, or `None` if the renewal needs a permission check, another member or any waiting,
+    /// or if the member is stopping or quarantined.
     fn lease_renew_now(&self, id: i64, at: Instant) -> Option<i64>;
 
     /// Returns the remaining TTL of a lease.

@@ -32,6 +32,8 @@ enum Kind {
     Chunks(Box<RangeChunks>),
     /// The messages that the stream's work sends, then trailers with its result.
     Stream(Box<Stream>),
+    /// The messages of a [`Prelude`], then the body that it turns into.
+    Prelude(Box<dyn Prelude>),
     /// The messages of a [`Feed`], then trailers with the stream's result.
     FeedStream(Box<FeedStream>),
     /// Plain HTTP: the bytes that the stream's work sends, without trailers.
@@ -54,6 +56,16 @@ impl ResponseBody {
     /// Creates a body of one framed message; see [`super::frame::encode`].
     pub(crate) fn message(encoded: Bytes) -> Self {
         Self(Kind::Message(encoded))
+    }
+
+    /// Creates the body of a successful stream without further messages.
+    pub(super) const fn ok() -> Self {
+        Self(Kind::Ok)
+    }
+
+    /// Creates a body that starts with a prelude.
+    pub(super) fn with_prelude(prelude: Box<dyn Prelude>) -> Self {
+        Self(Kind::Prelude(prelude))
     }
 
     /// Creates a body of one large message.
@@ -121,6 +133,27 @@ pub(super) trait InlineResponder: Send {
     /// Appends at most `room` bytes of responses to `out`. Returns the number of request bytes
     /// consumed; the stream's work handles the rest.
     fn respond(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize;
+}
+
+/// The first part of a stream, which is cheaper to set up than the rest.
+pub(super) trait Prelude: Send {
+    /// Polls for the next message, or for the end of the prelude.
+    fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<PreludeStep>;
+
+    /// Returns the body for the rest of the stream.
+    fn into_rest(self: Box<Self>) -> ResponseBody;
+}
+
+impl std::fmt::Debug for dyn Prelude {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Prelude").finish_non_exhaustive()
+    }
+}
+
+/// The result of [`Prelude::poll_step`].
+pub(super) enum PreludeStep {
+    Message(Bytes),
+    End,
 }
 
 /// A source of stream messages that bypasses the stream's work and its outbox.
@@ -249,6 +282,19 @@ impl Body for ResponseBody {
                 let next = stream.poll_next(cx);
                 return self.stream_frame(next, Kind::Stream(stream));
             }
+            Kind::Prelude(mut prelude) => match prelude.poll_step(cx) {
+                Poll::Ready(PreludeStep::Message(bytes)) => {
+                    (Frame::data(bytes), Kind::Prelude(prelude))
+                }
+                Poll::Ready(PreludeStep::End) => {
+                    *self = prelude.into_rest();
+                    return self.poll_frame(cx);
+                }
+                Poll::Pending => {
+                    self.0 = Kind::Prelude(prelude);
+                    return Poll::Pending;
+                }
+            },
             Kind::FeedStream(mut stream) => {
                 let next = stream.poll_next(cx);
                 return self.stream_frame(next, Kind::FeedStream(stream));
@@ -293,6 +339,7 @@ impl http2::Content for ResponseBody {
             Kind::Message(_)
             | Kind::Chunks(_)
             | Kind::Stream(_)
+            | Kind::Prelude(_)
             | Kind::FeedStream(_)
             | Kind::Ok => GRPC_HEADERS,
         }

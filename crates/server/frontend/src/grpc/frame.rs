@@ -5,11 +5,13 @@ use std::io::Read;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker, ready};
 
 use api::TxnError;
 use api::etcdserverpb as pb;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
+use http_body::Body as _;
 use http_body_util::BodyExt;
 use net::{Incoming, Interrupted};
 use prost::{DecodeError, Message};
@@ -118,6 +120,36 @@ impl Messages {
     /// Returns a flag that from now on tracks whether the reader is at a message boundary.
     pub fn boundary_flag(&mut self) -> BoundaryFlag {
         self.boundary.get_or_insert_default().clone()
+    }
+
+    /// Polls until a read would find bytes, an error or the end of the request. Consumes nothing.
+    /// Any source other than HTTP/2 counts as ready.
+    pub fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        // Only an HTTP/2 body repeats its error or its end for the read that follows.
+        if let Source::Wire(Incoming::Http2(body)) = &mut self.source
+            && self.buffer.is_empty()
+            && let Some(Ok(frame)) = ready!(Pin::new(body).poll_frame(cx))
+        {
+            self.buffer = frame.into_data().unwrap_or_default();
+        }
+        Poll::Ready(())
+    }
+
+    /// Returns the first chunk of an HTTP/2 request if it has arrived, without consuming it.
+    /// [`Self::poll_input`] or a read must follow, to register the task's waker.
+    pub fn peek(&mut self) -> &[u8] {
+        let _ = self.poll_input(&mut Context::from_waker(Waker::noop()));
+        &self.buffer
+    }
+
+    /// Consumes the first `count` bytes that [`Self::peek`] returned.
+    pub fn skip(&mut self, count: usize) {
+        self.buffer.advance(count);
+    }
+
+    /// Returns whether the request is known to be complete and fully consumed.
+    pub fn is_finished(&self) -> bool {
+        self.buffer.is_empty() && matches!(&self.source, Source::Wire(body) if body.is_end_stream())
     }
 
     /// Returns the next message and its wire length, or `None` after the last one. Cancel-safe.

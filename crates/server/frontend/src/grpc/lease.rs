@@ -16,6 +16,8 @@ use super::body::{InlineResponder, ResponseBody};
 use super::call::Call;
 use super::frame::{self, BoundaryFlag};
 use super::services::{ResponseSender, Services};
+use super::single_renewal::SingleRenewal;
+use super::stream::OpenStream;
 use super::tally::Tally;
 use super::trace;
 use super::wake_gated::WakeGated;
@@ -88,24 +90,25 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Serves a LeaseKeepAlive stream.
-    pub(super) fn keep_alive_stream(
-        self: Arc<Self>,
-        mut call: Box<Call>,
-    ) -> Response<ResponseBody> {
-        let opened = match self.open_stream(&call) {
-            Ok(opened) => opened,
-            Err(rejection) => return *rejection,
-        };
-        let renewals = InlineRenewals {
-            services: Arc::clone(&opened.services),
-            tally: Arc::clone(&opened.tally),
-            boundary: call.messages.boundary_flag(),
-            origin: opened.services.origin(&call),
-            header: Vec::new(),
-            state: (0, 0),
-        };
-        let body = opened.body(*call, Self::lease_keep_alive);
-        Response::new(body.with_inline_responder(Box::new(renewals)))
+    pub(super) fn keep_alive_stream(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+        match self.open_stream(&call) {
+            Ok(opened) => Response::new(SingleRenewal::body(opened, call)),
+            Err(rejection) => *rejection,
+        }
+    }
+
+    /// Records a renewal that a fast path has served, with the sizes of its request and response.
+    pub(super) fn count_renewal(
+        &self,
+        tally: &Tally,
+        origin: &watch::Origin,
+        at: Instant,
+        (received, sent): (usize, usize),
+    ) {
+        tally.received(received);
+        self.metrics.lease.renewed();
+        tally.sent(sent);
+        self.record_keep_alive(origin, at, received, sent);
     }
 
     /// Sends one response per request, in order. An unknown lease yields TTL 0, not an error.
@@ -141,6 +144,22 @@ impl<F: Frontend> Services<F> {
                 .await;
             self.record_keep_alive(&origin, Instant::now(), length, sent);
         }
+    }
+}
+
+impl<F: Frontend> OpenStream<F> {
+    /// Returns the body that serves the remaining requests of a keep-alive stream.
+    pub fn keep_alive_body(self, mut call: Box<Call>) -> ResponseBody {
+        let renewals = InlineRenewals {
+            services: Arc::clone(&self.services),
+            tally: Arc::clone(&self.tally),
+            boundary: call.messages.boundary_flag(),
+            origin: self.services.origin(&call),
+            header: Vec::new(),
+            state: (0, 0),
+        };
+        let body = self.body(*call, Services::lease_keep_alive);
+        body.with_inline_responder(Box::new(renewals))
     }
 }
 
@@ -180,10 +199,7 @@ impl<F: Frontend> InlineRenewals<F> {
             };
             response.encode_raw(out);
         });
-        self.tally.received(message.len());
-        services.metrics.lease.renewed();
-        self.tally.sent(length);
-        services.record_keep_alive(&self.origin, at, message.len(), length);
+        services.count_renewal(&self.tally, &self.origin, at, (message.len(), length));
         Some(())
     }
 }

@@ -33,6 +33,7 @@ mod recipe;
 mod recording;
 pub mod relay;
 mod services;
+mod single_renewal;
 mod snapshot;
 mod status;
 mod stream;

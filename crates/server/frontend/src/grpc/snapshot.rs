@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -29,6 +30,10 @@ const BLOB_ALIGNMENT: usize = 64;
 /// Maximum number of messages queued for a slow client. The reading thread blocks while the queue
 /// is full.
 const MAX_QUEUED_MESSAGES: usize = 16;
+
+/// Maximum pause in the stream while the checksums are still being verified, which can take much
+/// longer than the copy after a compaction. Clients abort a stream that seems to have stalled.
+const TRICKLE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Field numbers of `SnapshotResponse`.
 const REMAINING_FIELD: u32 = 2;
@@ -90,7 +95,9 @@ fn spawn_error(error: &std::io::Error) -> Status {
 fn encode(snapshot: &Snapshot, out: &Messages) {
     let is_wanted = AtomicBool::new(true);
     let digest = thread::scope(|scope| {
+        let (running, finished) = std::sync::mpsc::channel::<()>();
         let check = || {
+            let _running = running;
             let is_wanted = || is_wanted.load(Ordering::Relaxed);
             snapshot.image.check(&is_wanted)
         };
@@ -98,7 +105,9 @@ fn encode(snapshot: &Snapshot, out: &Messages) {
             .name("snapshot-check".into())
             .spawn_scoped(scope, check)
             .map_err(|error| spawn_error(&error))?;
-        let copied = copy(snapshot, out);
+        let is_checking =
+            || finished.recv_timeout(TRICKLE_INTERVAL) == Err(RecvTimeoutError::Timeout);
+        let copied = copy(snapshot, out, &is_checking);
         is_wanted.store(copied.is_ok(), Ordering::Relaxed);
         let digest = copied?;
         // Withhold the digest if a record is corrupt, so that the client does not accept the
@@ -123,13 +132,21 @@ fn encode(snapshot: &Snapshot, out: &Messages) {
 }
 
 /// Sends the image and returns its SHA-256. Each chunk is hashed while it is still in the CPU
-/// cache.
-fn copy(snapshot: &Snapshot, out: &Messages) -> Result<[u8; 32], Status> {
+/// cache. The last chunk is sent a byte at a time for as long as `is_checking` returns true.
+fn copy(
+    snapshot: &Snapshot,
+    out: &Messages,
+    is_checking: &dyn Fn() -> bool,
+) -> Result<[u8; 32], Status> {
     let disconnected = |_| Status::new(Code::Cancelled, "the client disconnected");
     let mut digest = Sha256::new();
-    for offset in (0..snapshot.length).step_by(CHUNK_BYTES) {
+    let mut offset = 0;
+    while offset < snapshot.length {
         let left = snapshot.length - offset;
-        let length = left.min(CHUNK_BYTES as u64);
+        let length = match left.min(CHUNK_BYTES as u64) {
+            length if length == left && is_checking() => 1,
+            length => length,
+        };
         let fill = |blob: &mut [u8]| {
             read(snapshot, offset, blob)?;
             digest.update(blob);
@@ -137,6 +154,7 @@ fn copy(snapshot: &Snapshot, out: &Messages) -> Result<[u8; 32], Status> {
         };
         let message = message(left - length, length as usize, &snapshot.version, fill)?;
         out.blocking_send(Ok(message)).map_err(disconnected)?;
+        offset += length;
     }
     Ok(digest.finalize().into())
 }

@@ -36,6 +36,14 @@ impl<F: Frontend> OpenStream<F> {
         }
     }
 
+    /// Shortens the client's timeout by the time since the stream was opened, for work that starts
+    /// late.
+    pub fn deduct_elapsed_time(&mut self) {
+        if let Some(timeout) = &mut self.timeout {
+            *timeout = timeout.saturating_sub(self.tally.started().elapsed());
+        }
+    }
+
     /// Returns a response body that runs `work` and streams the messages it sends.
     pub fn body<W>(
         self,

@@ -473,6 +473,9 @@ pub const CORRUPT_CHUNK: &[u8] = b"damaged";
 #[derive(Debug)]
 struct ChunkedImage(Vec<Bytes>);
 
+/// A chunk whose integrity check lasts until the client disconnects.
+pub const SLOW_CHUNK: &[u8] = b"slow to verify";
+
 impl service::Image for ChunkedImage {
     fn read_at(&self, mut offset: u64, buf: &mut [u8]) -> std::io::Result<usize> {
         for chunk in &self.0 {
@@ -488,7 +491,10 @@ impl service::Image for ChunkedImage {
         Ok(0)
     }
 
-    fn check(&self, _: &dyn Fn() -> bool) -> Result<(), Error> {
+    fn check(&self, is_wanted: &dyn Fn() -> bool) -> Result<(), Error> {
+        while self.0.iter().any(|chunk| chunk == SLOW_CHUNK) && is_wanted() {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
         if self.0.iter().any(|chunk| chunk == CORRUPT_CHUNK) {
             return Err(Error::Corrupt);
         }

@@ -4,5 +4,6 @@ mod calls;
 mod endpoints;
 mod fake;
 mod raw;
+mod renewals;
 mod streams;
 mod watching;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
-use crate::fake::{CORRUPT_CHUNK, MAX_REQUEST_BYTES, Recorded, TestServer};
+use crate::fake::{CORRUPT_CHUNK, MAX_REQUEST_BYTES, Recorded, SLOW_CHUNK, TestServer};
 use crate::raw::{self, framed};
 
 async fn all<T>(mut stream: Streaming<T>) -> Vec<T> {
@@ -156,6 +156,21 @@ async fn a_snapshot_is_the_image_in_chunks_and_its_digest() {
             .iter()
             .all(|chunk| chunk.version == "3.7.0" && chunk.header.is_none())
     );
+}
+
+#[tokio::test]
+async fn snapshot_stream_does_not_stall_while_the_image_is_verified() {
+    let server = TestServer::start();
+    *server.fake.image.lock().unwrap() = vec![vec![7; 32_768].into(), SLOW_CHUNK.into()];
+    let mut maintenance = MaintenanceClient::new(server.channel().await);
+    let stream = maintenance.snapshot(pb::SnapshotRequest {}).await;
+    let mut stream = stream.unwrap().into_inner();
+    assert_eq!(stream.message().await.unwrap().unwrap().blob.len(), 32_768);
+    for (sent, byte) in (1..=2).zip(SLOW_CHUNK) {
+        let chunk = stream.message().await.unwrap().unwrap();
+        assert_eq!(chunk.blob[..], [*byte]);
+        assert_eq!(chunk.remaining_bytes, SLOW_CHUNK.len() as u64 - sent);
+    }
 }
 
 #[tokio::test]

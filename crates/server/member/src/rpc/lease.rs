@@ -83,6 +83,7 @@ impl Lease for Member {
         if failpoint::may_sleep!(beforeCheckpointInLeaseRenew)
             || self.auth.enabled()
             || self.is_stopping()
+            || self.serving.is_quarantined()
         {
             return None;
         }

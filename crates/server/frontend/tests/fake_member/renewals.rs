@@ -1,0 +1,150 @@
+//! Tests of keep-alive streams whose first request arrives together with their headers, as from the
+//! Go client's `KeepAliveOnce`. A client library cannot guarantee that.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use prost::Message;
+
+use crate::fake::TestServer;
+use crate::raw::framed;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const SETTINGS: u8 = 4;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    let stream = [0, 0, 0, u8::from(kind != SETTINGS)];
+    [&length[1..], &[kind, flags], &stream, payload].concat()
+}
+
+fn request(id: i64) -> Vec<u8> {
+    framed(false, &pb::LeaseKeepAliveRequest { id }.encode_to_vec())
+}
+
+/// A connection with one keep-alive stream.
+struct Stream(TcpStream);
+
+impl Stream {
+    /// Sends the headers and `data` in one write.
+    fn open(server: &TestServer, metadata: &[(&str, &str)], flags: u8, data: &[u8]) -> Self {
+        let headers = [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":authority", "localhost"),
+            (":path", "/etcdserverpb.Lease/LeaseKeepAlive"),
+            ("content-type", "application/grpc"),
+        ];
+        let mut block = Vec::new();
+        for (name, value) in headers.iter().chain(metadata) {
+            block.push(0);
+            for text in [name, value] {
+                block.push(text.len() as u8);
+                block.extend(text.bytes());
+            }
+        }
+        let frames = [
+            http2::PREFACE.to_vec(),
+            frame(SETTINGS, 0, &[]),
+            frame(HEADERS, END_HEADERS, &block),
+            frame(DATA, flags, data),
+        ];
+        let mut socket = TcpStream::connect(server.client).unwrap();
+        let timeout = Some(Duration::from_mins(1));
+        socket.set_read_timeout(timeout).unwrap();
+        socket.write_all(&frames.concat()).unwrap();
+        Self(socket)
+    }
+
+    fn send(&mut self, flags: u8, data: &[u8]) {
+        self.0.write_all(&frame(DATA, flags, data)).unwrap();
+    }
+
+    /// Returns the TTL of the next response, or the encoded trailers.
+    fn next(&mut self) -> Result<i64, String> {
+        loop {
+            let mut head = [0; 9];
+            self.0.read_exact(&mut head).unwrap();
+            let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+            self.0.read_exact(&mut payload).unwrap();
+            match head[3] {
+                DATA => {
+                    return Ok(pb::LeaseKeepAliveResponse::decode(&payload[5..])
+                        .unwrap()
+                        .ttl);
+                }
+                HEADERS if head[4] & END_STREAM != 0 => {
+                    return Err(String::from_utf8_lossy(&payload).into_owned());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    #[track_caller]
+    fn expect_end(&mut self, part: &str) {
+        let trailers = self.next().unwrap_err();
+        assert!(trailers.contains(part), "{trailers:?}");
+    }
+}
+
+/// The status code 0 in HPACK, after the length of its value.
+const OK: &str = "grpc-status\u{1}0";
+
+#[test]
+fn half_close_ends_the_stream_before_or_after_the_response() {
+    let server = TestServer::start();
+    let mut early = Stream::open(&server, &[], END_STREAM, &request(4));
+    assert_eq!(early.next(), Ok(5));
+    early.expect_end(OK);
+
+    let mut late = Stream::open(&server, &[], 0, &request(4));
+    assert_eq!(late.next(), Ok(5));
+    late.send(END_STREAM, &[]);
+    late.expect_end(OK);
+}
+
+#[test]
+fn further_requests_are_served_however_they_are_split() {
+    let server = TestServer::start();
+    let requests = [4, -1].map(request).concat();
+    for split in 1..requests.len() {
+        let mut stream = Stream::open(&server, &[], 0, &requests[..split]);
+        stream.send(END_STREAM, &requests[split..]);
+        assert_eq!([stream.next(), stream.next()], [Ok(5), Ok(0)], "{split}");
+        stream.expect_end(OK);
+    }
+}
+
+#[test]
+fn deadline_applies_to_the_first_renewal_and_to_the_idle_stream() {
+    let server = TestServer::start();
+    let open = |timeout| Stream::open(&server, &[("grpc-timeout", timeout)], 0, &request(4));
+    open("0n").expect_end("deadline exceeded");
+    let mut idle = open("200m");
+    // A loaded machine may exceed the deadline before the response.
+    let trailers = idle.next().and_then(|_| idle.next()).unwrap_err();
+    assert!(trailers.contains("deadline exceeded"), "{trailers:?}");
+}
+
+#[test]
+fn idle_stream_notices_leader_loss_and_shutdown() {
+    let mut server = TestServer::start();
+    let mut needs_leader = Stream::open(&server, &[("hasleader", "true")], 0, &request(4));
+    assert_eq!(needs_leader.next(), Ok(5));
+    server.fake.leader.store(false, Ordering::SeqCst);
+    needs_leader.expect_end("no leader");
+
+    let mut stream = Stream::open(&server, &[], 0, &request(4));
+    assert_eq!(stream.next(), Ok(5));
+    let stopping = threads::spawn("stop", move || server.stop()).unwrap();
+    stream.expect_end("server stopped");
+    drop((needs_leader, stream));
+    stopping.join().unwrap();
+}
