@@ -43,12 +43,17 @@ pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
         index.insert(&cursor.range, number);
     }
     for entry in batch {
-        index.match_events(&entry.events, |number, selection| {
+        let add = |number: usize, selection| {
             let cursor = &cursors[number];
             if entry.revision >= cursor.next {
                 parts[number].extend(cursor.filters.part(entry, selection));
             }
-        });
+        };
+        let (events, ranges) = (&entry.events, cursors.iter().map(|cursor| &cursor.range));
+        match &entry.runs {
+            Some(runs) => index.match_events(events, runs.find(events, ranges), add),
+            None => index.match_events(events, 0..events.len(), add),
+        }
     }
     parts
 }

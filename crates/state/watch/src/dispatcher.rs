@@ -224,7 +224,8 @@ impl Dispatcher {
     fn dispatch(&mut self, entry: &Revision) {
         let mut matches = std::mem::take(&mut self.matches);
         let add = |handle, selection| matches.push((handle, selection));
-        self.index.match_events(&entry.events, add);
+        let events = &entry.events;
+        self.index.match_events(events, 0..events.len(), add);
         for (handle, selection) in matches.drain(..) {
             self.deliver(handle, entry, selection);
         }

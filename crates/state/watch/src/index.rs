@@ -78,23 +78,29 @@ impl<Id: Copy + Eq + Hash> Index<Id> {
     }
 
     /// Calls `matched` for each ID with the events in its range, if there are any. IDs with equal
-    /// ranges share the work and the selection.
-    pub(crate) fn match_events(&self, events: &[Event], mut matched: impl FnMut(Id, Selection)) {
+    /// ranges share the work and the selection. `candidates` are the ascending positions of the
+    /// events that may match.
+    pub(crate) fn match_events(
+        &self,
+        events: &[Event],
+        candidates: impl Iterator<Item = usize>,
+        mut matched: impl FnMut(Id, Selection),
+    ) {
         if let [event] = events {
             let found = &mut |ids: &[Id]| ids.iter().for_each(|id| matched(*id, None));
             return self.search_ranges(&event.key, found);
         }
         let mut groups: Vec<(Vec<Id>, Vec<u32>)> = Vec::new();
         let mut group_by_first_id = HashMap::new();
-        for (event, number) in events.iter().zip(0..) {
-            self.search_ranges(&event.key, &mut |ids| {
+        for number in candidates {
+            self.search_ranges(&events[number].key, &mut |ids| {
                 let group = *group_by_first_id
                     .entry(ids.first().copied())
                     .or_insert_with(|| {
                         groups.push((ids.to_vec(), Vec::new()));
                         groups.len() - 1
                     });
-                groups[group].1.push(number);
+                groups[group].1.push(number as u32);
             });
         }
         for (ids, numbers) in groups {

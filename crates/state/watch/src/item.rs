@@ -72,6 +72,14 @@ impl Events {
         self.parts.iter().map(Part::len).sum()
     }
 
+    /// Returns whether these events retain no memory beyond what `other` retains.
+    pub(crate) fn shares_revisions_of(&self, other: &Self) -> bool {
+        self.parts.iter().all(|part| {
+            let found = (other.parts).binary_search_by_key(&part.revision, |it| it.revision);
+            found.is_ok_and(|i| Arc::ptr_eq(&other.parts[i].events, &part.events))
+        })
+    }
+
     /// Returns whether there are no events, which is never the case for a received response.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
@@ -134,6 +142,7 @@ impl Filters {
             revision,
             events,
             bytes,
+            ..
         } = entry;
         let selected = if self == Self::default() {
             indexes

@@ -13,6 +13,7 @@ mod log;
 mod queue;
 mod range;
 mod response;
+mod sorted_runs;
 mod spec;
 mod stats;
 mod stream;

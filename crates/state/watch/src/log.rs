@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::Event;
+use crate::sorted_runs::SortedRuns;
 
 /// All events of one revision.
 #[derive(Debug, Clone)]
@@ -14,6 +15,8 @@ pub struct Revision {
     pub events: Arc<[Event]>,
     /// The approximate bytes of memory that the events retain.
     pub(crate) bytes: usize,
+    /// Present if the revision is large and can be searched by key.
+    pub(crate) runs: Option<SortedRuns>,
 }
 
 impl Revision {
@@ -22,6 +25,7 @@ impl Revision {
         let bytes = events.iter().map(event_bytes).sum();
         Self {
             revision,
+            runs: SortedRuns::of(&events),
             events,
             bytes,
         }
@@ -155,6 +159,7 @@ mod tests {
         Revision {
             revision,
             events: Arc::new([]),
+            runs: None,
             bytes,
         }
     }

@@ -13,6 +13,9 @@ use crate::item::{Body, WatchItem};
 /// `bytes` of events: one half in the queue and one half already taken by the receiver. It also
 /// holds up to `requests` responses to requests and one progress notification per watcher. A
 /// response larger than `bytes` is admitted only if no other events are queued.
+///
+/// A response that only refers to the revisions of the previous one retains no further events, and
+/// is always admitted. That exceeds `items` by at most one response per watcher.
 #[derive(Debug, Clone, Copy)]
 pub struct StreamConfig {
     /// Maximum number of event responses.
@@ -112,14 +115,20 @@ impl Queue {
         if inner.closed {
             return Pushed::Queued(None);
         }
-        let full = inner.event_items >= self.config.items
-            || inner.event_bytes.saturating_add(bytes) > self.config.bytes;
-        if full && inner.event_items > 0 {
-            inner.blocked = true;
-            return Pushed::Full;
+        let is_shared = match (&item.body, inner.items.back().map(|last| &last.body)) {
+            (Body::Events(events), Some(Body::Events(last))) => events.shares_revisions_of(last),
+            _ => false,
+        };
+        if !is_shared {
+            let full = inner.event_items >= self.config.items
+                || inner.event_bytes.saturating_add(bytes) > self.config.bytes;
+            if full && inner.event_items > 0 {
+                inner.blocked = true;
+                return Pushed::Full;
+            }
+            inner.event_bytes = inner.event_bytes.saturating_add(bytes);
         }
         inner.event_items += 1;
-        inner.event_bytes = inner.event_bytes.saturating_add(bytes);
         inner.items.push_back(item);
         Pushed::Queued(inner.receiver.take())
     }

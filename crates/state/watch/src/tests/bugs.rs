@@ -356,9 +356,10 @@ fn issue_22264_watchers_of_stuck_receiver_are_parked() {
         sim.put("a");
     }
     sim.settle();
+    // Only the responses for the first revision are queued.
     let stats = sim.shared.stats.snapshot();
     assert_eq!(
         (stats.unsynced, stats.queue_full, stats.events),
-        (50, 50, 4)
+        (50, 50, 50)
     );
 }

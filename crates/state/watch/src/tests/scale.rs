@@ -1,9 +1,12 @@
 //! Tests with many watchers. They count operations instead of measuring time.
 
 use bytes::Bytes;
+use proptest::collection::vec;
+use proptest::prelude::*;
 
 use super::sim::{Sim, drain, watch};
-use crate::{StreamConfig, StreamReceiver, WatchSpec};
+use crate::range::KeyRange;
+use crate::{StreamConfig, StreamControl, StreamReceiver, WatchSpec};
 
 const WATCHERS: usize = 10_000;
 
@@ -146,28 +149,102 @@ fn watchers_of_old_revisions_do_not_starve_another_stream() {
     }
 }
 
-#[test]
-fn watchers_of_a_slow_stream_are_parked_only_a_few_times() {
-    let mut sim = Sim::new();
+/// Opens one stream with all watchers.
+fn open_one(sim: &mut Sim, spec: impl Fn(usize) -> WatchSpec) -> (StreamControl, StreamReceiver) {
     let (control, mut receiver) = sim.stream_with(StreamConfig {
         requests: WATCHERS,
+        bytes: 1000,
         ..StreamConfig::default()
     });
-    for _ in 0..WATCHERS {
-        control.create(watch(0, "a", 0)).unwrap();
+    for n in 0..WATCHERS {
+        control.create(spec(n)).unwrap();
     }
     sim.settle();
     drain(&mut receiver);
-    sim.put("a");
-    let mut received = 0;
-    while received < WATCHERS {
+    (control, receiver)
+}
+
+fn watch_key(n: usize) -> WatchSpec {
+    WatchSpec {
+        key: name(n),
+        ..WatchSpec::default()
+    }
+}
+
+#[test]
+fn watchers_of_a_slow_stream_are_parked_only_a_few_times() {
+    let mut sim = Sim::new();
+    let (_control, mut receiver) = open_one(&mut sim, watch_key);
+    let count = WATCHERS / 10;
+    for n in 0..count {
+        sim.write(&[(name(n), Some(Bytes::new()))]);
+    }
+    let (mut received, mut drains) = (0, 0);
+    while received < count {
         sim.settle();
         let responses = drain(&mut receiver).len();
         assert!(responses > 0, "a parked watcher was not resumed");
-        received += responses;
+        (received, drains) = (received + responses, drains + 1);
     }
-    assert_eq!(received, WATCHERS);
-    assert!(sim.shared.stats.snapshot().queue_full <= 3 * WATCHERS as u64);
+    assert_eq!(received, count);
+    let group = StreamConfig::default().items;
+    assert!(sim.shared.stats.snapshot().queue_full <= (count + drains * group) as u64);
+}
+
+#[test]
+fn large_revision_reaches_all_watchers_of_a_stream_in_one_drain() {
+    for is_queue_full in [false, true] {
+        let mut sim = Sim::new();
+        let (_control, mut receiver) = open_one(&mut sim, watch_key);
+        if is_queue_full {
+            sim.write(&[(name(0), Some(Bytes::new()))]);
+        }
+        let changes: Vec<_> = (0..WATCHERS)
+            .map(|n| (name(n), Some(Bytes::new())))
+            .collect();
+        sim.write(&changes);
+        sim.settle();
+        if is_queue_full {
+            assert_eq!(drain(&mut receiver).len(), 1);
+            sim.settle();
+        }
+        let keys = drain(&mut receiver)
+            .into_iter()
+            .map(|item| match item.body {
+                crate::Body::Events(events) => {
+                    events.iter().map(|event| event.key.clone()).collect()
+                }
+                other => panic!("unexpected response {other:?}"),
+            });
+        let mut keys: Vec<Vec<_>> = keys.collect();
+        keys.sort();
+        assert!(keys.into_iter().eq((0..WATCHERS).map(|n| vec![name(n)])));
+    }
+}
+
+proptest! {
+    #[test]
+    fn search_in_sorted_runs_finds_what_a_scan_finds(
+        runs in vec((0..300_usize, 300..600_usize), 1..4),
+        ranges in vec((0..1000_usize, 0..40_usize), 0..20),
+    ) {
+        let sim = Sim::new();
+        let keys = runs.iter().flat_map(|(start, count)| *start..start + count);
+        let changes: Vec<_> = keys.map(|n| (name(n), Some(Bytes::new()))).collect();
+        let entry = sim.store.write(&changes).unwrap();
+        let range = |(start, count): &(usize, usize)| {
+            let end = match count {
+                0 => Bytes::new(),
+                1 => Bytes::from_static(b"\0"),
+                _ => name(start + count),
+            };
+            KeyRange::from_request(&name(*start), &end).unwrap()
+        };
+        let ranges: Vec<_> = ranges.iter().map(range).collect();
+        let is_watched = |i: &usize| ranges.iter().any(|it| it.contains(&entry.events[*i].key));
+        let found = entry.runs.as_ref().unwrap().find(&entry.events, ranges.iter());
+        prop_assert!(found.eq((0..entry.events.len()).filter(is_watched)));
+    }
 }
 
 #[test]
