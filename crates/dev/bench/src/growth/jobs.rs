@@ -1,15 +1,22 @@
 //! Work that belongs to one dimension. Most of it covers all keys, revisions, leases, watchers or
 //! users.
 
+use std::time::Duration;
+
 use api::etcdserverpb as pb;
 use client::{Txn, get_prefix, put};
 use pb::range_request::{SortOrder, SortTarget};
 
 use super::population::{self, Dimension, LEASE, PREFIX, Population, USER};
+use super::requests::lock_once;
 use super::{Probe, probe};
 use crate::{Error, database};
 
 const PAGE_KEYS: i64 = 500;
+/// The shortest TTL that a server with default flags grants.
+const SHORT_TTL_SECONDS: i64 = 2;
+/// Interval between checks whether the short leases have expired.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the probes of a dimension, with the destructive ones last.
 pub(super) fn of(dimension: Dimension) -> &'static [Probe] {
@@ -26,6 +33,10 @@ static KEYS: &[Probe] = &[
     probe!(job "all: paged list, a tenth changed", |p| list_in_pages(p, 0).await?),
     probe!(job "all: paged list with a filter", |p| list_in_pages(p, 1).await?),
     probe!(job "all: paged list in descending order", |p| list_backwards(p).await?),
+    probe!(job "all: list in a stream", |p| {
+        let mut chunks = p.client.range_stream(get_prefix(PREFIX)).await?;
+        while chunks.message().await?.is_some() {}
+    }),
     probe!(job "all: list in a read-only txn", |p| {
         let keys = pb::RangeRequest { keys_only: true, ..get_prefix(PREFIX) };
         Txn::new().and_then(keys).commit(&p.client).await?
@@ -69,6 +80,7 @@ static LEASES: &[Probe] = &[
     probe!(job "all: list the keys of a lease", |p| {
         p.client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: LEASE, keys: true }).await?
     }),
+    probe!(job "all: expiry of a hundredth", |p| expire_leases(p, p.size / 100).await?),
     probe!(job "all: revoke a lease with its keys", |p| {
         p.client.lease_revoke(pb::LeaseRevokeRequest { id: LEASE }).await?
     }),
@@ -80,6 +92,11 @@ static WATCHERS: &[Probe] = &[
     }),
     probe!(job "all: one event for each", |p| {
         database::put_all(&p.client, p.size, 0, |i| put(database::key(PREFIX, i), "")).await?;
+    }),
+    probe!(job "all: delete the watched keys", |p| p.client.delete_range(client::delete_prefix(PREFIX)).await?),
+    probe!(job "all: a hundredth wait for one lock", |p| {
+        let waiters = p.size / 100;
+        database::concurrently(waiters, waiters.max(1), |_| lock_once(&p.client)).await?;
     }),
 ];
 
@@ -122,6 +139,29 @@ async fn list_backwards(population: &Population) -> Result<(), Error> {
             ..get_prefix(PREFIX)
         };
         population.client.range(page).await?;
+    }
+    Ok(())
+}
+
+/// Grants short leases with one key each, and waits until all have expired.
+async fn expire_leases(population: &Population, count: usize) -> Result<(), Error> {
+    let client = &population.client;
+    let grant = |i| async move {
+        let ttl = SHORT_TTL_SECONDS;
+        let lease = client.lease_grant(pb::LeaseGrantRequest { ttl, id: 0 });
+        let leased = pb::PutRequest {
+            lease: lease.await?.id,
+            ..put(database::key("expiring/", i), "")
+        };
+        client.put(leased).await
+    };
+    database::concurrently(count, population::REQUESTS_IN_FLIGHT, grant).await?;
+    let remaining = pb::RangeRequest {
+        count_only: true,
+        ..get_prefix("expiring/")
+    };
+    while client.range(remaining.clone()).await?.count > 0 {
+        tokio::time::sleep(EXPIRY_POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ pub const USER: &str = "load";
 const VALUE_BYTES: usize = 100;
 /// Number of keys over which the history of [`Dimension::Revisions`] is spread.
 const REWRITTEN_KEYS: usize = 100;
-const REQUESTS_IN_FLIGHT: usize = 200;
+pub const REQUESTS_IN_FLIGHT: usize = 200;
 
 /// What there is more of at the larger size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

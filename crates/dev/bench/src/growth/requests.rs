@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use client::{Session, Txn, get, get_prefix, put};
+use client::{Client, Session, Txn, get, get_prefix, put};
 
 use super::population::{self, LEASE, PREFIX, Population};
 use super::{Probe, probe};
@@ -43,9 +43,10 @@ pub(super) static ALL: &[Probe] = &[
         p.client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: LEASE, keys: false }).await?
     }),
     probe!(request "watch and cancel", |p| p.client.watch(population::watch_request(0)).await?),
-    probe!(request "lock and unlock", |p| {
+    probe!(request "lock and unlock", |p| lock_once(&p.client).await?),
+    probe!(request "campaign and resign", |p| {
         let session = Session::new(&p.client, population::LEASE_TTL_SECONDS).await?;
-        session.lock("lock").await?.unlock().await?;
+        p.client.election("election").campaign(&session, "").await?.resign().await?;
         session.close().await?;
     }),
     probe!(request "status", |p| p.admin.status(pb::StatusRequest {}).await?),
@@ -53,6 +54,13 @@ pub(super) static ALL: &[Probe] = &[
     probe!(request "alarm list", |p| p.admin.alarm(pb::AlarmRequest::default()).await?),
     probe!(request "metrics", |p| testkit::web::get(&p.endpoint, "/metrics")),
 ];
+
+/// Takes and releases a lock in a new session.
+pub(super) async fn lock_once(client: &Client) -> Result<(), client::Error> {
+    let session = Session::new(client, population::LEASE_TTL_SECONDS).await?;
+    session.lock("lock").await?.unlock().await?;
+    session.close().await
+}
 
 async fn keep_alive(population: &Population) -> Result<(), Error> {
     let mut stream = population.client.lease_keep_alive_stream().await?;
