@@ -189,6 +189,11 @@ impl<'a> WriteTxn<'a> {
             Keys::Span(span) => {
                 let mut rows = Vec::new();
                 if limit > 0 {
+                    let start = self.start_of_last_keys(span, options);
+                    let span = Span {
+                        start: start.as_deref().unwrap_or(span.start),
+                        end: span.end,
+                    };
                     let shortlist = Shortlist::new(options, || self.changes.range(span).count());
                     self.each(span, from_index, shortlist, &mut |_, row| {
                         rows.extend(rows::passes(&row.meta, options).then_some(row));
@@ -202,6 +207,16 @@ impl<'a> WriteTxn<'a> {
                 (rows, self.count(span))
             }
         }
+    }
+
+    /// For a read of the last keys of a span, returns a key below which it needs none.
+    fn start_of_last_keys(&self, span: Span<'_>, options: &RangeOptions) -> Option<Vec<u8>> {
+        // One more key determines `more`, and each change may have deleted one.
+        let limit = options.last_keys()?;
+        let count = limit.saturating_add(1 + self.changes.range(span).count());
+        let index = self.store().read().tree.clone();
+        let start = index.start_of_last(span, self.base, count);
+        start.map(<[u8]>::to_vec)
     }
 
     fn count(&self, span: Span<'_>) -> usize {

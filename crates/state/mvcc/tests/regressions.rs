@@ -924,3 +924,25 @@ fn pacing_changes_the_batches_of_a_compaction_but_not_its_result() {
         assert_eq!(records(&member.backend), survivors);
     }
 }
+
+#[test]
+fn last_keys_in_a_transaction_skip_its_own_deletions() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::open(dir.path());
+    for key in 0..200 {
+        member.put(&format!("{key:03}"), "v");
+    }
+    let mut txn = member.writer.begin(&mut member.log);
+    txn.delete_range(b"150", b"199");
+    txn.put("000", "v", 0);
+    txn.put("160", "v", 0);
+    let options = RangeOptions {
+        limit: 3,
+        sort_order: SortOrder::Descend,
+        ..RangeOptions::default()
+    };
+    let result = txn.range(b"0", b"2", &options).unwrap();
+    let keys: Vec<_> = parsed(&result.kvs).into_iter().map(|kv| kv.key).collect();
+    assert_eq!(keys, ["199", "160", "149"]);
+    assert_eq!((result.count, result.more), (152, true));
+}

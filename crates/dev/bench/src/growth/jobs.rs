@@ -50,9 +50,9 @@ static KEYS: &[Probe] = &[
         };
         Txn::new().and_then(put("lock", "")).and_then(oldest).commit(&p.client).await?
     }),
-    probe!(request "all: last key", |p| {
-        let sort_order = SortOrder::Descend as i32;
-        p.client.range(pb::RangeRequest { limit: 1, sort_order, ..get_prefix(PREFIX) }).await?
+    probe!(request "last key", |p| p.client.range(last_key()).await?),
+    probe!(request "last key in a write txn", |p| {
+        Txn::new().and_then(put("lock", "")).and_then(last_key()).commit(&p.client).await?
     }),
     probe!(job "all: compare on a prefix", |p| {
         let exist = client::keys_with_prefix(PREFIX).version().greater_than(0);
@@ -114,6 +114,14 @@ static USERS: &[Probe] = &[
         p.admin.user_delete(pb::AuthUserDeleteRequest { name: "new".into() }).await?
     }),
 ];
+
+fn last_key() -> pb::RangeRequest {
+    pb::RangeRequest {
+        limit: 1,
+        sort_order: SortOrder::Descend as i32,
+        ..get_prefix(PREFIX)
+    }
+}
 
 async fn list_in_pages(population: &Population, min_mod_revision: i64) -> Result<(), Error> {
     for first in (0..population.size).step_by(PAGE_KEYS as usize) {
