@@ -134,7 +134,9 @@ impl Lessor {
         if keys.len() > self.items.capacity() / MAX_SCANNED_PER_KEY {
             self.items.retain(|_, attached_to| *attached_to != id);
         } else {
-            keys.iter().for_each(|key| _ = self.items.remove(key));
+            for key in keys {
+                self.items.remove(key);
+            }
         }
     }
 
