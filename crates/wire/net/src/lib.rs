@@ -1,7 +1,7 @@
 //! Client connections: listeners, TLS, and the threads that serve HTTP/1 and HTTP/2.
 //!
 //! Each thread runs its own tokio runtime, and each connection belongs to one thread. Other threads
-//! may write small responses to it ([`threads::InlineTask`]). A single listener per port accepts
+//! may write small responses to it (`threads::InlineTask`). A single listener per port accepts
 //! connections and assigns them round-robin, so binding a port either succeeds or fails as a whole.
 //!
 //! Architecture invariant: this crate is independent of request and response contents, which are
