@@ -72,12 +72,25 @@ impl Events {
         self.parts.iter().map(Part::len).sum()
     }
 
-    /// Returns whether these events retain no memory beyond what `other` retains.
-    pub(crate) fn shares_revisions_of(&self, other: &Self) -> bool {
-        self.parts.iter().all(|part| {
+    /// If `other` retains all revisions of these events, returns the bytes that they allocate in
+    /// addition: the list of parts, and the selections that are not shared.
+    pub(crate) fn bytes_beyond(&self, other: &Self) -> Option<usize> {
+        let mut bytes = 0;
+        if self.parts.spilled() {
+            bytes = self.parts.capacity() * size_of::<Part>();
+        }
+        for part in &self.parts {
             let found = (other.parts).binary_search_by_key(&part.revision, |it| it.revision);
-            found.is_ok_and(|i| Arc::ptr_eq(&other.parts[i].events, &part.events))
-        })
+            let retained = &other.parts[found.ok()?];
+            if !Arc::ptr_eq(&retained.events, &part.events) {
+                return None;
+            }
+            bytes += match (&part.selected, &retained.selected) {
+                (Some(own), Some(shared)) if Arc::ptr_eq(own, shared) => 0,
+                (own, _) => own.as_deref().map_or(0, size_of_val),
+            };
+        }
+        Some(bytes)
     }
 
     /// Returns whether there are no events, which is never the case for a received response.

@@ -14,8 +14,8 @@ use crate::item::{Body, WatchItem};
 /// holds up to `requests` responses to requests and one progress notification per watcher. A
 /// response larger than `bytes` is admitted only if no other events are queued.
 ///
-/// A response that only refers to the revisions of the previous one retains no further events, and
-/// is always admitted. That exceeds `items` by at most one response per watcher.
+/// A response that only refers to the revisions of the previous one retains no further events. The
+/// memory of such responses themselves has a separate limit of `bytes`, and `items` does not apply.
 #[derive(Debug, Clone, Copy)]
 pub struct StreamConfig {
     /// Maximum number of event responses.
@@ -66,6 +66,8 @@ struct Inner {
     items: VecDeque<WatchItem>,
     event_items: usize,
     event_bytes: usize,
+    /// The memory of the responses that share their revisions with the previous one.
+    reference_bytes: usize,
     request_responses: usize,
     ticks: usize,
     /// Whether a response did not fit since the receiver last drained the queue.
@@ -75,6 +77,30 @@ struct Inner {
     /// The number of requests whose responses the receiver has not taken.
     requests: usize,
     requester: Option<Waker>,
+}
+
+impl Inner {
+    /// Counts a response with `bytes` of events towards the limits. Returns `false`, without
+    /// counting it, if it does not fit.
+    fn charge(&mut self, config: StreamConfig, item: &WatchItem, bytes: usize) -> bool {
+        if let Body::Events(events) = &item.body
+            && let Some(Body::Events(last)) = self.items.back().map(|last| &last.body)
+            && let Some(added) = events.bytes_beyond(last)
+        {
+            let total = self.reference_bytes + size_of::<WatchItem>() + added;
+            if total <= config.bytes {
+                self.reference_bytes = total;
+                return true;
+            }
+            return false;
+        }
+        let total = self.event_bytes.saturating_add(bytes);
+        if self.event_items > 0 && (self.event_items >= config.items || total > config.bytes) {
+            return false;
+        }
+        self.event_bytes = total;
+        true
+    }
 }
 
 /// A stream's response queue, together with the limit on its outstanding requests.
@@ -115,18 +141,9 @@ impl Queue {
         if inner.closed {
             return Pushed::Queued(None);
         }
-        let is_shared = match (&item.body, inner.items.back().map(|last| &last.body)) {
-            (Body::Events(events), Some(Body::Events(last))) => events.shares_revisions_of(last),
-            _ => false,
-        };
-        if !is_shared {
-            let full = inner.event_items >= self.config.items
-                || inner.event_bytes.saturating_add(bytes) > self.config.bytes;
-            if full && inner.event_items > 0 {
-                inner.blocked = true;
-                return Pushed::Full;
-            }
-            inner.event_bytes = inner.event_bytes.saturating_add(bytes);
+        if !inner.charge(self.config, &item, bytes) {
+            inner.blocked = true;
+            return Pushed::Full;
         }
         inner.event_items += 1;
         inner.items.push_back(item);
@@ -177,7 +194,8 @@ impl Queue {
             return Taken::Empty;
         }
         std::mem::swap(&mut inner.items, into);
-        (inner.event_items, inner.event_bytes, inner.ticks) = (0, 0, 0);
+        (inner.event_items, inner.event_bytes) = (0, 0);
+        (inner.reference_bytes, inner.ticks) = (0, 0);
         inner.requests = inner.requests.saturating_sub(inner.request_responses);
         inner.request_responses = 0;
         Taken::Items {

@@ -150,10 +150,14 @@ fn watchers_of_old_revisions_do_not_starve_another_stream() {
 }
 
 /// Opens one stream with all watchers.
-fn open_one(sim: &mut Sim, spec: impl Fn(usize) -> WatchSpec) -> (StreamControl, StreamReceiver) {
+fn open_one(
+    sim: &mut Sim,
+    bytes: usize,
+    spec: impl Fn(usize) -> WatchSpec,
+) -> (StreamControl, StreamReceiver) {
     let (control, mut receiver) = sim.stream_with(StreamConfig {
         requests: WATCHERS,
-        bytes: 1000,
+        bytes,
         ..StreamConfig::default()
     });
     for n in 0..WATCHERS {
@@ -174,7 +178,7 @@ fn watch_key(n: usize) -> WatchSpec {
 #[test]
 fn watchers_of_a_slow_stream_are_parked_only_a_few_times() {
     let mut sim = Sim::new();
-    let (_control, mut receiver) = open_one(&mut sim, watch_key);
+    let (_control, mut receiver) = open_one(&mut sim, 1000, watch_key);
     let count = WATCHERS / 10;
     for n in 0..count {
         sim.write(&[(name(n), Some(Bytes::new()))]);
@@ -195,12 +199,12 @@ fn watchers_of_a_slow_stream_are_parked_only_a_few_times() {
 fn large_revision_reaches_all_watchers_of_a_stream_in_one_drain() {
     for is_queue_full in [false, true] {
         let mut sim = Sim::new();
-        let (_control, mut receiver) = open_one(&mut sim, watch_key);
+        let (_control, mut receiver) = open_one(&mut sim, 200 * WATCHERS, watch_key);
         if is_queue_full {
             sim.write(&[(name(0), Some(Bytes::new()))]);
         }
         let changes: Vec<_> = (0..WATCHERS)
-            .map(|n| (name(n), Some(Bytes::new())))
+            .map(|n| (name(n), Some(Bytes::from(vec![0; 200]))))
             .collect();
         sim.write(&changes);
         sim.settle();
@@ -220,6 +224,30 @@ fn large_revision_reaches_all_watchers_of_a_stream_in_one_drain() {
         keys.sort();
         assert!(keys.into_iter().eq((0..WATCHERS).map(|n| vec![name(n)])));
     }
+}
+
+#[test]
+fn responses_that_share_their_revisions_are_limited_in_bytes() {
+    const LIMIT: usize = 1 << 20;
+    const PUTS: usize = 100;
+    let mut sim = Sim::new();
+    let (_control, mut receiver) = open_one(&mut sim, LIMIT, |_| watch(0, "a", 0));
+    for _ in 0..PUTS {
+        sim.put("a");
+    }
+    let mut received = 0;
+    while received < PUTS * WATCHERS {
+        sim.settle();
+        let count = |item: crate::WatchItem| match item.body {
+            crate::Body::Events(events) => events.len(),
+            other => panic!("unexpected response {other:?}"),
+        };
+        let parts: usize = drain(&mut receiver).into_iter().map(count).sum();
+        assert!(parts > 0, "a parked watcher was not resumed");
+        assert!(parts * size_of::<crate::item::Part>() <= 2 * LIMIT);
+        received += parts;
+    }
+    assert_eq!(received, PUTS * WATCHERS);
 }
 
 proptest! {
