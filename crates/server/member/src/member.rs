@@ -255,6 +255,15 @@ impl Member {
     /// Waits, for at most `limit`, until the current commit index is applied locally.
     pub(crate) async fn wait_applied_committed(&self, limit: Duration) -> Result<(), api::Error> {
         let index = self.node.status().committed;
+        self.wait_applied_for(index, limit).await
+    }
+
+    /// Waits, for at most `limit`, until `index` is applied locally.
+    pub(crate) async fn wait_applied_for(
+        &self,
+        index: u64,
+        limit: Duration,
+    ) -> Result<(), api::Error> {
         match self.reads.wait_applied(index, || self.applied()) {
             None => Ok(()),
             Some(wait) => self

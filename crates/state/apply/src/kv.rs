@@ -7,7 +7,7 @@ use lease::Lessor;
 
 /// Maximum number of changes that become visible under the lessor's lock, together with their lease
 /// attachments. Frontend and peer threads wait for that lock to renew leases, so a larger
-/// transaction does not hold it meanwhile. Queries for attached keys wait for apply in any case.
+/// transaction does not hold it meanwhile.
 pub(crate) const MAX_CHANGES_UNDER_LESSOR_LOCK: usize = 512;
 
 /// Locks the lessor. Only the applying thread adds or removes leases, so it may lock it in steps.

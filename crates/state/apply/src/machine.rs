@@ -248,8 +248,8 @@ impl StateMachine {
     fn end_entry(&mut self, at: Position) {
         self.consistent = at;
         self.db.end_entry(at);
-        // The list of corrupt records stores their leases. If it lost one before the entry could be
-        // committed, a replayed revocation would miss that key.
+        // Detach only now that the entry is complete. Otherwise the list of corrupt records could
+        // be saved without a key's lease, and a replayed revocation would miss that key.
         if let Some((id, keys)) = self.revoked.take() {
             kv::lock(&self.lessor).detach_revoked(id, &keys);
         }
@@ -647,7 +647,7 @@ impl StateMachine {
         let membership =
             Membership::load(settings, self.backend.as_ref()).map_err(|e| failed(&e))?;
         // Building the index can take seconds, so other threads must not wait for the lessor
-        // meanwhile. They rely on it only after they have waited for apply.
+        // meanwhile. They see the leases from before the snapshot, as on any lagging member.
         let attached = self.kv.restore(Arc::clone(&self.backend));
         let attached = attached.map_err(|e| failed(&e))?;
         {

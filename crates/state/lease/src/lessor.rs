@@ -64,6 +64,7 @@ pub struct Lessor {
     primary: Option<Primary>,
     /// Number of promotions so far.
     promotions: u64,
+    is_revoking: bool,
 }
 
 impl Lessor {
@@ -80,6 +81,7 @@ impl Lessor {
             items: HashMap::new(),
             primary: None,
             promotions: 0,
+            is_revoking: false,
         }
     }
 
@@ -124,12 +126,19 @@ impl Lessor {
     pub fn revoke(&mut self, records: &mut impl Records, id: i64) -> Result<Vec<Bytes>, Error> {
         let lease = self.table.remove(id).ok_or(Error::NotFound)?;
         records.delete(Bucket::Lease, &record::key(id));
+        self.is_revoking = true;
         Ok(sorted(lease.keys))
+    }
+
+    /// Returns whether a lease is revoked but its keys may still be visible.
+    pub fn is_revoking(&self) -> bool {
+        self.is_revoking
     }
 
     /// Detaches the keys that [`Self::revoke`] has returned. Until then, [`Self::lease_of`] reports
     /// the revoked lease.
     pub fn detach_revoked(&mut self, id: i64, keys: &[Bytes]) {
+        self.is_revoking = false;
         // A scan reads the table in order, whereas each removal is a cache miss.
         if keys.len() > self.items.capacity() / MAX_SCANNED_PER_KEY {
             self.items.retain(|_, attached_to| *attached_to != id);

@@ -133,7 +133,17 @@ impl Lease for Member {
         self.authorize(caller, Requirement::User).await?;
         let info = self.identify(caller).await?;
         let revision = self.auth.revision();
-        let listing = self.lessor().leases();
+        let (listing, revoking_after) = {
+            let lessor = self.lessor();
+            let applied = lessor.is_revoking().then(|| self.applied());
+            (lessor.leases(), applied)
+        };
+        if let Some(applied) = revoking_after {
+            // A client that misses a lease must not find its keys afterwards. If apply stalls, the
+            // listing is still served, as in etcd.
+            let limit = self.limits.request_timeout;
+            let _ = self.wait_applied_for(applied + 1, limit).await;
+        }
         let leases = listing.sorted();
         if self.auth.enabled() {
             let lessor = self.lessor();

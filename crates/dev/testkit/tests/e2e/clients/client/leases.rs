@@ -73,3 +73,40 @@ async fn unknown_lease_is_rejected_and_session_expires_without_server() {
         .await
         .expect("the session expires locally");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_are_gone_once_their_lease_is_no_longer_listed() {
+    let server = start(&[]);
+    let client = client_of(&server).await;
+    let grant = pb::LeaseGrantRequest { id: 1, ttl: 3600 };
+    client.lease_grant(grant).await.unwrap();
+    for batch in 0..200 {
+        let put = |i| pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
+                lease: 1,
+                ..client::put(format!("key/{batch}/{i}"), "")
+            })),
+        };
+        let txn = pb::TxnRequest {
+            success: (0..100).map(put).collect(),
+            ..pb::TxnRequest::default()
+        };
+        client.txn(txn).await.unwrap();
+    }
+    let observe = async {
+        let list = async || client.lease_leases(pb::LeaseLeasesRequest {}).await;
+        while !list().await.unwrap().leases.is_empty() {}
+        let count = pb::RangeRequest {
+            key: "key/".into(),
+            range_end: "key0".into(),
+            serializable: true,
+            count_only: true,
+            ..pb::RangeRequest::default()
+        };
+        client.range(count).await.unwrap().count
+    };
+    let revoke = client.lease_revoke(pb::LeaseRevokeRequest { id: 1 });
+    let (count, revoked) = tokio::join!(timeout(TIMEOUT, observe), revoke);
+    revoked.unwrap();
+    assert_eq!(count.unwrap(), 0);
+}
