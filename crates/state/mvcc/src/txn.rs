@@ -209,7 +209,7 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// For a read of the last keys of a span, returns a key below which it needs none.
+    /// Returns the lowest key that a descending read with a limit must visit.
     fn start_of_last_keys(&self, span: Span<'_>, options: &RangeOptions) -> Option<Vec<u8>> {
         // One more key determines `more`, and each change may have deleted one.
         let limit = options.last_keys()?;

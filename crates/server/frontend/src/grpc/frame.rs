@@ -122,8 +122,8 @@ impl Messages {
         self.boundary.get_or_insert_default().clone()
     }
 
-    /// Polls until a read would find bytes, an error or the end of the request. Consumes nothing.
-    /// Any source other than HTTP/2 counts as ready.
+    /// Polls until a read would find bytes, an error or the end of the request. The bytes stay
+    /// buffered for that read. Any source other than HTTP/2 counts as ready.
     pub fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         // Only an HTTP/2 body repeats its error or its end for the read that follows.
         if let Source::Wire(Incoming::Http2(body)) = &mut self.source
