@@ -11,8 +11,8 @@ use process::StartError;
 use transport::Dialer;
 use wal::snap::Snapshotter;
 
-use super::DataDir;
 use super::files::Files;
+use super::{DataDir, DeferredScan};
 
 /// The inputs of a bootstrap.
 pub struct Bootstrap<'a> {
@@ -56,6 +56,8 @@ pub struct Boot {
     pub backend: Arc<Backend>,
     /// The write side of the database.
     pub db: backend::Writer,
+    /// The validation of the database's pages, if it has yet to run.
+    pub deferred_scan: Option<DeferredScan>,
     /// The WAL, open for appending.
     pub wal: wal::Wal,
     /// Reads and writes `.snap` files.
@@ -120,6 +122,7 @@ impl Bootstrap<'_> {
         };
         Ok(Boot {
             fs: Arc::clone(self.fs),
+            deferred_scan: files.deferred_scan(&backend),
             dirs: files.dirs,
             member_id: identity.member_id,
             cluster_id: identity.cluster_id,

@@ -12,6 +12,7 @@ use wal::snap::Snapshotter;
 
 use super::boot::Origin;
 use super::members::SnapshotFile;
+use super::page_scan::{DeferredScan, MAX_SCAN_AT_OPEN_BYTES, log_recovered, open_failed};
 use super::v2_keys::{LastUser, V2Content};
 use super::{Bootstrap, DataDir, Marker, checks};
 
@@ -115,7 +116,7 @@ impl<'a> Files<'a> {
                 "Skipping snapshot backend"
             );
         }
-        if self.had_database {
+        if self.had_database && self.deferred_scan(&backend).is_none() {
             log_recovered(&backend);
         }
         tracing::info!("bootstrapping cluster");
@@ -148,6 +149,28 @@ impl<'a> Files<'a> {
         oldest.unwrap_or(self.release).min(self.release) < Version::V3_3
     }
 
+    /// Returns the page scan that [`Self::open_database`] has left to the caller, if any.
+    pub fn deferred_scan(&self, backend: &Arc<Backend>) -> Option<DeferredScan> {
+        (backend.size() > self.max_scan_at_open_bytes()).then(|| DeferredScan {
+            backend: Arc::clone(backend),
+            path: self.dirs.db(),
+        })
+    }
+
+    /// Only an ordinary restart defers the scan. The others change files before the index is built,
+    /// and must not do so on the basis of a corrupt database.
+    fn max_scan_at_open_bytes(&self) -> u64 {
+        let options = self.bootstrap.config;
+        let is_ordinary_restart = self.initialized
+            && !options.force_new_cluster
+            && options.bootstrap_defrag_threshold_megabytes == 0;
+        if is_ordinary_restart {
+            MAX_SCAN_AT_OPEN_BYTES
+        } else {
+            u64::MAX
+        }
+    }
+
     fn open_backend(
         &self,
         stores_freelist: bool,
@@ -174,20 +197,9 @@ impl<'a> Files<'a> {
         config.bbolt.lock_timeout = options.backend.lock_timeout;
         config.bbolt.mlock = options.memory_mlock;
         config.observer = Some(Arc::clone(&self.bootstrap.observers.backend));
-        let path = config.path.display().to_string();
-        let panic = |error: backend::Error| {
-            tracing::error!(path, %error, "failed to open database");
-            if matches!(&error, backend::Error::File(cause) if matches!(**cause, bbolt::Error::Timeout))
-            {
-                return StartError::Failed(format!("{path} is locked by another server"));
-            }
-            StartError::Panic {
-                message: "failed to open database".into(),
-                error: error.to_string(),
-            }
-        };
-        let (backend, writer) =
-            backend::open(Arc::clone(self.bootstrap.fs), config).map_err(panic)?;
+        config.bbolt.max_scan_at_open_bytes = self.max_scan_at_open_bytes();
+        let (backend, writer) = backend::open(Arc::clone(self.bootstrap.fs), config)
+            .map_err(|error| open_failed(&self.dirs.db(), &error))?;
         let threshold = options.bootstrap_defrag_threshold_megabytes << 20;
         if threshold > 0 {
             backend
@@ -253,17 +265,6 @@ fn newest_snapshot(fs: &dyn Fs, dirs: &DataDir) -> Result<WalSnapshot, StartErro
             Ok(WalSnapshot::default())
         }
     }
-}
-
-fn log_recovered(backend: &Backend) {
-    let (size, in_use) = (backend.size(), backend.size_in_use());
-    tracing::info!(
-        "backend-size-bytes" = size,
-        "backend-size" = %go_compat::human_bytes(size),
-        "backend-size-in-use-bytes" = in_use,
-        "backend-size-in-use" = %go_compat::human_bytes(in_use),
-        "recovered v3 backend"
-    );
 }
 
 fn check_storage_version(backend: &Backend, release: Version) -> Result<(), StartError> {

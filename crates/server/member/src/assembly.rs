@@ -119,7 +119,8 @@ impl<'a> Loaded<'a> {
             && boot.peers.len() == 1
             && !boot.membership.downgrade().is_enabled();
         let stored = (boot.backend, boot.db, boot.membership);
-        let state = State::open(stored, config, &settings, &env.metrics, start_hub)?;
+        let scan = boot.deferred_scan;
+        let state = State::open(stored, scan, config, &settings, &env.metrics, start_hub)?;
         let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
         // Connect before any slow step, so that the leader's messages arrive as soon as Raft
         // starts.

@@ -215,6 +215,17 @@ impl Backend {
         self.size() <= self.shared.config.bbolt.max_prefetch_bytes / 2
     }
 
+    /// Runs the page scan of a file that was opened without it; see [`bbolt::Db::scan`]. Commits
+    /// wait meanwhile, but readers do not.
+    pub fn scan(&self) -> Result<(), Error> {
+        let store = self.shared.store();
+        store.db.scan()?;
+        self.shared.refresh_sizes(&store.db);
+        // The peak so far includes the free pages.
+        self.shared.take_peak_in_use();
+        Ok(())
+    }
+
     /// Returns [`Backend::size`] minus the free pages.
     pub fn size_in_use(&self) -> u64 {
         self.shared.in_use()

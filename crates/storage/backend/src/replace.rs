@@ -19,6 +19,8 @@ pub(crate) fn run(shared: &BackendState, path: &Path) -> Result<Option<Position>
     }
     failpoint::pass!(applyBeforeOpenSnapshot);
     let db = bbolt::Db::open(shared.fs.clone(), path, shared.config.bbolt.clone())?;
+    // A corrupt file must be rejected before it replaces the current one, whatever its size.
+    db.scan()?;
     create_buckets(&db)?;
     let base = db.read()?;
     let position = read_position(&base)?;

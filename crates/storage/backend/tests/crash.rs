@@ -252,6 +252,69 @@ fn rejects_defrag_that_would_fill_the_disk() {
     assert_eq!(check(&backend), 500);
 }
 
+/// Opens a database without its page scan.
+fn open_deferred(dir: &std::path::Path) -> (Arc<Backend>, Writer) {
+    let mut config = config(dir);
+    config.bbolt.max_scan_at_open_bytes = 0;
+    backend::open(common::real(), config).unwrap()
+}
+
+/// Creates a database with these entries, each in its own commit. Returns its size in use.
+fn create(dir: &std::path::Path, entries: u64) -> u64 {
+    let (backend, mut writer) = common::open(dir);
+    for index in 1..=entries {
+        apply(&mut writer, index);
+        backend.flush().unwrap();
+    }
+    backend.close().unwrap();
+    drop((backend, writer));
+    common::open(dir).0.size_in_use()
+}
+
+#[test]
+fn deferred_scan_finds_the_same_free_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let in_use = create(dir.path(), 50);
+    let (backend, _writer) = open_deferred(dir.path());
+    assert_eq!(check(&backend), 50);
+    assert!(backend.size_in_use() > in_use);
+    backend.scan().unwrap();
+    assert_eq!(backend.size_in_use(), in_use);
+    assert_eq!(backend.take_peak_in_use(), in_use);
+}
+
+#[test]
+fn commit_before_the_deferred_scan_loses_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    create(dir.path(), 50);
+    let (backend, mut writer) = open_deferred(dir.path());
+    apply(&mut writer, 51);
+    backend.flush().unwrap();
+    backend.scan().unwrap();
+    apply(&mut writer, 52);
+    backend.close().unwrap();
+    drop((backend, writer));
+    assert_eq!(check(&common::open(dir.path()).0), 52);
+}
+
+#[test]
+fn replace_rejects_corrupt_file_although_scans_are_deferred() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    create(other.path(), 50);
+    let mut file = std::fs::read(other.path().join("db")).unwrap();
+    let record = [7; 300];
+    let has_record = |page: &&mut [u8]| page.windows(record.len()).any(|bytes| bytes == record);
+    for page in file.chunks_mut(4096).filter(has_record) {
+        page.fill(0);
+    }
+    let received = dir.path().join("0000000000000032.snap.db");
+    std::fs::write(&received, file).unwrap();
+    let (backend, mut writer) = open_deferred(dir.path());
+    apply(&mut writer, 1);
+    backend.replace(&received).unwrap_err();
+    assert_eq!(check(&backend), 1);
+}
+
 #[test]
 fn replace_rejects_missing_file() {
     let dir = tempfile::tempdir().unwrap();

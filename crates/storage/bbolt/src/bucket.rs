@@ -139,6 +139,11 @@ impl<'a> Bucket<'a> {
                 for i in 0..view.count() {
                     below.push((view.child(i)?, Some(view.key(i)?)));
                 }
+                // A corrupt tree with shared pages could otherwise multiply them on every level.
+                if below.len() as u64 > self.space.high_water() {
+                    below.clear();
+                    break;
+                }
             }
             if below.len() <= level.len() {
                 break;

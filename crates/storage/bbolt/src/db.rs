@@ -75,6 +75,8 @@ pub(crate) struct Writer {
     pub(crate) file_len: u64,
     /// Buffer in which pages are encoded for writing.
     pub(crate) scratch: Vec<u8>,
+    /// Whether the free pages are known. Nothing may be written before.
+    is_scanned: bool,
 }
 
 /// Interval between attempts to acquire a file lock that another process holds.
@@ -84,8 +86,8 @@ impl Db {
     /// Opens a database, and creates it if it is missing and not opened read-only. Waits for
     /// another process's lock according to [`Options::lock_timeout`].
     ///
-    /// Opening for writing visits every reachable page to find the free ones. It fails if a page is
-    /// referenced twice or is out of bounds.
+    /// Opening for writing includes [`Db::scan`], unless the file exceeds
+    /// [`Options::max_scan_at_open_bytes`].
     #[allow(clippy::needless_pass_by_value)] // Callers hand the file system over, like a file to its owner.
     pub fn open(fs: Arc<dyn Fs>, path: &Path, options: Options) -> Result<Db, Error> {
         let file = open_locked(fs.as_ref(), path, &options)?;
@@ -103,30 +105,15 @@ impl Db {
             meta.high_water * u64::from(meta.page_size),
             file_len,
         )?);
-        let writer = if options.read_only {
-            None
-        } else {
-            // SAFETY: `read_meta` has compared the high-water mark with the length of the file, and nothing
-            // writes to it before this function returns.
-            let space = unsafe { Space::new(&map, meta.page_size, meta.high_water, None) };
-            let inventory = if options.append_only {
-                walk::Inventory::default()
-            } else {
-                let size = meta.high_water * u64::from(meta.page_size);
-                if size <= options.max_prefetch_bytes {
-                    map.prefetch(size);
-                }
-                walk::inventory(space, &meta)?
-            };
-            let (freelist, freelist_page) = (inventory.freelist, inventory.freelist_page);
-            Some(Box::new(Writer {
-                freelist,
-                freelist_page,
+        let writer = (!options.read_only).then(|| {
+            Box::new(Writer {
+                freelist: Freelist::default(),
+                freelist_page: None,
                 file_len,
                 scratch: Vec::new(),
-            }))
-        };
-        let free = writer.as_ref().map_or(0, |w| w.freelist.free_pages());
+                is_scanned: options.append_only,
+            })
+        });
         let shared = DbInner {
             file,
             page_size: meta.page_size,
@@ -141,13 +128,26 @@ impl Db {
             writer_returned: Condvar::new(),
             poison: OnceLock::new(),
             closed: AtomicBool::new(false),
-            free_pages: AtomicU64::new(free),
+            free_pages: AtomicU64::new(0),
             pending_pages: AtomicU64::new(0),
             stats: Mutex::default(),
         };
-        Ok(Db {
+        let db = Db {
             shared: Arc::new(shared),
-        })
+        };
+        if !db.is_read_only() && db.size() <= db.shared.options.max_scan_at_open_bytes {
+            db.scan()?;
+        }
+        Ok(db)
+    }
+
+    /// Visits every reachable page to find the free ones, unless that has been done. Fails if a
+    /// page is referenced twice or is out of bounds. Readers can run meanwhile. The first write
+    /// transaction scans if necessary, and all pages count as in use until then.
+    pub fn scan(&self) -> Result<(), Error> {
+        let writer = self.shared.take_scanned_writer()?;
+        self.shared.return_writer(writer);
+        Ok(())
     }
 
     /// Begins a read transaction on the last committed state. Never waits for a writer.
@@ -288,8 +288,37 @@ impl DbInner {
         (state.meta, state.map.clone())
     }
 
+    /// Like [`Self::take_writer`], and finds the free pages if they are not known yet.
+    pub(crate) fn take_scanned_writer(&self) -> Result<Box<Writer>, Error> {
+        let mut writer = self.take_writer()?;
+        if !writer.is_scanned
+            && let Err(error) = self.scan(&mut writer)
+        {
+            self.return_writer(writer);
+            return Err(error);
+        }
+        Ok(writer)
+    }
+
+    fn scan(&self, writer: &mut Writer) -> Result<(), Error> {
+        let (meta, map) = self.committed();
+        let size = meta.high_water * u64::from(meta.page_size);
+        if size <= self.options.max_prefetch_bytes {
+            map.prefetch(size);
+        }
+        // SAFETY: `read_meta` has compared the high-water mark with the length of the file, and
+        // nothing writes to it without the writer, which this function borrows.
+        let space = unsafe { Space::new(&map, meta.page_size, meta.high_water, None) };
+        let inventory = walk::inventory(space, &meta)?;
+        (writer.freelist, writer.freelist_page) = (inventory.freelist, inventory.freelist_page);
+        writer.is_scanned = true;
+        let free = writer.freelist.free_pages();
+        self.free_pages.store(free, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// Blocks until the writer state is available and takes it.
-    pub(crate) fn take_writer(&self) -> Result<Box<Writer>, Error> {
+    fn take_writer(&self) -> Result<Box<Writer>, Error> {
         if self.options.read_only {
             return Err(Error::ReadOnly);
         }

@@ -14,9 +14,12 @@ pub struct Options {
     pub no_freelist_sync: bool,
     /// Minimum size of the mapping in bytes. A larger mapping avoids remapping as the file grows.
     pub initial_mmap: u64,
-    /// A file of up to this size is read sequentially when it is opened for writing, before its
-    /// pages are visited in tree order. It should fit into the page cache.
+    /// A file of up to this size is read sequentially before [`crate::Db::scan`] visits its pages
+    /// in tree order. It should fit into the page cache.
     pub max_prefetch_bytes: u64,
+    /// A larger file is opened without [`crate::Db::scan`], so that the caller can read it during
+    /// that scan.
+    pub max_scan_at_open_bytes: u64,
     /// Locks the mapped file in memory (`mlock`).
     pub mlock: bool,
     /// Page size of a new file in bytes, or 0 for the system's page size. An existing file keeps
@@ -44,6 +47,7 @@ impl Default for Options {
             no_freelist_sync: true,
             initial_mmap: 0,
             max_prefetch_bytes: 0,
+            max_scan_at_open_bytes: u64::MAX,
             mlock: false,
             page_size: 0,
             append_only: false,

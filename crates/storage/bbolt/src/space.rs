@@ -54,8 +54,8 @@ impl<'a> Space<'a> {
     /// * the file must be at least `high_water * page_size` bytes long, and
     /// * no page reachable from the roots used with this space may be written. This holds for a
     ///   transaction while it is registered (read) or open (write). A commit writes only pages
-    ///   outside the states of all open transactions, and opening the file for writing walks the
-    ///   tree, so no page can be both reachable and free.
+    ///   outside the states of all open transactions, and a walk of the tree precedes the first
+    ///   commit, so no page can be both reachable and free.
     pub(crate) unsafe fn new(
         map: &'a Map,
         page_size: u32,

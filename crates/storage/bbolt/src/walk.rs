@@ -59,7 +59,7 @@ impl PageSet {
     }
 }
 
-/// Result of the scan when a file is opened for writing.
+/// Result of the scan that precedes the first write to a file.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     pub(crate) freelist: Freelist,

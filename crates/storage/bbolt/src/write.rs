@@ -31,7 +31,7 @@ impl Drop for WriteTx {
 
 impl WriteTx {
     pub(crate) fn begin(shared: &Arc<DbInner>) -> Result<WriteTx, Error> {
-        let writer = shared.take_writer()?;
+        let writer = shared.take_scanned_writer()?;
         let (base, map) = shared.committed();
         let changes = Changes::new(map, &base, shared.options.fill_percent);
         Ok(WriteTx {

@@ -213,6 +213,15 @@ fn reading_terminates_on_shared_pages() {
     std::fs::write(&path, &bytes).unwrap();
     let error = Db::open(Arc::new(RealFs), &path, small_pages()).unwrap_err();
     assert_eq!(error.to_string(), "page 43: multiple references");
+    let deferred = Options {
+        max_scan_at_open_bytes: 0,
+        ..small_pages()
+    };
+    let db = Db::open(Arc::new(RealFs), &path, deferred).unwrap();
+    for error in [db.write().unwrap_err(), db.scan().unwrap_err()] {
+        assert_eq!(error.to_string(), "page 43: multiple references");
+    }
+    db.close().unwrap();
     let db = Db::open(
         Arc::new(RealFs),
         &path,

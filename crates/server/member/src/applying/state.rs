@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use apply::{AlarmView, Quota, StateMachine, StateMachineParts};
 use auth::{AuthStore, AuthView, Cost, PasswordPool, PoolConfig, TokenConfig, TokenProvider};
 use backend::Backend;
+use bootstrap::DeferredScan;
 use config::{Config, Feature};
 use lease::Lessor;
 use membership::Membership;
@@ -34,6 +35,7 @@ impl State {
     /// Restores everything from the database; `db` is its write side.
     pub(crate) fn open(
         (backend, mut db, membership): (Arc<Backend>, backend::Writer, Membership),
+        deferred_scan: Option<DeferredScan>,
         config: &Config,
         settings: &Settings,
         metrics: &Arc<Metrics>,
@@ -46,7 +48,12 @@ impl State {
             observer: Some(Arc::new(observer)),
             ..settings.store.clone()
         };
-        let restored = mvcc::open(Arc::clone(backend), store).map_err(failed)?;
+        let build_index = || mvcc::open(Arc::clone(backend), store);
+        let restored = match deferred_scan {
+            Some(scan) => scan.run_with(build_index)?,
+            None => build_index(),
+        };
+        let restored = restored.map_err(failed)?;
         let hub = start_hub(&restored.store).map_err(failed)?;
 
         let lessor = recover_leases(backend, config, settings, restored.leases)?;

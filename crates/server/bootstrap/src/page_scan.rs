@@ -1,0 +1,61 @@
+//! Deferred page scan: validates a large database while the caller builds its index.
+//!
+//! Both visit the whole file in the same order. Run together, they read it once even if it exceeds
+//! the page cache, and the index build does not wait for the last page.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use backend::Backend;
+use process::StartError;
+
+/// Size of the largest database that is scanned while it is opened. That rejects a corrupt file
+/// before anything else is read, and takes little time.
+pub(super) const MAX_SCAN_AT_OPEN_BYTES: u64 = 256 << 20;
+
+/// The page scan of a database that was opened without it. Nothing is committed before it succeeds.
+pub struct DeferredScan {
+    pub(super) backend: Arc<Backend>,
+    pub(super) path: PathBuf,
+}
+
+impl DeferredScan {
+    /// Runs `work` and the scan concurrently. A corrupt file may fail both, and the scan's error
+    /// takes precedence.
+    pub fn run_with<T>(self, work: impl FnOnce() -> T) -> Result<T, StartError> {
+        let backend = Arc::clone(&self.backend);
+        let scan = threads::spawn("page-scan", move || backend.scan());
+        let output = work();
+        // Without a result from the thread, scan here.
+        let scanned = scan.ok().and_then(|scan| scan.join().ok());
+        let scanned = scanned.unwrap_or_else(|| self.backend.scan());
+        scanned.map_err(|error| open_failed(&self.path, &error))?;
+        log_recovered(&self.backend);
+        Ok(output)
+    }
+}
+
+/// Logs that the database cannot be opened, and returns the error that stops the start.
+pub(super) fn open_failed(path: &Path, error: &backend::Error) -> StartError {
+    let path = path.display().to_string();
+    tracing::error!(path, %error, "failed to open database");
+    if matches!(error, backend::Error::File(cause) if matches!(**cause, bbolt::Error::Timeout)) {
+        return StartError::Failed(format!("{path} is locked by another server"));
+    }
+    StartError::Panic {
+        message: "failed to open database".into(),
+        error: error.to_string(),
+    }
+}
+
+/// Logs the sizes of a scanned database.
+pub(super) fn log_recovered(backend: &Backend) {
+    let (size, in_use) = (backend.size(), backend.size_in_use());
+    tracing::info!(
+        "backend-size-bytes" = size,
+        "backend-size" = %go_compat::human_bytes(size),
+        "backend-size-in-use-bytes" = in_use,
+        "backend-size-in-use" = %go_compat::human_bytes(in_use),
+        "recovered v3 backend"
+    );
+}
