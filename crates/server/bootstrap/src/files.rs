@@ -36,6 +36,8 @@ pub(super) struct Files<'a> {
     initialized: bool,
     /// Whether a database already existed.
     had_database: bool,
+    /// Whether an earlier start found that the log ends before the database.
+    had_incomplete_log: bool,
 }
 
 impl<'a> Files<'a> {
@@ -59,6 +61,7 @@ impl<'a> Files<'a> {
             memory: MemoryBudget::new(bootstrap.config.memory_budget_bytes),
             snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
             file: SnapshotFile::read(fs, &dirs, &snapshot),
+            had_incomplete_log: fs.exists(&dirs.marker(Marker::IncompleteLog)),
             dirs,
             snapshot,
             initialized,
@@ -157,11 +160,12 @@ impl<'a> Files<'a> {
         })
     }
 
-    /// Only an ordinary restart defers the scan. The others change files before the index is built,
-    /// and must not do so on the basis of a corrupt database.
+    /// Only an ordinary restart defers the scan. The others rewrite a file or may lift the ban on
+    /// voting before the index is built, which must not happen on the basis of a corrupt database.
     fn max_scan_at_open_bytes(&self) -> u64 {
         let options = self.bootstrap.config;
         let is_ordinary_restart = self.initialized
+            && !self.had_incomplete_log
             && !options.force_new_cluster
             && options.bootstrap_defrag_threshold_megabytes == 0;
         if is_ordinary_restart {

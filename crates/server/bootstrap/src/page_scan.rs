@@ -1,10 +1,11 @@
 //! Deferred page scan: validates a large database while the caller builds its index.
 //!
-//! Both visit the whole file in the same order. Run together, they read it once even if it exceeds
-//! the page cache, and the index build does not wait for the last page.
+//! Both visit the whole file in the same order, and the one that is ahead waits for the disk. They
+//! therefore usually read it once, even if it exceeds the page cache.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 
 use backend::Backend;
 use process::StartError;
@@ -26,9 +27,12 @@ impl DeferredScan {
         let backend = Arc::clone(&self.backend);
         let scan = threads::spawn("page-scan", move || backend.scan());
         let output = work();
-        // Without a result from the thread, scan here.
-        let scanned = scan.ok().and_then(|scan| scan.join().ok());
-        let scanned = scanned.unwrap_or_else(|| self.backend.scan());
+        let scanned = match scan.map(JoinHandle::join) {
+            Ok(Ok(scanned)) => scanned,
+            Ok(Err(_)) => return Err(StartError::Failed("the page scan panicked".into())),
+            // No thread could be started.
+            Err(_) => self.backend.scan(),
+        };
         scanned.map_err(|error| open_failed(&self.path, &error))?;
         log_recovered(&self.backend);
         Ok(output)

@@ -11,6 +11,7 @@ use process::StartError;
 use prost::Message as _;
 
 use super::files::Files;
+use super::page_scan::open_failed;
 use super::{Marker, checks};
 
 impl Files<'_> {
@@ -22,6 +23,9 @@ impl Files<'_> {
         error: &wal::Error,
     ) -> Result<(), StartError> {
         let fs = self.bootstrap.fs.as_ref();
+        // The database overrules the log here, so it must have been validated.
+        let scanned = backend.scan();
+        scanned.map_err(|error| open_failed(&self.dirs.db(), &error))?;
         if self.bootstrap.config.force_new_cluster || !self.has_other_voters(backend) {
             return Err(checks::short_log_error(&self.dirs, error));
         }

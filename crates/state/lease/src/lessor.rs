@@ -64,6 +64,7 @@ pub struct Lessor {
     primary: Option<Primary>,
     /// Number of promotions so far.
     promotions: u64,
+    /// Whether a [`Self::revoke`] still awaits its [`Self::detach_revoked`].
     is_revoking: bool,
 }
 

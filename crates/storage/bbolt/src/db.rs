@@ -75,7 +75,7 @@ pub(crate) struct Writer {
     pub(crate) file_len: u64,
     /// Buffer in which pages are encoded for writing.
     pub(crate) scratch: Vec<u8>,
-    /// Whether the free pages are known. Nothing may be written before.
+    /// Whether the free pages are known. No transaction may commit until they are.
     is_scanned: bool,
 }
 
@@ -145,9 +145,7 @@ impl Db {
     /// page is referenced twice or is out of bounds. Readers can run meanwhile. The first write
     /// transaction scans if necessary, and all pages count as in use until then.
     pub fn scan(&self) -> Result<(), Error> {
-        let writer = self.shared.take_scanned_writer()?;
-        self.shared.return_writer(writer);
-        Ok(())
+        self.write().map(drop)
     }
 
     /// Begins a read transaction on the last committed state. Never waits for a writer.
@@ -288,19 +286,11 @@ impl DbInner {
         (state.meta, state.map.clone())
     }
 
-    /// Like [`Self::take_writer`], and finds the free pages if they are not known yet.
-    pub(crate) fn take_scanned_writer(&self) -> Result<Box<Writer>, Error> {
-        let mut writer = self.take_writer()?;
-        if !writer.is_scanned
-            && let Err(error) = self.scan(&mut writer)
-        {
-            self.return_writer(writer);
-            return Err(error);
+    /// Finds the free pages, unless they are known.
+    pub(crate) fn scan(&self, writer: &mut Writer) -> Result<(), Error> {
+        if writer.is_scanned {
+            return Ok(());
         }
-        Ok(writer)
-    }
-
-    fn scan(&self, writer: &mut Writer) -> Result<(), Error> {
         let (meta, map) = self.committed();
         let size = meta.high_water * u64::from(meta.page_size);
         if size <= self.options.max_prefetch_bytes {
@@ -318,7 +308,7 @@ impl DbInner {
     }
 
     /// Blocks until the writer state is available and takes it.
-    fn take_writer(&self) -> Result<Box<Writer>, Error> {
+    pub(crate) fn take_writer(&self) -> Result<Box<Writer>, Error> {
         if self.options.read_only {
             return Err(Error::ReadOnly);
         }

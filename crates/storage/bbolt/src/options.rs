@@ -25,9 +25,8 @@ pub struct Options {
     /// Page size of a new file in bytes, or 0 for the system's page size. An existing file keeps
     /// its own.
     pub page_size: u32,
-    /// Skips the scan for free pages when opening for writing, so all changes are appended. This
-    /// also skips validation: use it only for a few changes to a large file that is known to be
-    /// intact.
+    /// Never scans for free pages, so all changes are appended. This also skips validation: use it
+    /// only for a few changes to a large file that is known to be intact.
     pub append_only: bool,
     /// Writes a large commit back to the disk in sequential chunks of this many bytes, instead of
     /// all at once at its sync. Syncs of other files on the same disk then wait for one chunk, not

@@ -31,15 +31,20 @@ impl Drop for WriteTx {
 
 impl WriteTx {
     pub(crate) fn begin(shared: &Arc<DbInner>) -> Result<WriteTx, Error> {
-        let writer = shared.take_scanned_writer()?;
+        let writer = shared.take_writer()?;
         let (base, map) = shared.committed();
         let changes = Changes::new(map, &base, shared.options.fill_percent);
-        Ok(WriteTx {
+        let mut tx = WriteTx {
             shared: shared.clone(),
             writer: Some(writer),
             base,
             changes,
-        })
+        };
+        // If the scan fails, dropping the transaction returns the writer.
+        if let Some(writer) = &mut tx.writer {
+            shared.scan(writer)?;
+        }
+        Ok(tx)
     }
 
     /// Returns the ID that this transaction will have once committed.
