@@ -121,6 +121,8 @@ impl Member {
         if may_sleep || !self.confirm_leadership_for_renewal().await {
             return vec![0; ids.len()];
         }
+        failpoint::pass!(beforeServeHTTPLeaseRenew);
+        failpoint::pass!(beforeCheckpointInLeaseRenew);
         let (mut lessor, now) = (self.lessor(), self.now());
         let renew = |id: &i64| match lessor.renew(*id, now) {
             Ok(Renewal::Renewed {
