@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use testkit::{guard, wait, web};
 
 const FREE: &str = "http://127.0.0.1:0";
+const ERROR: &str = "port 0 in peer URLs works only in a single-member cluster";
 
 /// A server process, which is killed on drop.
 struct Etcd(Child);
@@ -128,32 +129,89 @@ fn restart_after_sigkill_keeps_the_data_and_updates_the_record() {
 }
 
 #[test]
-fn peer_port_zero_is_rejected_with_other_members() {
-    const ERROR: &str = "port 0 in peer URLs works only in a single-member cluster";
+fn peer_port_zero_is_rejected_if_no_other_member_can_be_reached() {
     let dir = tempfile::tempdir().unwrap();
     let two = "--initial-cluster=default=http://127.0.0.1:0,other=http://127.0.0.1:0";
     for arg in [two, "--initial-cluster-state=existing"] {
         assert_rejected(dir.path(), &[arg], ERROR);
         assert!(!dir.path().join("data/member").exists());
     }
+}
 
+#[test]
+fn restart_with_peer_port_zero_keeps_the_record_once_there_are_other_members() {
+    let dir = tempfile::tempdir().unwrap();
     let mut etcd = Etcd::start(dir.path(), &["--ready-file=-"]);
     let report = etcd.report();
     let endpoint = address(&report, "endpoints");
     let unused = testkit::ports::Port::reserve();
-    let member = json!({"peerURLs": [format!("http://127.0.0.1:{}", unused.number())]});
+    let url = format!("http://127.0.0.1:{}", unused.number());
+    let member = json!({"peerURLs": [url], "isLearner": true});
     let added = post(endpoint, "/v3/cluster/member/add", &member);
     assert!(added["member"].is_object(), "{added}");
     etcd.terminate();
-    assert_rejected(dir.path(), &[], ERROR);
+
+    let mut etcd = Etcd::start(dir.path(), &["--ready-file=-"]);
+    let again = etcd.report();
+    let endpoint = address(&again, "endpoints");
+    let list = post(endpoint, "/v3/cluster/member/list", &json!({}));
+    let mut members = list["members"].as_array().unwrap().iter();
+    assert!(members.any(|member| member["peerURLs"] == report["listen-peer-urls"]));
+    etcd.terminate();
+    assert!(log(dir.path()).contains(ERROR));
 }
 
 #[test]
-fn unusable_ready_file_and_unmatched_scheme_are_rejected() {
+fn advertised_port_zero_stays_without_a_listener_of_its_scheme() {
+    // The first command line is that of Kubernetes' integration tests.
+    for (key, url, listen) in [
+        (
+            "advertise-client-urls",
+            "http://127.0.0.111:0",
+            "--listen-client-urls=unix://client.sock:0",
+        ),
+        (
+            "advertise-client-urls",
+            "https://127.0.0.1:0",
+            "--name=default",
+        ),
+        (
+            "initial-advertise-peer-urls",
+            FREE,
+            "--listen-peer-urls=unix://peer.sock:0",
+        ),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let advertise = format!("--{key}={url}");
+        let mut etcd = Etcd::start(dir.path(), &["--ready-file=-", listen, &advertise]);
+        assert_eq!(etcd.report()[key], json!([url]), "{listen}");
+    }
+}
+
+#[test]
+fn member_with_peer_port_zero_forms_a_cluster_with_a_reachable_one() {
+    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let port = testkit::ports::Port::reserve();
+    let fixed = format!("http://127.0.0.1:{}", port.number());
+    let cluster = format!("--initial-cluster=zero={FREE},fixed={fixed}");
+    let start = |dir: &Path, name: &str, url: &str| {
+        let args = [
+            ["--name", name],
+            ["--listen-peer-urls", url],
+            ["--initial-advertise-peer-urls", url],
+            ["--ready-file=-", &cluster],
+        ];
+        Etcd::start(dir, args.as_flattened())
+    };
+    let _fixed = start(other_dir.path(), "fixed", &fixed);
+    let mut zero = start(dir.path(), "zero", FREE);
+    assert_eq!(zero.report()["initial-advertise-peer-urls"], json!([FREE]));
+}
+
+#[test]
+fn unusable_ready_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     assert_rejected(dir.path(), &["--ready-file=."], "not a regular file");
     let missing = ["--ready-file=missing/ready.json"];
     assert_rejected(dir.path(), &missing, "failed to write the ready file");
-    let secure = ["--advertise-client-urls=https://127.0.0.1:0"];
-    assert_rejected(dir.path(), &secure, "no listen URL has the scheme https");
 }

@@ -83,7 +83,7 @@ impl Server {
             port_zero::check_new_member(&configured)?;
             initial_members::prepare(&mut configured, abort)?;
         }
-        let config = port_zero::resolve(&configured, &ports.chosen)?;
+        let mut config = port_zero::resolve(&configured, &ports.chosen);
         log_configuration(&config, options, initialized, local_address);
 
         // The IDs derive from the URLs as configured, with port 0, so that a restart can complete
@@ -96,7 +96,7 @@ impl Server {
             abort,
         };
         let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
-        port_zero::check_restart(&configured, &boot)?;
+        port_zero::keep_shared_peer_urls(&mut config, &configured, &boot);
         // Only now is it certain that the file is not that of a running member.
         let ready_file = ReadyFile::prepare(&configured.ready_file)?;
         let metrics = telemetry::metrics(&config, &boot);
