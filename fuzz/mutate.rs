@@ -11,7 +11,9 @@ const LONGEST: usize = 4 << 10;
 
 /// Runs `body` on all seeds of `target`, then on `rounds` deterministic mutations of them.
 pub fn play(target: &str, rounds: usize, body: fn(&[u8])) {
-    let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/seeds");
+    let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let mut candidates = parents.map(|dir| dir.join("fuzz/seeds"));
+    let seeds = candidates.find(|dir| dir.is_dir()).expect("a checkout");
     let files = std::fs::read_dir(seeds.join(target)).expect("the seeds are there");
     let mut paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();
     paths.sort();

@@ -54,7 +54,7 @@ impl Client {
         let limit = client.shared.config.dial_timeout;
         let deadline = match limit {
             Duration::ZERO => None,
-            limit => Instant::now().checked_add(limit),
+            limit => crate::options::deadline_after(limit),
         };
         client
             .renew_token(client.shared.token.get(), deadline)

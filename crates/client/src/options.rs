@@ -47,9 +47,7 @@ impl Options {
 
     /// Returns the deadline for a call that starts now.
     pub(crate) fn call_deadline(&self) -> Option<Instant> {
-        let end = self
-            .timeout
-            .and_then(|timeout| Instant::now().checked_add(timeout));
+        let end = self.timeout.and_then(deadline_after);
         match (end, self.deadline) {
             (Some(end), Some(deadline)) => Some(end.min(deadline)),
             (end, deadline) => end.or(deadline),
@@ -91,6 +89,11 @@ impl Options {
     pub(crate) fn has_credentials(&self) -> bool {
         self.metadata.contains_key("token") || self.metadata.contains_key("authorization")
     }
+}
+
+/// Returns the deadline of a timeout that starts now, or `None` if it is too long for a timer.
+pub(crate) fn deadline_after(timeout: Duration) -> Option<Instant> {
+    (timeout <= go_compat::MAX_DURATION).then(|| Instant::now() + timeout)
 }
 
 /// Encodes a `grpc-timeout` value: at most eight digits and a unit, rounded up.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Code;
+use go_compat::MAX_DURATION;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, Request, Response, Uri};
 use hyper::body::Incoming;
@@ -103,8 +104,8 @@ impl Connector {
             .max_frame_size(MAX_FRAME_BYTES);
         if !self.keepalive_time.is_zero() {
             builder
-                .keep_alive_interval(self.keepalive_time.max(MIN_PING_INTERVAL))
-                .keep_alive_timeout(self.keepalive_timeout)
+                .keep_alive_interval(self.keepalive_time.clamp(MIN_PING_INTERVAL, MAX_DURATION))
+                .keep_alive_timeout(self.keepalive_timeout.min(MAX_DURATION))
                 .keep_alive_while_idle(self.keepalive_without_calls);
         }
         let (sender, connection) = builder

@@ -204,7 +204,9 @@ impl<'a> Files<'a> {
         config.bbolt.max_scan_at_open_bytes = self.max_scan_at_open_bytes();
         let (backend, writer) = backend::open(Arc::clone(self.bootstrap.fs), config)
             .map_err(|error| open_failed(&self.dirs.db(), &error))?;
-        let threshold = options.bootstrap_defrag_threshold_megabytes << 20;
+        let threshold = options
+            .bootstrap_defrag_threshold_megabytes
+            .saturating_mul(1 << 20);
         if threshold > 0 {
             backend
                 .defrag_if(threshold)

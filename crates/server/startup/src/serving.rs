@@ -4,6 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::time::Duration;
 
 use bootstrap::{Boot, Bootstrap, DataDir, Observers};
 use config::Config;
@@ -27,6 +28,9 @@ use super::ready_file::ReadyFile;
 use super::reload::Reloader;
 use super::telemetry::{self, Tracing};
 use super::{Addresses, Options, initial_members, port_zero};
+
+/// Lower bound of `--watch-progress-notify-interval`, as in etcd.
+const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The member, its frontend threads, and the resources to release at shutdown.
 pub struct Server {
@@ -377,10 +381,13 @@ impl MemberBootstrap<'_> {
 /// Returns the settings of the gRPC services.
 fn settings(config: &Config, tracer: Option<Arc<otlp::Tracer>>) -> Settings {
     Settings {
-        max_request_bytes: config.max_request_bytes as usize,
+        // The length prefix of a gRPC message has 32 bits.
+        max_request_bytes: config.max_request_bytes.min(u32::MAX.into()) as usize,
         max_txn_ops: config.max_txn_ops as usize,
         election_timeout: config.election_timeout,
-        watch_progress_interval: config.watch_progress_notify_interval,
+        watch_progress_interval: config
+            .watch_progress_notify_interval
+            .max(MIN_PROGRESS_INTERVAL),
         warning_unary_duration: config.warning_unary_request_duration,
         tracer,
     }

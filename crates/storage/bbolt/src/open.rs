@@ -208,7 +208,9 @@ fn validate(meta: &Meta, len: u64) -> Result<(), Error> {
 pub(crate) fn map_len(options: &Options, needed: u64) -> u64 {
     const MIN_MAP_BYTES: u64 = 32 << 10;
     const MAP_STEP_BYTES: u64 = 1 << 30;
-    let wanted = needed.max(options.initial_mmap);
+    // The initial size derives from a quota, which may exceed the address space.
+    const MAX_INITIAL_MAP_BYTES: u64 = 128 << 30;
+    let wanted = needed.max(options.initial_mmap.min(MAX_INITIAL_MAP_BYTES));
     if wanted <= MAP_STEP_BYTES {
         wanted.next_power_of_two().max(MIN_MAP_BYTES)
     } else {

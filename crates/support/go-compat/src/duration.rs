@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use crate::quote;
 
+/// The longest Go duration, about 292 years. Clamp untrusted durations to it: it can be added to any
+/// `Instant`, also by a timer that rounds its deadline up.
+pub const MAX_DURATION: Duration = Duration::from_nanos(i64::MAX as u64);
+
 /// A duration parse error. `Display` prints Go's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {

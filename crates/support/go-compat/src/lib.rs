@@ -20,7 +20,7 @@ mod unquote;
 mod url;
 
 pub use bom::decode_bom;
-pub use duration::{DurationError, GoDuration, format_nanos, parse_duration};
+pub use duration::{DurationError, GoDuration, MAX_DURATION, format_nanos, parse_duration};
 pub use hex::Hex;
 pub use json::{Escape, push_json_string};
 pub use number::{NumberError, NumberErrorKind, parse_bool, parse_int, parse_uint};

@@ -81,7 +81,7 @@ fn split_response(
         rest.as_ref()?;
         let mut length = 0;
         let mut part = Vec::new();
-        while length < size
+        while length < size.max(1)
             && let Some(kv) = kvs.next()
         {
             length += kv.encoded().len();

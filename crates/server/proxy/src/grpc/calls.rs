@@ -1,6 +1,7 @@
 //! Calls that the proxy makes on its own behalf.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use http::HeaderMap;
@@ -58,4 +59,9 @@ impl SingleWatch {
         }
         Ok(response)
     }
+}
+
+/// Returns the TTL of a granted lease, within the range that timers accept.
+pub(super) fn granted_ttl(lease: &pb::LeaseGrantResponse) -> Duration {
+    Duration::from_secs(lease.ttl.max(1).unsigned_abs()).min(go_compat::MAX_DURATION)
 }

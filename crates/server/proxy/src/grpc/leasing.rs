@@ -346,7 +346,7 @@ impl Leasing {
         };
         let lease: pb::LeaseGrantResponse =
             calls::call(&self.upstream, Method::LeaseGrant, &no_headers, &grant).await?;
-        let ttl = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
+        let ttl = calls::granted_ttl(&lease);
         {
             let mut state = self.lock();
             (state.lease, state.valid_until) = (lease.id, Some(started + ttl));

@@ -134,7 +134,7 @@ impl Registry {
             "lease-ttl" = ttl,
             "registered session with lease"
         );
-        let lease_ttl = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
+        let lease_ttl = calls::granted_ttl(&lease);
         let mut expiry = Instant::now() + lease_ttl;
         while Instant::now() < expiry {
             tokio::time::sleep(lease_ttl / 3).await;

@@ -11,6 +11,7 @@ mod differential_kubernetes;
 mod differential_lock;
 mod differential_quota;
 mod discovery;
+mod extreme_values;
 mod golden_etcdctl;
 mod h2spec;
 mod health;

@@ -113,7 +113,7 @@ fn parse_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let count: i64 = digits.parse().ok()?;
     let count = u64::try_from(count).unwrap_or(0);
-    Some(match unit {
+    let timeout = match unit {
         "H" => Duration::from_secs(count.saturating_mul(3600)),
         "M" => Duration::from_secs(count.saturating_mul(60)),
         "S" => Duration::from_secs(count),
@@ -121,7 +121,8 @@ fn parse_timeout(text: &str) -> Option<Duration> {
         "u" => Duration::from_micros(count),
         "n" => Duration::from_nanos(count),
         _ => return None,
-    })
+    };
+    Some(timeout.min(go_compat::MAX_DURATION))
 }
 
 #[cfg(test)]
@@ -180,11 +181,16 @@ mod tests {
             Some(Duration::from_secs(999_999_999))
         );
         assert_eq!(parse_timeout("-5S"), Some(Duration::ZERO));
-        assert_eq!(
-            parse_timeout("9223372036854775807H"),
-            Some(Duration::from_secs(u64::MAX))
-        );
         assert_eq!(parse_timeout(""), None);
         assert_eq!(parse_timeout("5é"), None);
+    }
+
+    /// A deadline in the clock's last millisecond is a valid `Instant`, but overflows in the timer.
+    #[test]
+    fn longest_timeouts_end_far_from_the_limit_of_the_clock() {
+        for unit in ["H", "M", "S", "m", "u", "n"] {
+            let timeout = parse_timeout(&format!("{}{unit}", i64::MAX));
+            assert_eq!(timeout, Some(go_compat::MAX_DURATION), "{unit}");
+        }
     }
 }
