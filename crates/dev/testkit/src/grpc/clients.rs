@@ -98,6 +98,20 @@ impl Clients {
         Self::from_channel(channel, Credentials::default())
     }
 
+    /// Like [`Clients::new`], but with flow-control windows of `bytes` for the connection and for
+    /// each stream.
+    ///
+    /// # Panics
+    /// If the URL is invalid, or there is no tokio runtime.
+    pub fn with_window(url: &str, bytes: u32) -> Self {
+        let channel = Endpoint::from_shared(url.to_owned())
+            .expect("a URL")
+            .initial_connection_window_size(bytes)
+            .initial_stream_window_size(bytes)
+            .connect_lazy();
+        Self::from_channel(channel, Credentials::default())
+    }
+
     /// Returns clients that use the same connection with other credentials.
     #[must_use]
     pub fn with(&self, credentials: Credentials) -> Self {

@@ -8,6 +8,9 @@
 //! An [`Impairment`] applies to all links at once: it delays data and breaks connections in the
 //! middle of a message. Over TCP, these are the only effects of packet delay and loss that members
 //! can observe.
+//!
+//! A [`Shape`] limits bandwidth and adds a fixed latency. The proxies also work in front of gRPC
+//! client ports.
 
 use std::collections::HashMap;
 use std::io;
@@ -42,6 +45,26 @@ pub struct Impairment {
     pub break_one_in: usize,
 }
 
+/// Bandwidth and latency of all links. The default has no limit and no latency.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shape {
+    /// The rate at which each member receives data, over all its connections; 0 for no limit. The
+    /// responses of a member to clients, and to members that were not passed to
+    /// [`Links::identify`], share a separate link of the same rate.
+    pub bytes_per_second: u64,
+    /// The time that is added to a round trip, half of it in each direction.
+    pub round_trip: Duration,
+}
+
+/// The receiving end of a rate-limited link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Receiver {
+    /// The member at this index.
+    Member(usize),
+    /// The unidentified callers of the member at this index.
+    CallersOf(usize),
+}
+
 /// How often a connection checks whether it is cut or healed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -51,12 +74,21 @@ const MAX_HEAD_BYTES: usize = 8 << 10;
 /// Maximum number of chunks, of up to 64 KiB each, in flight in one direction of a connection.
 const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 
-/// The active cuts and the impairment.
+/// Size of the proxy's socket receive buffers. The kernel would grow them to megabytes, which hides
+/// a full link from the sender.
+const RECEIVE_BUFFER_BYTES: usize = 192 << 10;
+
+/// The active cuts, the impairment and the shape.
 #[derive(Debug)]
 struct Faults {
     /// Keyed by the dialing member's ID (`None` for any) and the target member's index.
     cut: HashMap<(Option<u64>, usize), Cut>,
     impairment: Impairment,
+    shape: Shape,
+    /// Member indexes by ID.
+    members: HashMap<u64, usize>,
+    /// When each link will have transmitted the chunks that it has accepted.
+    busy_until: HashMap<Receiver, Instant>,
     /// Number of connections that the impairment has broken.
     broken_connections: usize,
     rng: Rng,
@@ -87,6 +119,9 @@ impl Links {
         let cuts = Arc::new(Mutex::new(Faults {
             cut: HashMap::new(),
             impairment: Impairment::default(),
+            shape: Shape::default(),
+            members: HashMap::new(),
+            busy_until: HashMap::new(),
             broken_connections: 0,
             rng: Rng::new(u64::from(std::process::id())),
         }));
@@ -132,6 +167,19 @@ impl Links {
         cuts.impairment = impairment;
     }
 
+    /// Sets the bandwidth and latency of all links, until the next call.
+    pub fn set_shape(&self, shape: Shape) {
+        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        cuts.shape = shape;
+    }
+
+    /// Records the ID of the member at `index`, so that the connections it opens share their
+    /// bandwidth with those it accepts. Raft streams are of the first kind, snapshots of the second.
+    pub fn identify(&self, index: usize, id: u64) {
+        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        cuts.members.insert(id, index);
+    }
+
     /// Returns how many connections the impairment has broken so far.
     pub fn broken_connections(&self) -> usize {
         let cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -158,6 +206,17 @@ impl Faults {
         Duration::from_micros(self.rng.below(longest + 1) as u64)
     }
 
+    /// Queues a chunk on a link, and returns when its transmission starts and when it arrives.
+    fn transmit(&mut self, receiver: Receiver, bytes: usize) -> (Instant, Instant) {
+        let now = Instant::now();
+        let nanos = (bytes as u64 * 1_000_000_000).checked_div(self.shape.bytes_per_second);
+        let busy_until = self.busy_until.entry(receiver).or_insert(now);
+        let start = now.max(*busy_until);
+        let end = start + Duration::from_nanos(nanos.unwrap_or(0));
+        *busy_until = end;
+        (start, end + self.shape.round_trip / 2 + self.delay())
+    }
+
     /// Draws whether the next chunk breaks its connection.
     fn should_break(&mut self) -> bool {
         let breaks =
@@ -165,6 +224,13 @@ impl Faults {
         self.broken_connections += usize::from(breaks);
         breaks
     }
+}
+
+/// One half of a proxied connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Request,
+    Response,
 }
 
 /// The endpoints of one proxied connection, with access to the active faults.
@@ -182,6 +248,17 @@ impl Link {
 
     fn cut(&self) -> Option<Cut> {
         self.cuts().get(self.from, self.to)
+    }
+
+    /// Returns the receiver of the data that flows in `direction`.
+    fn receiver(&self, direction: Direction) -> Receiver {
+        if direction == Direction::Request {
+            return Receiver::Member(self.to);
+        }
+        let dialer = self
+            .from
+            .and_then(|id| self.cuts().members.get(&id).copied());
+        dialer.map_or(Receiver::CallersOf(self.to), Receiver::Member)
     }
 
     /// Waits while the link is stalled; fails if it is reset.
@@ -220,14 +297,19 @@ async fn serve(mut stream: TcpStream, target: u16, mut link: Link) -> io::Result
     link.from = sender(&head);
     link.wait_until_open().await?;
     let mut upstream = TcpStream::connect(("127.0.0.1", target)).await?;
-    stream.set_nodelay(true)?;
-    upstream.set_nodelay(true)?;
+    for socket in [&stream, &upstream] {
+        socket.set_nodelay(true)?;
+        socket2::SockRef::from(socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+    }
+    // The TCP handshake takes one round trip, and the head another half.
+    let round_trip = link.cuts().shape.round_trip;
+    wait_until(Instant::now() + round_trip * 3 / 2).await;
     upstream.write_all(&head).await?;
     let (read, write) = stream.into_split();
     let (upstream_read, upstream_write) = upstream.into_split();
     tokio::select! {
-        result = copy(read, upstream_write, &link) => result,
-        result = copy(upstream_read, write, &link) => result,
+        result = copy(read, upstream_write, &link, Direction::Request) => result,
+        result = copy(upstream_read, write, &link, Direction::Response) => result,
         result = wait_for_reset(&link) => result,
     }
 }
@@ -238,10 +320,15 @@ struct Chunk {
     due: Instant,
 }
 
-async fn copy(from: OwnedReadHalf, to: OwnedWriteHalf, link: &Link) -> io::Result<()> {
+async fn copy(
+    from: OwnedReadHalf,
+    to: OwnedWriteHalf,
+    link: &Link,
+    direction: Direction,
+) -> io::Result<()> {
     let (sender, chunks) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
     tokio::try_join!(
-        read_chunks(from, sender, link),
+        read_chunks(from, sender, link, direction),
         write_chunks(chunks, to, link)
     )
     .map(drop)
@@ -252,15 +339,26 @@ async fn read_chunks(
     mut from: OwnedReadHalf,
     queue: mpsc::Sender<Chunk>,
     link: &Link,
+    direction: Direction,
 ) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     loop {
         let count = from.read(&mut buffer).await?;
-        let due = Instant::now() + link.cuts().delay();
+        let receiver = link.receiver(direction);
+        let (start, due) = link.cuts().transmit(receiver, count);
         let bytes = buffer[..count].to_vec();
         if count == 0 || queue.send(Chunk { bytes, due }).await.is_err() {
             return Ok(());
         }
+        // Queue one chunk at a time, so that connections share a full link and senders feel it.
+        wait_until(start).await;
+    }
+}
+
+/// Sleeps until `time`. Skips the timer if possible, because it takes at least a millisecond.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        tokio::time::sleep_until(time).await;
     }
 }
 
@@ -271,10 +369,7 @@ async fn write_chunks(
     link: &Link,
 ) -> io::Result<()> {
     while let Some(Chunk { bytes, due }) = chunks.recv().await {
-        // Skip the timer if possible: it takes at least a millisecond.
-        if due > Instant::now() {
-            tokio::time::sleep_until(due).await;
-        }
+        wait_until(due).await;
         link.wait_until_open().await?;
         if link.cuts().should_break() {
             to.write_all(&bytes[..bytes.len() / 2]).await?;
@@ -358,6 +453,29 @@ mod tests {
         links.isolate(0, 0x3f, Cut::Reset);
         assert!(!matches!(stream.read(&mut echoed).await, Ok(1..)));
     }
+
+    #[tokio::test]
+    async fn shape_adds_latency_and_shares_a_members_bandwidth() {
+        let (links, mut stream) = echo().await;
+        let round_trip = Duration::from_millis(200);
+        links.set_shape(Shape {
+            bytes_per_second: 1_000_000,
+            round_trip,
+        });
+        // The member dials itself, so requests and responses share one link.
+        links.identify(0, 0x1f);
+        let (sent, mut echoed) = (vec![7; 250_000], vec![0; 250_000]);
+        let (mut read, mut write) = stream.split();
+        let start = Instant::now();
+        tokio::try_join!(write.write_all(&sent), read.read_exact(&mut echoed)).unwrap();
+        assert!(start.elapsed() >= Duration::from_millis(500) + round_trip / 2);
+        assert_eq!(echoed, sent);
+        let start = Instant::now();
+        write.write_all(b"x").await.unwrap();
+        read.read_u8().await.unwrap();
+        assert!(start.elapsed() >= round_trip);
+    }
+
     #[tokio::test]
     async fn impairment_preserves_order_and_breaks_mid_chunk() {
         let (links, mut stream) = echo().await;

@@ -3,5 +3,6 @@
 pub mod damage;
 pub mod failpoints;
 pub mod links;
+pub mod slow_disk;
 pub mod syncs;
 pub mod tmpfs;
