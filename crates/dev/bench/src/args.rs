@@ -59,6 +59,12 @@ pub struct Args {
     /// Number of keys with small values in the scale section.
     #[arg(long, default_value_t = 20_000_000)]
     pub small_keys: usize,
+    /// Number of clusters that run at once in the degraded section; a third as many for link faults.
+    #[arg(long, default_value_t = 18)]
+    pub jobs: usize,
+    /// Keep the members' logs of the degraded section in this directory.
+    #[arg(long)]
+    pub keep_logs: Option<PathBuf>,
     /// Do not measure etcd in the fairness, growth and scale sections.
     #[arg(long)]
     pub ours_only: bool,
@@ -97,6 +103,9 @@ pub enum Section {
     Cluster,
     /// Open loop while a follower stops, restarts and catches up.
     Follower,
+    /// Availability under slow disks, thin links and a throttled CPU. It is not among the default
+    /// sections.
+    Degraded,
     /// Time and memory of `etcdutl backup restore`. It is not among the default sections.
     Restore,
     /// Run time of `etcdctl` and `etcdutl`, which must be in the same directory as each server.
@@ -135,6 +144,11 @@ impl Args {
     /// Returns the duration of an open-loop run.
     pub fn tail_time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick { 4.0 } else { 20.0 }))
+    }
+
+    /// Returns how long a fault of the degraded section lasts.
+    pub fn fault_time(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds.unwrap_or(30.0))
     }
 
     /// Returns how long servers idle before their memory is measured. Go runs a garbage collection

@@ -125,7 +125,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
                 continue;
             }
             let cluster = start(&runtime, binaries, *mix, &[])?;
-            let target = target(binaries, &cluster.servers);
+            let target = target(&cluster.servers);
             for (workload, total) in WORKLOADS.iter().zip(&mut totals) {
                 if !chosen(&mix, &workload) {
                     continue;
@@ -174,7 +174,7 @@ fn light(
     for repetition in 0..args.rounds() {
         for mix in mixes {
             let cluster = start(runtime, binaries, mix, &[])?;
-            let target = target(binaries, &cluster.servers);
+            let target = target(&cluster.servers);
             let endpoints: Vec<String> = cluster.servers.iter().map(Server::endpoint).collect();
             light::execute(&endpoints, &workloads[0], 100)?;
             for (workload, total) in workloads.iter().zip(&mut totals) {
@@ -194,7 +194,7 @@ fn light(
 }
 
 fn measure(
-    target: &Target<'_>,
+    target: &Target,
     mix: Mix,
     workload: &Workload,
     total: u64,
@@ -222,10 +222,9 @@ fn columns(measured: &Measured, mix: Mix) -> Vec<Option<f64>> {
 }
 
 /// Combines the members of a cluster into one load target.
-fn target<'a>(binaries: &'a Binaries, servers: &[Server]) -> Target<'a> {
+fn target(servers: &[Server]) -> Target {
     let endpoints: Vec<String> = servers.iter().map(Server::endpoint).collect();
     Target {
-        benchmark: &binaries.benchmark,
         endpoints: endpoints.join(","),
         pids: servers.iter().map(Server::pid).collect(),
         flags: Vec::new(),

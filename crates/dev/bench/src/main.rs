@@ -17,6 +17,7 @@
 //! * `security`: closed loops with authentication and TLS;
 //! * `cluster`: closed loops on three members: Stele, etcd, and mixed with either as the leader;
 //! * `follower`: puts in an open loop while a follower stops, restarts and catches up;
+//! * `degraded`: availability of three members on slow disks, thin links and little CPU;
 //! * `restore`: time and memory of a restore from a continuous backup;
 //! * `tools`: run time of `etcdctl` and `etcdutl`;
 //! * `growth`: the cost of every request and background job at two sizes;
@@ -34,6 +35,7 @@ mod args;
 mod background;
 mod cluster;
 mod database;
+mod degraded;
 mod fairness;
 mod follower;
 mod growth;
@@ -84,6 +86,12 @@ enum Error {
     /// A request failed or timed out.
     #[error("{0}")]
     Client(#[from] client::Error),
+    /// A request without retries failed.
+    #[error("{0}")]
+    Status(#[from] api::Status),
+    /// The named step did not finish in time.
+    #[error("{0} timed out")]
+    TimedOut(&'static str),
     /// An I/O operation failed.
     #[error("{0}")]
     Io(#[from] std::io::Error),
@@ -121,6 +129,7 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Security => security::run(args, &binaries)?,
             Section::Cluster => cluster::run(args, &binaries)?,
             Section::Follower => follower::run(args, &binaries)?,
+            Section::Degraded => degraded::run(args, &binaries),
             Section::Restore => restore::run(args, &binaries)?,
             Section::Tools => tools::run(args, &binaries)?,
         };

@@ -44,8 +44,6 @@ pub struct Binaries {
     pub ours: PathBuf,
     /// The server to compare with.
     pub go: PathBuf,
-    /// etcd's `benchmark` tool.
-    pub benchmark: PathBuf,
     ours_flags: Vec<String>,
     go_flags: Vec<String>,
 }
@@ -64,7 +62,6 @@ impl Binaries {
         Ok(Self {
             ours: absolute(&args.ours)?,
             go: absolute(&go)?,
-            benchmark: interop::benchmark()?,
             ours_flags: words(&args.ours_flags),
             go_flags: words(&args.go_flags),
         })

@@ -51,6 +51,8 @@ pub struct Table {
     pub runs: Vec<Run>,
     /// Workloads that could not be measured, and why.
     pub failures: Vec<String>,
+    /// Workloads in which Stele is behind the baseline, and why. Only the degraded section judges.
+    pub behind: Vec<(String, String)>,
 }
 
 impl Table {
@@ -68,6 +70,7 @@ impl Table {
             subjects: subjects.iter().map(ToString::to_string).collect(),
             runs: Vec::new(),
             failures: Vec::new(),
+            behind: Vec::new(),
         }
     }
 
@@ -115,7 +118,8 @@ impl Table {
         names
     }
 
-    fn values(&self, workload: &str, subject: &str, column: usize) -> Vec<(usize, f64)> {
+    /// Returns the index and the value of each repetition.
+    pub fn values(&self, workload: &str, subject: &str, column: usize) -> Vec<(usize, f64)> {
         let wanted = |run: &&Run| run.workload == workload && run.subject == subject;
         let value = |run: &Run| Some((run.round, run.values.get(column).copied()??));
         self.runs.iter().filter(wanted).filter_map(value).collect()
@@ -159,6 +163,12 @@ impl Table {
                 self.rows_with_ratios(out, workload);
             }
         }
+        if !self.behind.is_empty() {
+            let _ = writeln!(out, "\nBehind `{BASE}`:\n");
+            for (workload, reasons) in &self.behind {
+                let _ = writeln!(out, "* {workload}: {reasons}");
+            }
+        }
         if !self.failures.is_empty() {
             let _ = writeln!(out, "\nNot measured:\n");
             for failure in &self.failures {
@@ -181,7 +191,9 @@ impl Table {
             let _ = writeln!(out, "| {name} | {subject} | {cells} |");
         }
         let cells = self.cells(|i| bold(self.ratio(workload, OURS, i)));
-        let _ = writeln!(out, "| | **ratio** | {cells} |");
+        let is_behind = self.behind.iter().any(|(name, _)| name == workload);
+        let mark = if is_behind { "**behind** " } else { "" };
+        let _ = writeln!(out, "| {mark}| **ratio** | {cells} |");
     }
 
     /// Writes one row per subject, with the ratio to [`BASE`] next to each value.

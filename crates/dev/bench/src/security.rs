@@ -78,7 +78,6 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
                 continue;
             }
             throughput::compare(args, &mut table, &workload, &name, &|side| Target {
-                benchmark: &binaries.benchmark,
                 endpoints: pair.get(side).url(),
                 pids: vec![pair.get(side).pid()],
                 flags: client_flags(protection, &certs.ca, USER),

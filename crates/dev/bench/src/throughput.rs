@@ -57,7 +57,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     prepare(&pair)?;
     for workload in WORKLOADS.iter().filter(|w| args.matches_filter(w.name)) {
         compare(args, &mut table, workload, workload.name, &|side| {
-            target(binaries, &pair, side)
+            target(&pair, side)
         });
     }
     Ok(vec![table])
@@ -79,9 +79,8 @@ fn prepare(pair: &Pair) -> Result<(), Error> {
     Ok(())
 }
 
-fn target<'a>(binaries: &'a Binaries, pair: &Pair, side: Side) -> Target<'a> {
+fn target(pair: &Pair, side: Side) -> Target {
     Target {
-        benchmark: &binaries.benchmark,
         endpoints: pair.get(side).endpoint(),
         pids: vec![pair.get(side).pid()],
         flags: Vec::new(),
@@ -90,12 +89,12 @@ fn target<'a>(binaries: &'a Binaries, pair: &Pair, side: Side) -> Target<'a> {
 
 /// Runs one workload on both sides in turn, and adds the results to a table with this section's
 /// columns.
-pub fn compare<'a>(
+pub fn compare(
     args: &Args,
     table: &mut Table,
     workload: &Workload,
     name: &str,
-    target: &dyn Fn(Side) -> Target<'a>,
+    target: &dyn Fn(Side) -> Target,
 ) {
     // Both get the same work, sized by the slower one.
     let mut total = u64::MAX;

@@ -1,6 +1,5 @@
 //! Workloads for etcd's `benchmark` tool, and measurement of their cost.
 
-use std::path::Path;
 use std::time::Duration;
 
 use crate::upstream::{self, Summary};
@@ -94,9 +93,7 @@ pub const WATCH: Workload = Workload {
 
 /// A server, or the members of a cluster, to put load on.
 #[derive(Clone, Debug)]
-pub struct Target<'a> {
-    /// Path of etcd's `benchmark` tool.
-    pub benchmark: &'a Path,
+pub struct Target {
     /// `host:port` of each member, separated by commas.
     pub endpoints: String,
     /// The PIDs of the members.
@@ -118,13 +115,13 @@ pub struct Measured {
     pub written: f64,
 }
 
-impl Target<'_> {
+impl Target {
     /// Runs a workload with `total` requests.
     pub fn run_tool(&self, workload: &Workload, total: u64) -> Result<Summary, Error> {
         let mut words = self.flags.clone();
         words.extend(workload.args.split_whitespace().map(str::to_owned));
         words.push(format!("{}={total}", workload.total_flag));
-        upstream::run(self.benchmark, &self.endpoints, &words)
+        upstream::run(&testkit::interop::benchmark()?, &self.endpoints, &words)
     }
 
     /// Returns how many requests keep this target busy for `time`. This also warms it up.

@@ -1,0 +1,94 @@
+//! Degraded section: the availability of three members on slow disks, thin links and little CPU.
+//!
+//! A run mostly waits, so many clusters run at once, each driven by its own thread.
+
+mod cells;
+mod clients;
+mod members;
+mod run;
+mod verdict;
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use self::cells::Cell;
+use crate::args::Args;
+use crate::pair::{Binaries, Side, order};
+use crate::report::Table;
+
+/// Number of `--jobs` that a cluster with bulk traffic counts as.
+const JOBS_PER_BULK_RUN: usize = 3;
+/// Time between the starts of the first clusters, so that their setups do not all coincide.
+const STAGGER: Duration = Duration::from_secs(1);
+
+const NOTE: &str = "Three members under a lasting fault. The percentages are the requests that were served within 10 s. \
+    *Lost*: leases that expired although their client kept renewing them. *Overdue*: whether an abandoned 10 s lease \
+    is alive at the end. *Catch-up*: from `member add` until the new member serves a linearizable read; without a new \
+    member, from the end of the load until all members have its writes. The wait ends 10 s after the load.";
+
+/// Runs the cells that match the filter.
+pub fn run(args: &Args, binaries: &Binaries) -> Vec<Table> {
+    let columns = verdict::METRICS.map(|metric| metric.column);
+    let table = Mutex::new(Table::new("Degraded clusters", NOTE.to_owned(), &columns));
+    let mut cells = cells::all();
+    cells.retain(|cell| args.matches_filter(&cell.to_string()));
+    // Bulk traffic runs apart, because it would slow down the disk and the CPU of the other cells.
+    let (bulk, light): (Vec<Cell>, Vec<Cell>) =
+        cells.iter().partition(|cell| cell.fault.has_bulk());
+    run_cells(args, binaries, &light, args.jobs, &table);
+    run_cells(args, binaries, &bulk, args.jobs / JOBS_PER_BULK_RUN, &table);
+    let mut table = table.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let names: Vec<String> = cells.iter().map(Cell::to_string).collect();
+    table
+        .runs
+        .sort_by_key(|run| names.iter().position(|name| *name == run.workload));
+    for name in names {
+        let reasons = verdict::reasons(&table, &name);
+        if !reasons.is_empty() {
+            table.behind.push((name, reasons.join("; ")));
+        }
+    }
+    eprintln!("behind in {} of {} cells", table.behind.len(), cells.len());
+    vec![table]
+}
+
+/// Runs up to `jobs` clusters at once. The two servers of a cell run at about the same time, and its
+/// repetitions at different times.
+fn run_cells(args: &Args, binaries: &Binaries, cells: &[Cell], jobs: usize, table: &Mutex<Table>) {
+    let mut runs: Vec<(Cell, usize, Side)> = Vec::new();
+    for round in 0..args.rounds() {
+        runs.extend(
+            cells
+                .iter()
+                .flat_map(|cell| order(round).map(|side| (*cell, round, side))),
+        );
+    }
+    let threads = jobs.max(1).min(runs.len());
+    let queue = Mutex::new(runs.into_iter());
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || {
+        while let Some((cell, round, side)) = next() {
+            let name = cell.to_string();
+            let logs = args.keep_logs.as_ref().map(|dir| {
+                let words = name.split(|c: char| !c.is_ascii_alphanumeric());
+                let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+                dir.join(words.join("-"))
+                    .join(format!("{}-{}", side.label(), round + 1))
+            });
+            let result = run::run(
+                binaries.builder(side),
+                cell,
+                args.fault_time(),
+                logs.as_deref(),
+            );
+            let mut table = table.lock().unwrap_or_else(PoisonError::into_inner);
+            table.add(&name, side.label(), round, result);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(work);
+            std::thread::sleep(STAGGER);
+        }
+    });
+}
