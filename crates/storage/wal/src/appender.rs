@@ -9,6 +9,7 @@ use disk::File;
 
 use crate::error::WithPath;
 use crate::frame;
+use crate::locations::Location;
 use crate::observe::Observer;
 use crate::{Error, Options};
 
@@ -74,6 +75,16 @@ impl Appender {
     /// Returns the length of the segment, including buffered records.
     pub fn offset(&self) -> u64 {
         self.written + self.buf.len() as u64
+    }
+
+    /// Returns the location of the next record.
+    pub fn location(&self) -> Location<'_> {
+        Location {
+            file: &self.file,
+            path: &self.path,
+            offset: self.offset(),
+            crc: self.crc,
+        }
     }
 
     pub fn put_crc(&mut self) {

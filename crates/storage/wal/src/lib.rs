@@ -8,6 +8,7 @@
 //!   that several appends can share one sync; [`Wal::save`] does both, as in etcd.
 //! * [`Wal::open`], [`read_only`], [`verify`] and [`valid_snapshots`] read a log. [`Scan`] reads
 //!   single records, for tools.
+//! * [`Wal::read`] reads entries back from the log that is being written.
 //! * [`snap::Snapshotter`] reads and writes `.snap` files and receives databases from a leader.
 //! * [`purge`] deletes files that are no longer needed.
 //!
@@ -23,6 +24,7 @@
 mod appender;
 mod error;
 mod frame;
+mod locations;
 mod names;
 mod observe;
 mod options;

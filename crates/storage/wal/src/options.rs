@@ -36,7 +36,7 @@ pub struct Options {
     pub applied: u64,
     /// Opens a log that ends before `applied` nevertheless.
     pub accepts_stale: bool,
-    /// Size of the entries, in bytes, above which replay discards the data of the oldest applied
+    /// Size of the entries, in bytes, above which replay discards the data of the oldest committed
     /// ones. See [`crate::Recovered::discarded_to`].
     pub max_replay_bytes: usize,
     /// Selects the entries whose data replay never discards.

@@ -10,6 +10,7 @@ use disk::File;
 use crate::Error;
 use crate::error::WithPath;
 use crate::frame::{LENGTH_WORD_BYTES, Record, kind, parse_length_word};
+use crate::locations::Location;
 
 /// Minimum size of one read from a segment.
 const READ_CHUNK_BYTES: usize = 256 * 1024;
@@ -127,6 +128,23 @@ impl Decoder {
             valid: 0,
             used: 0,
         })
+    }
+
+    /// Creates a decoder for the rest of one segment. `crc` is the rolling checksum at `offset`.
+    pub fn at(source: Source, offset: u64, crc: u32) -> Result<Self, Error> {
+        let mut decoder = Self::new(vec![source])?;
+        (decoder.window.next, decoder.valid, decoder.crc) = (offset, offset, crc);
+        Ok(decoder)
+    }
+
+    /// Returns the location of the record that was returned last, given the checksum before it.
+    pub fn last_location(&self, crc: u32) -> Location<'_> {
+        Location {
+            file: &self.window.source.file,
+            path: &self.window.source.path,
+            offset: self.valid - self.used as u64,
+            crc,
+        }
     }
 
     /// Returns the rolling checksum after the last record.

@@ -8,6 +8,7 @@ use prost::Message;
 
 use crate::error::WithPath;
 use crate::frame::{StateTag, kind};
+use crate::locations::Locations;
 use crate::names::{SegmentName, list_segments};
 use crate::reader::{Decoder, Source};
 use crate::{Error, Options, WalSnapshot};
@@ -29,7 +30,7 @@ pub struct Recovered {
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
     /// Entries up to this index may lack their data, because of [`Options::max_replay_bytes`]. They
-    /// are committed and applied. 0 if all entries are complete.
+    /// are committed, and [`crate::Wal::read`] returns them. 0 if all entries are complete.
     pub discarded_to: u64,
     /// The snapshot at which replay started.
     pub snapshot: WalSnapshot,
@@ -123,6 +124,7 @@ pub(crate) struct Replay {
     pub matched: bool,
     /// Index of the last entry, or of the snapshot if that is higher.
     pub last_index: u64,
+    pub locations: Locations,
     keep_entries: bool,
     bound: Option<Options>,
     /// Size of the entries' data.
@@ -143,6 +145,7 @@ impl Replay {
             metadata_seen: false,
             matched: false,
             last_index,
+            locations: Locations::default(),
             keep_entries,
             bound: None,
             bytes: 0,
@@ -177,6 +180,7 @@ impl Replay {
 
     /// Replays one record. Returns false at the end of the log.
     fn step(&mut self, decoder: &mut Decoder) -> Result<bool, Error> {
+        let crc = decoder.crc();
         let Some(record) = decoder.next()? else {
             return Ok(false);
         };
@@ -193,14 +197,18 @@ impl Replay {
             }
             kind::ENTRY if !self.keep_entries => {}
             kind::ENTRY => match Entry::decode(record.data) {
-                Ok(entry) => self.entry(entry)?,
+                Ok(entry) => {
+                    self.locations
+                        .record(entry.index, decoder.last_location(crc));
+                    self.entry(entry)?;
+                }
                 Err(_) => return Err(decoder.malformed_last("entry")),
             },
             kind::STATE => match HardState::decode(record.data) {
                 Ok(state) => {
                     self.recovered.hard_state = state;
                     self.recovered.tag = StateTag::of(record.data);
-                    self.discard_applied();
+                    self.discard_committed();
                 }
                 Err(_) => return Err(decoder.malformed_last("hard state")),
             },
@@ -243,9 +251,9 @@ impl Replay {
 
     /// Discards the data of the oldest entries while the size exceeds its bound. An uncommitted entry
     /// is kept even below the applied index: the database may have applied another in its place.
-    fn discard_applied(&mut self) {
+    fn discard_committed(&mut self) {
         let Some(bound) = &self.bound else { return };
-        let last = bound.applied.min(self.recovered.hard_state.commit);
+        let last = self.recovered.hard_state.commit;
         for entry in &mut self.recovered.entries[self.examined..] {
             if self.bytes <= bound.max_replay_bytes || entry.index > last {
                 return;

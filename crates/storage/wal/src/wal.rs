@@ -1,5 +1,6 @@
 //! WAL writer.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,11 +12,16 @@ use prost::Message;
 use crate::appender::Appender;
 use crate::error::WithPath;
 use crate::frame::kind;
+use crate::locations::Locations;
 use crate::names::{SegmentName, is_preallocated, was_interrupted};
 use crate::pipeline::Pipeline;
 use crate::reader::{Decoder, Source};
 use crate::replay::{OpenSegment, Recovered, Replay, TailPolicy, open_segments};
 use crate::{Error, Options, WalSnapshot, repair};
+
+/// Free disk space, in segments, that [`Wal::retain_after`] leaves in addition to as much as it
+/// retains. It covers the writes until released segments are purged.
+const SPARE_SEGMENTS: u64 = 4;
 
 /// A WAL that is open for writing. All segments from the one at which it was opened stay locked
 /// until [`Wal::release_to`] releases them or the WAL is dropped.
@@ -30,6 +36,11 @@ pub struct Wal {
     metadata: Option<Vec<u8>>,
     /// The locked segments, in order. The appender writes to the last one.
     segments: Vec<OpenSegment>,
+    locations: Locations,
+    /// Replay needs only the entries after this index.
+    released_to: u64,
+    /// The entries after this index are kept for [`Wal::read`], even if replay does not need them.
+    retained_after: u64,
     appender: Appender,
     pipeline: Pipeline,
     /// The last hard state that was appended.
@@ -98,6 +109,9 @@ impl Wal {
             options,
             metadata: Some(metadata.to_vec()),
             segments: vec![OpenSegment { name, source }],
+            locations: Locations::default(),
+            released_to: 0,
+            retained_after: u64::MAX,
             appender,
             pipeline,
             state: HardState::default(),
@@ -180,6 +194,9 @@ impl Wal {
             options,
             metadata,
             segments,
+            locations: replay.locations,
+            released_to: 0,
+            retained_after: u64::MAX,
             appender,
             pipeline,
             state,
@@ -222,6 +239,7 @@ impl Wal {
         self.cut_if_full()?;
         self.poison_on_error(|wal| {
             for entry in entries {
+                wal.locations.record(entry.index, wal.appender.location());
                 wal.appender.put_entry(entry)?;
                 wal.last_index = entry.index;
                 wal.needs_sync = true;
@@ -285,17 +303,55 @@ impl Wal {
         })
     }
 
+    /// Reads synced entries back, starting with the first of `indexes`. Stops once their data has
+    /// reached `max_bytes`. Returns no entries if the first one has been released.
+    pub fn read(&self, indexes: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, Error> {
+        self.locations.read(indexes, max_bytes)
+    }
+
     /// Unlocks the segments that contain nothing after `index`, so that [`crate::purge`] can delete
     /// them.
     pub fn release_to(&mut self, index: u64) {
-        let last = self.segments.len() - 1;
-        let newer = self
-            .segments
-            .iter()
-            .position(|segment| segment.name.index >= index);
+        self.released_to = index;
+        self.release();
+    }
+
+    /// Exempts the entries after `index` from [`Wal::release_to`] until the next call, but only
+    /// while more disk space is free than their segments take.
+    pub fn retain_after(&mut self, index: u64) {
+        self.retained_after = index;
+        self.release();
+    }
+
+    /// Returns the number of leading segments that contain nothing after `index`.
+    fn segments_before(&self, index: u64) -> usize {
         // The segment before the first one that starts at or after `index` may contain `index + 1`.
-        let keep_from = newer.map_or(last, |newer| newer.saturating_sub(1));
-        for released in self.segments.drain(..keep_from) {
+        let newer = self.segments.iter().position(|it| it.name.index >= index);
+        newer.unwrap_or(self.segments.len()).saturating_sub(1)
+    }
+
+    /// Returns whether the disk has room to keep `count` segments that replay does not need.
+    fn can_retain(&self, count: usize) -> bool {
+        let needed = (count as u64 + SPARE_SEGMENTS).saturating_mul(self.options.segment_size);
+        let free = self.fs.free_space(&self.dir).unwrap_or(0);
+        if free < needed {
+            tracing::warn!(
+                segments = count,
+                "free-bytes" = free,
+                "disk space is low; releasing WAL segments that a lagging member needs"
+            );
+        }
+        free >= needed
+    }
+
+    fn release(&mut self) {
+        let mut count = self.segments_before(self.released_to);
+        let retained = count.saturating_sub(self.segments_before(self.retained_after));
+        if retained > 0 && self.can_retain(retained) {
+            count -= retained;
+        }
+        for released in self.segments.drain(..count) {
+            self.locations.forget(&released.source.file);
             if let Err(error) = released.source.file.unlock(LockKind::OpenFileWrite) {
                 let path = released.source.path.display().to_string();
                 tracing::warn!(path, %error, "failed to unlock file");
@@ -362,6 +418,8 @@ impl Wal {
         };
         tracing::info!(path = %source.path.display(), "created a new WAL segment");
         self.segments.push(OpenSegment { name, source });
+        // The disk may have no room for the retained segments any more.
+        self.release();
         Ok(())
     }
 
