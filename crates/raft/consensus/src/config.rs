@@ -30,17 +30,14 @@ pub struct Config {
     pub read_resend: Duration,
     /// Time after which a pending read index request fails.
     pub read_timeout: Duration,
-    /// Number of applied entries between compactions of the in-memory log. Each compaction also
-    /// refreshes the snapshot offered to lagging followers.
+    /// Number of applied entries between compactions of the log. Each compaction also refreshes the
+    /// snapshot offered to lagging followers.
     pub compact_every: u64,
-    /// Maximum number of applied entries kept in memory for lagging followers
-    /// (`--snapshot-catchup-entries`).
+    /// Number of applied entries kept for lagging followers (`--snapshot-catchup-entries`).
     pub catchup_entries: u64,
-    /// Maximum size of the applied entries kept in memory for lagging followers, in bytes.
+    /// Maximum size of the committed entries in memory, in bytes. Older ones are read back from the
+    /// WAL if a follower or the apply thread needs them.
     pub catchup_bytes: usize,
-    /// Size of the in-memory log, in bytes, above which it takes no further entries while apply
-    /// lags. Must exceed four times `catchup_bytes`, which a snapshot transfer can retain.
-    pub max_log_bytes: usize,
     /// Maximum size of queued proposals, and separately of queued peer messages, in bytes. Overflow
     /// is rejected.
     pub max_queued_bytes: usize,
@@ -74,7 +71,6 @@ impl Config {
             compact_every: 100,
             catchup_entries: 5000,
             catchup_bytes: 256 << 20,
-            max_log_bytes: 1280 << 20,
             max_queued_bytes: 64 << 20,
             max_queued_items: 1 << 16,
             max_unpersisted_bytes: 64 << 20,
@@ -117,6 +113,8 @@ pub struct Start {
     pub snapshot: Position,
     /// The contiguous entries after `snapshot`.
     pub entries: Vec<Entry>,
+    /// The entries up to this index lack their data, which is in the WAL. They are committed.
+    pub evicted_to: u64,
     /// Entries up to this index are not applied again. At least `snapshot.index`. A value above the
     /// commit index raises it: the commit index is not synced, so the database can be ahead after a
     /// crash.
@@ -124,6 +122,8 @@ pub struct Start {
     /// The log may have lost entries that this member acknowledged. The member does not vote or campaign until
     /// [`crate::Node::resume_voting`]; `conf_index` must be the index of its database.
     pub incomplete_log: bool,
+    /// With an incomplete log: the other voter, if the peers have just listed exactly two.
+    pub other_voter: Option<u64>,
 }
 
 impl Start {
@@ -186,10 +186,11 @@ impl Start {
             hard_state: recovered.hard_state,
             snapshot,
             entries: recovered.entries,
+            evicted_to: recovered.discarded_to,
             applied: snapshot.index,
-            incomplete_log: false,
+            ..Self::default()
         };
-        start.skip_to(recovered.discarded_to);
+        start.skip_to(recovered.discarded_to.min(consistent_index));
         start
     }
 
@@ -264,6 +265,12 @@ impl Start {
             return Err(Error::Start(format!(
                 "commit index {} is beyond the last entry {}",
                 self.hard_state.commit, last.index
+            )));
+        }
+        if self.evicted_to > self.hard_state.commit {
+            return Err(Error::Start(format!(
+                "entry {} lacks its data, but is not committed",
+                self.evicted_to
             )));
         }
         if self.hard_state.term < last.term {

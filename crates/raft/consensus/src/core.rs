@@ -2,22 +2,30 @@
 //!
 //! The same inputs with the same seed produce the same [`Output`], so whole clusters can be
 //! simulated. The driver supplies any number of inputs, calls [`Core::poll`] and acts on the
-//! output. It must report every [`Persist`] job, in order, with [`Core::persisted`], and every
-//! applied entry with [`Core::applied`].
+//! output. It must report every [`crate::Persist`] job, in order, with [`Core::persisted`], every
+//! [`crate::LogRead`] with [`Core::entries_read`], and every applied entry with [`Core::applied`].
 //!
 //! Architecture invariant: nothing here blocks, reads a clock or uses an entropy source.
 
 mod catch_up;
+mod compaction;
+mod delivery;
+mod flow;
 mod inbound;
 mod ready;
 mod stall;
+mod timers;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use api::raftpb::{ConfChange, ConfChangeType, ConfState, HardState, Message, Snapshot};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole, eraftpb};
 
 use self::catch_up::CatchUp;
+use self::compaction::Retention;
+use self::flow::Flow;
+use self::stall::{Replicated, Stall};
+use self::timers::Extension;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::storage::LogStorage;
@@ -27,10 +35,6 @@ use crate::{
     transitions, translate,
 };
 use rng::Rng;
-
-/// Factor by which the log may exceed `Config::catchup_bytes` while a follower is being sent a
-/// snapshot. A follower that falls further behind needs another snapshot.
-const PAUSED_COMPACTION_BYTES_FACTOR: usize = 4;
 
 /// A Ready whose messages are held until it is durable.
 #[derive(Debug)]
@@ -50,6 +54,10 @@ struct Unpersisted {
     bytes: usize,
     /// The tick at which the job was submitted.
     submitted_at: u64,
+    /// The last index of the log at that time.
+    last_index: u64,
+    /// On a leader, the other voters that have made the entries durable.
+    replicated: Vec<Replicated>,
 }
 
 /// The Raft state machine of one member.
@@ -70,10 +78,8 @@ pub struct Core {
     commit_saved_at: u64,
     unpersisted: VecDeque<Unpersisted>,
     unpersisted_bytes: usize,
-    /// The tick of the last leadership transfer caused by a stalled disk.
-    stall_transfer_at: u64,
-    /// While the log is full: the applied index, and the tick since which it has not changed.
-    apply_stall: Option<(u64, u64)>,
+    stall: Stall,
+    extension: Extension,
     /// A durable Ready that could not be acknowledged yet; see [`Core::removed_leader`].
     unacknowledged: Option<u64>,
     window: Window,
@@ -88,7 +94,12 @@ pub struct Core {
     /// Index of the last applied conf change, or of the snapshot that set the current
     /// configuration.
     conf_index: u64,
-    compaction_paused: bool,
+    /// On a leader, the followers that are catching up after a snapshot.
+    retained: BTreeMap<u64, Retention>,
+    /// On a leader, the flow control state of each follower.
+    flows: BTreeMap<u64, Flow>,
+    /// The tick from which entries to apply may be read back; `u64::MAX` while a read is in flight.
+    read_back_at: u64,
     campaign_wanted: bool,
     /// The term whose leader counts on entries that this member has lost; 0 if none.
     lost_in_term: u64,
@@ -106,12 +117,13 @@ impl Core {
     pub fn new(config: Config, start: Start, epoch: u64) -> Result<Self, Error> {
         let start = start.validated(&config)?;
         let hard_state = start.hard_state;
-        let storage = LogStorage::new(
+        let mut storage = LogStorage::new(
             start.snapshot,
             start.entries.into_iter().map(translate::entry_in).collect(),
             translate::hard_state_in(&hard_state),
             translate::conf_state_in(&start.conf_state),
         );
+        storage.evict(start.evicted_to, 0);
         let node = RawNode::new(
             &raft_config(&config, start.applied),
             storage,
@@ -137,8 +149,8 @@ impl Core {
             commit_saved_at: 0,
             unpersisted: VecDeque::new(),
             unpersisted_bytes: 0,
-            stall_transfer_at: 0,
-            apply_stall: None,
+            stall: Stall::default(),
+            extension: Extension::default(),
             unacknowledged: None,
             window: Window::new(
                 start.applied,
@@ -156,13 +168,15 @@ impl Core {
             has_seen_leader: false,
             committed_term: 0,
             conf_index: start.conf_index.max(start.snapshot.index),
-            compaction_paused: false,
+            retained: BTreeMap::new(),
+            flows: BTreeMap::new(),
+            read_back_at: 0,
             campaign_wanted: false,
             lost_in_term: 0,
             last_ack: (0, 0),
             catch_up: start
                 .incomplete_log
-                .then(|| CatchUp::new(start.conf_index, config.seed)),
+                .then(|| CatchUp::new(start.conf_index, start.other_voter, config.seed)),
             out: Output::default(),
             node,
             config,
@@ -179,10 +193,13 @@ impl Core {
     pub fn tick(&mut self) {
         self.ticks += 1;
         if self.node.raft.state == StateRole::Leader || self.may_campaign() {
+            self.extend_timer();
             self.node.tick();
         }
         self.tick_catch_up();
-        self.transfer_if_disk_stalled();
+        self.transfer_if_stalled();
+        self.update_retained();
+        self.limit_inflight_bytes();
         self.proposals.expire(self.ticks, &mut self.out.dropped);
         self.conf_changes.expire(self.ticks, &mut self.out.dropped);
         let (context, outcome) = self.reads.tick(self.ticks);
@@ -392,51 +409,6 @@ impl Core {
         Ok(())
     }
 
-    /// Pauses or resumes log compaction. While paused, the log is retained for followers that are
-    /// being sent a snapshot, up to four times [`Config::catchup_bytes`].
-    pub fn pause_compaction(&mut self, paused: bool) {
-        self.compaction_paused = paused;
-    }
-
-    /// Compacts the in-memory log up to `index`, but not past the applied index.
-    pub fn compact_to(&mut self, index: u64) {
-        let applied = self.node.raft.raft_log.applied;
-        let index = index.min(applied).min(self.window.delivered());
-        // A follower that needs compacted entries must be offered a snapshot that covers them.
-        if index > self.node.store().snapshot_index() {
-            let state = self.node.raft.prs().conf().to_conf_state();
-            self.node.mut_store().set_snapshot(index, state);
-        }
-        self.node.mut_store().compact(index);
-    }
-
-    /// Refreshes the offered snapshot and drops old entries, if compaction is due.
-    fn compact(&mut self) {
-        let applied = self.node.raft.raft_log.applied;
-        let (entries, bytes) = if self.compaction_paused {
-            let bytes = self.config.catchup_bytes;
-            (
-                u64::MAX,
-                bytes.saturating_mul(PAUSED_COMPACTION_BYTES_FACTOR),
-            )
-        } else {
-            (self.config.catchup_entries, self.config.catchup_bytes)
-        };
-        let since = applied.saturating_sub(self.node.store().snapshot_index());
-        // A few large entries can exceed the size limit long before their number is reached.
-        let is_oversized = since > 0 && self.log_bytes() > bytes.saturating_add(bytes / 16);
-        // The configuration may include a change beyond `applied`; wait until the two are
-        // consistent.
-        if (since < self.config.compact_every && !is_oversized) || self.conf_index > applied {
-            return;
-        }
-        let state = self.node.raft.prs().conf().to_conf_state();
-        let store = self.node.mut_store();
-        store.set_snapshot(applied, state);
-        let target = store.compaction_target(applied, entries, bytes);
-        store.compact(target);
-    }
-
     /// Fails pending reads and drops held proposals, for shutdown.
     pub fn close(&mut self) {
         self.proposals.clear(&mut self.out.dropped);
@@ -478,7 +450,7 @@ impl Core {
         self.window.applied()
     }
 
-    /// Returns the first and last index of the in-memory log.
+    /// Returns the first and last index of the log.
     pub fn log_range(&self) -> (u64, u64) {
         (self.node.store().first(), self.node.store().last())
     }
@@ -488,7 +460,7 @@ impl Core {
         self.proposals.bytes()
     }
 
-    /// Returns the size of the in-memory log in bytes.
+    /// Returns the size of the entries in memory, in bytes.
     pub fn log_bytes(&self) -> usize {
         self.node.store().bytes()
     }
@@ -540,18 +512,11 @@ impl Core {
         self.campaign_wanted
             || !self.conf_changes.is_empty()
             || self.window.delivered() < self.committable()
-            || self.is_apply_backlogged()
     }
 
-    /// Returns whether the log must not grow until the disk or the apply thread has caught up.
+    /// Returns whether the log must not grow until the disk has caught up.
     fn is_backlogged(&self) -> bool {
-        self.unpersisted_bytes >= self.config.max_unpersisted_bytes || self.is_apply_backlogged()
-    }
-
-    /// Returns whether the log is at its size limit and applying entries can shrink it. Uncommitted
-    /// entries alone never block the log, because they may need a further entry to commit.
-    fn is_apply_backlogged(&self) -> bool {
-        self.log_bytes() >= self.config.max_log_bytes && self.window.applied() < self.committable()
+        self.unpersisted_bytes >= self.config.max_unpersisted_bytes
     }
 
     /// Returns whether this is a single-member cluster, without learners.
@@ -575,11 +540,13 @@ impl Core {
 
     /// Returns whether an election can be handled now. It cannot while the log is incomplete, while
     /// a snapshot is being written (the applied index is then outside the log), or on a sole voter
-    /// with unpersisted entries, which would win immediately.
+    /// with unpersisted entries, which would win immediately. All committed entries must also have
+    /// reached the storage, or `raft` could overlook a conf change among them.
     fn may_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
         self.catch_up.is_none()
             && log.applied + 1 >= log.first_index()
+            && log.committed < log.unstable.offset
             && (!self.sole_voter() || log.persisted >= log.last_index())
     }
 
@@ -603,20 +570,6 @@ impl Core {
         }
     }
 
-    /// Replaces the election timeout that `raft` drew with one derived from the seed. A new one is
-    /// drawn when the role, term or leader changes.
-    fn redraw_election_timeout(&mut self) {
-        let raft = &self.node.raft;
-        let key = (raft.state, raft.term, raft.leader_id);
-        if key != self.election_timeout.1 {
-            let ticks = u64::from(self.config.election_ticks);
-            self.election_timeout = ((ticks + self.rng.below(ticks)) as usize, key);
-        }
-        self.node
-            .raft
-            .set_randomized_election_timeout(self.election_timeout.0);
-    }
-
     /// Works around `raft` 0.7, where a stale rejection moves a follower's next index back past its
     /// match index.
     fn clamp_next_above_match(&mut self, id: u64) {
@@ -630,7 +583,8 @@ impl Core {
     /// Translates, logs and queues messages for peers. A `MsgSnap` goes to the apply thread
     /// instead.
     fn send(&mut self, messages: Vec<eraftpb::Message>) {
-        for message in messages {
+        for mut message in messages {
+            self.mark_vote_request(&mut message);
             let message = translate::message_out(message);
             transitions::log_sent(self.config.id, &message);
             if message.r#type == api::raftpb::MessageType::MsgSnap as i32 {
@@ -642,6 +596,7 @@ impl Core {
     }
 
     fn request_snapshot_send(&mut self, message: Message) {
+        self.retain_for(&message);
         match self.out.apply.last_mut() {
             Some(batch) => batch.send_snapshots.push(message),
             None => self.out.apply.push(crate::ApplyBatch {

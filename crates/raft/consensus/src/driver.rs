@@ -47,8 +47,10 @@ pub(crate) struct Driver {
     heartbeats: HashMap<u64, Instant>,
     /// Messages rejected since the last tick.
     rejected: u64,
-    /// Number of active compaction pauses.
-    compaction_pauses: usize,
+    /// Index of the last local snapshot.
+    snapshot_index: u64,
+    /// The WAL has been told to retain the entries after this index.
+    retained_after: u64,
     /// When a rejected message was last logged.
     rejection_logged_at: Option<Instant>,
 }
@@ -79,7 +81,8 @@ impl Driver {
             sinks,
             heartbeats: HashMap::new(),
             rejected: 0,
-            compaction_pauses: 0,
+            snapshot_index: 0,
+            retained_after: u64::MAX,
             rejection_logged_at: None,
         }
     }
@@ -138,11 +141,21 @@ impl Driver {
         let now = (self.sinks.clock)();
         if now >= self.next_tick {
             self.core.tick();
+            self.update_retention();
             self.rejected = 0;
             self.next_tick += self.tick;
             if self.next_tick <= now {
                 self.next_tick = now + self.tick;
             }
+        }
+    }
+
+    /// Keeps a local snapshot from releasing the WAL segments that a follower needs.
+    fn update_retention(&mut self) {
+        let needed = Some(self.core.needed_after()).filter(|index| *index < self.snapshot_index);
+        let needed = needed.unwrap_or(u64::MAX);
+        if mem::replace(&mut self.retained_after, needed) != needed {
+            self.sinks.jobs.push([Job::Retain(needed)]);
         }
     }
 
@@ -155,6 +168,9 @@ impl Driver {
         self.core.applied(self.shared.applied());
         if let Some((epoch, number)) = queue.persisted {
             self.core.persisted(epoch, number);
+        }
+        for (read, entries) in queue.entries_read.drain(..) {
+            self.core.entries_read(&read, entries);
         }
         let mut next = Next::Continue;
         for control in queue.controls.drain(..) {
@@ -212,6 +228,8 @@ impl Driver {
                 let _ = reply.try_send(result.map_err(ConfChangeError::Invalid));
             }
             Control::SaveSnapshot { snapshot, reply } => {
+                self.snapshot_index = snapshot.metadata.index;
+                self.update_retention();
                 self.sinks.jobs.push([Job::Snapshot { snapshot, reply }]);
             }
             Control::AdoptConfiguration {
@@ -224,15 +242,6 @@ impl Driver {
             }
             Control::ResumeVoting => self.core.resume_voting(),
             Control::CompactTo(index) => self.core.compact_to(index),
-            Control::PauseCompaction(paused) => {
-                let pauses = self.compaction_pauses;
-                self.compaction_pauses = if paused {
-                    pauses + 1
-                } else {
-                    pauses.saturating_sub(1)
-                };
-                self.core.pause_compaction(self.compaction_pauses > 0);
-            }
             Control::Transfer(to) => self.core.transfer_leader(to),
             Control::Campaign => self.core.campaign(),
             Control::AdvanceTicks(ticks) => self.core.advance_election_ticks(ticks),
@@ -325,6 +334,10 @@ impl Driver {
             self.sinks
                 .jobs
                 .push(out.persist.into_iter().map(Job::Persist));
+        }
+        if !out.log_reads.is_empty() {
+            let reads = out.log_reads.into_iter();
+            self.sinks.jobs.push(reads.map(Job::Read));
         }
         if !out.messages.is_empty() {
             self.watch_heartbeats(&out.messages);

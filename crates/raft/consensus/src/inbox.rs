@@ -9,10 +9,10 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::raftpb::{ConfChange, ConfState, Message, Snapshot};
+use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
 use tokio::sync::oneshot;
 
-use crate::{ConfChangeError, MemberProgress, Proposal, Stopped};
+use crate::{ConfChangeError, LogRead, MemberProgress, Proposal, Stopped};
 
 /// Rare requests.
 #[derive(Debug)]
@@ -34,7 +34,6 @@ pub(crate) enum Control {
     },
     ResumeVoting,
     CompactTo(u64),
-    PauseCompaction(bool),
     Transfer(u64),
     Campaign,
     AdvanceTicks(u32),
@@ -59,6 +58,8 @@ pub(crate) struct Queue {
     pub unreachable: Vec<u64>,
     /// Epoch and number of the latest durable job.
     pub persisted: Option<(u64, u64)>,
+    /// Results of reads from the WAL. The core requests one per member at a time.
+    pub entries_read: Vec<(LogRead, Vec<Entry>)>,
     /// The applied index has advanced and must be checked.
     pub applied_changed: bool,
     /// The log thread has failed.
@@ -73,6 +74,7 @@ impl Queue {
             && self.controls.is_empty()
             && self.unreachable.is_empty()
             && self.persisted.is_none()
+            && self.entries_read.is_empty()
             && !self.applied_changed
             && !self.log_failed
     }

@@ -47,6 +47,6 @@ pub use node::{
 pub use status::Status;
 pub use steps::Steps;
 pub use types::{
-    ApplyBatch, Leadership, LeadershipChange, MemberProgress, Output, Persist, Proposal, ReadError,
-    ReadOutcome, Role,
+    ApplyBatch, Leadership, LeadershipChange, LogRead, MemberProgress, Output, Persist, Proposal,
+    ReadError, ReadOutcome, Role,
 };

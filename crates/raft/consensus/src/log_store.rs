@@ -1,5 +1,7 @@
 //! Durable storage for the Raft log.
 
+use std::ops::Range;
+
 use api::raftpb::{Entry, HardState, Snapshot};
 use wal::Wal;
 use wal::snap::Snapshotter;
@@ -21,6 +23,13 @@ pub trait LogStore: Send {
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError>;
     /// Releases the log before `index`, which is no longer needed.
     fn release_to(&mut self, index: u64) -> Result<(), StoreError>;
+    /// Exempts the entries after `index` from [`Self::release_to`], as far as disk space allows.
+    fn retain_after(&mut self, _index: u64) {}
+    /// Reads durable entries back, up to the one whose data reaches `max_bytes` in total. Returns
+    /// none if the first has been released. The store remains usable after an error.
+    fn read(&self, _indexes: Range<u64>, _max_bytes: usize) -> Result<Vec<Entry>, StoreError> {
+        Ok(Vec::new())
+    }
     /// Reports that the state machine has reached `index`, so databases received for earlier
     /// snapshots can be deleted.
     fn release_received(&mut self, _index: u64) -> Result<(), StoreError> {
@@ -81,6 +90,14 @@ impl LogStore for WalStore {
         // From now on old segments can be purged.
         failpoint::pass!(raftAfterWALRelease);
         Ok(())
+    }
+
+    fn retain_after(&mut self, index: u64) {
+        self.wal.retain_after(index);
+    }
+
+    fn read(&self, indexes: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, StoreError> {
+        Ok(self.wal.read(indexes, max_bytes)?)
     }
 
     fn release_received(&mut self, index: u64) -> Result<(), StoreError> {

@@ -4,13 +4,13 @@ use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-use api::raftpb::{HardState, Snapshot};
+use api::raftpb::{Entry, HardState, Snapshot};
 use threads::{BusyLoad, LoadMeter};
 use tokio::sync::oneshot;
 
 use crate::inbox::Inbox;
 use crate::ready_loop::ReadyLoop;
-use crate::{Error, Events, LogStore, Persist, StoreError};
+use crate::{Error, Events, LogRead, LogStore, Persist, StoreError};
 
 /// The load, in entries, above which the log thread yields the CPU before each write, so that one
 /// sync covers more of them.
@@ -31,6 +31,10 @@ pub enum Job {
         /// Notified when the snapshot is durable.
         reply: oneshot::Sender<()>,
     },
+    /// Keeps the entries after this index readable, although a local snapshot covers them.
+    Retain(u64),
+    /// Reads evicted entries back.
+    Read(LogRead),
     /// Writes the queued jobs, then stops the thread.
     Stop,
 }
@@ -39,7 +43,7 @@ impl Job {
     fn entry_count(&self) -> usize {
         match self {
             Self::Persist(persist) => persist.entries.len(),
-            Self::Snapshot { .. } | Self::Stop => 0,
+            Self::Snapshot { .. } | Self::Retain(_) | Self::Read(_) | Self::Stop => 0,
         }
     }
 }
@@ -141,6 +145,17 @@ impl LogWriter {
         })
     }
 
+    /// Reads entries back. A failed read is not fatal: a follower gets a snapshot instead, and this
+    /// member can still vote.
+    fn read(&self, read: &LogRead) -> Vec<Entry> {
+        let entries = self.store.read(read.indexes.clone(), read.max_bytes);
+        entries.unwrap_or_else(|error| {
+            let index = read.indexes.start;
+            tracing::error!(index, %error, "failed to read entries back from the WAL");
+            Vec::new()
+        })
+    }
+
     /// Lets the store do deferred work while no job is queued.
     pub fn idle(&mut self) -> Result<(), StoreError> {
         self.guarded(|writer| writer.store.idle())
@@ -187,6 +202,8 @@ impl LogWriter {
                     }
                 }
                 Job::Snapshot { snapshot, reply } => snapshots.push((snapshot, reply)),
+                Job::Retain(index) => self.store.retain_after(index),
+                Job::Read(_) => {}
                 // The commit index is normally not synced, but a clean shutdown leaves nothing
                 // unsynced.
                 Job::Stop => sync = true,
@@ -288,6 +305,14 @@ impl LogThread {
             jobs.clear();
             return Ok(());
         }
+        // Reads come first, because they take far less time than a slow sync.
+        for job in jobs.iter() {
+            if let Job::Read(read) = job {
+                let result = (read.clone(), writer.read(read));
+                // A closed inbox needs no entries.
+                let _ = self.inbox.push(|queue| queue.entries_read.push(result));
+            }
+        }
         writer.guarded(|writer| writer.write(jobs, |durable| self.report(durable)))?;
         if self.jobs.is_empty() {
             writer.idle()
@@ -299,7 +324,7 @@ impl LogThread {
 
 #[cfg(test)]
 mod tests {
-    use api::raftpb::{Entry, SnapshotMetadata};
+    use api::raftpb::SnapshotMetadata;
 
     use super::*;
 

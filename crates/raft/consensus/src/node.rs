@@ -435,12 +435,9 @@ impl Node {
         self.control(Control::CompactTo(index))
     }
 
-    /// Pauses log compaction until the guard is dropped. A follower that is being sent a snapshot
-    /// needs the entries after it.
+    /// Has no effect: the core retains the log for the receiver of a snapshot by itself.
     pub fn pause_compaction(&self) -> CompactionPause {
-        // A stopped node compacts nothing.
-        let _ = self.control(Control::PauseCompaction(true));
-        CompactionPause { node: self.clone() }
+        CompactionPause
     }
 
     /// Reports that messages to member `id` are being lost.
@@ -554,18 +551,9 @@ impl Ticket {
     }
 }
 
-/// A guard that pauses log compaction, returned by [`Node::pause_compaction`].
+/// The result of [`Node::pause_compaction`].
 #[derive(Debug)]
-pub struct CompactionPause {
-    node: Node,
-}
-
-impl Drop for CompactionPause {
-    fn drop(&mut self) {
-        // A stopped node compacts nothing.
-        let _ = self.node.control(Control::PauseCompaction(false));
-    }
-}
+pub struct CompactionPause;
 
 /// Stops the node if one of its threads panics or cannot be started, so that neither the other
 /// thread nor any caller waits forever.

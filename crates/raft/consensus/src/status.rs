@@ -23,11 +23,11 @@ pub struct Status {
     pub applied: u64,
     /// The target of the leadership transfer in progress; 0 if none.
     pub transferee: u64,
-    /// First index of the in-memory log.
+    /// First index of the log.
     pub first_index: u64,
     /// Last index of the log.
     pub last_index: u64,
-    /// Size of the in-memory log in bytes.
+    /// Size of the entries in memory, in bytes.
     pub log_bytes: usize,
 }
 

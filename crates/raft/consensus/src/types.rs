@@ -1,5 +1,7 @@
 //! Input and output types of the consensus core.
 
+use std::ops::Range;
+
 use api::raftpb::{Entry, HardState, Message, Snapshot};
 use bytes::Bytes;
 
@@ -100,6 +102,18 @@ pub struct Persist {
     pub sync: bool,
 }
 
+/// A job for the log thread: evicted entries to read back from the WAL. The result goes to
+/// [`crate::Core::entries_read`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogRead {
+    /// The follower that needs the entries, or this member if it has yet to apply them.
+    pub member: u64,
+    /// The entries, all of which are durable.
+    pub indexes: Range<u64>,
+    /// The read ends with the entry whose data reaches this total size.
+    pub max_bytes: usize,
+}
+
 /// Why a read index request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadError {
@@ -143,6 +157,8 @@ pub struct Output {
     pub messages: Vec<Message>,
     /// Jobs for the log thread, in order.
     pub persist: Vec<Persist>,
+    /// Reads for the log thread.
+    pub log_reads: Vec<LogRead>,
     /// Batches for the apply thread, in order.
     pub apply: Vec<ApplyBatch>,
     /// Finished read index requests.
@@ -160,6 +176,7 @@ impl Output {
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()
             && self.persist.is_empty()
+            && self.log_reads.is_empty()
             && self.apply.is_empty()
             && self.reads.is_empty()
             && self.leadership.is_none()

@@ -129,7 +129,6 @@ impl Settings {
             read_timeout: config.request_timeout(),
             catchup_entries: config.catchup_entries(),
             catchup_bytes: memory.raft_log(),
-            max_log_bytes: memory.raft_log_limit(),
             // As in etcd, a disk snapshot compacts the log in memory, too.
             compact_every: defaults
                 .compact_every

@@ -49,15 +49,9 @@ impl MemoryBudget {
         self.share(12)
     }
 
-    /// Returns the size of the applied Raft entries that stay in memory, also at a restart.
+    /// Returns the size of the committed Raft entries that stay in memory, also at a restart.
     pub fn raft_log(self) -> usize {
         self.share(8)
-    }
-
-    /// Returns the size of the Raft log at which a member whose apply lags takes no more entries.
-    /// It exceeds the budget, because rejecting entries is the last resort.
-    pub fn raft_log_limit(self) -> usize {
-        self.share(40)
     }
 
     /// Returns the size of the changes that may wait for a database commit.
@@ -178,6 +172,6 @@ mod tests {
         assert_eq!(budget(Some(100 << 20), 0), MIN_BYTES);
         assert_eq!(budget(Some(GIB), 8 * GIB), 8 * GIB);
         assert_eq!(budget(Some(GIB), 1), MIN_BYTES);
-        assert!(MemoryBudget::within(None, u64::MAX).raft_log_limit() > 0);
+        assert!(MemoryBudget::within(None, u64::MAX).value_cache() > 0);
     }
 }

@@ -298,7 +298,6 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
         read_timeout: ms(700),
         compact_every: 5,
         catchup_bytes: CATCHUP_BYTES,
-        max_log_bytes: 5 * CATCHUP_BYTES,
         max_unpersisted_bytes: 16 * 1024,
         max_applying_bytes: 4096,
         max_applying_entries: MAX_APPLYING_ENTRIES,
@@ -341,6 +340,14 @@ impl LogStore for VoteLosingLog {
 
     fn release_to(&mut self, index: u64) -> Result<(), StoreError> {
         self.0.release_to(index)
+    }
+
+    fn retain_after(&mut self, index: u64) {
+        self.0.retain_after(index);
+    }
+
+    fn read(&self, indexes: std::ops::Range<u64>, bytes: usize) -> Result<Vec<Entry>, StoreError> {
+        self.0.read(indexes, bytes)
     }
 
     fn release_received(&mut self, index: u64) -> Result<(), StoreError> {

@@ -1,4 +1,4 @@
-//! Recovery of a member whose log ends before its database.
+//! Recovery of a member that has lost its volume, or whose log ends before its database.
 //!
 //! Such a member may have lost acknowledged entries and votes. Raft's safety depends on both, so
 //! the member recovers in two phases:
@@ -9,6 +9,10 @@
 //! 2. It replicates as a follower, but neither votes nor campaigns. The caller ends this phase with
 //!    [`Core::resume_voting`] once an entry that the member proposed after its start is committed
 //!    and locally durable. That entry follows everything the member can ever have acknowledged.
+//!
+//! With two voters, the other one is no quorum. It has every committed entry, though, unless a conf
+//! change that it has not applied let others commit without it. The recovering member therefore
+//! votes for it, and that election takes the place of the first phase.
 
 use raft::ProgressState;
 use raft::eraftpb::{self, MessageType as Type};
@@ -18,11 +22,20 @@ use super::Core;
 /// Marks the context of a recovering member's read index request. etcd's own contexts are 8 bytes long.
 const CONTEXT_PREFIX: &[u8] = b"incomplete-log";
 
+/// Context of a vote request from one of two voters that has applied every conf change in its log.
+/// etcd ignores it.
+const HAS_ALL_ENTRIES: &[u8] = b"two-voters";
+/// Context of a vote request from one of two voters that has an unapplied conf change.
+const MAY_LACK_ENTRIES: &[u8] = b"two-voters-changing";
+
 /// State of the recovery.
 #[derive(Debug)]
 pub(super) struct CatchUp {
     /// Index of the last entry in the database.
     database_index: u64,
+    /// The other one of two voters. It gets a vote even if its request has no context, as etcd's
+    /// have none. Its appends are then checked for a conf change instead.
+    other_voter: Option<u64>,
     /// Context of the read index request; differs between starts.
     context: Vec<u8>,
     /// A quorum of the other members has confirmed a leader.
@@ -38,9 +51,10 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    pub fn new(database_index: u64, seed: u64) -> Self {
+    pub fn new(database_index: u64, other_voter: Option<u64>, seed: u64) -> Self {
         Self {
             database_index,
+            other_voter,
             context: [CONTEXT_PREFIX, &seed.to_be_bytes()].concat(),
             confirmed: false,
             next_request_at: 0,
@@ -49,6 +63,24 @@ impl CatchUp {
             reported: false,
         }
     }
+
+    /// Returns whether a vote request comes from a member that has every committed entry.
+    fn may_vote_for(&mut self, request: &eraftpb::Message) -> bool {
+        if !request.context.is_empty() {
+            self.other_voter = None;
+        }
+        let has_all = request.context == HAS_ALL_ENTRIES || self.other_voter == Some(request.from);
+        has_all && request.index >= self.database_index
+    }
+}
+
+/// Returns whether an append shows that its sender was elected with an uncommitted conf change.
+fn reveals_pending_change(append: &eraftpb::Message) -> bool {
+    append.entries.iter().any(|entry| {
+        entry.entry_type != eraftpb::EntryType::EntryNormal
+            && entry.index > append.commit
+            && entry.term < append.term
+    })
 }
 
 /// Returns whether a read index request comes from a recovering member.
@@ -68,8 +100,23 @@ impl Core {
             return true;
         };
         let is_current = message.term >= self.node.raft.term;
+        state.other_voter.take_if(|id| *id != message.from);
         match message.get_msg_type() {
-            Type::MsgRequestVote | Type::MsgRequestPreVote | Type::MsgTimeoutNow => false,
+            Type::MsgTimeoutNow => false,
+            Type::MsgRequestPreVote => state.may_vote_for(message),
+            Type::MsgRequestVote => {
+                let may_vote = is_current && state.may_vote_for(message);
+                if may_vote {
+                    (state.confirmed, state.heard_at) = (true, self.ticks);
+                }
+                may_vote
+            }
+            // The leader commits nothing in its term before this append is acknowledged.
+            Type::MsgAppend if state.other_voter.is_some() && reveals_pending_change(message) => {
+                (state.confirmed, state.other_voter) = (false, None);
+                self.node.raft.become_follower(self.node.raft.term, 0);
+                false
+            }
             // Raft responds with its own term, which makes a stale leader step down.
             Type::MsgHeartbeat | Type::MsgAppend if !is_current => true,
             Type::MsgHeartbeat | Type::MsgAppend if state.confirmed => {
@@ -87,6 +134,24 @@ impl Core {
             }
             _ => false,
         }
+    }
+
+    /// Tells the other one of two voters whether it may vote for this member with an incomplete log.
+    pub(super) fn mark_vote_request(&self, message: &mut eraftpb::Message) {
+        let is_request = matches!(
+            message.get_msg_type(),
+            Type::MsgRequestVote | Type::MsgRequestPreVote
+        );
+        let voters = self.node.raft.prs().conf().voters();
+        if !is_request || !message.context.is_empty() || voters.ids().iter().count() != 2 {
+            return;
+        }
+        let log = self.node.store();
+        message.context = if log.has_conf_change(self.conf_index + 1, log.last()) {
+            MAY_LACK_ENTRIES.into()
+        } else {
+            HAS_ALL_ENTRIES.into()
+        };
     }
 
     fn request_confirmation(&mut self, leader: u64) {

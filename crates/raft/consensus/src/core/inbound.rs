@@ -36,6 +36,10 @@ impl Core {
             Type::MsgAppendResponse if message.term == self.node.raft.term => {
                 return self.step_append_response(message);
             }
+            Type::MsgHeartbeatResponse if message.term == self.node.raft.term => {
+                self.step_heartbeat_response(message);
+                return Ok(());
+            }
             Type::MsgRequestVoteResponse | Type::MsgRequestPreVoteResponse
                 if message.term >= self.node.raft.term =>
             {
@@ -62,7 +66,7 @@ impl Core {
         Ok(())
     }
 
-    fn step_raft(&mut self, message: eraftpb::Message) {
+    pub(super) fn step_raft(&mut self, message: eraftpb::Message) {
         // An error means a dropped message: a response from an unknown member, or a proposal
         // without a leader.
         if let Err(error) = self.node.step(message) {

@@ -7,9 +7,18 @@ use super::{Core, Unpersisted};
 use crate::reads::RemoteRead;
 use crate::storage::entry_size;
 use crate::{
-    ApplyBatch, Leadership, LeadershipChange, Output, Persist, ReadError, Role, transitions,
-    translate,
+    Leadership, LeadershipChange, Output, Persist, ReadError, Role, transitions, translate,
 };
+
+/// Returns whether a follower may send `message` while its entries are being synced. A slow disk
+/// then delays neither reads nor proposals, and does not look like a lost connection to the leader.
+fn is_independent_of_log(message: &eraftpb::Message) -> bool {
+    use eraftpb::MessageType::{MsgHeartbeatResponse, MsgPropose, MsgReadIndex};
+    matches!(
+        message.get_msg_type(),
+        MsgHeartbeatResponse | MsgPropose | MsgReadIndex
+    )
+}
 
 impl Core {
     /// Returns all output caused by the inputs since the last call.
@@ -30,7 +39,10 @@ impl Core {
             }
         }
         self.acknowledge();
-        self.refill();
+        self.deliver_committed();
+        self.read_for_followers();
+        let (committable, max_bytes) = (self.committable(), self.config.catchup_bytes);
+        self.node.mut_store().evict(committable, max_bytes);
         self.flush_commit_index();
         std::mem::take(&mut self.out)
     }
@@ -166,6 +178,8 @@ impl Core {
         };
         if now.role != Role::Leader {
             self.reads.drop_remote();
+            self.retained.clear();
+            self.flows.clear();
         }
         if step.new_leader() {
             self.redirect_reads_to_new_leader();
@@ -224,13 +238,14 @@ impl Core {
         }
         let mut now = ready.take_messages();
         let mut later = ready.take_persisted_messages();
-        let committed = ready.take_committed_entries();
         self.node.advance_append_async(ready);
 
         // A leader may send entries that it has not persisted, but not in a term that a crash could
         // lose. A sole voter wins its election before its vote is on disk.
         if vote_changed || self.vote_unsynced() {
             later.append(&mut now);
+        } else {
+            now.extend(later.extract_if(.., |message| is_independent_of_log(message)));
         }
         self.send(now);
         if vote_changed || snapshot.is_some() || !written.is_empty() {
@@ -259,6 +274,8 @@ impl Core {
                 vote_changed,
                 bytes,
                 submitted_at: self.ticks,
+                last_index: self.node.store().last(),
+                replicated: Vec::new(),
             };
             self.unpersisted.push_back(job);
         } else if let Some(last) = self.unpersisted.back_mut() {
@@ -269,7 +286,6 @@ impl Core {
             self.acknowledge();
             self.send(later);
         }
-        self.deliver_committed(committed);
     }
 
     /// Returns the persist job for a received snapshot. Replay ignores a snapshot unless the log
@@ -320,78 +336,5 @@ impl Core {
             hard_state: Some(self.hard_state),
             sync: false,
         });
-    }
-
-    /// Hands committed entries to the apply thread while the window has room. The rest stay in the
-    /// log.
-    fn deliver_committed(&mut self, mut entries: Vec<eraftpb::Entry>) {
-        let Some((max_bytes, max_entries)) = self.window.room() else {
-            return;
-        };
-        if entries
-            .first()
-            .is_none_or(|first| first.index != self.window.delivered() + 1)
-        {
-            return;
-        }
-        let mut bytes = 0;
-        let mut count = 0;
-        for entry in &entries {
-            let size = entry_size(entry);
-            if count > 0 && (count >= max_entries || (bytes + size) as u64 > max_bytes) {
-                break;
-            }
-            bytes += size;
-            count += 1;
-        }
-        entries.truncate(count);
-        self.deliver(&entries, bytes);
-    }
-
-    /// Delivers committed entries that did not fit into the apply window earlier.
-    fn refill(&mut self) {
-        while self.window.delivered() < self.committable() {
-            let Some((max_bytes, max_entries)) = self.window.room() else {
-                return;
-            };
-            let (low, high) = (self.window.delivered() + 1, self.committable() + 1);
-            if low < self.node.store().first() {
-                // A snapshot that is still being persisted has replaced the log; it is delivered
-                // next.
-                return;
-            }
-            let entries = self.node.store().slice(low, high, max_bytes, max_entries);
-            let bytes = entries.iter().map(entry_size).sum();
-            self.deliver(&entries, bytes);
-        }
-    }
-
-    fn deliver(&mut self, entries: &[eraftpb::Entry], bytes: usize) {
-        let Some(last) = entries.last() else { return };
-        self.window
-            .record_delivery(last.index, bytes, entries.len());
-        let entries = entries.iter().map(translate::entry_out);
-        match self.out.apply.last_mut() {
-            Some(batch) => batch.entries.extend(entries),
-            None => self.out.apply.push(ApplyBatch {
-                entries: entries.collect(),
-                ..ApplyBatch::default()
-            }),
-        }
-    }
-
-    /// Advances Raft past a received snapshot that is now durable, and queues it for the apply
-    /// thread.
-    pub(super) fn deliver_snapshot(&mut self, snapshot: Snapshot) {
-        let index = snapshot.metadata.index;
-        self.advance_raft_applied(index);
-        if index > self.window.delivered() {
-            let size = snapshot.data.len();
-            self.window.record_delivery(index, size, 1);
-            self.out.apply.push(ApplyBatch {
-                snapshot: Some(snapshot),
-                ..ApplyBatch::default()
-            });
-        }
     }
 }

@@ -1,6 +1,10 @@
 //! Tests of the core's individual rules. The letters refer to the list of adaptations in
 //! `docs/internals/consensus.md`.
 
+mod incomplete_log;
+mod lagging;
+mod slow_disks;
+
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Message, MessageType,
     Snapshot, SnapshotMetadata,
@@ -115,7 +119,11 @@ fn leader() -> Core {
 
 /// Returns a leader in term 3 with the given membership, elected by all voters.
 fn leader_of(voters: &[u64], learners: &[u64]) -> Core {
-    let mut core = core(voters, learners);
+    leader_with(Config::new(1), voters, learners)
+}
+
+fn leader_with(config: Config, voters: &[u64], learners: &[u64]) -> Core {
+    let mut core = Core::new(config, start(members(voters, learners)), 1).unwrap();
     core.campaign();
     settle(&mut core);
     for vote in [MessageType::MsgPreVoteResp, MessageType::MsgVoteResp] {
@@ -799,30 +807,6 @@ fn the_log_keeps_what_lagging_followers_may_need() {
     let (first, last) = core.log_range();
     assert_eq!(last, 411);
     assert!((50..200).contains(&(last - first)), "{first} to {last}");
-    core.pause_compaction(true);
-    for _ in 0..40 {
-        core.propose(proposals(10));
-        settle(&mut core);
-    }
-    assert_eq!(core.log_range(), (first, 811));
-}
-
-#[test]
-fn log_stays_bounded_while_compaction_is_paused() {
-    let config = Config {
-        catchup_bytes: 2000,
-        ..Config::new(1)
-    };
-    let mut core = Core::new(config, start(members(&[1], &[])), 1).unwrap();
-    core.campaign();
-    core.pause_compaction(true);
-    let mut most = 0;
-    for _ in 0..200 {
-        core.propose(proposals(10));
-        settle(&mut core);
-        most = most.max(core.log_bytes());
-    }
-    assert!((4000..16_000).contains(&most), "{most} bytes");
 }
 
 /// Returns the number of ticks until a follower campaigns.
@@ -851,96 +835,6 @@ fn members_with_the_same_seed_draw_different_election_timeouts() {
         // Two independent draws out of ten values are equal one time in ten.
         assert!((0..200).filter(collides).count() < 40);
     }
-}
-
-/// Member 1 of three. Its log ends at entry 10, its database at 15.
-fn with_incomplete_log() -> Core {
-    let start = Start {
-        conf_index: 15,
-        incomplete_log: true,
-        ..start(members(&[1, 2, 3], &[]))
-    };
-    Core::new(Config::new(1), start, 1).unwrap()
-}
-
-/// Confirms member 2 as the leader of term 3, with `index` as the read index.
-fn confirm_leader(core: &mut Core, index: u64) {
-    core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
-    let sent = settle(core).messages;
-    assert_eq!(
-        sent.iter().map(|sent| sent.r#type).collect::<Vec<_>>(),
-        [MessageType::MsgReadIndex as i32]
-    );
-    let response = Message {
-        index,
-        entries: sent[0].entries.clone(),
-        ..message(MessageType::MsgReadIndexResp, 2, 3)
-    };
-    core.step(response).unwrap();
-    settle(core);
-}
-
-fn grants_vote(core: &mut Core) -> bool {
-    let request = Message {
-        index: 99,
-        log_term: 8,
-        context: Bytes::from_static(b"CampaignTransfer"),
-        ..message(MessageType::MsgVote, 3, 9)
-    };
-    core.step(request).unwrap();
-    of_kind(&settle(core), MessageType::MsgVoteResp)
-        .iter()
-        .any(|response| !response.reject)
-}
-
-#[test]
-fn incomplete_log_blocks_votes_and_campaigns_until_resumed() {
-    let mut core = with_incomplete_log();
-    assert!(!grants_vote(&mut core));
-    confirm_leader(&mut core, 15);
-    assert_eq!(core.leadership().leader, 2);
-    core.campaign();
-    core.step(message(MessageType::MsgTimeoutNow, 2, 3))
-        .unwrap();
-    (0..100).for_each(|_| core.tick());
-    assert!(settle(&mut core).messages.is_empty());
-    assert_eq!(core.leadership().leader, 0, "the leader has been silent");
-    assert!(!grants_vote(&mut core));
-    core.resume_voting();
-    assert!(grants_vote(&mut core));
-}
-
-#[test]
-fn a_member_with_an_incomplete_log_follows_no_leader_that_is_behind_its_database() {
-    let mut core = with_incomplete_log();
-    confirm_leader(&mut core, 14);
-    assert_eq!(core.leadership().leader, 0);
-}
-
-#[test]
-fn a_leader_does_not_count_on_a_member_with_an_incomplete_log() {
-    let mut leader = leader();
-    let acknowledged = Message {
-        index: 11,
-        ..message(MessageType::MsgAppResp, 2, 3)
-    };
-    leader.step(acknowledged).unwrap();
-    settle(&mut leader);
-    let mut recovering = with_incomplete_log();
-    recovering
-        .step(message(MessageType::MsgHeartbeat, 2, 3))
-        .unwrap();
-    let request = settle(&mut recovering).messages.remove(0);
-    leader
-        .step(Message {
-            from: 2,
-            to: 1,
-            ..request
-        })
-        .unwrap();
-    // The request of any other follower would make a quorum with the leader.
-    assert!(of_kind(&settle(&mut leader), MessageType::MsgReadIndexResp).is_empty());
-    assert_eq!(leader.progress()[1].matched, 0);
 }
 
 /// Returns an append of term 2 from member 2 with the entries after `index` up to `last`.
@@ -980,58 +874,4 @@ fn first_probe_after_a_restart_is_acknowledged() {
         of_kind(&settle(&mut core), MessageType::MsgAppResp).len(),
         1
     );
-}
-
-#[test]
-fn log_stops_growing_while_apply_lags() {
-    // An entry counts as 20 bytes.
-    let config = Config {
-        catchup_bytes: 200,
-        max_log_bytes: 1000,
-        ..Config::new(1)
-    };
-    let mut core = Core::new(config, start(members(&[1, 2, 3], &[])), 1).unwrap();
-    // Uncommitted entries must not keep out the entry that commits them.
-    for message in [append(10, 60, 10), append(60, 61, 61)] {
-        core.step(message).unwrap();
-        let out = core.poll();
-        persist(&mut core, &out.persist);
-    }
-    core.poll();
-    assert!(core.step(append(61, 62, 61)).is_err());
-    assert!(core.wants_applied());
-    // Far fewer entries than `compact_every` are enough to shrink a log that is too large.
-    core.applied(61);
-    assert_eq!(core.log_bytes(), 200);
-    core.step(append(61, 62, 61)).unwrap();
-}
-
-#[test]
-fn leader_whose_log_is_full_and_not_applied_transfers_leadership() {
-    let config = Config {
-        catchup_bytes: 200,
-        max_log_bytes: 1000,
-        ..Config::new(1)
-    };
-    let timeout = config.election_ticks;
-    let mut core = Core::new(config, start(members(&[1, 2, 3], &[])), 1).unwrap();
-    core.campaign();
-    settle(&mut core);
-    for vote in [MessageType::MsgPreVoteResp, MessageType::MsgVoteResp] {
-        core.step(message(vote, 2, 3)).unwrap();
-        settle(&mut core);
-    }
-    core.propose(proposals(100));
-    let mut transfers_within = |ticks| {
-        (0..ticks).any(|_| {
-            let out = core.poll();
-            persist(&mut core, &out.persist);
-            core.tick();
-            acknowledge(&mut core, 2, 111);
-            acknowledge(&mut core, 3, 111);
-            !of_kind(&out, MessageType::MsgTimeoutNow).is_empty()
-        })
-    };
-    assert!(!transfers_within(timeout));
-    assert!(transfers_within(timeout));
 }

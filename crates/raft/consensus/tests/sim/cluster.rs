@@ -422,7 +422,9 @@ impl Cluster {
                 member.start(&mut self.rng);
             }
         }
-        for _ in 0..400 * TICK {
+        // This network reorders messages, so a follower that catches up from the log gets about one
+        // append per round trip.
+        for _ in 0..1500 * TICK {
             self.step();
         }
         let leader = self
@@ -461,7 +463,7 @@ impl Cluster {
                 assert_eq!(
                     member.applied(),
                     reference.applied(),
-                    "member {id} did not catch up"
+                    "member {id} did not catch up:{self}"
                 );
             }
         }

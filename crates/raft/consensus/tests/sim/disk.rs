@@ -2,7 +2,7 @@
 //! rules.
 
 use api::raftpb::{ConfState, Entry, HardState, Snapshot};
-use consensus::{Persist, Position, Start};
+use consensus::{LogRead, Persist, Position, Start};
 
 use crate::machine::Machine;
 use rng::Rng;
@@ -179,8 +179,28 @@ impl Disk {
             snapshot,
             entries,
             applied: snapshot.index,
-            incomplete_log: false,
+            ..Start::default()
         }
+    }
+
+    /// Returns the last durable version of each entry that `read` asks for.
+    pub fn read(&self, read: &LogRead) -> Vec<Entry> {
+        let last_version = |index| {
+            self.durable.iter().rev().find_map(|record| match record {
+                Record::Entry(entry) if entry.index == index => Some(entry.clone()),
+                _ => None,
+            })
+        };
+        let mut bytes = 0;
+        let fits = |entry: &Entry| {
+            bytes += entry.data.len();
+            bytes - entry.data.len() < read.max_bytes
+        };
+        let entries = read
+            .indexes
+            .clone()
+            .map(|index| last_version(index).expect("durable"));
+        entries.take_while(fits).collect()
     }
 
     /// Returns the log as written so far, synced or not, for comparison with other members.

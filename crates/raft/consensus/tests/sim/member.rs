@@ -6,7 +6,7 @@ use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, Message, Snapshot, SnapshotMetadata,
 };
 use bytes::Bytes;
-use consensus::{ApplyBatch, Config, Core, Output, Role, Start};
+use consensus::{ApplyBatch, Config, Core, LogRead, Output, Role, Start};
 
 use crate::disk::{Disk, Record};
 use crate::history::History;
@@ -20,6 +20,7 @@ pub struct Member {
     pub disk: Disk,
     machine: Machine,
     queue: VecDeque<ApplyBatch>,
+    log_reads: Vec<LogRead>,
     /// IDs proposed on this member since its last start and not yet applied.
     waiting: BTreeSet<u64>,
     /// Nothing is synced before this time.
@@ -35,8 +36,7 @@ fn config(id: u64, seed: u64) -> Config {
         max_size_per_message: 256,
         max_inflight_messages: 8,
         catchup_entries: 20,
-        catchup_bytes: 600,
-        max_log_bytes: 3000,
+        catchup_bytes: 200,
         max_applying_bytes: 400,
         max_applying_entries: 10,
         max_unpersisted_bytes: 4000,
@@ -54,6 +54,7 @@ impl Member {
             disk,
             machine: Machine::default(),
             queue: VecDeque::new(),
+            log_reads: Vec::new(),
             waiting: BTreeSet::new(),
             disk_stalled_until: 0,
             apply_stalled_until: 0,
@@ -83,6 +84,7 @@ impl Member {
         self.core = None;
         self.disk.crash(rng);
         self.queue.clear();
+        self.log_reads.clear();
         self.waiting.clear();
     }
 
@@ -105,6 +107,11 @@ impl Member {
     }
 
     pub fn sync(&mut self) {
+        if let Some(core) = &mut self.core {
+            for read in self.log_reads.drain(..) {
+                core.entries_read(&read, self.disk.read(&read));
+            }
+        }
         let done = self.disk.sync();
         if let (Some(core), Some((epoch, number))) = (&mut self.core, done) {
             core.persisted(epoch, number);
@@ -136,6 +143,7 @@ impl Member {
         for job in out.persist {
             self.disk.write(job);
         }
+        self.log_reads.extend(out.log_reads);
         for batch in out.apply {
             let covered = core.committed();
             assert!(

@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant};
 
 use testkit::checked::{CheckedLoad, Config};
-use testkit::{Builder, Cluster, own, wait};
+use testkit::grpc::Clients;
+use testkit::{Builder, Cluster, Server, own, wait};
 
 fn start(members: usize) -> Cluster {
     Cluster::start_with(&vec![own::etcd(); members], &[], Builder::syncs)
@@ -32,6 +33,33 @@ async fn leader_with_slow_disk_transfers_leadership() {
     syncs.clear();
     load.stop().await.assert_valid();
     cluster.assert_same_history().await;
+}
+
+/// Every sync takes longer than an election timeout, on all members.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_on_slow_disks_serves_writes_and_elects_a_leader() {
+    let mut cluster = start(3);
+    for server in &cluster.servers {
+        server
+            .syncs()
+            .delay("/member/", Duration::from_millis(1200));
+    }
+    let write = async |server: &Server| {
+        let (mut clients, begin) = (Clients::new(&server.url()), Instant::now());
+        for _ in 0..3 {
+            while let Err(error) = clients.put("k", "v").await {
+                assert!(begin.elapsed() < wait::TIMEOUT, "{error}");
+            }
+        }
+    };
+    let servers = &cluster.servers;
+    tokio::join!(write(&servers[0]), write(&servers[1]), write(&servers[2]));
+    for server in servers {
+        assert!(!server.log().contains("handing leadership on"));
+    }
+    let leader = cluster.leader().await;
+    cluster.servers[leader].kill();
+    write(&cluster.servers[(leader + 1) % 3]).await;
 }
 
 /// After a failed sync the disk state is unknown. The member exits, and restarts with every

@@ -7,6 +7,7 @@ mod disruptions;
 mod failpoints;
 mod hostile_clients;
 mod hostile_peers;
+mod lagging;
 mod large_restart;
 mod leadership;
 mod request_ids;

@@ -1,0 +1,99 @@
+//! Members that lag by more than the memory budget holds: entries are read back from the WAL.
+
+use std::time::Duration;
+
+use testkit::grpc::Clients;
+use testkit::{Builder, Cluster, Server, own};
+
+/// The smallest budget, which keeps 16 MiB of entries in memory.
+const SMALL_BUDGET: &str = "--memory-budget-bytes=67108864";
+
+/// Writes `count` values of 1 MB, and compacts now and then to keep the database small.
+async fn write_megabytes(server: &Server, count: usize) {
+    let mut clients = Clients::new(&server.url());
+    for number in 0..count {
+        let value = format!("{number:04}").repeat(250_000);
+        let revision = clients.put("large", &value).await.unwrap();
+        if number % 10 == 9 {
+            clients.compact(revision, false).await.unwrap();
+        }
+    }
+}
+
+/// Returns a voter and a stopped learner. No election can disturb them.
+async fn with_stopped_learner(args: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start_with(&[own::etcd()], args, Builder::syncs);
+    cluster.join(0, &own::etcd(), true).await;
+    cluster.servers[1].stop();
+    cluster
+}
+
+fn snapshots_sent(cluster: &Cluster) -> usize {
+    let log = cluster.servers[0].log();
+    log.matches("sent database snapshot").count()
+}
+
+/// Waits until the learner has caught up, and compares its data.
+async fn assert_caught_up(cluster: &mut Cluster) {
+    cluster.servers[1].wait_ready().unwrap();
+    let id = cluster.member_id(1).await;
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    let request = api::etcdserverpb::MemberPromoteRequest { id };
+    let start = std::time::Instant::now();
+    while let Err(error) = clients.cluster.member_promote(request).await {
+        assert!(start.elapsed() < testkit::wait::TIMEOUT, "{error}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    cluster.assert_same_keys().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_within_the_catchup_entries_needs_no_snapshot() {
+    // Local snapshots would release the WAL segments that the follower needs.
+    let mut cluster = with_stopped_learner(&[SMALL_BUDGET, "--snapshot-count=20"]).await;
+    write_megabytes(&cluster.servers[0], 100).await;
+    cluster.servers[1].respawn();
+    assert_caught_up(&mut cluster).await;
+    assert_eq!(snapshots_sent(&cluster), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_snapshot_suffices_however_much_is_written_during_its_transfer() {
+    let limits = ["--snapshot-count=20", "--snapshot-catchup-entries=40"];
+    let mut cluster = with_stopped_learner(&[SMALL_BUDGET, limits[0], limits[1]]).await;
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for _ in 0..100 {
+        clients.put("small", "v").await.unwrap();
+    }
+    // The delay keeps the transfer open until the receiver is paused.
+    let syncs = cluster.servers[1].syncs();
+    syncs.delay("/snap/tmp", Duration::from_secs(8));
+    cluster.servers[1].respawn();
+    cluster.servers[1].wait_for_log("receiving database snapshot");
+    cluster.servers[1].pause();
+    syncs.clear();
+    write_megabytes(&cluster.servers[0], 100).await;
+    cluster.servers[1].resume();
+    assert_caught_up(&mut cluster).await;
+    assert_eq!(snapshots_sent(&cluster), 1);
+}
+
+/// The follower's database does not commit, so its apply stalls. It is needed for the quorum.
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_whose_apply_stalls_keeps_appending_and_restarts() {
+    let args = [SMALL_BUDGET, "--election-timeout=5000"];
+    let mut cluster = Cluster::start_with(&[own::etcd(), own::etcd()], &args, Builder::syncs);
+    let leader = cluster.leader().await;
+    let syncs = cluster.servers[1 - leader].syncs();
+    syncs.delay("/snap/db", Duration::from_mins(10));
+    write_megabytes(&cluster.servers[leader], 130).await;
+    cluster.servers[1 - leader].kill();
+    syncs.clear();
+    cluster.servers[1 - leader].restart().unwrap();
+    cluster.assert_same_keys().await;
+    assert!(
+        !cluster.servers[1 - leader]
+            .log()
+            .contains("applied snapshot")
+    );
+}

@@ -1,0 +1,101 @@
+//! Log compaction, and the entries that it keeps for the receiver of a snapshot.
+
+use std::time::Duration;
+
+use api::raftpb::Message;
+use raft::{ProgressState, StateRole};
+
+use super::Core;
+
+/// How long the entries after a snapshot are kept for a follower that acknowledges none of them.
+const RETENTION_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The entries that are kept for a follower until it has caught up after a snapshot. Without them,
+/// each snapshot over a thin link would be out of date on arrival.
+#[derive(Debug)]
+pub(super) struct Retention {
+    /// The entries after this index are kept.
+    after: u64,
+    /// The tick at which the follower last made progress.
+    advanced_at: u64,
+}
+
+impl Core {
+    /// Compacts the log up to `index`, but not past the applied index.
+    pub fn compact_to(&mut self, index: u64) {
+        let applied = self.node.raft.raft_log.applied;
+        let index = index.min(applied).min(self.window.delivered());
+        // A follower that needs compacted entries must be offered a snapshot that covers them.
+        self.offer_snapshot(index);
+        self.node.mut_store().compact(index);
+    }
+
+    /// Raises the index of the snapshot that lagging followers are offered.
+    pub(super) fn offer_snapshot(&mut self, index: u64) {
+        if index > self.node.store().snapshot_index() {
+            let state = self.node.raft.prs().conf().to_conf_state();
+            self.node.mut_store().set_snapshot(index, state);
+        }
+    }
+
+    /// Refreshes the offered snapshot and drops old entries, if compaction is due.
+    pub(super) fn compact(&mut self) {
+        let applied = self.node.raft.raft_log.applied;
+        let since = applied.saturating_sub(self.node.store().snapshot_index());
+        // The configuration may include a change beyond `applied`; wait until the two are
+        // consistent.
+        if since < self.config.compact_every || self.conf_index > applied {
+            return;
+        }
+        self.offer_snapshot(applied);
+        let usual = applied.saturating_sub(self.config.catchup_entries);
+        let target = self
+            .retained
+            .values()
+            .map(|it| it.after)
+            .fold(usual, u64::min);
+        self.node.mut_store().compact(target);
+    }
+
+    /// Returns the index after which a follower needs entries, or would need them after a snapshot.
+    /// The WAL should keep them, because they may be evicted from memory.
+    pub fn needed_after(&self) -> u64 {
+        let (raft, log) = (&self.node.raft, self.node.store());
+        let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
+        matched
+            .filter(|_| raft.state == StateRole::Leader)
+            .chain(self.retained.values().map(|it| it.after))
+            .filter(|index| index + 1 >= log.first())
+            .fold(log.snapshot_index(), u64::min)
+    }
+
+    /// Keeps the entries after the snapshot that `message` requests.
+    pub(super) fn retain_for(&mut self, message: &Message) {
+        if let Some(snapshot) = &message.snapshot {
+            let (after, advanced_at) = (snapshot.metadata.index, self.ticks);
+            self.retained
+                .insert(message.to, Retention { after, advanced_at });
+        }
+    }
+
+    /// Releases the entries that followers have acknowledged, and ends the retention for those that
+    /// have caught up or stopped.
+    pub(super) fn update_retained(&mut self) {
+        let raft = &self.node.raft;
+        // Half of the usual entries are a margin for the next delay.
+        let caught_up = (raft.raft_log.applied).saturating_sub(self.config.catchup_entries / 2);
+        let timeout = self.config.ticks(RETENTION_TIMEOUT);
+        self.retained.retain(|id, retention| {
+            let Some(progress) = raft.prs().get(*id) else {
+                return false;
+            };
+            if progress.state == ProgressState::Snapshot || progress.matched > retention.after {
+                retention.after = retention.after.max(progress.matched);
+                retention.advanced_at = self.ticks;
+            }
+            let has_caught_up =
+                progress.state == ProgressState::Replicate && progress.matched >= caught_up;
+            !has_caught_up && self.ticks - retention.advanced_at < timeout
+        });
+    }
+}

@@ -1,0 +1,175 @@
+//! Flow control for followers that lag, and replication of evicted entries to them.
+//!
+//! `raft` limits only the number of appends in flight, and sends another one for every heartbeat
+//! response. On a thin link that overflows the transport's queue, or fills it with duplicates.
+
+use raft::{ProgressState, StateRole, eraftpb};
+
+use super::Core;
+use crate::LogRead;
+
+/// The leader's flow control state for one follower.
+#[derive(Debug, Default)]
+pub(super) struct Flow {
+    /// The log thread is reading entries for the follower.
+    is_reading: bool,
+    /// The tick from which a heartbeat response may trigger another append.
+    resend_at: u64,
+}
+
+impl Core {
+    /// Returns the maximum size of the entries in flight to one follower. A follower rejects appends
+    /// while twice as much is unsynced.
+    fn max_inflight_bytes(&self) -> usize {
+        self.config.max_unpersisted_bytes / 2
+    }
+
+    /// Returns the number of full appends that fit into [`Self::max_inflight_bytes`].
+    fn max_full_appends(&self) -> usize {
+        let count = self.max_inflight_bytes() as u64 / self.config.max_size_per_message.max(1);
+        (count as usize).clamp(1, self.config.max_inflight_messages)
+    }
+
+    /// Allows fewer appends in flight to a follower that lags so far that all of them are full.
+    pub(super) fn limit_inflight_bytes(&mut self) {
+        if self.node.raft.state != StateRole::Leader {
+            return;
+        }
+        let (log, max_bytes) = (self.node.store(), self.max_inflight_bytes());
+        let limits = self.node.raft.prs().iter().map(|(id, progress)| {
+            if log.fits_after(progress.matched, max_bytes) {
+                (*id, self.config.max_inflight_messages)
+            } else {
+                (*id, self.max_full_appends())
+            }
+        });
+        for (id, limit) in limits.collect::<Vec<_>>() {
+            self.node.raft.adjust_max_inflight_msgs(id, limit);
+        }
+    }
+
+    /// Steps a heartbeat response. It triggers an append, in case one was lost, at most once per
+    /// tick. A probe can be large, so it is repeated at most twice per election timeout.
+    pub(super) fn step_heartbeat_response(&mut self, message: eraftpb::Message) {
+        let (raft, from) = (&mut self.node.raft, message.from);
+        let is_leader = raft.state == StateRole::Leader;
+        let Some(progress) = raft.mut_prs().get_mut(from).filter(|_| is_leader) else {
+            return self.step_raft(message);
+        };
+        let flow = self.flows.entry(from).or_default();
+        let is_due = self.ticks >= flow.resend_at;
+        if is_due {
+            let is_probing = progress.state == ProgressState::Probe;
+            let delay = if is_probing {
+                self.config.election_ticks / 2
+            } else {
+                1
+            };
+            flow.resend_at = self.ticks + u64::from(delay);
+        }
+        if is_due && !progress.ins.full() {
+            return self.step_raft(message);
+        }
+        // `raft` sends nothing to a follower in this state.
+        let saved = (progress.state, progress.paused);
+        progress.state = ProgressState::Snapshot;
+        self.step_raft(message);
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(from) {
+            (progress.state, progress.paused) = saved;
+        }
+        if is_due {
+            self.send_empty_append(from);
+        }
+    }
+
+    /// Sends an append without entries after a full window. The follower rejects it if part of the
+    /// window was lost.
+    fn send_empty_append(&mut self, to: u64) {
+        let raft = &mut self.node.raft;
+        let Some(index) = raft.prs().get(to).map(|progress| progress.next_idx - 1) else {
+            return;
+        };
+        let Ok(log_term @ 1..) = raft.raft_log.term(index) else {
+            // The follower needs a snapshot.
+            return self.node.report_unreachable(to);
+        };
+        raft.msgs.push(eraftpb::Message {
+            msg_type: eraftpb::MessageType::MsgAppend,
+            to,
+            from: raft.id,
+            term: raft.term,
+            log_term,
+            index,
+            commit: raft.raft_log.committed,
+            ..Default::default()
+        });
+    }
+
+    /// Requests the evicted entries that followers are ready to receive.
+    pub(super) fn read_for_followers(&mut self) {
+        let (raft, log) = (&self.node.raft, self.node.store());
+        if raft.state != StateRole::Leader || !log.is_evicted(log.first()) {
+            return;
+        }
+        let max_appends = self.max_full_appends();
+        for (id, progress) in raft.prs().iter() {
+            let room = match progress.state {
+                _ if progress.is_paused() => 0,
+                ProgressState::Replicate => max_appends.saturating_sub(progress.ins.count()),
+                ProgressState::Probe | ProgressState::Snapshot => 1,
+            };
+            if room == 0 || *id == self.config.id || !log.is_evicted(progress.next_idx) {
+                continue;
+            }
+            let flow = self.flows.entry(*id).or_default();
+            if !std::mem::replace(&mut flow.is_reading, true) {
+                // A read delays the WAL's writes, so it is no larger than one for the apply thread.
+                let bytes = room.saturating_mul(self.config.max_size_per_message as usize);
+                let end = progress.next_idx + self.config.max_applying_entries as u64;
+                self.out.log_reads.push(LogRead {
+                    member: *id,
+                    indexes: progress.next_idx..end.min(log.evicted_to() + 1),
+                    max_bytes: bytes.min(self.config.max_applying_bytes),
+                });
+            }
+        }
+    }
+
+    /// Sends a follower the entries that were read for it, or a snapshot if the WAL has none.
+    pub(super) fn send_read_back(&mut self, read: &LogRead, entries: Vec<eraftpb::Entry>) {
+        if let Some(flow) = self.flows.get_mut(&read.member) {
+            flow.is_reading = false;
+        }
+        let Some(last) = entries.last().map(|entry| entry.index) else {
+            return self.give_up_on_entries(read);
+        };
+        self.node.mut_store().read_back = entries;
+        let is_ready = |progress: &raft::Progress| {
+            !progress.is_paused() && (read.indexes.start..=last).contains(&progress.next_idx)
+        };
+        while self.node.raft.state == StateRole::Leader
+            && self.node.raft.prs().get(read.member).is_some_and(is_ready)
+        {
+            self.node.raft.send_append(read.member);
+        }
+        self.node.mut_store().read_back = Vec::new();
+    }
+
+    /// Compacts the entry that could not be read. The follower's next heartbeat response then
+    /// triggers a snapshot, or another read if the entry is not applied yet.
+    fn give_up_on_entries(&mut self, read: &LogRead) {
+        if !self.node.store().is_evicted(read.indexes.start) {
+            return;
+        }
+        // The entries after an older snapshot may be just as unavailable.
+        self.offer_snapshot(self.node.raft.raft_log.applied);
+        self.compact_to(read.indexes.start);
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(read.member)
+            && progress.next_idx == read.indexes.start
+        {
+            progress.become_probe();
+            progress.next_idx = read.indexes.start;
+            progress.pause();
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Election and check-quorum timers.
+//!
+//! Members often share their storage, so a member whose syncs are slow must expect its peers to be
+//! slow too. etcd misses its ticks during a sync, which stretches its timers without a limit. Here
+//! ticks and heartbeats continue, and the time in slow syncs extends a timer up to a limit.
+
+use raft::StateRole;
+
+use super::Core;
+
+/// Maximum extension of a timer, in election timeouts.
+const MAX_EXTENSION_TIMEOUTS: u64 = 4;
+
+/// The extension of the running timer, in ticks.
+#[derive(Debug, Default)]
+pub(super) struct Extension {
+    granted: u64,
+    used: u64,
+}
+
+impl Core {
+    /// Keeps the next tick from expiring the timer, if slow syncs have extended it.
+    pub(super) fn extend_timer(&mut self) {
+        let raft = &self.node.raft;
+        if raft.election_elapsed == 0 {
+            self.extension = Extension::default();
+        }
+        // A sync that has lasted less than a full tick is not slow.
+        let oldest = self.unpersisted.front();
+        if oldest.is_some_and(|job| self.ticks - job.submitted_at > 1) {
+            // A candidate waits for two syncs in turn: its own vote, then a voter's.
+            let syncs = 1 + u64::from(raft.state == StateRole::Candidate);
+            let limit = MAX_EXTENSION_TIMEOUTS * u64::from(self.config.election_ticks);
+            self.extension.granted = (self.extension.granted + syncs).min(limit);
+        }
+        if self.extension.used < self.extension.granted && self.next_tick_gives_up() {
+            self.extension.used += 1;
+            let elapsed = &mut self.node.raft.election_elapsed;
+            *elapsed = elapsed.saturating_sub(1);
+        }
+    }
+
+    /// Returns whether the next tick starts an election, deposes this leader or aborts its
+    /// leadership transfer.
+    fn next_tick_gives_up(&self) -> bool {
+        let raft = &self.node.raft;
+        let elapsed = raft.election_elapsed + 1;
+        if raft.state != StateRole::Leader {
+            return elapsed >= self.election_timeout.0;
+        }
+        let active = raft
+            .prs()
+            .iter()
+            .filter(|(id, progress)| progress.recent_active || **id == self.config.id)
+            .map(|(id, _)| *id);
+        elapsed >= self.config.election_ticks as usize
+            && (raft.lead_transferee.is_some() || !raft.prs().has_quorum(&active.collect()))
+    }
+
+    /// Replaces the election timeout that `raft` drew with one derived from the seed. A new one is
+    /// drawn when the role, term or leader changes.
+    pub(super) fn redraw_election_timeout(&mut self) {
+        let raft = &self.node.raft;
+        let key = (raft.state, raft.term, raft.leader_id);
+        if key != self.election_timeout.1 {
+            let ticks = u64::from(self.config.election_ticks);
+            self.election_timeout = ((ticks + self.rng.below(ticks)) as usize, key);
+        }
+        self.node
+            .raft
+            .set_randomized_election_timeout(self.election_timeout.0);
+    }
+}

@@ -1,0 +1,176 @@
+//! Recovery of a member that has lost entries or its whole volume.
+
+use api::raftpb::{Entry, EntryType, Message, MessageType};
+use bytes::Bytes;
+use consensus::{Config, Core, Start};
+
+use crate::{
+    add_learner, core, entries, leader, leader_of, members, message, of_kind, settle, start,
+};
+
+/// Member 1 of three. Its log ends at entry 10, its database at 15.
+fn with_incomplete_log() -> Core {
+    let start = Start {
+        conf_index: 15,
+        incomplete_log: true,
+        ..start(members(&[1, 2, 3], &[]))
+    };
+    Core::new(Config::new(1), start, 1).unwrap()
+}
+
+/// Confirms member 2 as the leader of term 3, with `index` as the read index.
+fn confirm_leader(core: &mut Core, index: u64) {
+    core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
+    let sent = settle(core).messages;
+    assert_eq!(
+        sent.iter().map(|sent| sent.r#type).collect::<Vec<_>>(),
+        [MessageType::MsgReadIndex as i32]
+    );
+    let response = Message {
+        index,
+        entries: sent[0].entries.clone(),
+        ..message(MessageType::MsgReadIndexResp, 2, 3)
+    };
+    core.step(response).unwrap();
+    settle(core);
+}
+
+fn grants_vote(core: &mut Core) -> bool {
+    let request = Message {
+        index: 99,
+        log_term: 8,
+        context: Bytes::from_static(b"CampaignTransfer"),
+        ..message(MessageType::MsgVote, 3, 9)
+    };
+    core.step(request).unwrap();
+    of_kind(&settle(core), MessageType::MsgVoteResp)
+        .iter()
+        .any(|response| !response.reject)
+}
+
+#[test]
+fn incomplete_log_blocks_votes_and_campaigns_until_resumed() {
+    let mut core = with_incomplete_log();
+    assert!(!grants_vote(&mut core));
+    confirm_leader(&mut core, 15);
+    assert_eq!(core.leadership().leader, 2);
+    core.campaign();
+    core.step(message(MessageType::MsgTimeoutNow, 2, 3))
+        .unwrap();
+    (0..100).for_each(|_| core.tick());
+    assert!(settle(&mut core).messages.is_empty());
+    assert_eq!(core.leadership().leader, 0, "the leader has been silent");
+    assert!(!grants_vote(&mut core));
+    core.resume_voting();
+    assert!(grants_vote(&mut core));
+}
+
+#[test]
+fn a_member_with_an_incomplete_log_follows_no_leader_that_is_behind_its_database() {
+    let mut core = with_incomplete_log();
+    confirm_leader(&mut core, 14);
+    assert_eq!(core.leadership().leader, 0);
+}
+
+#[test]
+fn a_leader_does_not_count_on_a_member_with_an_incomplete_log() {
+    let mut leader = leader();
+    let acknowledged = Message {
+        index: 11,
+        ..message(MessageType::MsgAppResp, 2, 3)
+    };
+    leader.step(acknowledged).unwrap();
+    settle(&mut leader);
+    let mut recovering = with_incomplete_log();
+    recovering
+        .step(message(MessageType::MsgHeartbeat, 2, 3))
+        .unwrap();
+    let request = settle(&mut recovering).messages.remove(0);
+    leader
+        .step(Message {
+            from: 2,
+            to: 1,
+            ..request
+        })
+        .unwrap();
+    // The request of any other follower would make a quorum with the leader.
+    assert!(of_kind(&settle(&mut leader), MessageType::MsgReadIndexResp).is_empty());
+    assert_eq!(leader.progress()[1].matched, 0);
+}
+
+/// Member 2, with an empty log.
+fn without_volume(other_voter: Option<u64>) -> Core {
+    let start = Start {
+        incomplete_log: true,
+        other_voter,
+        ..Start::default()
+    };
+    Core::new(Config::new(2), start, 1).unwrap()
+}
+
+/// Lets `survivor`, which is member 1, campaign with only `wiped` in reach. Returns whether it wins.
+fn is_elected(survivor: &mut Core, wiped: &mut Core) -> bool {
+    for _ in 0..50 {
+        survivor.tick();
+        let sent = settle(survivor).messages;
+        for message in sent.into_iter().filter(|message| message.to == 2) {
+            wiped.step(message).unwrap();
+        }
+        for message in settle(wiped).messages {
+            survivor.step(message).unwrap();
+        }
+    }
+    survivor.leadership().leader == 1
+}
+
+#[test]
+fn wiped_member_elects_only_the_other_one_of_two_voters() {
+    let mut wiped = without_volume(None);
+    assert!(!is_elected(&mut core(&[1, 2, 3], &[]), &mut wiped));
+    assert!(is_elected(&mut core(&[1, 2], &[3]), &mut wiped));
+    assert_eq!(wiped.committed(), 11);
+}
+
+#[test]
+fn wiped_member_does_not_elect_a_survivor_with_a_pending_conf_change() {
+    let mut survivor = leader_of(&[1, 2], &[]);
+    crate::acknowledge(&mut survivor, 2, 11);
+    settle(&mut survivor);
+    survivor.propose_conf_change(&add_learner(3));
+    settle(&mut survivor);
+    (0..30).for_each(|_| survivor.tick());
+    settle(&mut survivor);
+    assert!(!is_elected(&mut survivor, &mut without_volume(Some(1))));
+}
+
+/// etcd does not say in its vote request whether it has a pending conf change.
+#[test]
+fn wiped_member_acknowledges_no_pending_conf_change_of_an_etcd_survivor() {
+    for (commit, acknowledgements) in [(2, 1), (1, 0)] {
+        let mut wiped = without_volume(Some(1));
+        let from_etcd = |kind| Message {
+            to: 2,
+            ..message(kind, 1, 3)
+        };
+        let request = Message {
+            index: 2,
+            log_term: 2,
+            ..from_etcd(MessageType::MsgVote)
+        };
+        wiped.step(request).unwrap();
+        assert!(!settle(&mut wiped).messages[0].reject);
+        let mut log = [entries(1..=2, 2), entries(3..=3, 3)].concat();
+        log[1] = Entry {
+            r#type: EntryType::ConfChange as i32,
+            data: prost::Message::encode_to_vec(&add_learner(3)).into(),
+            ..log[1]
+        };
+        let append = Message {
+            commit,
+            entries: log,
+            ..from_etcd(MessageType::MsgApp)
+        };
+        wiped.step(append).unwrap();
+        assert_eq!(settle(&mut wiped).messages.len(), acknowledgements);
+    }
+}

@@ -1,0 +1,215 @@
+//! Followers and state machines that lag further than the entries in memory reach.
+
+use api::raftpb::{Entry, Message, MessageType};
+use consensus::{Config, Core, LogRead, Output, Start};
+
+use crate::{
+    acknowledge, append, entries, leader_with, members, message, of_kind, persist, proposals,
+    settle, start,
+};
+
+/// Room for ten entries in memory, and for 50 in the log.
+fn config() -> Config {
+    Config {
+        catchup_bytes: 240,
+        catchup_entries: 50,
+        compact_every: 10,
+        ..Config::new(1)
+    }
+}
+
+/// Serves a read from a log with ten entries of term 2, and entries of `term` after them.
+fn serve(core: &mut Core, read: &LogRead, term: u64) {
+    let entry = |index| entries(index..=index, if index <= 10 { 2 } else { term });
+    core.entries_read(read, read.indexes.clone().flat_map(entry).collect());
+}
+
+/// A leader whose members 2 and 3 have acknowledged entry 11.
+fn leader(config: Config) -> Core {
+    let mut core = leader_with(config, &[1, 2, 3], &[]);
+    acknowledge(&mut core, 2, 11);
+    acknowledge(&mut core, 3, 11);
+    settle(&mut core);
+    core
+}
+
+/// Commits `count` entries with member 2, one per tick.
+fn write(core: &mut Core, count: u64) {
+    for _ in 0..count {
+        core.propose(proposals(1));
+        settle(core);
+        acknowledge(core, 2, core.last_position().index);
+        core.tick();
+        settle(core);
+    }
+}
+
+/// Commits `count` entries of which member 3 receives none.
+fn write_without_follower(core: &mut Core, count: u64) {
+    core.report_unreachable(3);
+    write(core, count);
+}
+
+fn heartbeat_response(core: &mut Core) -> Output {
+    core.step(message(MessageType::MsgHeartbeatResp, 3, 3))
+        .unwrap();
+    core.poll()
+}
+
+fn sent_entries(out: &Output) -> Vec<u64> {
+    let appends = of_kind(out, MessageType::MsgApp).into_iter();
+    let entries = appends.filter(|it| it.to == 3).flat_map(|it| &it.entries);
+    entries.map(|entry| entry.index).collect()
+}
+
+fn snapshot_index(out: &Output) -> Option<u64> {
+    let mut requests = out.apply.iter().flat_map(|batch| &batch.send_snapshots);
+    Some(requests.next()?.snapshot.as_ref()?.metadata.index)
+}
+
+#[test]
+fn follower_whose_apply_is_paused_keeps_appending_in_bounded_memory() {
+    let config = Config {
+        max_applying_entries: 30,
+        ..config()
+    };
+    let mut core = Core::new(config, start(members(&[1, 2, 3], &[])), 1).unwrap();
+    let mut delivered: Vec<Entry> = Vec::new();
+    for index in 10..500 {
+        core.step(append(index, index + 1, index + 1)).unwrap();
+        let jobs = core.poll().persist;
+        persist(&mut core, &jobs);
+        let out = core.poll();
+        assert_eq!(of_kind(&out, MessageType::MsgAppResp).len(), 1);
+        delivered.extend(out.apply.into_iter().flat_map(|batch| batch.entries));
+        assert!(core.log_bytes() <= 240);
+    }
+    assert_eq!(delivered.len(), 30);
+    for _ in 0..100 {
+        core.applied(delivered.last().unwrap().index);
+        let out = core.poll();
+        out.log_reads.iter().for_each(|it| serve(&mut core, it, 2));
+        delivered.extend(out.apply.into_iter().flat_map(|batch| batch.entries));
+    }
+    assert_eq!(delivered, entries(11..=500, 2));
+}
+
+#[test]
+fn restart_reads_back_the_entries_that_replay_has_discarded() {
+    let mut start = Start {
+        evicted_to: 8,
+        applied: 3,
+        ..start(members(&[1, 2, 3], &[]))
+    };
+    start.entries[..8].iter_mut().for_each(|it| it.data.clear());
+    let mut core = Core::new(config(), start, 1).unwrap();
+    let out = core.poll();
+    assert!(out.apply.is_empty());
+    // A failed read is repeated later.
+    core.entries_read(&out.log_reads[0], Vec::new());
+    assert!(core.poll().log_reads.is_empty());
+    (0..10).for_each(|_| core.tick());
+    let read = core.poll().log_reads.remove(0);
+    serve(&mut core, &read, 2);
+    assert_eq!(core.poll().apply[0].entries, entries(4..=10, 2));
+}
+
+#[test]
+fn follower_within_the_catchup_entries_gets_evicted_entries() {
+    let mut core = leader(config());
+    write_without_follower(&mut core, 40);
+    assert_eq!(core.needed_after(), 11);
+    let out = heartbeat_response(&mut core);
+    assert_eq!((sent_entries(&out), snapshot_index(&out)), (vec![], None));
+    serve(&mut core, &out.log_reads[0], 3);
+    assert_eq!(sent_entries(&core.poll()), Vec::from_iter(12..=41));
+    acknowledge(&mut core, 3, 41);
+    assert_eq!(sent_entries(&core.poll()), Vec::from_iter(42..=51));
+}
+
+#[test]
+fn follower_gets_a_snapshot_if_the_wal_has_released_its_entries() {
+    let mut core = leader(config());
+    write_without_follower(&mut core, 40);
+    let read = heartbeat_response(&mut core).log_reads.remove(0);
+    core.entries_read(&read, Vec::new());
+    write(&mut core, 5);
+    assert!(snapshot_index(&heartbeat_response(&mut core)) >= Some(51));
+}
+
+/// Returns a leader that has sent member 3 a snapshot during 300 writes, and the snapshot's index.
+fn after_slow_snapshot() -> (Core, u64) {
+    let mut core = leader(config());
+    write_without_follower(&mut core, 100);
+    let index = snapshot_index(&heartbeat_response(&mut core)).unwrap();
+    write(&mut core, 300);
+    core.report_snapshot(3, true);
+    (core, index)
+}
+
+#[test]
+fn entries_after_a_snapshot_are_kept_until_the_follower_has_caught_up() {
+    let (mut core, mut matched) = after_slow_snapshot();
+    assert_eq!(core.needed_after(), matched);
+    // The follower is twice as fast as the clients.
+    while matched + 2 < core.committed() {
+        write(&mut core, 1);
+        matched += 2;
+        acknowledge(&mut core, 3, matched);
+        assert_eq!(snapshot_index(&heartbeat_response(&mut core)), None);
+        assert!(core.log_range().0 <= matched + 1 && core.log_bytes() <= 240);
+    }
+    write_without_follower(&mut core, 100);
+    assert!(snapshot_index(&heartbeat_response(&mut core)).is_some());
+}
+
+#[test]
+fn entries_after_a_snapshot_are_released_if_the_follower_stops() {
+    let (mut core, index) = after_slow_snapshot();
+    write(&mut core, 500);
+    assert_eq!(core.needed_after(), index);
+    write(&mut core, 120);
+    assert!(core.needed_after() + 60 > core.committed());
+}
+
+#[test]
+fn heartbeat_responses_do_not_fill_the_link_with_probes() {
+    let mut core = leader(Config::new(1));
+    write_without_follower(&mut core, 5);
+    let mut probes = 0;
+    for _ in 0..10 {
+        for _ in 0..100 {
+            probes += usize::from(!sent_entries(&heartbeat_response(&mut core)).is_empty());
+        }
+        core.tick();
+    }
+    assert_eq!(probes, 2);
+}
+
+#[test]
+fn bytes_in_flight_to_a_lagging_follower_are_bounded() {
+    // Two entries per append, and ten appends in flight.
+    let mut core = leader(Config {
+        max_size_per_message: 48,
+        max_unpersisted_bytes: 960,
+        ..Config::new(1)
+    });
+    write_without_follower(&mut core, 200);
+    assert_eq!(sent_entries(&heartbeat_response(&mut core)), [12, 13]);
+    acknowledge(&mut core, 3, 13);
+    assert_eq!(sent_entries(&core.poll()), Vec::from_iter(14..=33));
+
+    // All of them are lost. An empty append finds that out.
+    write(&mut core, 5);
+    let out = heartbeat_response(&mut core);
+    let appends = of_kind(&out, MessageType::MsgApp);
+    assert_eq!((appends[0].index, appends[0].entries.len()), (33, 0));
+    let rejection = Message {
+        index: 33,
+        reject: true,
+        reject_hint: 13,
+        ..message(MessageType::MsgAppResp, 3, 3)
+    };
+    core.step(rejection).unwrap();
+    assert_eq!(sent_entries(&core.poll()), [14, 15]);
+}
