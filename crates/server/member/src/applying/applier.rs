@@ -263,7 +263,9 @@ impl Applier {
 
     /// Starts sending a snapshot to a member that lags too far to catch up from the log.
     fn send_snapshot(&self, message: Message) {
-        if self.machine.position_at(self.member.applied()).is_some() {
+        // The database may be ahead of the replayed log, whose next commit may need this receiver.
+        // Databases written before 3.5 record no term.
+        if self.machine.position().term != 0 {
             snapshot_sender::start(&self.member, message);
         } else {
             // A stopped node sends no snapshots, so it needs no report.
