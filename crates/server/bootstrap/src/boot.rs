@@ -12,6 +12,7 @@ use transport::Dialer;
 use wal::snap::Snapshotter;
 
 use super::files::Files;
+use super::wiped::LostVolume;
 use super::{DataDir, DeferredScan};
 
 /// The inputs of a bootstrap.
@@ -99,6 +100,8 @@ pub(super) enum Origin {
         members: Vec<membership::Member>,
         /// The oldest release that one of them may run.
         oldest_release: Version,
+        /// Set if the member has run before.
+        lost_volume: Option<LostVolume>,
     },
 }
 
@@ -135,8 +138,9 @@ impl Bootstrap<'_> {
             peers,
             snapshot_at: identity.snapshot_at,
             oldest_release: identity.oldest_release,
-            is_sole_voter: identity.is_sole_voter
-                || identity.start.conf_state.voters == [identity.member_id],
+            is_sole_voter: !identity.start.incomplete_log
+                && (identity.is_sole_voter
+                    || identity.start.conf_state.voters == [identity.member_id]),
             start: identity.start,
         })
     }

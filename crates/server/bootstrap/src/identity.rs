@@ -52,10 +52,17 @@ impl Files<'_> {
                 cluster_id,
                 members,
                 oldest_release,
-            } => Ok(Identity {
-                oldest_release: *oldest_release,
-                ..self.create_wal(*cluster_id, members, false, backend)?
-            }),
+                lost_volume,
+            } => {
+                // The marker precedes the WAL, which makes the next start an ordinary restart.
+                if lost_volume.is_some() {
+                    self.mark_lost_volume()?;
+                }
+                let mut identity = self.create_wal(*cluster_id, members, false, backend)?;
+                identity.oldest_release = *oldest_release;
+                identity.start.other_voter = lost_volume.and_then(|lost| lost.other_voter);
+                Ok(identity)
+            }
         }
     }
 
@@ -116,14 +123,20 @@ impl Files<'_> {
             "cluster-id" = %Hex(cluster_id),
             "starting local member"
         );
-        Ok(self.new_member(metadata, wal, start))
+        self.new_member(metadata, wal, start)
     }
 
     /// Returns the identity of a new member, whose membership is empty until it applies its first
     /// entries.
-    fn new_member(&self, metadata: Metadata, wal: wal::Wal, start: Start) -> Identity {
+    fn new_member(
+        &self,
+        metadata: Metadata,
+        wal: wal::Wal,
+        mut start: Start,
+    ) -> Result<Identity, StartError> {
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
-        Identity {
+        start.incomplete_log = self.must_catch_up(false)?;
+        Ok(Identity {
             member_id,
             cluster_id,
             wal,
@@ -132,7 +145,7 @@ impl Files<'_> {
             snapshot_at: None,
             is_sole_voter: false,
             oldest_release: self.release.cluster(),
-        }
+        })
     }
 
     /// Restarts from the data directory: the IDs come from the WAL, the members from the database.
@@ -146,7 +159,7 @@ impl Files<'_> {
             })?;
         if let Some(initial_members) = self.interrupted_bootstrap(&metadata, &recovered, backend)? {
             let start = write_initial_members(&mut wal, &initial_members)?;
-            return Ok(self.new_member(metadata, wal, start));
+            return self.new_member(metadata, wal, start);
         }
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
         let database = Membership::load(self.settings(member_id, cluster_id), backend)

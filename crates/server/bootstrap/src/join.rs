@@ -12,6 +12,7 @@ use transport::{PeerClient, PeerRuntime};
 
 use super::Bootstrap;
 use super::boot::Origin;
+use super::wiped::LostVolume;
 
 /// Per-member timeout for probes, which is short because most members may not be up yet.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -102,9 +103,7 @@ impl Bootstrap<'_> {
             .map_err(|e| failed(e.to_string()))?;
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
-        if let Some(own) = members.iter().find(|m| m.name == self.config.name) {
-            super::wiped::log_advice(own, &cluster.members);
-        }
+        let lost_volume = self.lost_volume(cluster.id, &members, cluster.members)?;
         let (name, own) = (&self.config.name, self.release()?);
         let (compatible, version) =
             self.query_peers(|client| check_compatibility(client, name, own, &members))?;
@@ -123,7 +122,32 @@ impl Bootstrap<'_> {
             cluster_id: cluster.id,
             members,
             oldest_release: oldest.unwrap_or(own).min(own).cluster(),
+            lost_volume,
         })
+    }
+
+    /// Checks whether this joining member has run before. Every peer is queried, because the one
+    /// that supplied `first_list` may lag.
+    fn lost_volume(
+        &self,
+        cluster_id: u64,
+        members: &[membership::Member],
+        first_list: Vec<membership::Member>,
+    ) -> Result<Option<LostVolume>, StartError> {
+        let Some(own) = members.iter().find(|m| m.name == self.config.name) else {
+            return Ok(None);
+        };
+        super::wiped::log_advice(own, &first_list);
+        let lists = self.query_peers(|client| async move {
+            let mut lists = vec![(None, first_list)];
+            for peer in members.iter().filter(|m| m.id != own.id) {
+                let response = client.get_members(&peer.peer_urls, PROBE_TIMEOUT, false);
+                let cluster = response.await.ok().filter(|it| it.id == cluster_id);
+                lists.extend(cluster.map(|cluster| (Some(peer.id), cluster.members)));
+            }
+            lists
+        })?;
+        Ok(LostVolume::detect(own.id, &lists))
     }
 }
 

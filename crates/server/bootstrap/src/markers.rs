@@ -17,7 +17,8 @@ pub enum Marker {
     Quarantined,
     /// Index of the last entry that a single member failed because of a corrupt record. No other member may apply it.
     FailedEntry,
-    /// The log may lack acknowledged entries, so the member does not vote. Empty.
+    /// The log may lack acknowledged entries, so the member does not vote. Holds a note if
+    /// the whole volume was lost.
     IncompleteLog,
     /// Index of a received database that was ahead of its snapshot, and so legitimately ahead of the log.
     SnapshotAhead,

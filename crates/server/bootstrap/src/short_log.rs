@@ -14,7 +14,17 @@ use super::files::Files;
 use super::page_scan::open_failed;
 use super::{Marker, checks};
 
+/// Content of [`Marker::IncompleteLog`] after the loss of a volume.
+const LOST_VOLUME: &[u8] = b"lost-volume\n";
+
 impl Files<'_> {
+    /// Records that the member has lost its whole log, and must not vote.
+    pub(super) fn mark_lost_volume(&self) -> Result<(), StartError> {
+        let fs = self.bootstrap.fs.as_ref();
+        let written = (self.dirs).write_marker(fs, Marker::IncompleteLog, LOST_VOLUME);
+        written.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))
+    }
+
     /// Decides whether the member may start although its log ends early, and records that it must
     /// not vote. Changes nothing if it fails.
     pub(super) fn accept_short_log(
@@ -34,6 +44,9 @@ impl Files<'_> {
             return Ok(());
         }
         tracing::warn!(%error, "the write-ahead log ends before the database");
+        if fs.exists(&self.dirs.marker(Marker::IncompleteLog)) {
+            return Ok(());
+        }
         let written = self.dirs.write_marker(fs, Marker::IncompleteLog, b"");
         written.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))
     }
@@ -53,9 +66,13 @@ impl Files<'_> {
     /// earlier one.
     pub(super) fn must_catch_up(&self, is_only_voter: bool) -> Result<bool, StartError> {
         let (fs, config) = (self.bootstrap.fs.as_ref(), self.bootstrap.config);
-        if !fs.exists(&self.dirs.marker(Marker::IncompleteLog)) {
+        let marker = self.dirs.read_marker(fs, Marker::IncompleteLog);
+        let marker = marker.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))?;
+        let Some(marker) = marker else {
             return Ok(false);
-        }
+        };
+        // A member that replays the cluster's history may be at a time when it was the only voter.
+        let is_only_voter = is_only_voter && marker != LOST_VOLUME;
         if !(is_only_voter || config.force_new_cluster || config.integrity_report_only) {
             return Ok(true);
         }

@@ -1,8 +1,32 @@
-//! Advice for a member that has lost its data directory. It must join under a new ID, because the
-//! others count on the votes and the entries of the old one.
+//! Startup of a member that has lost its data directory.
+//!
+//! The others count on the votes and the entries of its ID. If it joins under that ID, it therefore
+//! recovers like a member with a short log, and does not vote until it has caught up.
 
 use go_compat::{Hex, shell_word};
 use membership::Member;
+
+/// A joining member that the cluster knows as started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LostVolume {
+    /// The other voter, if it lists only itself and this member as voters.
+    pub other_voter: Option<u64>,
+}
+
+impl LostVolume {
+    /// Returns `Some` if any peer knows member `own` as started. `lists` has the member list of each
+    /// peer that responded, with the peer's ID if it is known.
+    pub fn detect(own: u64, lists: &[(Option<u64>, Vec<Member>)]) -> Option<Self> {
+        let mut listed = lists.iter().flat_map(|(_, members)| members);
+        let has_started = listed.any(|m| m.id == own && !m.client_urls.is_empty());
+        let other_voter = lists.iter().find_map(|(peer, members)| {
+            let voters = members.iter().filter(|m| !m.is_learner);
+            let voters: Vec<u64> = voters.map(|m| m.id).collect();
+            peer.filter(|peer| voters == [own, *peer] || voters == [*peer, own])
+        });
+        has_started.then_some(Self { other_voter })
+    }
+}
 
 /// Logs the commands that re-add the member that the flags describe, if `cluster` knows it as
 /// started. After a re-add or a restore, its ID is not the one that the flags give.

@@ -4,6 +4,7 @@ mod digests;
 mod hash_checks;
 mod leftovers;
 mod logs;
+mod lost_volume;
 mod records;
 
 use std::fmt::Debug;
