@@ -31,6 +31,14 @@ pub trait Lease {
         id: i64,
     ) -> impl Future<Output = Result<i64, Error>> + Send;
 
+    /// Renews, in one step, those leases that need no individual waiting. Returns the TTLs of a prefix
+    /// of `ids`. The caller must use [`Self::lease_renew`] for the rest, and where the TTL is 0.
+    fn lease_renew_batch(
+        &self,
+        caller: &Caller,
+        ids: &[i64],
+    ) -> impl Future<Output = Vec<i64>> + Send;
+
     /// Fast path of [`Self::lease_renew`] for a request that arrived at `at`. Returns the TTL in
     /// seconds, or `None` if the renewal needs a permission check, another member or any waiting,
     /// or if the member is stopping or quarantined.

@@ -29,6 +29,7 @@ mod options;
 mod output;
 mod pings;
 mod request;
+mod schedule;
 mod sender;
 mod serve;
 mod stream;
@@ -37,6 +38,7 @@ mod wake;
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::task::Context;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -78,6 +80,12 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
     /// until the waker of that poll is woken.
     fn is_idle(&self) -> bool {
         false
+    }
+
+    /// Lets the body continue work that must not wait for the client, while data that it has
+    /// already returned cannot be sent.
+    fn poll_ahead(&mut self, cx: &mut Context<'_>) {
+        let _ = cx;
     }
 
     /// Responds to request data without waking the request's reader. Appends at most `room` bytes

@@ -1,7 +1,6 @@
 //! Sending side of a connection: control frames, and responses subject to flow control and the
 //! output limit.
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -16,17 +15,18 @@ use crate::encoder::Encoder;
 use crate::frame::{MAX_PAYLOAD_BYTES, Reason, flag, kind};
 use crate::output::Output;
 use crate::request::CONNECTION_HEADERS;
+use crate::schedule::{Class, Schedule};
 use crate::stream::{AfterData, Phase, Sending, Stream};
 use crate::trace::Trace;
 use crate::{Content, ReceivedData, Service};
 
 /// The protocol's initial window size.
 const DEFAULT_WINDOW: i64 = 65_535;
-/// Response bodies are polled only while less than this is waiting to be written.
-const POLL_PAUSE_BYTES: usize = 128 * 1024;
+/// Response data is queued only while less than this is waiting to be written.
+const SEND_PAUSE_BYTES: usize = 128 * 1024;
 /// Reading pauses while more than this is waiting to be written, so that a client that does not
 /// read cannot create more work.
-const READ_PAUSE_BYTES: usize = 2 * POLL_PAUSE_BYTES;
+const READ_PAUSE_BYTES: usize = 2 * SEND_PAUSE_BYTES;
 /// Bytes that one stream sends before the next stream is served.
 const STREAM_QUANTUM_BYTES: usize = 64 * 1024;
 /// Maximum payload of a sent frame, even if the client accepts more.
@@ -46,10 +46,7 @@ pub(crate) struct Sender {
     pub responded: bool,
     pub probe: BandwidthProbe,
     max_payload: usize,
-    /// Streams that are waiting for space in the output buffer.
-    blocked_on_output: VecDeque<usize>,
-    /// Streams that are waiting for the connection window.
-    blocked_on_window: VecDeque<usize>,
+    schedule: Schedule,
     /// Buffer for an encoded header block, which may span several frames.
     scratch: Vec<u8>,
 }
@@ -65,8 +62,7 @@ impl Sender {
             responded: false,
             probe: BandwidthProbe::default(),
             max_payload: MAX_PAYLOAD_BYTES,
-            blocked_on_output: VecDeque::new(),
-            blocked_on_window: VecDeque::new(),
+            schedule: Schedule::default(),
             scratch: Vec::new(),
         }
     }
@@ -83,7 +79,12 @@ impl Sender {
 
     /// Returns whether a stream is waiting for space in the output buffer.
     pub fn is_blocked_on_output(&self) -> bool {
-        !self.blocked_on_output.is_empty()
+        !self.schedule.is_empty() && self.window > 0
+    }
+
+    /// Returns whether the output buffer and the connection window have room for data.
+    const fn has_room(&self) -> bool {
+        self.output.len() < SEND_PAUSE_BYTES && self.window > 0
     }
 
     /// Returns how many bytes a stream with this window balance may send now.
@@ -146,7 +147,7 @@ impl Sender {
         };
         let window = self.window_for(stream.send_balance);
         let has_unsent = !sending.rest.is_empty() || !matches!(sending.after_data, AfterData::More);
-        if has_unsent || window == 0 || self.output.len() >= POLL_PAUSE_BYTES {
+        if has_unsent || window == 0 || self.output.len() >= SEND_PAUSE_BYTES {
             return 0;
         }
         let room = window.min(self.max_payload);
@@ -162,37 +163,35 @@ impl Sender {
         consumed
     }
 
-    /// Returns the next blocked stream that can continue, if any.
-    pub fn next_waiting<S: Service>(&mut self, streams: &mut [Stream<S>]) -> Option<usize> {
-        if self.output.len() >= POLL_PAUSE_BYTES {
+    /// Returns the next waiting stream and the class of its turn, if there is room for its data.
+    pub fn next_waiting<S: Service>(
+        &mut self,
+        streams: &mut [Stream<S>],
+    ) -> Option<(usize, Class)> {
+        if !self.has_room() {
             return None;
         }
-        if let Some(slot) = self.blocked_on_output.pop_front() {
-            streams[slot].blocked_on_output = false;
-            return Some(slot);
-        }
-        if self.window <= 0 {
-            return None;
-        }
-        let slot = self.blocked_on_window.pop_front()?;
-        streams[slot].blocked_on_window = false;
-        Some(slot)
+        let (slot, class) = self.schedule.pop()?;
+        streams[slot].is_scheduled[class as usize] = false;
+        Some((slot, class))
     }
 
     /// Frees the wait queues. Call this only when no stream is open.
     pub fn release_slots(&mut self) {
-        self.blocked_on_output = VecDeque::new();
-        self.blocked_on_window = VecDeque::new();
+        self.schedule = Schedule::default();
     }
 
-    fn block_on_output<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) {
-        if !std::mem::replace(&mut stream.blocked_on_output, true) {
-            self.blocked_on_output.push_back(slot);
-        }
-    }
-
-    /// Advances a call as far as possible. Returns whether its response is complete.
-    pub fn advance<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) -> bool {
+    /// Advances a call as far as possible. Returns whether its response is complete. While other
+    /// streams wait, it sends data only if it has a `turn` for that data's class.
+    ///
+    /// The body is polled even without room, because the size of its next frame decides the class.
+    /// A stream therefore holds at most one frame that is not in the output buffer.
+    pub fn advance<S: Service>(
+        &mut self,
+        stream: &mut Stream<S>,
+        slot: usize,
+        turn: Option<Class>,
+    ) -> bool {
         let mut quantum = STREAM_QUANTUM_BYTES;
         let mut idle = false;
         loop {
@@ -210,18 +209,18 @@ impl Sender {
                     stream.phase = Phase::Sending(sending);
                 }
                 Phase::Sending(sending) if !sending.rest.is_empty() => {
-                    if self.output.len() >= POLL_PAUSE_BYTES || quantum == 0 {
-                        self.block_on_output(stream, slot);
-                        return false;
-                    }
+                    let class = Class::of(sending.burst);
                     let window = self.window_for(stream.send_balance);
-                    if window == 0 {
-                        let has_stream_window = self.initial_window + stream.send_balance > 0;
-                        if has_stream_window
-                            && !std::mem::replace(&mut stream.blocked_on_window, true)
+                    let is_next = self.schedule.is_empty() || turn == Some(class);
+                    if window == 0 || quantum == 0 || !is_next || !self.has_room() {
+                        // Without stream window, the next window update wakes the stream.
+                        if self.initial_window + stream.send_balance > 0
+                            && !std::mem::replace(&mut stream.is_scheduled[class as usize], true)
                         {
-                            self.blocked_on_window.push_back(slot);
+                            self.schedule.push(class, slot);
                         }
+                        let cx = &mut Context::from_waker(&stream.waker);
+                        sending.body.poll_ahead(cx);
                         return false;
                     }
                     let length = sending.rest.len().min(window).min(self.max_payload);
@@ -235,17 +234,17 @@ impl Sender {
                     self.output
                         .frame_with_payload(kind::DATA, flags, stream.id, chunk);
                     self.data_sent(length);
+                    self.schedule.sent(class, length);
                     if end {
                         return true;
                     }
                 }
                 Phase::Sending(sending) => match &sending.after_data {
-                    AfterData::More if idle => return false,
+                    AfterData::More if idle => {
+                        sending.burst = 0;
+                        return false;
+                    }
                     AfterData::More => {
-                        if self.output.len() >= POLL_PAUSE_BYTES {
-                            self.block_on_output(stream, slot);
-                            return false;
-                        }
                         if let Some(trailers) = sending.body.take_static_trailers() {
                             self.scratch.clear();
                             self.encoder.static_fields(trailers, &mut self.scratch);
@@ -254,6 +253,7 @@ impl Sender {
                         }
                         let cx = &mut Context::from_waker(&stream.waker);
                         let Poll::Ready(frame) = Pin::new(&mut sending.body).poll_frame(cx) else {
+                            sending.burst = 0;
                             return false;
                         };
                         idle = sending.body.is_idle();
@@ -294,6 +294,7 @@ impl Sender {
         (!end).then(|| Sending {
             body,
             rest: Bytes::new(),
+            burst: 0,
             after_data: AfterData::More,
         })
     }
@@ -338,6 +339,7 @@ fn store_frame<B>(
     };
     match frame.into_data() {
         Ok(data) => {
+            sending.burst = sending.burst.saturating_add(data.len());
             sending.rest = data;
             if sending.body.is_end_stream() {
                 sending.after_data = AfterData::End;

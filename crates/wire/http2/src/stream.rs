@@ -41,10 +41,8 @@ pub(crate) struct Stream<S: Service> {
     pub send_balance: i64,
     /// Whether this is a HEAD request.
     pub head_only: bool,
-    /// Whether the slot is queued for space in the output buffer. This outlives the call.
-    pub blocked_on_output: bool,
-    /// Whether the slot is queued for the connection window. This outlives the call.
-    pub blocked_on_window: bool,
+    /// Whether the slot waits for its turn, by [`crate::schedule::Class`]. This outlives the call.
+    pub is_scheduled: [bool; 2],
 }
 
 /// The initial state of a call, derived from its headers.
@@ -70,6 +68,8 @@ pub(crate) struct Sending<B> {
     pub body: B,
     /// Data taken from the body but not yet sent.
     pub rest: Bytes,
+    /// Bytes taken from the body since it last had nothing to send.
+    pub burst: usize,
     /// What follows `rest`.
     pub after_data: AfterData,
 }
@@ -100,8 +100,7 @@ impl<S: Service> Stream<S> {
             receive_window: 0,
             send_balance: 0,
             head_only: false,
-            blocked_on_output: false,
-            blocked_on_window: false,
+            is_scheduled: [false; 2],
         }
     }
 

@@ -110,9 +110,11 @@ struct Traffic {
     unread: VecDeque<u8>,
     written: Vec<u8>,
     writes: usize,
+    /// Bytes that the socket still accepts; `None` means no limit.
+    room: Option<usize>,
 }
 
-/// A socket that accepts every write immediately and never wakes its task.
+/// A socket that never wakes its task.
 struct Socket(Rc<RefCell<Traffic>>);
 
 impl AsyncRead for Socket {
@@ -138,6 +140,11 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut traffic = self.0.borrow_mut();
+        let bytes = &bytes[..bytes.len().min(traffic.room.unwrap_or(usize::MAX))];
+        if bytes.is_empty() {
+            return Poll::Pending;
+        }
+        traffic.room = traffic.room.map(|room| room - bytes.len());
         traffic.written.extend(bytes);
         traffic.writes += 1;
         Poll::Ready(Ok(bytes.len()))
@@ -236,6 +243,13 @@ impl Connection {
         count
     }
 
+    /// Lets the socket accept `bytes` more, and returns what was written.
+    fn transmit(&mut self, bytes: usize) -> Vec<u8> {
+        self.traffic.borrow_mut().room = Some(bytes);
+        self.poll_until_idle();
+        std::mem::take(&mut self.traffic.borrow_mut().written)
+    }
+
     fn poll_once(&mut self) -> PollCost {
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
@@ -324,4 +338,41 @@ fn applies_only_the_last_window_setting_of_a_read() {
     connection.send(&[windows(1), windows(8)].concat());
     connection.poll_until_idle();
     assert_eq!(connection.take_responses(), 1000);
+}
+
+/// Returns a connection whose socket is full, with 100 endless responses that have left their first
+/// bytes behind.
+fn congested() -> Connection {
+    let mut connection = Connection::with_windows(1 << 30);
+    (0..100).for_each(|_| _ = connection.open(ENDLESS));
+    connection.transmit(8 << 20);
+    connection
+}
+
+#[test]
+fn small_response_overtakes_waiting_bulk_responses() {
+    let mut connection = congested();
+    connection.send_echo();
+    connection.transmit(0);
+    let written = connection.transmit(160 << 10);
+    assert!(written.windows(8).any(|word| word == b"question"));
+}
+
+#[test]
+fn small_responses_do_not_starve_bulk_responses() {
+    let mut connection = congested();
+    for _ in 0..500 {
+        let stream = connection.open(ECHO);
+        connection.send(&frame(0, 1, stream, &[1; 8192]));
+    }
+    connection.transmit(256 << 10);
+    let written = connection.transmit(1 << 20);
+    let share = |byte: u8| {
+        written
+            .chunks(64)
+            .filter(|chunk| **chunk == [byte; 64])
+            .count()
+    };
+    let (small, bulk) = (share(1), share(7));
+    assert!(small > 2 * bulk && bulk > small / 10, "{small} {bulk}");
 }

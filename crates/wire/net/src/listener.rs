@@ -7,8 +7,14 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::net::{RecvFlags, recv};
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+
+/// Limit on the bytes that the kernel has accepted but not yet transmitted. By default it takes
+/// megabytes of bulk data, which a small response could not overtake. Bytes in flight do not count,
+/// so this does not limit the throughput.
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 /// A bound listening socket.
 #[derive(Debug)]
@@ -111,6 +117,8 @@ impl AsyncListener {
                 let (stream, _) = listener.accept().await?;
                 // If the client has already disconnected, serving the connection will detect it.
                 let _ = stream.set_nodelay(true);
+                // The connection also works on a kernel without this option.
+                let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
                 Ok(DetachedStream::Tcp(stream.into_std()?))
             }
             Self::Unix { listener, .. } => {

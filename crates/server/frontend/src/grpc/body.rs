@@ -98,6 +98,16 @@ impl ResponseBody {
         self
     }
 
+    /// Keeps the work of a stream of tiny messages running while the transport cannot send them.
+    /// Leases must not expire because their connection is congested.
+    pub(super) fn running_ahead(mut self) -> Self {
+        if let Kind::Stream(stream) = &mut self.0 {
+            stream.receiver.extend();
+            stream.runs_ahead = true;
+        }
+        self
+    }
+
     /// Creates a plain HTTP body that streams the bytes that `work` sends.
     pub(crate) fn text_stream<W>(work: impl FnOnce(Outbox) -> W) -> Self
     where
@@ -137,8 +147,11 @@ pub(super) trait InlineResponder: Send {
 
 /// The first part of a stream, which is cheaper to set up than the rest.
 pub(super) trait Prelude: Send {
-    /// Polls for the next message, or for the end of the prelude.
+    /// Polls for the prelude's only message, and then for its end.
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<PreludeStep>;
+
+    /// Polls for the end of a prelude whose message has been taken.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
     /// Returns the body for the rest of the stream.
     fn into_rest(self: Box<Self>) -> ResponseBody;
@@ -203,6 +216,8 @@ struct Stream {
     final_status: Status,
     /// Whether the work is pending and all of its messages have been taken.
     idle: bool,
+    /// See [`ResponseBody::running_ahead`].
+    runs_ahead: bool,
     responder: Option<Box<dyn InlineResponder>>,
 }
 
@@ -226,6 +241,7 @@ impl Stream {
             in_flight: InFlight::default(),
             final_status: Status::ok(""),
             idle: false,
+            runs_ahead: false,
             responder: None,
         }
     }
@@ -240,19 +256,26 @@ impl Stream {
                 self.idle = paused && self.receiver.is_empty();
                 return Poll::Ready(Ok(self.in_flight.track(message)));
             }
-            let Some(work) = &mut self.work else {
+            if self.work.is_none() {
                 return Poll::Ready(Err(self.final_status.clone()));
-            };
-            match work.as_mut().poll(cx) {
-                Poll::Ready(result) => {
-                    self.final_status = result.err().unwrap_or_else(|| Status::ok(""));
-                    self.work = None;
-                }
+            }
+            match self.poll_work(cx) {
+                Poll::Ready(()) => {}
                 // The work may have sent a message before it returned `Pending`.
                 Poll::Pending if self.receiver.is_empty() => return Poll::Pending,
                 Poll::Pending => paused = true,
             }
         }
+    }
+
+    /// Polls the work, unless it has finished.
+    fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(work) = &mut self.work {
+            let result = ready!(work.as_mut().poll(cx));
+            self.final_status = result.err().unwrap_or_else(|| Status::ok(""));
+            self.work = None;
+        }
+        Poll::Ready(())
     }
 }
 
@@ -357,6 +380,21 @@ impl http2::Content for ResponseBody {
             Kind::Stream(stream) => stream.idle,
             Kind::FeedStream(stream) => stream.feed.is_idle(),
             _ => false,
+        }
+    }
+
+    fn poll_ahead(&mut self, cx: &mut Context<'_>) {
+        if let Kind::Prelude(prelude) = &mut self.0
+            && prelude.poll_end(cx).is_ready()
+            && let Kind::Prelude(prelude) = std::mem::take(&mut self.0)
+        {
+            *self = prelude.into_rest();
+        }
+        if let Kind::Stream(stream) = &mut self.0
+            && stream.runs_ahead
+        {
+            // The next poll for a frame finds the result.
+            let _ = stream.poll_work(cx);
         }
     }
 

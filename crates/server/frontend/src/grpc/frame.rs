@@ -122,6 +122,13 @@ impl Messages {
         self.boundary.get_or_insert_default().clone()
     }
 
+    /// Clears that flag until the next read has to wait.
+    pub fn clear_boundary(&self) {
+        if let Some(BoundaryFlag(boundary)) = &self.boundary {
+            boundary.store(false, Ordering::Relaxed);
+        }
+    }
+
     /// Polls until a read would find bytes, an error or the end of the request. The bytes stay
     /// buffered for that read. Any source other than HTTP/2 counts as ready.
     pub fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<()> {

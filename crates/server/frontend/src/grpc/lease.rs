@@ -1,26 +1,23 @@
 //! The Lease service.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::Error;
 use api::etcdserverpb as pb;
 use http::Response;
 use http2::ReceivedData;
 use prost::Message as _;
 use service::Frontend;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::body::{InlineResponder, ResponseBody};
 use super::call::Call;
 use super::frame::{self, BoundaryFlag};
-use super::services::{ResponseSender, Services};
+use super::services::Services;
 use super::single_renewal::SingleRenewal;
 use super::stream::OpenStream;
 use super::tally::Tally;
 use super::trace;
-use super::wake_gated::WakeGated;
 
 impl<F: Frontend> Services<F> {
     pub(super) async fn lease_grant(
@@ -79,16 +76,6 @@ impl<F: Frontend> Services<F> {
         })
     }
 
-    /// Counts a stream failure, unless the client canceled the stream.
-    fn record_failure(&self, status: &Status) {
-        if status.code() != Code::Cancelled {
-            let failures = &self.metrics.server.stream_failures;
-            failures
-                .with_label_values(&["receive", "lease-keepalive"])
-                .inc();
-        }
-    }
-
     /// Serves a LeaseKeepAlive stream.
     pub(super) fn keep_alive_stream(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
         match self.open_stream(&call) {
@@ -110,41 +97,6 @@ impl<F: Frontend> Services<F> {
         tally.sent(sent);
         self.record_keep_alive(origin, at, received, sent);
     }
-
-    /// Sends one response per request, in order. An unknown lease yields TTL 0, not an error.
-    async fn lease_keep_alive(
-        self: Arc<Self>,
-        mut call: Call,
-        out: ResponseSender,
-    ) -> Result<(), Status> {
-        let (caller, origin) = (call.caller(), self.origin(&call));
-        let mut stopped = pin!(self.stop.cancelled());
-        let mut stopped = WakeGated::new(stopped.as_mut());
-        loop {
-            let next = tokio::select! {
-                biased;
-                () = &mut stopped => return Err(Error::Stopped.into()),
-                next = call.messages.next::<pb::LeaseKeepAliveRequest>() => {
-                    next.inspect_err(|status| self.record_failure(status))?
-                }
-            };
-            let Some((request, length)) = next else {
-                return Ok(());
-            };
-            out.tally.received(length);
-            // The header reflects the state before the renewal.
-            let header = Some(self.member.header());
-            let ttl = self.member.lease_renew(&caller, request.id).await?;
-            if ttl > 0 {
-                self.metrics.lease.renewed();
-            }
-            let id = request.id;
-            let sent = out
-                .send(&pb::LeaseKeepAliveResponse { header, id, ttl })
-                .await;
-            self.record_keep_alive(&origin, Instant::now(), length, sent);
-        }
-    }
 }
 
 impl<F: Frontend> OpenStream<F> {
@@ -159,7 +111,8 @@ impl<F: Frontend> OpenStream<F> {
             state: (0, 0),
         };
         let body = self.body(*call, Services::lease_keep_alive);
-        body.with_inline_responder(Box::new(renewals))
+        body.running_ahead()
+            .with_inline_responder(Box::new(renewals))
     }
 }
 

@@ -22,6 +22,7 @@ mod frame;
 mod health;
 mod in_flight;
 mod inspect;
+mod keep_alive;
 mod kv;
 mod lease;
 mod lock;

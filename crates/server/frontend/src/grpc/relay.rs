@@ -153,8 +153,13 @@ impl<R: Relay> RelayServer<R> {
             };
             tally.received(length);
             let is_list = self.relay.is_list(info.method, &request);
-            let _permit = if is_list { budget.admit().await } else { None };
-            let response = self.relay.unary(&info, request).await?;
+            let response = if is_list {
+                // Boxed, to keep the future of every call small.
+                let fetch = || Box::pin(self.relay.unary(&info, request.clone()));
+                budget.fetch(info.method == Method::Range, fetch).await?
+            } else {
+                self.relay.unary(&info, request).await?
+            };
             frame::check_sendable(response.len())?;
             tally.sent(response.len());
             let message = framed(&response);
@@ -175,7 +180,7 @@ impl<R: Relay> RelayServer<R> {
     ) -> http::Response<ResponseBody> {
         let tally = Arc::new(tally);
         let relay = Arc::clone(&self.relay);
-        let timeout = info.timeout;
+        let (method, timeout) = (info.method, info.timeout);
         let requests = Requests {
             messages,
             tally: Arc::clone(&tally),
@@ -192,7 +197,10 @@ impl<R: Relay> RelayServer<R> {
                 result
             }
         });
-        http::Response::new(body)
+        http::Response::new(match method {
+            Method::LeaseKeepAlive => body.running_ahead(),
+            _ => body,
+        })
     }
 }
 

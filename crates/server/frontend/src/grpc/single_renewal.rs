@@ -80,10 +80,14 @@ impl<F: Frontend> Prelude for SingleRenewal<F> {
         if let Some(response) = self.response.take() {
             return Poll::Ready(PreludeStep::Message(response));
         }
+        self.poll_end(cx).map(|()| PreludeStep::End)
+    }
+
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.call.messages.poll_input(cx).is_pending() {
             ready!(self.setup_timer.as_mut().poll(cx));
         }
-        Poll::Ready(PreludeStep::End)
+        Poll::Ready(())
     }
 
     fn into_rest(self: Box<Self>) -> ResponseBody {

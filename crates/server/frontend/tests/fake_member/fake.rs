@@ -356,6 +356,11 @@ impl Lease for Fake {
         }
     }
 
+    async fn lease_renew_batch(&self, _: &Caller, ids: &[i64]) -> Vec<i64> {
+        let renew = |id: &i64| if *id > 0 && id % 2 == 0 { id + 1 } else { 0 };
+        ids.iter().map(renew).collect()
+    }
+
     fn lease_renew_now(&self, id: i64, _: std::time::Instant) -> Option<i64> {
         (id > 0).then(|| id + 1)
     }

@@ -53,15 +53,7 @@ impl Lease for Member {
     }
 
     async fn lease_renew(&self, caller: &Caller, id: i64) -> Result<i64, api::Error> {
-        if self.auth.enabled() {
-            self.authorize(caller, Requirement::User).await?;
-            let info = self.identify(caller).await?;
-            let lessor = self.lessor();
-            let keys = |lease| lessor.keys(lease).into_iter().flatten();
-            self.auth
-                .permissions()
-                .check_lease_write((&info).into(), id, &keys)?;
-        }
+        self.authorize_renewals(caller, &[id]).await?;
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let renewed = match self.leader_urls() {
@@ -75,6 +67,16 @@ impl Lease for Member {
                 Some(ttl) => return Ok(ttl),
                 None => self.wait_before_lease_retry(deadline).await?,
             }
+        }
+    }
+
+    async fn lease_renew_batch(&self, caller: &Caller, ids: &[i64]) -> Vec<i64> {
+        if self.authorize_renewals(caller, ids).await.is_err() {
+            Vec::new()
+        } else if self.is_leader() {
+            self.renew_batch_locally(ids).await
+        } else {
+            self.forward_in_batch(ids).await
         }
     }
 
@@ -159,6 +161,23 @@ impl Lease for Member {
 }
 
 impl Member {
+    /// Fails unless the caller may renew all of these leases.
+    async fn authorize_renewals(&self, caller: &Caller, ids: &[i64]) -> Result<(), api::Error> {
+        if !self.auth.enabled() {
+            return Ok(());
+        }
+        self.authorize(caller, Requirement::User).await?;
+        let info = self.identify(caller).await?;
+        for id in ids {
+            let lessor = self.lessor();
+            let keys = |lease| lessor.keys(lease).into_iter().flatten();
+            self.auth
+                .permissions()
+                .check_lease_write((&info).into(), *id, &keys)?;
+        }
+        Ok(())
+    }
+
     /// Renews a lease in the local lessor. Returns the TTL, 0 if the lease does not exist, or
     /// `None` if the caller must retry.
     async fn renew_locally(&self, id: i64) -> Result<Option<i64>, api::Error> {
@@ -204,7 +223,7 @@ impl Member {
 
     /// Forwards a renewal to the leader. Returns `None` if the caller must retry.
     async fn renew_at_leader(&self, urls: &[String], id: i64) -> Option<i64> {
-        if let Some(ttl) = self.renew_in_batch(id).await {
+        if let Some(&ttl @ 1..) = self.forward_in_batch(&[id]).await.first() {
             return Some(ttl);
         }
         if self.leader_urls().as_deref() != Some(urls) {

@@ -1,6 +1,6 @@
 //! Batched forwarding of lease renewals to the leader.
 //!
-//! etcd's protocol needs one HTTP request for each renewal. A follower instead keeps one request in
+//! etcd's protocol needs one HTTP request for each renewal. A follower instead keeps one batch in
 //! flight, and sends the renewals that arrive meanwhile together in the next. The leader renews only
 //! the leases that need no waiting, so that no lease delays another. Every other outcome, including
 //! a leader without this route, leaves the renewal to etcd's protocol.
@@ -9,14 +9,17 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join_all;
 use lease::Renewal;
 
 use crate::Member;
 use crate::propose::waiter::{Slot, WakeBatch};
 
-/// Maximum number of renewals in a batch, and of those that wait for the next one.
+/// Maximum number of renewals in one request.
 const MAX_BATCH_RENEWALS: usize = 4096;
-/// How long renewals are forwarded one by one after a batch has failed.
+/// Maximum number of renewals that wait to be sent.
+const MAX_WAITING_RENEWALS: usize = 16 * MAX_BATCH_RENEWALS;
+/// How long renewals are forwarded one by one to a leader after a batch has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state that a member's renewals share.
@@ -32,20 +35,27 @@ pub(crate) struct Renewals {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Batch,
-    /// When a batch last failed.
-    failed_at: Option<Instant>,
+    /// The leader for which a batch last failed, and when.
+    failed: Option<(u64, Instant)>,
 }
 
-/// Lease IDs, and the callers that wait for their TTLs.
+/// Renewals that are sent together.
 #[derive(Debug, Default)]
-struct Batch(Vec<(i64, Arc<Slot<Option<i64>>>)>);
+struct Batch {
+    ids: Vec<i64>,
+    /// The callers that wait for TTLs, each with the number of its IDs.
+    callers: Vec<(usize, Arc<Slot<Vec<i64>>>)>,
+}
 
 impl Batch {
-    /// Completes the renewals. Those without a positive TTL did not take place.
-    fn complete(&mut self, ttls: &[i64]) {
+    /// Completes the renewals, with the TTLs of a prefix of the IDs.
+    fn complete(&mut self, mut ttls: &[i64]) {
         let mut wakes = WakeBatch::default();
-        for (i, (_, slot)) in self.0.drain(..).enumerate() {
-            slot.complete(ttls.get(i).copied().filter(|ttl| *ttl > 0), &mut wakes);
+        self.ids.clear();
+        for (count, slot) in self.callers.drain(..) {
+            let (own, rest) = ttls.split_at(count.min(ttls.len()));
+            slot.complete(own.to_vec(), &mut wakes);
+            ttls = rest;
         }
     }
 }
@@ -64,21 +74,24 @@ impl Renewals {
 }
 
 impl Member {
-    /// Renews a lease at the leader as part of a batch. Returns `None` if the caller must forward the
-    /// renewal on its own.
-    pub(crate) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
+    /// Renews leases at the leader as part of a batch. Returns the TTLs of a prefix of `ids`. The
+    /// caller must forward the rest on its own, and those whose TTL is 0.
+    pub(crate) async fn forward_in_batch(&self, ids: &[i64]) -> Vec<i64> {
         let renewed = {
             let mut queue = self.renewals.queue();
-            let is_paused = |failed_at| self.runtime.since(failed_at) < RETRY_INTERVAL;
-            let is_full = queue.waiting.0.len() >= MAX_BATCH_RENEWALS;
-            if is_full || queue.failed_at.is_some_and(is_paused) || self.is_stopping() {
-                return None;
+            let is_paused = |(leader, at)| {
+                leader == self.node.leader() && self.runtime.since(at) < RETRY_INTERVAL
+            };
+            let is_full = queue.waiting.ids.len() + ids.len() > MAX_WAITING_RENEWALS;
+            if is_full || queue.failed.is_some_and(is_paused) || self.is_stopping() {
+                return Vec::new();
             }
-            if queue.waiting.0.is_empty() {
+            if queue.waiting.callers.is_empty() {
                 self.renewals.queued.notify_one();
             }
             let (slot, renewed) = Slot::new();
-            queue.waiting.0.push((id, slot));
+            queue.waiting.ids.extend(ids);
+            queue.waiting.callers.push((ids.len(), slot));
             renewed
         };
         renewed.await
@@ -95,33 +108,42 @@ impl Member {
 
     async fn send_renewals(&self) {
         let mut batch = std::mem::take(&mut self.renewals.queue().waiting);
-        let Some(urls) = self.leader_urls().filter(|_| !batch.0.is_empty()) else {
+        let leader = self.node.leader();
+        let Some(urls) = self.leader_urls().filter(|_| !batch.ids.is_empty()) else {
             return;
         };
-        let ids: Vec<i64> = batch.0.iter().map(|(id, _)| *id).collect();
-        // Short, because all renewals of this member wait for it, and a lease can expire soon.
-        let timeout = self.limits.election_timeout / 4;
-        let forwarded = self.network.renew_leases(&urls, &ids, timeout);
-        match self.runtime.timeout(timeout, forwarded).await {
-            Some(Ok(ttls)) => batch.complete(&ttls),
-            Some(Err(_)) | None => {
-                let mut queue = self.renewals.queue();
-                queue.failed_at = Some(self.runtime.now());
-                queue.waiting.complete(&[]);
-            }
+        // All renewals of this member wait for the batch, and a lease can expire soon. On the other
+        // hand, a new connection and the leader's confirmation take up to six round trips.
+        let timeout = self.limits.election_timeout;
+        let requests = batch.ids.chunks(MAX_BATCH_RENEWALS);
+        let requests = requests.map(|ids| self.network.renew_leases(&urls, ids, timeout));
+        let responses = self.runtime.timeout(timeout, try_join_all(requests)).await;
+        if let Some(Ok(ttls)) = responses {
+            batch.complete(&ttls.concat());
+        } else {
+            let mut queue = self.renewals.queue();
+            queue.failed = Some((leader, self.runtime.now()));
+            queue.waiting.complete(&[]);
         }
     }
 
-    /// Renews leases for a peer that considers this member the leader. Returns a TTL for each, or 0
-    /// if it was not renewed.
+    /// Renews leases for a peer that considers this member the leader.
     pub(crate) async fn renew_batch_for_peer(&self, ids: &[i64]) -> Vec<i64> {
-        // etcd's failpoints delay single renewals.
-        let may_sleep = failpoint::may_sleep!(beforeServeHTTPLeaseRenew)
-            || failpoint::may_sleep!(beforeCheckpointInLeaseRenew);
-        if may_sleep || !self.confirm_leadership_for_renewal().await {
+        if failpoint::may_sleep!(beforeServeHTTPLeaseRenew) {
             return vec![0; ids.len()];
         }
         failpoint::pass!(beforeServeHTTPLeaseRenew);
+        self.renew_batch_locally(ids).await
+    }
+
+    /// Renews leases with one confirmation that this member is the leader. Returns a TTL for each, or
+    /// 0 if it was not renewed.
+    pub(crate) async fn renew_batch_locally(&self, ids: &[i64]) -> Vec<i64> {
+        // etcd's failpoints delay single renewals.
+        let may_sleep = failpoint::may_sleep!(beforeCheckpointInLeaseRenew);
+        if may_sleep || !self.confirm_leadership_for_renewal().await {
+            return vec![0; ids.len()];
+        }
         failpoint::pass!(beforeCheckpointInLeaseRenew);
         let (mut lessor, now) = (self.lessor(), self.now());
         let renew = |id: &i64| match lessor.renew(*id, now) {

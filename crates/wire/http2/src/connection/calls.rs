@@ -8,6 +8,7 @@ use hashbrown::HashMap;
 use super::{BYTES_PER_POLL, Connection, MAX_IDLE_SLOTS};
 use crate::body::{Body, Inbox};
 use crate::frame::Reason;
+use crate::schedule::Class;
 use crate::stream::Phase;
 use crate::{Call, Service};
 
@@ -70,7 +71,7 @@ impl<S: Service> Connection<S> {
         while let Some((slot, id)) = self.unstarted.pop_front() {
             if self.streams[slot].id == id {
                 self.start_call(slot);
-                self.poll_stream(slot, budget);
+                self.poll_stream(slot, None, budget);
             }
             if *budget == 0 {
                 return true;
@@ -83,14 +84,14 @@ impl<S: Service> Connection<S> {
             // Ignore a late wake-up for a slot that no longer exists.
             if let Some(stream) = self.streams.get(slot) {
                 stream.signal.reset();
-                self.poll_stream(slot, budget);
+                self.poll_stream(slot, None, budget);
             }
             if *budget == 0 {
                 return true;
             }
         }
-        while let Some(slot) = self.sender.next_waiting(&mut self.streams) {
-            self.poll_stream(slot, budget);
+        while let Some((slot, class)) = self.sender.next_waiting(&mut self.streams) {
+            self.poll_stream(slot, Some(class), budget);
             if *budget == 0 {
                 return true;
             }
@@ -110,7 +111,7 @@ impl<S: Service> Connection<S> {
         while let Some(slot) = self.woken.pop() {
             if let Some(stream) = self.streams.get(slot) {
                 stream.signal.reset();
-                self.advance(slot);
+                self.advance(slot, None);
             }
         }
         self.release_idle_slots();
@@ -118,9 +119,9 @@ impl<S: Service> Connection<S> {
     }
 
     /// Advances a call and charges it to `budget`. Large response chunks are charged by size.
-    pub(super) fn poll_stream(&mut self, slot: usize, budget: &mut usize) {
+    fn poll_stream(&mut self, slot: usize, turn: Option<Class>, budget: &mut usize) {
         let before = self.sender.output.len();
-        self.advance(slot);
+        self.advance(slot, turn);
         let sent = self.sender.output.len() - before;
         *budget = budget.saturating_sub(1 + sent / BYTES_PER_POLL);
     }
@@ -166,12 +167,12 @@ impl<S: Service> Connection<S> {
         self.consume(slot, consumed);
     }
 
-    pub(super) fn advance(&mut self, slot: usize) {
+    fn advance(&mut self, slot: usize, turn: Option<Class>) {
         let stream = &mut self.streams[slot];
         if stream.id == 0 {
             return;
         }
-        let done = self.sender.advance(stream, slot);
+        let done = self.sender.advance(stream, slot, turn);
         self.collect_consumed(slot);
         if done {
             let stream = &self.streams[slot];

@@ -1,11 +1,16 @@
-//! A follower forwards concurrent lease renewals, in batches to a Stele leader and one by one to etcd.
+//! Lease renewals: batches on one stream, congested connections, and forwarding to a Stele or an etcd
+//! leader.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
-use api::etcdserverpb::LeaseKeepAliveRequest;
+use api::etcdserverpb::{LeaseKeepAliveRequest, RangeRequest};
 use client::{Client, Config};
+use prost::Message as _;
 use testkit::grpc::Clients;
-use testkit::{Cluster, Version, interop, need, own};
+use testkit::inject::links::Impairment;
+use testkit::raw::{self, RawConnection, kind};
+use testkit::{Cluster, Server, Version, interop, need, own, scrape, wait};
 
 const LEASES: i64 = 60;
 
@@ -36,6 +41,25 @@ async fn each_renewal_gets_its_own_ttl(leader: &Path) {
         });
     }
     renewals.join_all().await;
+    renew_on_one_stream(&follower, 10 * LEASES).await;
+}
+
+/// Sends `count` renewals without waiting, and checks that the responses are in order.
+async fn renew_on_one_stream(client: &Client, count: i64) {
+    let ids = (0..count).map(|number| 1 + number % LEASES);
+    let (requests, mut responses) = client.lease_keep_alive_stream().await.unwrap().split();
+    let send = async {
+        for id in ids.clone() {
+            requests.send(&LeaseKeepAliveRequest { id }).await.unwrap();
+        }
+    };
+    let receive = async {
+        for id in ids.clone() {
+            let response = responses.message().await.unwrap().unwrap();
+            assert_eq!((response.id, response.ttl), (id, ttl(id)));
+        }
+    };
+    tokio::join!(send, receive);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,4 +70,113 @@ async fn renewals_reach_a_stele_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_reach_an_etcd_leader() {
     each_renewal_gets_its_own_ttl(&need!(interop::etcd(Version::V37))).await;
+}
+
+/// One at a time, these renewals would take more than ten minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_of_one_stream_share_round_trips() {
+    let binaries = [own::etcd(), own::etcd()];
+    let cluster = Cluster::start_linked(&binaries, &["--election-timeout=3000"]).await;
+    let mut clients = Clients::new(&cluster.servers[cluster.leader().await].url());
+    clients.grant(1, 1000).await.unwrap();
+    cluster.links().set_impairment(Impairment {
+        max_delay: Duration::from_millis(100),
+        break_one_in: 0,
+    });
+    for server in &cluster.servers {
+        let mut connection = Unread::open(&server.endpoint()).await;
+        let before = renewed(server);
+        connection.renew(1, 4000).await;
+        wait_for_renewals(server, before + 4000).await;
+    }
+}
+
+/// An HTTP/2 connection with large windows that never reads.
+struct Unread {
+    connection: RawConnection,
+    next_stream: u32,
+}
+
+impl Unread {
+    const KEEP_ALIVE_STREAM: u32 = 1;
+
+    async fn open(endpoint: &str) -> Self {
+        let mut this = Self {
+            connection: RawConnection::http2(endpoint).await.unwrap(),
+            next_stream: Self::KEEP_ALIVE_STREAM,
+        };
+        this.frame(kind::SETTINGS, 0, 0, &[0, 4, 64, 0, 0, 0]).await;
+        this.frame(kind::WINDOW_UPDATE, 0, 0, &[32, 0, 0, 0]).await;
+        this.call("Lease/LeaseKeepAlive").await;
+        this
+    }
+
+    async fn frame(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        let frame = raw::frame(kind, flags, stream, payload);
+        self.connection.send(&frame).await.unwrap();
+    }
+
+    async fn call(&mut self, method: &str) -> u32 {
+        let block = raw::call_headers(&format!("/etcdserverpb.{method}"), &[]);
+        let stream = self.next_stream;
+        self.next_stream += 2;
+        self.frame(kind::HEADERS, raw::END_HEADERS, stream, &block)
+            .await;
+        stream
+    }
+
+    async fn list(&mut self) {
+        let request = RangeRequest {
+            key: "big/".into(),
+            range_end: "big0".into(),
+            ..RangeRequest::default()
+        };
+        let stream = self.call("KV/Range").await;
+        let message = raw::call::message(0, &request.encode_to_vec());
+        self.frame(kind::DATA, raw::END_STREAM, stream, &message)
+            .await;
+    }
+
+    async fn renew(&mut self, id: i64, count: usize) {
+        let message = raw::call::message(0, &LeaseKeepAliveRequest { id }.encode_to_vec());
+        for _ in 0..count {
+            self.frame(kind::DATA, 0, Self::KEEP_ALIVE_STREAM, &message)
+                .await;
+        }
+    }
+}
+
+/// Returns how many renewals of its clients a member has served.
+fn renewed(server: &Server) -> u64 {
+    let metrics = scrape::scrape(&server.endpoint());
+    let family = metrics.get("etcd_debugging_lease_renewed_total");
+    family.map_or(0.0, |family| family.samples.values().sum()) as u64
+}
+
+async fn wait_for_renewals(server: &Server, count: u64) {
+    let start = Instant::now();
+    while renewed(server) < count {
+        assert!(start.elapsed() < wait::TIMEOUT, "{}", renewed(server));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_are_renewed_while_lists_fill_their_connection() {
+    let server = Server::builder(own::etcd()).start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    clients.grant(1, 1000).await.unwrap();
+    let value = "x".repeat(1 << 20);
+    for number in 0..4 {
+        clients.put(&format!("big/{number}"), &value).await.unwrap();
+    }
+    let mut connection = Unread::open(&server.endpoint()).await;
+    for _ in 0..6 {
+        connection.list().await;
+    }
+    // The socket is full long before the last round.
+    for round in 1..=20 {
+        connection.renew(1, 50).await;
+        wait_for_renewals(&server, round * 50).await;
+    }
 }

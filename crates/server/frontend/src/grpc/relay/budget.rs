@@ -6,7 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Semaphore, watch};
+use tonic::Status;
+
+use super::LARGE_MESSAGE_BYTES;
 
 /// Lists of one connection that are fetched concurrently. Their size is not known until they have arrived.
 const MAX_CONCURRENT_LISTS: usize = 8;
@@ -17,6 +20,8 @@ const MAX_UNSENT_BYTES: usize = 64 << 20;
 #[derive(Debug)]
 pub struct ListBudget {
     fetching: Semaphore,
+    /// Held by the first list that waits for the client to read.
+    waiting: Semaphore,
     unsent_bytes: watch::Sender<usize>,
 }
 
@@ -24,19 +29,50 @@ impl Default for ListBudget {
     fn default() -> Self {
         Self {
             fetching: Semaphore::new(MAX_CONCURRENT_LISTS),
+            waiting: Semaphore::new(1),
             unsent_bytes: watch::Sender::new(0),
         }
     }
 }
 
 impl ListBudget {
-    /// Waits until another list may be fetched.
-    pub(super) async fn admit(&self) -> Option<SemaphorePermit<'_>> {
-        // Neither fails: the semaphore is never closed, and `self` owns the sender.
-        let permit = self.fetching.acquire().await.ok();
-        let mut unsent = self.unsent_bytes.subscribe();
-        let _ = unsent.wait_for(|bytes| *bytes < MAX_UNSENT_BYTES).await;
-        permit
+    /// Runs `fetch` for a request that may return a list, once the connection has room for it.
+    ///
+    /// Most such requests return few keys, and must not wait for the client to read earlier lists. If
+    /// the request `is_repeatable`, it is therefore tried first, and only a large response is dropped.
+    pub(super) async fn fetch<F: Future<Output = Result<Bytes, Status>>>(
+        &self,
+        is_repeatable: bool,
+        fetch: impl Fn() -> F,
+    ) -> Result<Bytes, Status> {
+        // No acquisition fails, because the semaphores are never closed.
+        let permit = self.fetching.acquire().await;
+        if self.has_room() {
+            return fetch().await;
+        }
+        if is_repeatable {
+            let response = fetch().await?;
+            if response.len() <= LARGE_MESSAGE_BYTES || self.has_room() {
+                return Ok(response);
+            }
+        }
+        drop(permit);
+        let first = self.waiting.acquire().await;
+        let _permit = loop {
+            let mut unsent = self.unsent_bytes.subscribe();
+            // This cannot fail, because `self` owns the sender.
+            let _ = unsent.wait_for(|bytes| *bytes < MAX_UNSENT_BYTES).await;
+            let permit = self.fetching.acquire().await;
+            if self.has_room() {
+                break permit;
+            }
+        };
+        drop(first);
+        fetch().await
+    }
+
+    fn has_room(&self) -> bool {
+        *self.unsent_bytes.borrow() < MAX_UNSENT_BYTES
     }
 
     /// Counts a response until the transport drops it.

@@ -134,7 +134,7 @@ async fn unread_streams_do_not_block_other_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unread_lists_take_bounded_memory() {
+async fn unread_lists_take_bounded_memory_and_do_not_block_small_reads() {
     const REQUESTED: u32 = 60;
     let (_server, proxy) = start(&[], &[]);
     let mut clients = proxy.clients();
@@ -173,6 +173,23 @@ async fn unread_lists_take_bounded_memory() {
         held += 1;
     }
     assert!((8..=16).contains(&held), "the proxy holds {held} lists");
+    let empty = pb::RangeRequest {
+        range_end: "big0".into(),
+        ..list.clone()
+    };
+    let (stream, request) = (2 * REQUESTED + 1, empty.encode_to_vec());
+    let path = "/etcdserverpb.KV/Range";
+    stalled
+        .call(stream, path, Some(&request), true)
+        .await
+        .unwrap();
+    loop {
+        match stalled.next_of(kind::HEADERS, wait::TIMEOUT).await {
+            Received::Frame(frame) if frame.stream == stream => break,
+            Received::Frame(_) => {}
+            _ => panic!("the small read waits for the lists"),
+        }
+    }
     let response = timeout(wait::TIMEOUT, clients.kv.range(list))
         .await
         .unwrap();

@@ -1,0 +1,180 @@
+//! The slow path of a LeaseKeepAlive stream.
+//!
+//! A renewal may take several round trips between members, and a stream may carry thousands of
+//! leases. All requests that have arrived are therefore renewed as one batch.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use futures_util::{FutureExt as _, StreamExt as _};
+use service::{Caller, Frontend};
+use threads::Charge;
+use tonic::{Code, Status};
+
+use super::call::Call;
+use super::frame::Messages;
+use super::services::{ResponseSender, Services};
+use super::wake_gated::WakeGated;
+
+/// Maximum number of requests in a batch.
+const MAX_BATCH_REQUESTS: usize = 4096;
+/// Maximum number of a batch's leases that are renewed individually at a time. A follower of an etcd
+/// leader needs a connection for each.
+const MAX_CONCURRENT_RENEWALS: usize = 32;
+/// Memory that a batch uses for each request, and for each individual renewal.
+const BYTES_PER_REQUEST: usize = 64;
+const BYTES_PER_RENEWAL: usize = 2048;
+/// Memory of all batches of a server above which streams renew one lease at a time.
+const MAX_SERVER_BYTES: usize = 32 << 20;
+
+/// Requests that are renewed together.
+#[derive(Default)]
+struct Batch {
+    /// The lease ID and the wire length of each request.
+    requests: Vec<(i64, usize)>,
+    /// How the stream ends after these requests, if it does.
+    end: Option<Result<(), Status>>,
+    charge: Charge<Self>,
+}
+
+impl Batch {
+    /// Waits for a request, and adds those that have arrived with it.
+    async fn read(&mut self, messages: &mut Messages) {
+        let mut next = Some(messages.next::<pb::LeaseKeepAliveRequest>().await);
+        while let Some(message) = next {
+            match message {
+                Ok(Some((request, length))) => self.requests.push((request.id, length)),
+                end => self.end = Some(end.map(drop)),
+            }
+            let has_room = self.requests.len() < MAX_BATCH_REQUESTS
+                && Charge::<Self>::total() <= MAX_SERVER_BYTES;
+            if self.end.is_some() || !has_room {
+                break;
+            }
+            next = messages.next().now_or_never();
+        }
+        // An inline response would overtake those of this batch.
+        messages.clear_boundary();
+        let count = self.requests.len();
+        if count > 1 {
+            let renewals = count.min(MAX_CONCURRENT_RENEWALS);
+            self.charge
+                .set(count * BYTES_PER_REQUEST + renewals * BYTES_PER_RENEWAL);
+        }
+    }
+
+    /// Empties the batch. Only a single request's memory is kept for the next one.
+    fn clear(&mut self) {
+        if self.requests.len() > 1 {
+            self.requests = Vec::new();
+            self.charge.set(0);
+        }
+        self.requests.clear();
+    }
+}
+
+/// Sends the responses of one stream.
+struct Responder<'a, F> {
+    services: &'a Services<F>,
+    caller: Caller,
+    origin: watch::Origin,
+    out: ResponseSender,
+}
+
+impl<F: Frontend> Services<F> {
+    /// Sends one response per request, in order. An unknown lease yields TTL 0, not an error.
+    pub(super) async fn lease_keep_alive(
+        self: Arc<Self>,
+        mut call: Call,
+        out: ResponseSender,
+    ) -> Result<(), Status> {
+        let responder = Responder {
+            services: &self,
+            caller: call.caller(),
+            origin: self.origin(&call),
+            out,
+        };
+        let mut stopped = pin!(self.stop.cancelled());
+        let mut stopped = WakeGated::new(stopped.as_mut());
+        let mut batch = Batch::default();
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut stopped => return Err(Error::Stopped.into()),
+                () = batch.read(&mut call.messages) => {}
+            }
+            match batch.requests[..] {
+                [] => {}
+                [request] => responder.renew_one(request).await?,
+                // Boxed, to keep the future of every stream small.
+                _ => Box::pin(responder.renew_all(&batch.requests)).await?,
+            }
+            if let Some(end) = batch.end.take() {
+                return end.inspect_err(|status| self.record_failure(status));
+            }
+            batch.clear();
+        }
+    }
+
+    /// Counts a stream failure, unless the client canceled the stream.
+    fn record_failure(&self, status: &Status) {
+        if status.code() != Code::Cancelled {
+            let failures = &self.metrics.server.stream_failures;
+            failures
+                .with_label_values(&["receive", "lease-keepalive"])
+                .inc();
+        }
+    }
+}
+
+impl<F: Frontend> Responder<'_, F> {
+    async fn renew_one(&self, request: (i64, usize)) -> Result<(), Status> {
+        let member = &self.services.member;
+        // The header reflects the state before the renewal.
+        let header = member.header();
+        let ttl = member.lease_renew(&self.caller, request.0).await;
+        self.respond(header, request, ttl).await
+    }
+
+    async fn renew_all(&self, requests: &[(i64, usize)]) -> Result<(), Status> {
+        let member = &self.services.member;
+        let header = member.header();
+        let ids: Vec<i64> = requests.iter().map(|(id, _)| *id).collect();
+        let mut ttls = member.lease_renew_batch(&self.caller, &ids).await;
+        ttls.resize(ids.len(), 0);
+        let is_left = |(id, ttl): (i64, &i64)| (*ttl <= 0).then_some(id);
+        let left: Vec<i64> = ids.into_iter().zip(&ttls).filter_map(is_left).collect();
+        let mut individual = futures_util::stream::iter(left)
+            .map(|id| member.lease_renew(&self.caller, id))
+            .buffered(MAX_CONCURRENT_RENEWALS);
+        for (request, ttl) in requests.iter().zip(ttls) {
+            let ttl = match ttl {
+                1.. => Ok(ttl),
+                _ => individual.next().await.unwrap_or(Err(Error::Stopped)),
+            };
+            self.respond(header, *request, ttl).await?;
+        }
+        Ok(())
+    }
+
+    async fn respond(
+        &self,
+        header: pb::ResponseHeader,
+        (id, length): (i64, usize),
+        ttl: Result<i64, Error>,
+    ) -> Result<(), Status> {
+        self.out.tally.received(length);
+        let (header, ttl) = (Some(header), ttl?);
+        if ttl > 0 {
+            self.services.metrics.lease.renewed();
+        }
+        let response = pb::LeaseKeepAliveResponse { header, id, ttl };
+        let sent = self.out.send(&response).await;
+        self.services
+            .record_keep_alive(&self.origin, Instant::now(), length, sent);
+        Ok(())
+    }
+}
