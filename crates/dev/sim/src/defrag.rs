@@ -1,12 +1,19 @@
 //! Checks of automatic defragmentation: one member at a time, the leader last, and only when all
-//! voters have caught up. The checks use the true state of the processes, not their reports.
+//! voters have caught up and no reader has the file open. The checks use the true state of the processes, not their reports.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use member::Turn;
+use member::{Runtime as _, Turn};
 use service::State as _;
 
 use crate::world::World;
+
+/// One in this many claims coincides with the start of a snapshot download.
+const CLAIMS_PER_DOWNLOAD: u64 = 5;
+/// How long such a download takes.
+const DOWNLOAD_TIME: Duration = Duration::from_millis(600);
 
 /// The flags for automatic defragmentation, and what has been observed of it.
 #[derive(Debug, Default)]
@@ -67,6 +74,9 @@ impl World {
             self.defrags.count += 1;
             let claim = self.new_claim(member);
             self.defrags.claims.insert(member, claim);
+            if turn == Turn::Claimed && self.defrags.count.is_multiple_of(CLAIMS_PER_DOWNLOAD) {
+                self.download_snapshot(member);
+            }
         }
         if turn == Turn::Held
             && let Some(claim) = self.defrags.claims.get_mut(&member)
@@ -80,6 +90,30 @@ impl World {
                 self.oracle.report_violation(violation);
             }
         }
+    }
+
+    /// Holds an image of a member's database for a while, and checks that the file is not rewritten
+    /// meanwhile.
+    fn download_snapshot(&self, member: usize) {
+        let host = &self.hosts[member];
+        let Some(process) = &host.process else {
+            return;
+        };
+        // This fails only after a disk fault.
+        let Ok(image) = process.member.store().backend().snapshot() else {
+            return;
+        };
+        let (oracle, metrics) = (Arc::clone(&self.oracle), Arc::clone(&host.metrics));
+        let rewrites = metrics.own.auto_defrags.get();
+        let download = process.executor.handle.sleep(DOWNLOAD_TIME);
+        process.request(|_| async move {
+            download.await;
+            if metrics.own.auto_defrags.get() > rewrites {
+                oracle.report_violation(format!("member {member} defragments during a download"));
+            }
+            drop(image);
+            None
+        });
     }
 
     fn leader_term(&self, member: usize) -> Option<u64> {

@@ -10,7 +10,7 @@
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::defrag_tracker::DefragTracker;
 use crate::shared::{BackendState, Store};
@@ -41,9 +41,25 @@ pub(crate) const TEMP_FILE_PREFIX: &str = "db.tmp.";
 /// to abort.
 pub(crate) type ProgressCallback<'s> = &'s dyn Fn(u64) -> bool;
 
+/// Number of attempts to switch files while there are long readers, and the delay between them. Most
+/// such readers finish within milliseconds.
+const MAX_SWITCH_ATTEMPTS: usize = 40;
+const SWITCH_RETRY_INTERVAL: Duration = Duration::from_millis(25);
+
+/// What a defragmentation does about readers that would keep the replaced file on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LongReads {
+    Ignore,
+    Abort,
+}
+
 /// Defragments the file. If an error occurs before the switch to the new file, the old one stays in
 /// use.
-pub(crate) fn run(shared: &BackendState, on_progress: ProgressCallback<'_>) -> Result<(), Error> {
+pub(crate) fn run(
+    shared: &BackendState,
+    on_progress: ProgressCallback<'_>,
+    long_reads: LongReads,
+) -> Result<(), Error> {
     let _exclusive = shared.maintenance();
     let start = Instant::now();
     let (size, in_use) = (shared.size(), shared.in_use());
@@ -58,7 +74,7 @@ pub(crate) fn run(shared: &BackendState, on_progress: ProgressCallback<'_>) -> R
         "current-db-size-in-use" = human_bytes(in_use),
         "defragmenting"
     );
-    let result = rewrite(shared, &path, on_progress);
+    let result = rewrite(shared, &path, on_progress, long_reads);
     if let Err(error) = result {
         shared.store().defrag_tracker = None;
         // The temporary file no longer exists if it was already renamed.
@@ -103,6 +119,7 @@ fn rewrite(
     shared: &BackendState,
     path: &Path,
     on_progress: ProgressCallback<'_>,
+    long_reads: LongReads,
 ) -> Result<(), Error> {
     check_free_space(shared, path, shared.in_use())?;
     let mut options = shared.config.bbolt.clone();
@@ -136,7 +153,16 @@ fn rewrite(
         }
         check(copy.copied)?;
     }
-    copy.switch_files(path)
+    for _ in 0..MAX_SWITCH_ATTEMPTS {
+        if copy.switch_files(path, long_reads)? {
+            return Ok(());
+        }
+        std::thread::sleep(SWITCH_RETRY_INTERVAL);
+        check(copy.copied)?;
+    }
+    Err(Error::Rewrite(
+        "a snapshot, a backup or another reader would keep the old file on the disk",
+    ))
 }
 
 /// Fails if the backend has failed, is closing or is about to be replaced: a new file would be
@@ -268,8 +294,13 @@ impl Copier<'_> {
         Ok(count)
     }
 
-    /// Copies the last stale keys with commits suspended, then switches to the new file.
-    fn switch_files(self, path: &Path) -> Result<(), Error> {
+    /// Copies the last stale keys with commits suspended, then switches to the new file. Returns
+    /// false if long readers prevent that.
+    fn switch_files(&self, path: &Path, long_reads: LongReads) -> Result<bool, Error> {
+        let is_held_up = || long_reads == LongReads::Abort && self.shared.long_readers.any();
+        if is_held_up() {
+            return Ok(false);
+        }
         let mut store = self.shared.store();
         check_alive(self.shared)?;
         let stale = store
@@ -279,25 +310,32 @@ impl Copier<'_> {
             .unwrap_or_default();
         let source = store.db.read()?;
         recopy(&self.target, &source, stale)?;
-        drop(source);
         let base = self.target.read()?;
+        // Both files have the same content now. Readers move first, in one step with the check, so
+        // that none can begin on the old file during the rename.
+        let mut layers = self.shared.layers_mut();
+        if is_held_up() {
+            return Ok(false);
+        }
+        let replaced = layers.rebase(base);
+        drop(layers);
         failpoint::pass!(defragBeforeRename);
-        self.shared
-            .fs
-            .rename(path, self.shared.path())
-            .map_err(|e| Error::io(path, e))?;
+        if let Err(error) = self.shared.fs.rename(path, self.shared.path()) {
+            let abandoned = self.shared.layers_mut().rebase(source);
+            drop(abandoned);
+            return Err(Error::io(path, error));
+        }
         // After the rename, a crash may lose the old file, so a failure cannot be rolled back.
         if let Err(error) = self.shared.fs.sync_dir(&self.shared.dir()) {
             return Err(self.shared.fail(&Error::io(path, error)));
         }
         store.defrag_tracker = None;
-        let old = std::mem::replace(&mut store.db, self.target);
+        let old = std::mem::replace(&mut store.db, self.target.clone());
         self.shared.set_handle(store.db.clone());
         self.shared.refresh_sizes(&store.db);
-        let replaced = self.shared.layers_mut().rebase(base);
         drop(store);
-        drop((old, replaced));
-        Ok(())
+        drop((old, replaced, source));
+        Ok(true)
     }
 }
 

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 
+use crate::defrag::LongReads;
 use crate::layer::Change;
 use crate::position::Position;
 use crate::shared::BackendState;
@@ -138,13 +139,19 @@ impl Backend {
 
     /// Pins the state after the last completed entry.
     pub fn view(&self) -> View {
+        let long_read = self.shared.long_readers.begin();
         let mut layers = self.shared.layers_mut();
         layers.seal(false);
-        View::new(layers.frozen().clone(), None)
+        View::new(layers.frozen().clone(), None).counted(Some(long_read))
     }
 
     /// Pins the latest state, including the current entry's writes to `bucket`.
     pub fn latest(&self, bucket: Bucket) -> View {
+        let long_read = self.shared.long_readers.begin();
+        self.pin_latest(bucket).counted(Some(long_read))
+    }
+
+    fn pin_latest(&self, bucket: Bucket) -> View {
         let mut layers = self.shared.layers_mut();
         layers.seal(false);
         let current = layers.current_range(bucket, b"", None);
@@ -153,14 +160,15 @@ impl Backend {
 
     /// Pins a state that contains every write so far to keys of `bucket` up to and including
     /// `last`. Writes to other keys may be missing. This usually needs only the read lock if the
-    /// most recently written keys are the highest.
+    /// most recently written keys are the highest. The view is for one short read: it does not
+    /// count for [`Backend::has_long_readers`].
     pub fn view_until(&self, bucket: Bucket, last: &[u8]) -> View {
         let layers = self.shared.layers();
         if layers.first(bucket).is_none_or(|first| first > last) {
             return View::new(layers.frozen().clone(), None);
         }
         drop(layers);
-        self.latest(bucket)
+        self.pin_latest(bucket)
     }
 
     fn committed(&self) -> Arc<Frozen> {
@@ -271,7 +279,15 @@ impl Backend {
     /// Commits everything up to the last completed entry and pins that state as a file image.
     pub fn snapshot(&self) -> Result<SnapshotImage, Error> {
         self.flush()?;
-        Ok(SnapshotImage::new(self.committed().base.clone()))
+        let long_read = self.shared.long_readers.begin();
+        let tx = self.committed().base.clone();
+        Ok(SnapshotImage::new(tx, Some(long_read)))
+    }
+
+    /// Returns whether an image, a view or a hash is open. After a defragmentation, it would keep the
+    /// old file on the disk.
+    pub fn has_long_readers(&self) -> bool {
+        self.shared.long_readers.any()
     }
 
     /// Keeps defragmentation from starting until the guard is dropped, and waits for a running one.
@@ -294,16 +310,17 @@ impl Backend {
     /// continue. After an error the old file stays in use, unless [`Backend::failure`] reports a
     /// failure.
     pub fn defrag(&self) -> Result<(), Error> {
-        defrag::run(&self.shared, &|_| true)
+        defrag::run(&self.shared, &|_| true, LongReads::Ignore)
     }
 
     /// Like [`Backend::defrag`], but rate-limited by a [`Throttle`].
     pub fn defrag_throttled(&self, budget: ThrottleBudget) -> Result<(), Error> {
         let throttle = RefCell::new(self.throttle(self.size_in_use(), budget));
-        self.defrag_while(&|copied| {
+        let on_progress = |copied| {
             throttle.borrow_mut().on_progress(copied);
             true
-        })
+        };
+        defrag::run(&self.shared, &on_progress, LongReads::Ignore)
     }
 
     /// Returns a throttle for a copy of about `length` bytes that starts now.
@@ -313,9 +330,10 @@ impl Backend {
 
     /// Like [`Backend::defrag`], but cancelable. `on_progress` is called periodically with the
     /// number of bytes copied. If it returns false, the defragmentation is aborted and the old file
-    /// stays in use.
+    /// stays in use. It is also aborted if the finished copy cannot replace the file because of
+    /// [long readers](Backend::has_long_readers).
     pub fn defrag_while(&self, on_progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
-        defrag::run(&self.shared, on_progress)
+        defrag::run(&self.shared, on_progress, LongReads::Abort)
     }
 
     /// Runs [`Backend::defrag`] if at least `threshold` bytes of the file are free, and returns
@@ -350,6 +368,7 @@ impl Backend {
     /// Flushes all changes and returns the Maintenance service's hash over all buckets.
     pub fn hash(&self) -> Result<u32, Error> {
         self.flush()?;
+        let _long_read = self.shared.long_readers.begin();
         hash::hash_database(&self.committed().base, true)
     }
 

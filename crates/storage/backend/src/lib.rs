@@ -32,6 +32,7 @@ mod layers;
 mod merge;
 mod open;
 mod position;
+mod readers;
 mod records;
 mod replace;
 mod shared;

@@ -9,6 +9,7 @@ use disk::Fs;
 use crate::control::CommitControl;
 use crate::defrag_tracker::DefragTracker;
 use crate::layers::Layers;
+use crate::readers::LongReaders;
 use crate::{Config, Error};
 
 /// The database file. Locked during a commit and while another file replaces it, and never by a
@@ -25,6 +26,7 @@ pub(crate) struct BackendState {
     pub config: Config,
     layers: RwLock<Layers>,
     pub control: Arc<CommitControl>,
+    pub long_readers: LongReaders,
     store: Mutex<Store>,
     /// Held for a whole defragmentation, and by compaction for each batch.
     maintenance: Mutex<()>,
@@ -61,6 +63,7 @@ impl BackendState {
             config,
             layers: RwLock::new(layers),
             control: Arc::default(),
+            long_readers: LongReaders::default(),
             handle: Mutex::new(db.clone()),
             store: Mutex::new(Store {
                 db,

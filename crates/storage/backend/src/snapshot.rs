@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::readers::LongRead;
 use crate::view::Frozen;
 use crate::{Error, View, read_position};
 
@@ -12,11 +13,12 @@ use crate::{Error, View, read_position};
 #[derive(Debug)]
 pub struct SnapshotImage {
     tx: bbolt::ReadTx,
+    long_read: Option<LongRead>,
 }
 
 impl SnapshotImage {
-    pub(crate) fn new(tx: bbolt::ReadTx) -> Self {
-        Self { tx }
+    pub(crate) fn new(tx: bbolt::ReadTx, long_read: Option<LongRead>) -> Self {
+        Self { tx, long_read }
     }
 
     /// Opens a database file read-only. No process may be writing to it.
@@ -25,7 +27,7 @@ impl SnapshotImage {
             read_only: true,
             ..bbolt::Options::default()
         };
-        Ok(Self::new(bbolt::Db::open(fs, path, options)?.read()?))
+        Ok(Self::new(bbolt::Db::open(fs, path, options)?.read()?, None))
     }
 
     /// Returns the length of the image in bytes, excluding the file's preallocated tail.
@@ -45,7 +47,7 @@ impl SnapshotImage {
             base: self.tx.clone(),
             position: read_position(&self.tx)?,
         };
-        Ok(View::new(Arc::new(frozen), None))
+        Ok(View::new(Arc::new(frozen), None).counted(self.long_read.clone()))
     }
 
     /// Reads from the image at `offset`. Returns the number of bytes read, which is 0 at the end.

@@ -8,6 +8,7 @@ use crate::layer::Layer;
 use crate::layers::Batch;
 use crate::merge::{self, Visit};
 use crate::position::Position;
+use crate::readers::LongRead;
 use crate::{Bucket, Error};
 
 /// Sealed batches on top of a committed state of the file.
@@ -37,12 +38,22 @@ impl Frozen {
 pub struct View {
     frozen: Arc<Frozen>,
     current: Option<Arc<Layer>>,
+    long_read: Option<LongRead>,
 }
 
 impl View {
     pub(crate) fn new(frozen: Arc<Frozen>, current: Option<Layer>) -> Self {
         let current = current.filter(|layer| !layer.is_empty()).map(Arc::new);
-        Self { frozen, current }
+        Self {
+            frozen,
+            current,
+            long_read: None,
+        }
+    }
+
+    /// Makes this view and its clones count as a long read.
+    pub(crate) fn counted(self, long_read: Option<LongRead>) -> Self {
+        Self { long_read, ..self }
     }
 
     /// Returns the same state for reading cold data: a disk read error is returned instead of
@@ -62,6 +73,7 @@ impl View {
         Self {
             frozen: Arc::new(frozen),
             current: self.current.clone(),
+            long_read: self.long_read.clone(),
         }
     }
 

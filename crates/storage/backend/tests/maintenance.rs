@@ -250,3 +250,43 @@ fn drop_commits_pending_changes() {
     let (backend, _writer) = open(dir.path());
     assert_eq!(content(&backend).len(), 10);
 }
+
+#[test]
+fn cancelable_defrag_never_leaves_the_old_file_to_a_long_reader() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backend, mut writer) = open(dir.path());
+    fill(&mut writer, 1, 30_000);
+    backend.flush().unwrap();
+    delete_revisions(&backend, 1..15_000);
+    let (before, size) = (content(&backend), backend.size());
+    let readers: [&dyn Fn() -> backend::View; 3] = [
+        &|| backend.snapshot().unwrap().view().unwrap(),
+        &|| backend.view().with_checked_reads(),
+        &|| backend.latest(Bucket::Key),
+    ];
+    for begin in readers {
+        // The reader starts during the copy.
+        let reader = std::cell::OnceCell::new();
+        let result = backend.defrag_while(&|_| {
+            reader.get_or_init(begin);
+            true
+        });
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains("would keep the old file"), "{error}");
+        assert!(backend.size() >= size);
+    }
+    // A reader that finishes soon only delays the switch.
+    let reader = std::cell::RefCell::new(Some(backend.view()));
+    let steps = std::cell::Cell::new(0);
+    let result = backend.defrag_while(&|_| {
+        if steps.replace(steps.get() + 1) == 5 {
+            reader.take();
+        }
+        true
+    });
+    result.unwrap();
+    assert!(backend.size() < size);
+    assert_eq!(content(&backend), before);
+    drop((writer, backend));
+    check_file(dir.path());
+}

@@ -16,6 +16,10 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 const MAX_FAILED_CHECKS: u32 = 3;
 /// The backoff after a failure doubles from two check intervals up to 2 to the power of this.
 const MAX_BACKOFF_DOUBLINGS: u32 = 6;
+/// How often, and at what interval, the member checks whether its long readers have finished before
+/// it postpones a defragmentation. The scrubber, for example, reads only for milliseconds.
+const READER_CHECKS: u32 = 10;
+const READER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The progress of the task.
 #[derive(Default)]
@@ -62,10 +66,12 @@ impl Member {
         waited: Duration,
         attempts: &mut Attempts,
     ) -> Result<(), Obstacle> {
+        self.wait_for_readers().await?;
         // Check before claiming too, so that a member that has to wait does not block the others.
         self.check_turn(waited).await?;
         self.space.state().turn = Turn::Claimed;
         self.check_turn(waited).await?;
+        self.wait_for_readers().await?;
         if !self.is_due_for_defrag() {
             return Ok(());
         }
@@ -85,6 +91,21 @@ impl Member {
         // Let the disk and the page cache settle before the next member starts.
         self.runtime.sleep(self.pause()).await;
         Ok(())
+    }
+
+    /// Fails if a reader would keep the old file on the disk. New writes could not reuse its free
+    /// pages, and might fill the disk.
+    async fn wait_for_readers(&self) -> Result<(), Obstacle> {
+        for _ in 0..READER_CHECKS {
+            if !self.backend.has_long_readers() {
+                return Ok(());
+            }
+            self.runtime.sleep(READER_CHECK_INTERVAL).await;
+        }
+        // The member is not due until its next check, so that the leader does not wait for it.
+        let next_check = self.runtime.now().checked_add(self.space.policy.interval);
+        self.space.state().backoff_until = next_check;
+        Err(Obstacle::LongReader)
     }
 
     fn pause(&self) -> Duration {

@@ -75,7 +75,7 @@ pub(crate) struct Space {
 struct State {
     peaks: Peaks,
     turn: Turn,
-    /// No attempt is made before this time, because the last one failed.
+    /// No attempt is made before this time, because the last one failed or found a long reader.
     backoff_until: Option<Instant>,
     /// The number of compactions before the last automatic defragmentation, and the size after it.
     last_rewrite: Option<(u64, u64)>,

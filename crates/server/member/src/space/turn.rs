@@ -39,6 +39,8 @@ pub(super) enum Obstacle {
     Queued(u64),
     /// The cluster is not healthy, for this reason.
     Unhealthy(String),
+    /// A reader would keep the old file on the disk.
+    LongReader,
 }
 
 impl fmt::Display for Obstacle {
@@ -46,6 +48,9 @@ impl fmt::Display for Obstacle {
         match self {
             Self::Queued(id) => write!(f, "member {} goes first", Hex(*id)),
             Self::Unhealthy(reason) => f.write_str(reason),
+            Self::LongReader => {
+                f.write_str("a snapshot, a backup or another reader has the file open")
+            }
         }
     }
 }

@@ -192,3 +192,30 @@ async fn nospace_stays_until_the_etcd_member_has_room_too() {
     retry(&etcd.etcdctl(own::etcdctl()), &["defrag"]);
     wait_until_disarmed(first);
 }
+
+/// The download would keep the old file on the disk, next to a new one that grows again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_download_postpones_the_rewrite() {
+    let server = Server::builder(own::etcd()).args(&FLAGS).start().unwrap();
+    assert!(fill(&server, "/blobs/", 100).await);
+    let mut clients = Clients::new(&server.url());
+    let request = api::etcdserverpb::SnapshotRequest {};
+    let mut download = clients
+        .maintenance
+        .snapshot(request)
+        .await
+        .unwrap()
+        .into_inner();
+    download.message().await.unwrap();
+    let rewrites = server.log().matches(FINISHED).count();
+    // The download pins the pages of the first values, so more are needed to leave free ones.
+    assert!(fill(&server, "/blobs/", 200).await);
+    clear(&server, "/blobs/").await;
+    server.wait_for_log("another reader has the file open");
+    assert_eq!(server.log().matches(FINISHED).count(), rewrites);
+
+    while download.message().await.unwrap().is_some() {}
+    assert!(fill(&server, "/small/", 1).await);
+    let has_shrunk = || (size(&server) < 5 << 20).then_some(());
+    wait::until(wait::TIMEOUT, has_shrunk).expect("the file is rewritten");
+}
