@@ -3,6 +3,11 @@
 //! A safeguard must act only on proof and never at the cost of the quorum, and must repair whatever
 //! a peer can supply.
 
+use std::error::Error;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use backend::{Bucket, SnapshotImage};
 use mvcc::CorruptRecord;
 use service::{Maintenance as _, State as _};
 use transport::Condition;
@@ -12,6 +17,8 @@ use crate::world::{Event, MS, World};
 
 /// Maximum number of records to try to corrupt. The newest ones may not be in the file yet.
 const MAX_RECORDS_TRIED: usize = 8;
+/// How long a leader may withhold a snapshot that its quorum needs, in microseconds.
+const MAX_WITHHOLDING_TIME: u64 = 4000 * MS;
 
 impl World {
     /// Corrupts a record in a member's database: the one written `ago` changes ago, or an older
@@ -158,8 +165,87 @@ impl World {
         true
     }
 
+    /// Checks that a database has corrupt records only if `list` names them, and that it then goes to
+    /// a voter.
+    pub fn check_corrupt_records(
+        &mut self,
+        from: usize,
+        to: usize,
+        list: &[u8],
+        database: &mut [u8],
+    ) {
+        self.hosts[from].damage.withheld_since = None;
+        let damage = self.hosts[from].damage.clone();
+        if !damage.has_happened() {
+            return;
+        }
+        let is_listed = |position: &Vec<u8>| list.windows(position.len()).any(|at| at == position);
+        // A read error of the sender's disk cuts the database short, and its transfer fails.
+        let positions = corrupt_positions(&self.hosts[from], database).unwrap_or_default();
+        if !positions.iter().all(is_listed) {
+            self.oracle.report_violation(format!(
+                "member {from} sends a corrupt record that it does not list"
+            ));
+        }
+        if list.is_empty() {
+            return;
+        }
+        let receiver = &mut self.hosts[to];
+        if self.oracle.conf_state().learners.contains(&receiver.id) {
+            self.oracle.report_violation(format!(
+                "member {from} sends corrupt records to learner {to}"
+            ));
+        }
+        if receiver.is_etcd {
+            // etcd would serve the corrupt bytes, which no check of the history could tolerate.
+            damage.restore_copy(database);
+        } else {
+            receiver.damage.inherit(&damage);
+            receiver.is_damaged = true;
+        }
+    }
+
+    /// Checks that a leader with corrupt records does not leave its quorum waiting for a snapshot.
+    fn check_withholding(&mut self, member: usize) {
+        let is_withholding = self.quorum_awaits_snapshot(member);
+        let since = &mut self.hosts[member].damage.withheld_since;
+        *since = is_withholding.then(|| since.unwrap_or(self.now));
+        if since
+            .take_if(|since| self.now - *since > MAX_WITHHOLDING_TIME)
+            .is_some()
+        {
+            self.oracle.report_violation(format!(
+                "member {member} withholds a snapshot at the cost of the quorum"
+            ));
+        }
+    }
+
+    /// Returns whether a member with corrupt records leads, and too few voters can follow its log.
+    fn quorum_awaits_snapshot(&self, member: usize) -> bool {
+        let host = &self.hosts[member];
+        let is_able = host.damage.has_happened()
+            && host.apply_until.max(host.paused_until) <= self.now
+            && !host.has_hit_faults();
+        let Some(leader) = host.process.as_ref().filter(|_| is_able) else {
+            return false;
+        };
+        if !leader.member.is_leader() || !leader.member.store().has_corrupt_records() {
+            return false;
+        }
+        let (voters, first) = (
+            leader.member.membership().conf_state().voters,
+            leader.member.node().status().first_index,
+        );
+        let following = self.running().filter(|(_, process)| {
+            let last = process.member.node().status().last_index;
+            voters.contains(&process.member.id) && last + 1 >= first
+        });
+        following.count() <= voters.len() / 2
+    }
+
     /// Checks that a member reacts only to faults that it really has, and never raises an alarm.
     pub fn check_reactions(&mut self, member: usize) {
+        self.check_withholding(member);
         let host = &mut self.hosts[member];
         let Some(process) = &host.process else {
             return;
@@ -319,4 +405,24 @@ impl World {
             unaware(self)
         ));
     }
+}
+
+/// Returns the positions of the corrupted records in a copy of a host's database. Those up to its
+/// last compaction are left out, because they may only await their deletion.
+fn corrupt_positions(host: &Host, database: &[u8]) -> Result<Vec<Vec<u8>>, Box<dyn Error>> {
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, database)?;
+    let view = SnapshotImage::open(Arc::new(disk::RealFs), file.path())?.view()?;
+    let start = mvcc::Revision::new(mvcc::compacted_revision(&view)? + 1, 0).key(false);
+    let mut positions = Vec::new();
+    view.for_each(
+        Bucket::Key,
+        start.as_ref(),
+        None,
+        &mut |position, record| {
+            positions.extend(host.damage.is_corrupted(record).then(|| position.to_vec()));
+            ControlFlow::Continue(())
+        },
+    )?;
+    Ok(positions)
 }

@@ -197,6 +197,7 @@ impl World {
             .find(snapshot.message.to)
             .expect("raft sends to members only");
         self.report.transfers += 1;
+        self.check_corrupt_records(from, to, &snapshot.message.context, &mut database);
         let is_withheld = self.withhold_database(from, to);
         let is_lost = !is_read
             || is_withheld
@@ -267,6 +268,7 @@ impl World {
         let store = || -> Result<(), transport::BoxError> {
             let mut file =
                 sink.receive_snapshot(snapshot.map_or(0, |snapshot| snapshot.metadata.index))?;
+            file.set_context(transfer.message.context.clone());
             transfer
                 .database
                 .chunks(16 << 10)

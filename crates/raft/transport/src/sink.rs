@@ -32,6 +32,9 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 /// A received database that is being written to disk. Dropping it without [`SnapshotFile::finish`]
 /// discards the file. The methods may block.
 pub trait SnapshotFile: Send {
+    /// Passes on the context of the `MsgSnap`, in which a Stele leader lists the corrupt records of the
+    /// database. Does not block.
+    fn set_context(&mut self, _context: bytes::Bytes) {}
     /// Appends bytes.
     fn write(&mut self, bytes: &[u8]) -> Result<(), BoxError>;
     /// Makes the file durable and returns its length in bytes.

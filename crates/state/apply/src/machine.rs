@@ -635,7 +635,7 @@ impl StateMachine {
 
     /// Replaces the database with a snapshot from the leader and reloads all state, as if all
     /// entries up to the snapshot's position had been applied. After an error the member must stop.
-    pub fn restore(&mut self, database: &Path) -> Result<(), Fatal> {
+    pub fn restore(&mut self, database: &Path, corrupt: &mvcc::CorruptList) -> Result<(), Fatal> {
         let failed = |error: &dyn std::fmt::Display| Fatal::Restore(error.to_string());
         self.kv.suspend();
         let position = self.backend.replace(database).map_err(|e| failed(&e))?;
@@ -648,7 +648,7 @@ impl StateMachine {
             Membership::load(settings, self.backend.as_ref()).map_err(|e| failed(&e))?;
         // Building the index can take seconds, so other threads must not wait for the lessor
         // meanwhile. They see the leases from before the snapshot, as on any lagging member.
-        let attached = self.kv.restore(Arc::clone(&self.backend));
+        let attached = self.kv.restore_with(Arc::clone(&self.backend), corrupt);
         let attached = attached.map_err(|e| failed(&e))?;
         {
             let mut lessor = kv::lock(&self.lessor);

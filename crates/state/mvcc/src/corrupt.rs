@@ -15,7 +15,7 @@ use crate::index::Entry;
 use crate::{Error, Revision, Store, record};
 
 /// Capacity of the registry. Reads of further corrupt records fail too, and register them once there is room.
-const MAX_CORRUPT_RECORDS: usize = 1 << 16;
+pub(crate) const MAX_CORRUPT_RECORDS: usize = 1 << 16;
 
 /// A record in the `key` bucket that does not match the index.
 #[derive(Clone, Debug, PartialEq, Eq)]

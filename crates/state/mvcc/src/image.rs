@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 
 use backend::{Bucket, SnapshotImage, View};
 
+use crate::corrupt::MAX_CORRUPT_RECORDS;
 use crate::index::Stamp;
-use crate::{Error, Revision, Store, record};
+use crate::{CorruptList, Error, Revision, Store, record};
 
 /// Number of records verified per acquisition of the index lock.
 const RECORDS_PER_LOCK: usize = 16;
@@ -93,6 +94,29 @@ impl Store {
         let image = self.image()?;
         self.check_image(&image, &|_| true)?;
         Ok(image.bytes)
+    }
+
+    /// Returns an image of the current database, and a list that includes all its corrupt records.
+    /// `prepare` completes that list just before the image is taken.
+    ///
+    /// Fails with [`Error::CorruptRecord`] if the list might be incomplete, because records were found
+    /// or repaired meanwhile, or because there are too many.
+    pub fn image_with_corrupt_records(
+        &self,
+        prepare: impl FnOnce(&mut CorruptList),
+    ) -> Result<(SnapshotImage, CorruptList), Error> {
+        let changes = self.corruption_changes();
+        let mut list = self.review_corrupt_records()?;
+        prepare(&mut list);
+        let image = self.image()?;
+        let checked = self.check_image(&image, &|_| true);
+        let is_complete =
+            self.corruption_changes() == changes && list.records.len() < MAX_CORRUPT_RECORDS;
+        match checked {
+            Err(Error::CorruptRecord(_)) if is_complete => {}
+            checked => checked?,
+        }
+        Ok((image.bytes, list))
     }
 
     /// Verifies that every readable record of the image is unchanged since it was written or loaded

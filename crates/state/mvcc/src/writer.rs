@@ -153,8 +153,17 @@ impl Writer {
     /// Replaces the store's contents with those of another database, such as a snapshot from the
     /// leader. Readers see either the old or the new contents. Returns the lease attachments.
     pub fn restore(&mut self, backend: Arc<Backend>) -> Result<Vec<(i64, Bytes)>, Error> {
+        self.restore_with(backend, &CorruptList::default())
+    }
+
+    /// Like [`Writer::restore`], for a database whose sender has listed its `corrupt` records.
+    pub fn restore_with(
+        &mut self,
+        backend: Arc<Backend>,
+        corrupt: &CorruptList,
+    ) -> Result<Vec<(i64, Bytes)>, Error> {
         let cache = self.store.config.value_cache_bytes;
-        let restored = restore::run(backend, cache, &CorruptList::default())?;
+        let restored = restore::run(backend, cache, corrupt)?;
         self.stop();
         self.current = restored.state.current;
         self.digest = 0;
@@ -173,7 +182,7 @@ impl Writer {
         self.store.set_current(&mut state, current);
         // Reset before releasing the lock, because corruption reported after that concerns the new
         // database.
-        self.store.corrupt.reset(Vec::new());
+        self.store.corrupt.reset(restored.corrupt);
         drop(state);
         self.store
             .compaction

@@ -10,7 +10,7 @@ use api::RawKv;
 const ZERO_PAGE: [u8; 4096] = [0; 4096];
 
 /// The original and corrupted bytes of a record.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct CorruptedRecord {
     revision: i64,
     original: Vec<u8>,
@@ -19,9 +19,11 @@ struct CorruptedRecord {
 
 /// The records corrupted on one host. They are remembered even after a repair, because a power
 /// failure can bring back corrupted pages.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Damage {
     corruptions: Vec<CorruptedRecord>,
+    /// Since when the member has led a cluster whose quorum waits for a snapshot with these records.
+    pub withheld_since: Option<u64>,
 }
 
 impl Damage {
@@ -66,6 +68,32 @@ impl Damage {
             corruptions.map(|corruption| (&corruption.corrupted[..], &corruption.original[..])),
         )?;
         Ok(())
+    }
+
+    /// Restores every record in a copy of the database.
+    pub fn restore_copy(&self, database: &mut [u8]) {
+        for corruption in &self.corruptions {
+            let offsets: Vec<usize> = find(database, &corruption.corrupted).collect();
+            for at in offsets {
+                database[at..][..corruption.original.len()].copy_from_slice(&corruption.original);
+            }
+        }
+    }
+
+    /// Adds the corruption of a member whose database this host receives.
+    pub fn inherit(&mut self, sender: &Self) {
+        for corruption in &sender.corruptions {
+            if !self.corruptions.contains(corruption) {
+                self.corruptions.push(corruption.clone());
+            }
+        }
+    }
+
+    /// Returns whether these are the bytes of a corrupted record.
+    pub fn is_corrupted(&self, record: &[u8]) -> bool {
+        self.corruptions
+            .iter()
+            .any(|corruption| corruption.corrupted == record)
     }
 
     /// Returns whether a record of this revision was ever corrupted.

@@ -41,6 +41,8 @@ impl Probe {
     /// Updates the probe after the store has opened a database.
     pub fn opened(&self, store: &mvcc::Store) {
         finish_compaction(store);
+        self.is_damaged
+            .fetch_or(store.has_corrupt_records(), Ordering::Relaxed);
         self.is_diverged
             .store(tampering::is_diverged(store), Ordering::Relaxed);
     }

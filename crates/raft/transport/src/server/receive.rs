@@ -99,16 +99,20 @@ impl PeerServer {
             "incoming-snapshot-message-size" = go_compat::human_bytes(size as u64),
             "receiving database snapshot"
         );
-        let saved = self.save(index, rest, body).await.map_err(|error| {
-            tracing::warn!(
-                "local-member-id" = %local,
-                "remote-snapshot-sender-id" = %from,
-                "incoming-snapshot-index" = index,
-                error = %error,
-                "failed to save incoming database snapshot"
-            );
-            format!("failed to save KV snapshot ({error})")
-        })?;
+        let context = message.context.clone();
+        let saved = self
+            .save(index, context, rest, body)
+            .await
+            .map_err(|error| {
+                tracing::warn!(
+                    "local-member-id" = %local,
+                    "remote-snapshot-sender-id" = %from,
+                    "incoming-snapshot-index" = index,
+                    error = %error,
+                    "failed to save incoming database snapshot"
+                );
+                format!("failed to save KV snapshot ({error})")
+            })?;
         shared.observer.received(message.from, saved as usize);
         tracing::info!(
             "local-member-id" = %local,
@@ -131,7 +135,13 @@ impl PeerServer {
     }
 
     /// Writes the database to disk and returns its length.
-    async fn save<B>(&self, index: u64, rest: Bytes, mut body: B) -> Result<u64, BoxError>
+    async fn save<B>(
+        &self,
+        index: u64,
+        context: Bytes,
+        rest: Bytes,
+        mut body: B,
+    ) -> Result<u64, BoxError>
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
@@ -142,6 +152,7 @@ impl PeerServer {
             .map_err(|_| "too many snapshots are being received")?;
         let shared = self.members.shared_arc();
         let mut file = blocking(move || shared.receive_snapshot(index)).await?;
+        file.set_context(context);
         let mut chunk = BytesMut::from(rest.as_ref());
         while let Some(data) = next_data(&mut body).await? {
             chunk.extend_from_slice(&data);

@@ -226,7 +226,9 @@ impl Applier {
         let (member, index) = (&self.member, snapshot.metadata.index);
         let database = self.snapshotter.find_db(index);
         let database = database.map_err(|error| Fatal::Restore(error.to_string()))?;
-        member.replace_database(|| self.machine.restore(&database))?;
+        member.replace_database(&database, |corrupt| {
+            self.machine.restore(&database, corrupt)
+        })?;
         if let Some(observer) = &self.observer {
             observer.restored(member);
         }

@@ -9,6 +9,7 @@ use disk::Fs;
 use mvcc::{CorruptList, CorruptRecord, Expected};
 use prost::Message;
 
+use super::received::{ReceivedLists, merge};
 use crate::Member;
 
 /// The contents of the marker files that describe the database.
@@ -59,13 +60,25 @@ impl Markers {
                 None
             })
         };
-        let corrupt = read(Marker::CorruptRecords).map(|content| {
+        let mut corrupt = read(Marker::CorruptRecords).map(|content| {
             decode(&content, index).unwrap_or_else(|| {
                 let path = dirs.marker(Marker::CorruptRecords);
                 tracing::error!(path = %path.display(), "ignoring a list of corrupt records that is corrupt or belongs to another database");
                 CorruptList::default()
             })
         });
+        // The member may have stopped while it installed a database with corrupt records.
+        let lists = ReceivedLists { dirs, fs };
+        let adopted = lists.read(index).and_then(|mut list| {
+            if !list.records.is_empty() {
+                merge(&mut list, corrupt.take().unwrap_or_default());
+                corrupt = Some(list.clone());
+            }
+            lists.settle(index, &list)
+        });
+        if let Err(error) = adopted {
+            tracing::error!(%error, "failed to update a marker file");
+        }
         let reason = |content: Vec<u8>| String::from_utf8_lossy(&content).trim().to_owned();
         Self {
             corrupt,
@@ -74,7 +87,8 @@ impl Markers {
     }
 }
 
-fn encode(list: &CorruptList, index: u64, lease_of: impl Fn(&[u8]) -> i64) -> Vec<u8> {
+/// Encodes a list for a database that has reached entry `index`.
+pub(super) fn encode(list: &CorruptList, index: u64) -> Vec<u8> {
     let record = |record: &CorruptRecord| {
         let position = record.position.clone();
         match &record.expected {
@@ -88,7 +102,7 @@ fn encode(list: &CorruptList, index: u64, lease_of: impl Fn(&[u8]) -> i64) -> Ve
                 key: expected.key.clone(),
                 create: expected.create,
                 version: expected.version,
-                lease: lease_of(&expected.key),
+                lease: expected.lease,
             },
         }
     };
@@ -104,7 +118,7 @@ fn encode(list: &CorruptList, index: u64, lease_of: impl Fn(&[u8]) -> i64) -> Ve
 
 /// Returns `None` if the content is corrupt, or was written for a database that was past entry
 /// `index`.
-fn decode(content: &[u8], index: u64) -> Option<CorruptList> {
+pub(crate) fn decode(content: &[u8], index: u64) -> Option<CorruptList> {
     let (message, checksum) = content.split_last_chunk::<4>()?;
     let is_intact = crc32c::crc32c(message) == u32::from_be_bytes(*checksum);
     let stored = StoredList::decode(message).ok();
@@ -140,6 +154,16 @@ impl Member {
         saved.inspect_err(log).is_ok()
     }
 
+    /// Fills in the leases that the keys of these records are attached to.
+    pub(super) fn add_leases(&self, list: &mut CorruptList) {
+        let lessor = self.lessor();
+        for record in &mut list.records {
+            if let Some(expected) = &mut record.expected {
+                expected.lease = lessor.lease_of(&expected.key).unwrap_or(0);
+            }
+        }
+    }
+
     /// Writes `list` to `member/corrupt-records`, or removes the file if the list is empty. Blocks.
     pub(super) fn save_corrupt_list(&self, markers: &mut Markers, list: &CorruptList) {
         let wanted = Some(list).filter(|list| !list.records.is_empty());
@@ -147,9 +171,10 @@ impl Member {
             return;
         }
         let content = wanted.map(|list| {
-            let lessor = self.lessor();
+            let mut list = list.clone();
+            self.add_leases(&mut list);
             let index = self.backend.position().map_or(0, |position| position.index);
-            encode(list, index, |key| lessor.lease_of(key).unwrap_or(0))
+            encode(&list, index)
         });
         // Commit the backend first. A restart must neither replay an entry that used a record while
         // it was still intact, nor see leases older than the list. A failed commit stops the
@@ -193,7 +218,7 @@ mod tests {
             compacted: -1,
             records: vec![record("a", Some(expected)), record("b", None)],
         };
-        let content = encode(&list, 7, |_| 9);
+        let content = encode(&list, 7);
         assert_eq!(decode(&content, 7), Some(list));
         assert_eq!(decode(&content, 6), None);
         for at in 0..content.len() {

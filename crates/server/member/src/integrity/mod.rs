@@ -3,6 +3,7 @@
 //! * [`repair`] replaces a record that fails its checksum by a peer's copy.
 //! * [`monitor`] compares digests with the peers, and decides on quarantine, leadership and shutdown by the rules in
 //!   [`survey`].
+//! * [`last_resort`] decides whether a leader sends corrupt records in a snapshot, and [`received`] stores their list.
 //! * [`scrubber`] finds corruption in records that are rarely read.
 //! * [`markers`] keeps the findings across restarts, and [`notices`] passes them to the peers.
 //! * [`hash_check`] is etcd's own corruption check, and the only one that raises the CORRUPT alarm.
@@ -11,24 +12,30 @@
 //! cost of the quorum.
 
 mod hash_check;
+mod last_resort;
 mod markers;
 mod monitor;
 mod notices;
+mod received;
 mod repair;
 mod scrubber;
 mod survey;
 
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use backend::SnapshotImage;
 use bootstrap::Marker;
 use config::Config;
+use mvcc::CorruptList;
 use tokio::sync::Notify;
 use transport::Condition;
 
 pub(crate) use self::hash_check::HashClient;
-pub(crate) use self::markers::Markers;
+pub(crate) use self::markers::{Markers, decode as decode_corrupt_list};
 use self::notices::Notices;
+pub(crate) use self::received::ReceivedLists;
 pub use self::scrubber::Scrubber;
 use self::survey::Mismatch;
 use crate::Member;
@@ -238,19 +245,33 @@ impl Member {
         self.update_findings(|findings| findings.blocked_at = index);
     }
 
-    /// Runs `replace`, which installs a database from the leader, and forgets every finding about the old one.
+    /// Runs `replace`, which installs the leader's `database` with the corrupt records that the leader has listed. Forgets
+    /// every finding about the old one.
     pub(crate) fn replace_database(
         &self,
-        replace: impl FnOnce() -> Result<(), apply::Fatal>,
+        database: &Path,
+        replace: impl FnOnce(&CorruptList) -> Result<(), apply::Fatal>,
     ) -> Result<(), apply::Fatal> {
+        let failed = |error: &dyn std::fmt::Display| apply::Fatal::Restore(error.to_string());
+        let image = SnapshotImage::open(Arc::clone(&self.fs), database);
+        let position = image.and_then(|image| Ok(image.view()?.position()));
+        let index = position.map_err(|e| failed(&e))?.unwrap_or_default().index;
+        let (dirs, fs) = (&self.dirs, self.fs.as_ref());
+        let lists = ReceivedLists { dirs, fs };
+        let corrupt = lists.read(index).map_err(|e| failed(&e))?;
         let mut markers = self.integrity.markers();
         // The snapshot is already in the WAL, so a restart from this point on installs it too.
         for marker in Marker::OF_DATABASE {
-            let removed = self.dirs.remove_marker(self.fs.as_ref(), marker);
-            removed.map_err(|error| apply::Fatal::Restore(error.to_string()))?;
+            dirs.remove_marker(fs, marker).map_err(|e| failed(&e))?;
         }
-        replace()?;
+        replace(&corrupt)?;
+        // No entry may be applied before this, or a restart would not recognize the list.
+        lists.settle(index, &corrupt).map_err(|e| failed(&e))?;
         *markers = Markers::default();
+        if !corrupt.records.is_empty() {
+            markers.corrupt = Some(corrupt);
+            self.integrity.request_review();
+        }
         self.metrics.own.corrupt_records.set(0);
         self.update_findings(|findings| {
             *findings = Findings {

@@ -17,6 +17,29 @@ use crate::peers::Peer;
 
 /// How many times a new digest is compared. Lagging peers do not have it yet the first time.
 const COMPARISONS_PER_DIGEST: u32 = 3;
+/// The pause between leadership transfers doubles from one recovery interval up to 2 to the power of
+/// this.
+const MAX_TRANSFER_DOUBLINGS: u32 = 5;
+
+/// Spaces out the leadership transfers of a member with corrupt data. Each blocks proposals, and it
+/// may fail, or the successor may hand the leadership back.
+#[derive(Default)]
+struct TransferBackoff {
+    attempts: u32,
+    not_before: Option<Instant>,
+}
+
+impl TransferBackoff {
+    fn resign(&mut self, member: &Member, survey: &Survey) {
+        let now = member.runtime.now();
+        if self.not_before.is_none_or(|time| now >= time) && member.resign(survey) {
+            let factor = 1 << self.attempts.min(MAX_TRANSFER_DOUBLINGS);
+            let pause = member.limits.election_timeout + member.intervals.recovery * factor;
+            self.attempts = self.attempts.saturating_add(1);
+            self.not_before = now.checked_add(pause);
+        }
+    }
+}
 
 /// Decides when digests are compared. An idle cluster sends no requests.
 struct Schedule {
@@ -51,9 +74,13 @@ pub(super) async fn run(member: Arc<Member>) {
         span: 0,
         left: 0,
     };
+    let mut transfers = TransferBackoff::default();
     while !member.is_stopping() {
         member.runtime.sleep(member.intervals.recovery).await;
         let condition = member.condition();
+        if condition == Condition::Healthy {
+            transfers = TransferBackoff::default();
+        }
         let must_act = !member.limits.report_only
             && (condition.is_quarantined()
                 || condition == Condition::Degraded && member.is_leader());
@@ -64,7 +91,7 @@ pub(super) async fn run(member: Arc<Member>) {
         let survey = member.survey().await;
         member.evaluate_survey(&survey, generation).await;
         if must_act && member.is_leader() {
-            member.resign(&survey);
+            transfers.resign(&member, &survey);
         } else if must_act {
             member.consider_shutdown(&survey, generation).await;
         }
@@ -94,7 +121,7 @@ impl Member {
         Some(Report::new(peer.id, report.ok()?))
     }
 
-    async fn survey(&self) -> Survey {
+    pub(super) async fn survey(&self) -> Survey {
         let own = Report::new(self.id, self.integrity_report());
         let peers = self.reachable_peers();
         let reports = join_all(peers.iter().map(|peer| self.report_of(peer))).await;
@@ -165,9 +192,14 @@ impl Member {
     }
 
     /// Transfers leadership to a voter in better condition. A transfer blocks proposals, so the
-    /// voter must have caught up.
-    fn resign(&self, survey: &Survey) {
-        let caught_up = self.caught_up_members();
+    /// voter must have caught up. Returns whether a transfer has started.
+    pub(super) fn resign(&self, survey: &Survey) -> bool {
+        let mut caught_up = self.caught_up_members();
+        let first = self.node.status().first_index;
+        for follower in self.node.progress().unwrap_or_default() {
+            // It would need a snapshot first, however few entries it lacks.
+            caught_up.retain(|id| *id != follower.id || follower.matched + 1 >= first);
+        }
         let successor = survey
             .successors()
             .into_iter()
@@ -177,6 +209,7 @@ impl Member {
             // A stopped node is no longer the leader anyway.
             let _ = self.node.transfer_leader(to);
         }
+        successor.is_some()
     }
 
     async fn consider_shutdown(self: &Arc<Self>, survey: &Survey, generation: u64) {

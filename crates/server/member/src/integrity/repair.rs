@@ -98,7 +98,7 @@ impl Member {
 
     /// Queries all peers concurrently, so that a frozen one delays nothing. Returns false if
     /// corrupt records remain and some peer did not respond.
-    async fn fetch_from_peers(self: &Arc<Self>, records: &[CorruptRecord]) -> bool {
+    pub(super) async fn fetch_from_peers(self: &Arc<Self>, records: &[CorruptRecord]) -> bool {
         let peers = self.others();
         let fetches = peers
             .iter()

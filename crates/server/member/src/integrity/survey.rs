@@ -176,8 +176,13 @@ impl Survey {
         }
     }
 
-    /// Returns the voters that are in better condition than this member, the healthy ones first.
+    /// Returns the voters that are in better condition than this member, the healthy ones first. There are none if too
+    /// few members vote to elect one: this member would give up a leadership that no other can take.
     pub fn successors(&self) -> Vec<u64> {
+        let votes = |voter: &&Report| voter.condition != Some(Condition::CatchingUp);
+        if self.voting().filter(votes).count() <= self.voters.len() / 2 {
+            return Vec::new();
+        }
         let is_quarantined = self.own.condition.is_some_and(Condition::is_quarantined);
         let is_better = |peer: &&Report| {
             let serves =
@@ -313,6 +318,18 @@ mod tests {
         assert_eq!(survey.exit(&[vec![1]]), Exit::Stop);
         // It was promoted meanwhile.
         assert_eq!(survey.exit(&[vec![1, 2]]), Exit::Stay);
+    }
+
+    #[test]
+    fn a_degraded_leader_yields_only_to_a_healthy_voter_that_can_be_elected() {
+        let successors = |voters, peers: [Condition; 2]| {
+            let conditions = [Degraded, peers[0], peers[1]];
+            survey(voters, &conditions.map(|known| (&[][..], Some(known)))).successors()
+        };
+        assert_eq!(successors(3, [Degraded, Healthy]), [3]);
+        assert_eq!(successors(3, [Degraded, Degraded]), []);
+        assert_eq!(successors(5, [Healthy, Degraded]), [2]);
+        assert_eq!(successors(5, [Healthy, CatchingUp]), []);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Snapshot receiver: stores a database from the leader and validates it before Raft sees the
 //! snapshot. A rejected transfer changes nothing, and the leader sends another one.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,8 +11,11 @@ use bootstrap::{DataDir, Marker};
 use bytes::Bytes;
 use disk::Fs;
 use membership::Membership;
+use mvcc::CorruptList;
 use transport::BoxError;
 use wal::snap::{DbReceiver, Snapshotter};
+
+use crate::integrity::{ReceivedLists, decode_corrupt_list};
 
 /// Bytes of a database that the validation reads before it releases the mapped memory.
 const MAX_MAPPED_BYTES: usize = 64 << 20;
@@ -22,7 +26,7 @@ pub(crate) struct SnapshotReceiver {
     fs: Arc<dyn Fs>,
     dirs: DataDir,
     snapshotter: Snapshotter,
-    /// Transfers can overlap; their writes of the marker must not.
+    /// Transfers can overlap; their writes of markers and lists must not.
     marker: Arc<Mutex<()>>,
 }
 
@@ -47,6 +51,7 @@ impl SnapshotReceiver {
             receiver: self.clone(),
             index,
             settings,
+            context: Bytes::new(),
         }))
     }
 }
@@ -56,9 +61,15 @@ struct Transfer {
     receiver: SnapshotReceiver,
     index: u64,
     settings: membership::Settings,
+    /// The encoded list of the database's corrupt records, or nothing.
+    context: Bytes,
 }
 
 impl transport::SnapshotFile for Transfer {
+    fn set_context(&mut self, context: Bytes) {
+        self.context = context;
+    }
+
     fn write(&mut self, bytes: &[u8]) -> Result<(), BoxError> {
         Ok(self.file.write(bytes)?)
     }
@@ -67,7 +78,12 @@ impl transport::SnapshotFile for Transfer {
         let SnapshotReceiver {
             fs, dirs, marker, ..
         } = &self.receiver;
-        let index = validate(fs, self.file.path(), self.settings)
+        let mut corrupt = CorruptList::default();
+        if !self.context.is_empty() {
+            let list = decode_corrupt_list(&self.context, u64::MAX);
+            corrupt = list.ok_or("invalid list of corrupt records")?;
+        }
+        let index = validate(fs, self.file.path(), self.settings, &corrupt)
             .map_err(|error| format!("invalid database: {error}"))?;
         if index < self.index {
             let wanted = self.index;
@@ -87,23 +103,42 @@ impl transport::SnapshotFile for Transfer {
                 index.to_string().as_bytes(),
             )?;
         }
+        if !corrupt.records.is_empty() {
+            tracing::warn!(
+                records = corrupt.records.len(),
+                "received a snapshot with corrupt records"
+            );
+            let _exclusive = marker.lock().unwrap_or_else(PoisonError::into_inner);
+            let fs = fs.as_ref();
+            ReceivedLists { dirs, fs }.store(index, corrupt)?;
+        }
         Ok(self.file.finish()?)
     }
 }
 
-/// Reads every page of a database and decodes what the state machine will load. Returns its consistent index.
+/// Reads every page of a database and decodes what the state machine will load, which excludes the `corrupt` records.
+/// Returns its consistent index.
 fn validate(
     fs: &Arc<dyn Fs>,
     path: &Path,
     settings: membership::Settings,
+    corrupt: &CorruptList,
 ) -> Result<u64, BoxError> {
+    let mut listed = BTreeSet::new();
+    for record in &corrupt.records {
+        // The index is built from what the list expects.
+        if record.expected.is_some() {
+            mvcc::Revision::parse(&record.position)?;
+        }
+        listed.insert(&record.position[..]);
+    }
     let view = SnapshotImage::open(Arc::clone(fs), path)?
         .view()?
         .with_checked_reads();
     let mut leases = Vec::new();
     for bucket in Bucket::ALL {
         walk(&view, bucket, &mut |key, value| {
-            if bucket == Bucket::Key {
+            if bucket == Bucket::Key && !listed.contains(key) {
                 mvcc::Revision::parse(key)?;
                 mvcc::parse_record(value)?;
             } else if bucket == Bucket::Lease {

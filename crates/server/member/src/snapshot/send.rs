@@ -14,15 +14,18 @@ use membership::{Membership, Settings};
 
 use crate::Member;
 
-/// Takes an image and sends it to the recipient of `message`, unless this member's data is corrupt.
+/// Takes an image and sends it to the recipient of `message`. Corrupt records are sent only as
+/// the last resort, and diverged data never.
 pub(crate) fn start(member: &Arc<Member>, message: Message) {
     // Pause log compaction now, because the recipient will need the entries after the image.
     let hold = member.node.pause_compaction();
     member.spawn(|member| async move {
         let (sender, to) = (Arc::clone(&member), message.to);
+        let is_last_resort =
+            member.has_corrupt_data() && member.must_send_corrupt_records(to).await;
         let send = move || {
             sender.runtime.lower_priority();
-            send(&sender, message, hold).map_err(|error| error.to_string())
+            send(&sender, message, hold, is_last_resort).map_err(|error| error.to_string())
         };
         let sent = member.runtime.blocking("snapshot", send).await;
         let Err(error) = sent.unwrap_or_else(|error| Err(error.to_string())) else {
@@ -32,7 +35,7 @@ pub(crate) fn start(member: &Arc<Member>, message: Message) {
         if !member.is_stopping() {
             tracing::warn!(error, "failed to open the database for a snapshot");
         }
-        if check_data(&member).is_err() {
+        if member.has_corrupt_data() {
             // Delay the report, because Raft would retry at once, before a repair or leadership
             // transfer could finish.
             member.runtime.sleep(member.intervals.recovery).await;
@@ -42,11 +45,10 @@ pub(crate) fn start(member: &Arc<Member>, message: Message) {
     });
 }
 
-/// Fails if this member's data is corrupt. The receiver computes its checksums from the image, so
-/// it would accept the corruption.
-fn check_data(member: &Member) -> Result<(), &'static str> {
-    let is_corrupt = member.serving.is_quarantined() || member.store.has_corrupt_records();
-    if is_corrupt && !member.limits.report_only {
+/// Fails if this member's data must not be sent. Without a list of the corrupt records, the receiver
+/// would compute its checksums from the image and accept them.
+fn check_data(member: &Member, is_last_resort: bool) -> Result<(), &'static str> {
+    if member.has_diverged() || member.has_corrupt_data() && !is_last_resort {
         return Err("this member's data is corrupt");
     }
     Ok(())
@@ -56,12 +58,26 @@ fn send(
     member: &Member,
     mut message: Message,
     hold: CompactionPause,
+    is_last_resort: bool,
 ) -> Result<(), Box<dyn Error>> {
-    check_data(member)?;
-    let image = member.store.verified_image()?;
-    check_data(member)?;
+    check_data(member, is_last_resort)?;
+    let image = if is_last_resort {
+        let (image, list) = member.image_with_corrupt_records()?;
+        // etcd and earlier releases ignore the context of a snapshot message.
+        message.context = list;
+        image
+    } else {
+        member.store.verified_image()?
+    };
+    check_data(member, is_last_resort)?;
     let settings = member.membership().settings();
     message.snapshot = Some(describe(&image.view()?, settings, message.term)?);
+    if !message.context.is_empty() {
+        tracing::warn!(
+            "remote-peer-id" = %go_compat::Hex(message.to),
+            "sending a snapshot with corrupt records, because the quorum needs its receiver"
+        );
+    }
     member.network.send_snapshot(transport::SnapshotToSend {
         message,
         length: image.len(),

@@ -1,5 +1,7 @@
 //! Records that change in the database file of a running member.
 
+use std::path::Path;
+
 use api::etcdserverpb as pb;
 use pb::compare::{CompareTarget, TargetUnion};
 use testkit::grpc::{Clients, WatchStream};
@@ -277,4 +279,130 @@ async fn with_report_only_a_member_serves_what_is_stored_and_reports_it() {
     error_with(server, "unrepaired corrupt records: 1").await;
     assert_eq!(metric(server, "stele_records_repaired_total"), 0);
     assert!(passes(server, "/readyz/data_corruption"));
+}
+
+/// Starts three members of which the first leads, and the last is down, lacks `k` and needs a
+/// snapshot.
+async fn cluster_with_lagging_member(second: &Path, last: &Path) -> Cluster {
+    // On a busy machine, a follower must not seem to be missing from the quorum.
+    let args = [
+        "--snapshot-count=50",
+        "--snapshot-catchup-entries=5",
+        "--election-timeout=2000",
+    ];
+    let mut cluster = Cluster::start(&[&own::etcd(), second, last], &args);
+    cluster.move_leader(0).await;
+    cluster.servers[2].stop();
+    let mut leader = clients(&cluster.servers[0]);
+    store(&cluster.servers[0]).await;
+    // The record becomes an old version, which the value cache cannot supply.
+    put(&mut leader, "k", "next").await;
+    for number in 0..200 {
+        put(&mut leader, "other", &number.to_string()).await;
+    }
+    cluster
+}
+
+/// Returns the error of a read of the first version of `k`, or its value.
+async fn old_version(server: &Server) -> Result<String, Code> {
+    let current = eventually(async || clients(server).get("k", 0).await).await;
+    let created = current.0.unwrap().create_revision;
+    eventually(async || match clients(server).get("k", created).await {
+        Ok((pair, _)) => Ok(Ok(
+            String::from_utf8_lossy(&pair.unwrap().value).into_owned()
+        )),
+        Err(error) if error.code() == Code::DataLoss => Ok(Err(error.code())),
+        Err(error) => Err(error),
+    })
+    .await
+}
+
+const LAST_RESORT: &str = "sending a snapshot with corrupt records";
+
+/// Leaves the first member with a corrupt record, and with only the lagging one for a quorum.
+async fn lose_the_healthy_follower(cluster: &mut Cluster, from: &str, to: &str) {
+    cluster.servers[1].kill();
+    eventually(async || clients(&cluster.servers[0]).flush_to_disk().await).await;
+    assert!(damage::replace(cluster.servers[0].data_dir(), from, to) > 0);
+    cluster.servers[2].respawn();
+    put(&mut clients(&cluster.servers[0]), "quorum", "back").await;
+    cluster.servers[0].wait_for_log(LAST_RESORT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corrupt_records_go_with_their_list_to_a_member_that_the_quorum_needs() {
+    let mut cluster = cluster_with_lagging_member(&own::etcd(), &own::etcd()).await;
+    // The length of the value changes too, so that the record cannot even be decoded.
+    let (from, to) = (format!("\x0d{HEALTHY}"), format!("\x7f{CORRUPTED}"));
+    lose_the_healthy_follower(&mut cluster, &from, &to).await;
+    assert_eq!(old_version(&cluster.servers[2]).await, Err(Code::DataLoss));
+    cluster.servers[2].kill();
+    cluster.servers[2].restart().unwrap();
+    assert_eq!(old_version(&cluster.servers[2]).await, Err(Code::DataLoss));
+
+    cluster.servers[1].restart().unwrap();
+    for server in [&cluster.servers[0], &cluster.servers[2]] {
+        server.wait_for_log("repaired a corrupt record");
+        assert_eq!(old_version(server).await.as_deref(), Ok(HEALTHY));
+    }
+}
+
+/// The healthy voter runs etcd, so it cannot supply the record.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_a_corrupt_record_lets_a_healthy_voter_send_the_snapshot() {
+    let real = need!(interop::etcd(Version::V37));
+    let mut cluster = cluster_with_lagging_member(&real, &own::etcd()).await;
+    eventually(async || clients(&cluster.servers[0]).flush_to_disk().await).await;
+    assert!(damage::replace(cluster.servers[0].data_dir(), HEALTHY, CORRUPTED) > 0);
+    cluster.servers[2].respawn();
+    assert_eq!(
+        old_version(&cluster.servers[2]).await.as_deref(),
+        Ok(HEALTHY)
+    );
+    assert!(!cluster.servers[0].log().contains(LAST_RESORT));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn etcd_accepts_a_snapshot_with_a_list_of_corrupt_records() {
+    let real = need!(interop::etcd(Version::V37));
+    let mut cluster = cluster_with_lagging_member(&own::etcd(), &real).await;
+    lose_the_healthy_follower(&mut cluster, HEALTHY, CORRUPTED).await;
+    assert_eq!(
+        value(&cluster.servers[2], "quorum").await.as_deref(),
+        Some("back")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corrupt_records_are_not_sent_to_a_member_that_the_quorum_does_not_need() {
+    let mut cluster = cluster_with_lagging_member(&own::etcd(), &own::etcd()).await;
+    for server in &cluster.servers[..2] {
+        assert!(value(server, "other").await.is_some());
+        eventually(async || clients(server).flush_to_disk().await).await;
+    }
+    // Neither may repair its record from the other.
+    cluster.servers[1].pause();
+    for server in &cluster.servers[..2] {
+        assert!(damage::replace(server.data_dir(), HEALTHY, CORRUPTED) > 0);
+    }
+    cluster.servers[1].resume();
+    for server in &cluster.servers[..2] {
+        assert_eq!(old_version(server).await, Err(Code::DataLoss));
+    }
+    cluster.servers[2].respawn();
+    let has_refused = |server: &Server| server.log().contains("failed to open the database");
+    let refused = || cluster.servers.iter().any(has_refused).then_some(());
+    wait::until(wait::TIMEOUT, refused).expect("the leader refuses the snapshot");
+
+    overwrite_and_compact(&cluster.servers[0]).await;
+    assert_eq!(
+        value(&cluster.servers[2], "k").await.as_deref(),
+        Some("mended")
+    );
+    assert!(
+        !cluster
+            .servers
+            .iter()
+            .any(|server| server.log().contains(LAST_RESORT))
+    );
 }
