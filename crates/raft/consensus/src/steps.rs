@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::inbox::Inbox;
-use crate::log_thread::LogThread;
+use crate::log_thread::{Job, LogThread};
 use crate::ready_loop::ReadyLoop;
 
 /// The work of a node's two threads, one iteration at a time. Dropping it stops the node
@@ -39,9 +39,20 @@ impl Steps {
 
     /// Runs one iteration of the log thread, if it has jobs.
     pub fn write(&self) {
-        if self.has_writes() {
-            let mut jobs = Vec::new();
-            self.log.jobs.take(&mut jobs);
+        self.write_jobs(self.take_jobs());
+    }
+
+    /// Begins an iteration of the log thread. Later jobs wait for the next one, as they do during a
+    /// sync.
+    pub fn take_jobs(&self) -> Vec<Job> {
+        let mut jobs = Vec::new();
+        self.log.jobs.take(&mut jobs);
+        jobs
+    }
+
+    /// Finishes the iteration that [`Steps::take_jobs`] has begun.
+    pub fn write_jobs(&self, mut jobs: Vec<Job>) {
+        if !jobs.is_empty() {
             self.log.write_taken(&mut jobs);
         }
     }
