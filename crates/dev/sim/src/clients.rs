@@ -97,6 +97,19 @@ impl World {
         self.send_put(member, key(number), 0);
     }
 
+    /// Sends a put whose value is longer than usual by `padding` bytes.
+    pub fn send_padded_put(&mut self, member: usize, number: u64, padding: usize) {
+        let (key, value) = (key(number), self.value() + &".".repeat(padding));
+        self.request(
+            member,
+            Request::Put {
+                key,
+                value,
+                lease: 0,
+            },
+        );
+    }
+
     pub fn send_delete(&mut self, member: usize, number: u64) {
         let key = key(number);
         self.request(member, Request::Delete { key });

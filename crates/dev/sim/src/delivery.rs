@@ -13,6 +13,9 @@ use crate::oracle::hash;
 use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
 
+/// On a thin link, a database takes turns with the streams in chunks of this size.
+const CHUNK_BYTES: usize = 2048;
+
 /// A database in flight.
 pub struct Transfer {
     from: usize,
@@ -21,6 +24,8 @@ pub struct Transfer {
     to: usize,
     message: Message,
     database: Vec<u8>,
+    /// Number of bytes that have crossed a thin link.
+    sent: usize,
     is_lost: bool,
     /// Keeps the sender from compacting its log until the transfer is over.
     _hold: Box<dyn Send>,
@@ -202,7 +207,7 @@ impl World {
         let is_lost = !is_read
             || is_withheld
             || !self.network.passes(self.now, from, to)
-            || self.rng.below(5) == 0;
+            || !self.network.is_steady && self.rng.below(5) == 0;
         if self.now < self.ahead_until {
             self.backdate(&mut snapshot.message);
         }
@@ -213,6 +218,7 @@ impl World {
             to,
             message: snapshot.message,
             database,
+            sent: 0,
             is_lost,
             _hold: snapshot.hold,
         };
@@ -241,8 +247,25 @@ impl World {
         }
     }
 
+    /// Sends the next chunk of a database over a thin link, or else completes the transfer.
+    pub fn continue_transfer(&mut self, mut transfer: Box<Transfer>) {
+        let chunk = CHUNK_BYTES.min(transfer.database.len() - transfer.sent);
+        let link = (transfer.from, transfer.to);
+        if chunk > 0
+            && !transfer.is_lost
+            && let Some(sending) = self.network.occupy(self.now, link, chunk)
+        {
+            let sender = &self.hosts[transfer.from];
+            transfer.is_lost =
+                sender.process.is_none() || sender.incarnation != transfer.incarnation;
+            transfer.sent += chunk;
+            return self.schedule(self.now + sending, Event::Database(transfer));
+        }
+        self.finish_transfer(*transfer);
+    }
+
     /// Completes a database transfer, and reports the result to the sender.
-    pub fn finish_transfer(&mut self, transfer: Transfer) {
+    fn finish_transfer(&mut self, transfer: Transfer) {
         let is_received =
             !transfer.is_lost && self.is_awake(transfer.to) && self.receive_database(&transfer);
         let (from, to, incarnation) = (transfer.from, transfer.message.to, transfer.incarnation);

@@ -41,6 +41,7 @@ impl World {
             Self::has_converged,
         );
         self.require_write();
+        self.run_trials();
         self.end_downgrade();
         self.wait_until("all leases expire", |world| {
             world
@@ -97,18 +98,21 @@ impl World {
         self.wait_until("no downgrade", Self::is_at_binary_version);
     }
 
-    fn heal(&mut self) {
+    /// Stops all faults, and starts the members that are down.
+    pub fn heal(&mut self) {
         self.network.heal();
         for member in 0..self.hosts.len() {
             let host = &mut self.hosts[member];
-            host.loses_power = false;
+            (host.loses_power, host.is_held_down) = (false, false);
+            (host.slow_syncs, host.loses_power_at_start) = ((0, 0), None);
             host.disk.restart();
             host.disk.clear_faults();
             self.start(member);
         }
     }
 
-    fn has_converged(&self) -> bool {
+    /// Returns whether all members serve, have a leader and have applied the same entries.
+    pub fn has_converged(&self) -> bool {
         let members = self.oracle.conf_state();
         let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
         let all = self
@@ -141,7 +145,8 @@ impl World {
         }
     }
 
-    fn describe(&self) -> String {
+    /// Describes the state of all members, for a violation.
+    pub fn describe(&self) -> String {
         let describe_host = |host: &crate::node::Host| {
             let Some(process) = &host.process else {
                 return format!("{} is down (gone: {})", host.number, host.gone);

@@ -30,6 +30,12 @@ pub fn focused_on(action: Action, seed: u64) -> Script {
     ) {
         return with_backups(seed);
     }
+    if action == Action::Wipe {
+        return with_wipes(seed);
+    }
+    if action.is_trial() {
+        return trial(action, seed);
+    }
     let mut rng = Rng::new(seed ^ 0xab00_7000);
     let initial_members = rng.pick(&[1, 3, 3, 5]);
     let kinds = faults(initial_members);
@@ -76,6 +82,74 @@ pub fn with_backups(seed: u64) -> Script {
     }
     script.steps.sort_by_key(|step| step.time);
     script
+}
+
+/// Returns a script for `seed` with slow disks, thin links, wiped volumes or a trial.
+pub fn degraded(seed: u64) -> Script {
+    let faults = [Action::SlowDisk, Action::ThinLink, Action::Wipe];
+    let kinds = [&Action::TRIALS[..], &faults].concat();
+    focused_on(Rng::new(seed ^ 0xde67_aded).pick(&kinds), seed)
+}
+
+/// Returns a script in which members lose their volumes. The membership stays fixed: a peer that
+/// does not know the wiped member yet cannot tell that it has run before.
+fn with_wipes(seed: u64) -> Script {
+    use Action::{
+        Blackout, Cut, Isolate, Kill, Noise, Pause, Power, SlowApply, SlowDisk, Stop, ThinLink,
+        Transfer, Wipe,
+    };
+    let mut rng = Rng::new(seed ^ 0x0071_9ed0);
+    let initial_members = rng.pick(&[3, 3, 3, 5]);
+    let others = [
+        Blackout, Cut, Isolate, Kill, Noise, Pause, Power, SlowApply, SlowDisk, Stop, ThinLink,
+        Transfer,
+    ];
+    let others = (0..rng.between(1, 4)).map(|_| rng.pick(&others));
+    let kinds: Vec<Action> = others.chain([Wipe]).collect();
+    build(seed, &mut rng, initial_members, &kinds)
+}
+
+/// Returns a script that consists of one trial. Consecutive seeds cover its variants.
+fn trial(action: Action, seed: u64) -> Script {
+    let mut rng = Rng::new(seed ^ 0x0007_41a1);
+    let mut initial_members = rng.pick(&[3, 3, 3, 5]);
+    // Up to 1.5 election timeouts.
+    let sync_millis = rng.pick(&[20, 65, 100, 100, 150, 150]);
+    let (a, b) = match action {
+        Action::TrySlowDisks => (sync_millis, [0, 3, 1, 3, 2, 3][(seed % 6) as usize]),
+        Action::TrySlowElection | Action::TrySlowPartition => (sync_millis, 0),
+        Action::TryThinLink => (rng.pick(&[150, 250, 400]), 0),
+        Action::TryStalledApply => (0, seed % 3),
+        Action::TryWipe => {
+            if seed % 4 == 2 {
+                initial_members = 2;
+            }
+            (changes_before_power_failure(&mut rng) as u64, seed % 2)
+        }
+        _ => (0, 0),
+    };
+    let step = Step {
+        time: 0,
+        action,
+        member: rng.below(initial_members),
+        a,
+        b,
+    };
+    Script {
+        seed,
+        initial_members,
+        injected_bug: InjectedBug::Nothing,
+        steps: vec![step],
+    }
+}
+
+/// Draws the argument of [`Action::Wipe`].
+fn changes_before_power_failure(rng: &mut Rng) -> i64 {
+    if rng.chance(50) {
+        rng.between(1, 60)
+    } else {
+        0
+    }
 }
 
 fn build(seed: u64, rng: &mut Rng, initial_members: usize, kinds: &[Action]) -> Script {
@@ -175,6 +249,9 @@ fn fault(rng: &mut Rng, action: Action, members: usize) -> Step {
         Action::Clock => (rng.pick(&[20, 3_000, 40_000_000]), rng.between(0, 1)),
         Action::Backup | Action::Outage => (time, rng.between(0, 1)),
         Action::Damage => (rng.pick(&[0, 0, 2, 10]), rng.pick(&[0, 1, 1, 2, 60])),
+        Action::SlowDisk => (rng.between(2, 150), 2 * time),
+        Action::ThinLink => (rng.pick(&[30, 100, 400]), 2 * time),
+        Action::Wipe => (changes_before_power_failure(rng), 0),
         _ => (time, 0),
     };
     Step {

@@ -18,8 +18,10 @@
 //! * `work` runs the loops that production runs on threads. `operators` and `versions` reconfigure
 //!   the cluster. `corruption` corrupts data and checks how members react. `defrag` checks the
 //!   turns of automatic defragmentation. `backups` disturbs the backup store and restores from it.
-//! * [`network`]: connections break, stall or are cut in one direction. Messages are delayed, lost,
-//!   duplicated and reordered.
+//!   `wipe` takes a member's volume away.
+//! * `trials` hold one fault in place and require progress while it lasts.
+//! * [`network`]: connections break, stall, have little bandwidth or are cut in one direction.
+//!   Messages are delayed, lost, duplicated and reordered.
 //! * [`clients`] send requests and record the responses, and the [`oracle`] records what members
 //!   apply and store. [`testkit::checked::check`] then verifies linearizability, watches and
 //!   leases.
@@ -49,8 +51,10 @@ pub mod oracle;
 pub mod script;
 pub mod shrink;
 mod steps;
+mod trials;
 mod versions;
 mod watcher;
+mod wipe;
 mod work;
 pub mod world;
 

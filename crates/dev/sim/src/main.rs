@@ -1,8 +1,8 @@
 //! Simulator binary: runs new seeds until one fails, then shrinks its script.
 //!
 //! Usage: `sim [seconds] [first seed] [runs] [fault]`. `runs` limits the runs spent on shrinking.
-//! `fault` focuses every run on one kind of fault, by its name in scripts. `sim --play FILE`
-//! replays a script.
+//! Each seed gives a general run and a degraded one. `fault` instead focuses every run on one kind
+//! of fault or trial, by its name in scripts. `sim --play FILE` replays a script.
 
 // The time limit and the default first seed come from the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -58,11 +58,12 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
     let (start, mut last_progress) = (Instant::now(), Instant::now());
     let mut total = Report::default();
     let mut seeds_run = 0;
-    for seed in first.. {
-        let script = match fault {
-            Some(fault) => generate::focused_on(fault, seed),
-            None => generate::script(seed),
-        };
+    let scripts = (first..).flat_map(|seed| match fault {
+        Some(fault) => vec![generate::focused_on(fault, seed)],
+        None => vec![generate::script(seed), generate::degraded(seed)],
+    });
+    for script in scripts {
+        let seed = script.seed;
         let report = simulate_catching_panics(&script);
         seeds_run += 1;
         total.completed += report.completed;
@@ -75,6 +76,8 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
         total.repaired += report.repaired;
         total.old_logs += report.old_logs;
         total.downgrades += report.downgrades;
+        total.wipes += report.wipes;
+        total.trials += report.trials;
         let over = start.elapsed() >= time_limit;
         if over
             || !report.violations.is_empty()
@@ -83,7 +86,7 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
             last_progress = Instant::now();
             println!(
                 "{seeds_run} runs up to seed {seed}: {} operations, {} changes, {} faults, {} starts, {} snapshots sent, {} \
-                 elections, {} records repaired, {} members stopped, {} old logs, {} downgrades",
+                 elections, {} records repaired, {} members stopped, {} old logs, {} downgrades, {} wipes, {} trials",
                 total.completed,
                 total.changes,
                 total.faults,
@@ -93,7 +96,9 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
                 total.repaired,
                 total.corruption_shutdowns,
                 total.old_logs,
-                total.downgrades
+                total.downgrades,
+                total.wipes,
+                total.trials
             );
         }
         if !report.violations.is_empty() {

@@ -130,9 +130,33 @@ pub enum Action {
     Outage,
     /// For `a` milliseconds, the member's uploads of manifests time out. They arrive after that.
     LateUploads,
+    /// Makes every sync take `a` milliseconds, for `b` milliseconds.
+    SlowDisk,
+    /// Limits all links to and from the member to `a` bytes per millisecond, for `b` milliseconds.
+    ThinLink,
+    /// Kills the member and empties its directory. It restarts as an existing member, and loses
+    /// power after `a` mutating disk calls of that start, unless `a` is 0.
+    Wipe,
+    /// Trial: syncs take `a` milliseconds on the leader (`b` is 0), a follower (1), both (2) or all
+    /// members (3).
+    TrySlowDisks,
+    /// Trial: the leader dies while syncs take `a` milliseconds on all members.
+    TrySlowElection,
+    /// Trial: a leader whose syncs take `a` milliseconds is partitioned under writes.
+    TrySlowPartition,
+    /// Trial: a follower needs a snapshot under writes, over a link of `a` bytes per millisecond.
+    TryThinLink,
+    /// Trial: apply stalls on the leader (`b` is 0), on a follower that the quorum needs (1) or on
+    /// all members (2).
+    TryStalledApply,
+    /// Trial: a follower is wiped, with `a` as in [`Action::Wipe`]. If `b` is 1, the other members
+    /// that have the latest writes are down meanwhile.
+    TryWipe,
+    /// Trial: the member exceeds its quota in a cluster with `--auto-defrag`.
+    TryNoSpace,
 }
 
-const ACTION_NAMES: [(Action, &str); 38] = [
+const ACTION_NAMES: [(Action, &str); 48] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -171,9 +195,35 @@ const ACTION_NAMES: [(Action, &str); 38] = [
     (Action::Backup, "backup"),
     (Action::Outage, "outage"),
     (Action::LateUploads, "late-uploads"),
+    (Action::SlowDisk, "slow-disk"),
+    (Action::ThinLink, "thin-link"),
+    (Action::Wipe, "wipe"),
+    (Action::TrySlowDisks, "try-slow-disks"),
+    (Action::TrySlowElection, "try-slow-election"),
+    (Action::TrySlowPartition, "try-slow-partition"),
+    (Action::TryThinLink, "try-thin-link"),
+    (Action::TryStalledApply, "try-stalled-apply"),
+    (Action::TryWipe, "try-wipe"),
+    (Action::TryNoSpace, "try-no-space"),
 ];
 
 impl Action {
+    /// The trials. Each runs after the other steps, once the cluster has converged.
+    pub const TRIALS: [Self; 7] = [
+        Self::TrySlowDisks,
+        Self::TrySlowElection,
+        Self::TrySlowPartition,
+        Self::TryThinLink,
+        Self::TryStalledApply,
+        Self::TryWipe,
+        Self::TryNoSpace,
+    ];
+
+    /// Returns whether this is one of [`Action::TRIALS`].
+    pub fn is_trial(self) -> bool {
+        Self::TRIALS.contains(&self)
+    }
+
     /// Returns the action with this name in scripts.
     pub fn from_name(word: &str) -> Option<Self> {
         let known = ACTION_NAMES.iter().find(|(_, known)| *known == word);

@@ -77,6 +77,9 @@ impl World {
             Action::OldLog => self.copy_log(member, later),
             Action::Ahead => self.ahead_until = later,
             Action::SlowLog => host.log_until = later,
+            Action::SlowDisk => host.slow_syncs = (a * MS, now + b * MS),
+            Action::ThinLink => self.network.limit_bandwidth(member, a, now + b * MS),
+            Action::Wipe => self.wipe(member, a),
             Action::SlowApply => host.apply_until = later,
             Action::FailSync | Action::FailWrite => host.disk.fail(Fault {
                 kind: if step.action == Action::FailSync {
@@ -113,7 +116,8 @@ impl World {
         self.schedule_network_events();
     }
 
-    fn isolate(&mut self, member: usize, until: u64) {
+    /// Cuts all links to and from a member.
+    pub fn isolate(&mut self, member: usize, until: u64) {
         for other in 0..self.hosts.len() {
             self.cut(member, other, until);
             self.cut(other, member, until);

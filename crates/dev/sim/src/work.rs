@@ -3,12 +3,17 @@
 
 use std::mem;
 
-use consensus::Role;
+use consensus::{Job, Role};
 use process::StartError;
 
 use crate::node::lock;
 use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
+
+/// A commit of the database syncs its pages, and then its meta page.
+const SYNCS_PER_COMMIT: u64 = 2;
+/// The shortest iteration of the log thread.
+const MIN_WRITE_MICROS: u64 = 50;
 
 /// One kind of work of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +83,7 @@ impl World {
             Work::Timer if process.timer_at <= now => process.timer_at = u64::MAX,
             Work::Timer => {}
             Work::Consensus => process.raft.run_iteration(),
-            Work::Log => process.raft.write(),
+            Work::Log => process.write_log(),
             Work::Apply => process.apply.step(),
             Work::Job => match process.executor.take_job(choice) {
                 Some(("storage-version", _)) if self.injected_bug == InjectedBug::Storage => {}
@@ -87,7 +92,12 @@ impl World {
             },
             Work::Commit => {
                 let committed = process.member.store().backend().flush();
-                self.schedule_work(member, work, (5 + choice as u64) * MS);
+                let host = &mut self.hosts[member];
+                if committed.is_ok() {
+                    host.record_stored_members();
+                }
+                let delay = (5 + choice as u64) * MS + SYNCS_PER_COMMIT * host.sync_time(now);
+                self.schedule_work(member, work, delay);
                 return committed.map_err(|error| error.to_string());
             }
             Work::Scrub => {
@@ -134,7 +144,32 @@ impl World {
         }
     }
 
+    /// Lets the log thread begin to write to a slow disk. Jobs that arrive meanwhile wait for the
+    /// next sync.
+    fn begin_slow_write(&mut self, member: usize) {
+        let host = &mut self.hosts[member];
+        let sync_time = host.sync_time(self.now);
+        let Some(process) = host.process.as_mut().filter(|_| sync_time > 0) else {
+            return;
+        };
+        if !process.raft.has_writes() || process.scheduled.contains(&Work::Log) {
+            return;
+        }
+        process.scheduled.push(Work::Log);
+        process.writing = process.raft.take_jobs();
+        let syncs = |job: &Job| {
+            matches!(job, Job::Snapshot { .. }) || matches!(job, Job::Persist(job) if job.sync)
+        };
+        let delay = if process.writing.iter().any(syncs) {
+            sync_time - self.rng.below(sync_time / 20 + 1)
+        } else {
+            MIN_WRITE_MICROS
+        };
+        self.schedule_work(member, Work::Log, delay);
+    }
+
     fn schedule_ready_work(&mut self, member: usize) {
+        self.begin_slow_write(member);
         let Some(process) = &mut self.hosts[member].process else {
             return;
         };
@@ -142,7 +177,7 @@ impl World {
         let is_due = tick.is_some_and(|tick| tick <= now);
         let wanted = [
             (Work::Consensus, process.raft.is_awake() || is_due, 1, 200),
-            (Work::Log, process.raft.has_writes(), 50, 1500),
+            (Work::Log, process.raft.has_writes(), MIN_WRITE_MICROS, 1500),
             (Work::Apply, process.apply.waiting() > 0, 10, 300),
             (Work::Apply, process.apply.is_paused(), 1000, 10_000),
             (Work::Job, process.executor.jobs() > 0, 50, 8000),
@@ -192,7 +227,10 @@ impl World {
             self.oracle
                 .report_violation(format!("member {member} rejects a message as malformed"));
         }
-        self.check_reactions(member);
+        // A small quota is a reason for an alarm, and its trial corrupts nothing.
+        if self.hosts.iter().all(|host| host.quota_bytes.is_none()) {
+            self.check_reactions(member);
+        }
         self.check_defrag(member);
     }
 

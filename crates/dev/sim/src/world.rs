@@ -15,6 +15,7 @@ use crate::node::{Flags, Host, LogCopy, Process, Request, Respond, StartFailure}
 use crate::operators::Operators;
 use crate::oracle::Oracle;
 use crate::script::{InjectedBug, Script, Step};
+use crate::trials::CATCHUP_ENTRIES;
 use crate::watcher::Watcher;
 pub(crate) use crate::work::Work;
 
@@ -43,7 +44,7 @@ pub(crate) enum Event {
         from: usize,
         to: usize,
     },
-    /// A database arrives, or its transfer fails.
+    /// A database or its next chunk arrives, or its transfer fails.
     Database(Box<Transfer>),
     /// A request arrives.
     Request {
@@ -93,6 +94,10 @@ pub struct Report {
     pub repaired: usize,
     /// Number of times that an older log was restored.
     pub old_logs: usize,
+    /// Number of times that a member lost its volume.
+    pub wipes: usize,
+    /// Number of trials that ran.
+    pub trials: usize,
     /// Number of runs in which the cluster was downgraded.
     pub downgrades: usize,
     /// Number of automatic defragmentations started.
@@ -117,6 +122,8 @@ pub(crate) struct World {
     pub initial_members: usize,
     pub operators: Operators,
     pub defrags: Defrags,
+    /// The script's trials.
+    pub trials: Vec<Step>,
     /// Until this time, databases are sent with the snapshot of an earlier entry.
     pub ahead_until: u64,
     /// Lost requests and responses, kept alive so that their senders notice nothing before they
@@ -177,8 +184,10 @@ impl World {
             host.clocks
                 .shift_wall_clock(rng.below(MAX_CLOCK_SKEW_MICROS) as i64);
         }
+        let mut trials = script.steps.clone();
+        trials.retain(|step| step.action.is_trial());
         // Some clusters have etcd members, which neither report digests nor supply records.
-        if rng.below(5) == 0 {
+        if rng.below(5) == 0 && trials.is_empty() {
             for host in hosts.iter_mut().skip(1) {
                 host.is_etcd = rng.below(3) > 0;
             }
@@ -189,6 +198,7 @@ impl World {
             event_count: 0,
             operators: Operators::new(&mut rng),
             defrags: Defrags::default(),
+            trials,
             rng,
             injected_bug: script.injected_bug,
             hosts,
@@ -206,12 +216,12 @@ impl World {
         }
     }
 
-    /// Runs all steps of `script`.
+    /// Runs all steps of `script`, except its trials.
     pub fn run(&mut self, script: &Script) {
         for member in 0..script.initial_members {
             self.start(member);
         }
-        for step in &script.steps {
+        for step in script.steps.iter().filter(|step| !step.action.is_trial()) {
             self.schedule(step.time * MS, Event::Step(*step));
         }
         self.schedule(0, Event::Operate);
@@ -271,7 +281,7 @@ impl World {
             Event::Arrive(packet) => self.arrive(packet),
             Event::Network(turn) => self.transport_event(turn),
             Event::Unreachable { from, to } => self.unreachable(from, to),
-            Event::Database(transfer) => self.finish_transfer(*transfer),
+            Event::Database(transfer) => self.continue_transfer(transfer),
             Event::Request { from, to, request } => self.serve(from, to, request),
             Event::Response(member, respond) => self.take_response(member, respond),
             Event::OldLog(member, copy) => self.restore_log(member, &copy),
@@ -306,7 +316,7 @@ impl World {
     /// Starts a member's process, or schedules another attempt.
     pub fn start(&mut self, member: usize) {
         let host = &self.hosts[member];
-        if host.process.is_some() || host.gone {
+        if host.process.is_some() || host.gone || host.is_held_down {
             return;
         }
         host.disk.restart();
@@ -316,13 +326,20 @@ impl World {
         if let Some(interval) = self.defrags.intervals.get(&member) {
             flags.add_auto_defrag(*interval);
         }
+        if !self.trials.is_empty() {
+            flags.add(&format!("--snapshot-catchup-entries={CATCHUP_ENTRIES}"));
+        }
+        let peers = self.peers_at_startup(member);
         let host = &mut self.hosts[member];
+        if let Some(bytes) = host.quota_bytes {
+            flags.add(&format!("--quota-backend-bytes={bytes}"));
+        }
         host.max_learners = max_learners;
         if let Some(store) = self.backup_store.as_ref().filter(|_| !host.is_etcd) {
             (host.backup_store).get_or_insert_with(|| Arc::new(store.client()));
         }
         self.report.starts += 1;
-        match host.start(self.now, &flags, self.injected_bug, &self.oracle) {
+        match host.start(self.now, &flags, peers, self.injected_bug, &self.oracle) {
             Ok(()) if host.marked_corrupt => {
                 let violation =
                     format!("member {member} starts with data that it had marked as corrupt");
@@ -333,7 +350,7 @@ impl World {
                 (host.marked_corrupt, host.gone) = (true, true);
                 return;
             }
-            Err(StartFailure::Fault) => {
+            Err(StartFailure::Fault | StartFailure::NoPeer) => {
                 self.terminate(member);
                 return;
             }

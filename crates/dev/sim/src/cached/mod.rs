@@ -65,14 +65,13 @@ impl CachedFs {
     /// Tracks the existing directory `root`, whose current contents count as durable. Removed files
     /// are kept in the sibling directory `<root>.removed` until their removal is durable.
     pub fn new(root: &Path) -> io::Result<Self> {
-        let mut removed = root.as_os_str().to_owned();
-        removed.push(".removed");
+        let removed = removed_dir(root);
         fs::create_dir_all(&removed)?;
         let state = State {
             files: BTreeMap::new(),
             numbers: HashMap::new(),
             next_number: 0,
-            names: Names::new(removed.into()),
+            names: Names::new(removed),
             faults: Vec::new(),
             changes: 0,
             killed_at: None,
@@ -87,6 +86,14 @@ impl CachedFs {
                 state: Mutex::new(state),
             }),
         })
+    }
+
+    /// Deletes all files, and returns an empty disk at the same path. No file may be open.
+    pub fn replace(&self) -> io::Result<Self> {
+        fs::remove_dir_all(removed_dir(self.root()))?;
+        fs::remove_dir_all(self.root())?;
+        fs::create_dir(self.root())?;
+        Self::new(self.root())
     }
 
     /// Kills the process after `changes` more mutating calls. From then on, every call fails
@@ -158,6 +165,12 @@ impl CachedFs {
     pub fn root(&self) -> &Path {
         &self.shared.root
     }
+}
+
+fn removed_dir(root: &Path) -> PathBuf {
+    let mut removed = root.as_os_str().to_owned();
+    removed.push(".removed");
+    removed.into()
 }
 
 impl FsInner {

@@ -202,8 +202,12 @@ impl Network {
         };
         connection.verify_outbox(&messages);
         let bytes = connection.encode(&messages, |message| twice && is_proposal(message));
-        if connection.broken_at.is_none() {
-            connection.last_arrival = connection.last_arrival.max(arrival) + 1;
+        // On a thin link, the stream accepts nothing more until these bytes are sent.
+        let sending = self.occupy(now, (from, to), bytes.len()).unwrap_or(0);
+        if let Some(connection) = self.links[from * MAX_MEMBERS + to].connection(kind, number)
+            && connection.broken_at.is_none()
+        {
+            connection.last_arrival = connection.last_arrival.max(arrival + sending) + 1;
             let parcel = Packet {
                 from,
                 to,
@@ -220,7 +224,7 @@ impl Network {
             kind,
             connection,
         };
-        self.schedule(now + pause, event);
+        self.schedule(now + sending + pause, event);
     }
 
     /// Draws the time until a stream can write again: usually very short, but long if its buffers
@@ -311,7 +315,8 @@ impl Network {
                     connection: None,
                     bytes: message.encode_to_vec(),
                 };
-                let arrival = now + self.delay(now);
+                let sending = self.occupy(now, (from, to), parcel.bytes.len());
+                let arrival = now + sending.unwrap_or(0) + self.delay(now);
                 response_at = response_at.max(arrival + 40);
                 self.pending_events.push((arrival, Event::Arrive(parcel)));
             }

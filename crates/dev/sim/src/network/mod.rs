@@ -19,7 +19,7 @@ pub use events::TransportEvent;
 use link::Link;
 
 use crate::node::ELECTION_TIMEOUT;
-use crate::world::Event;
+use crate::world::{Event, MS};
 
 /// Bytes in flight between two members.
 #[derive(Debug)]
@@ -48,6 +48,13 @@ pub struct Network {
     loss_until: u64,
     /// Set once all faults have stopped.
     is_healed: bool,
+    /// Set for trials: latencies are short, and snapshots are not lost at random.
+    pub is_steady: bool,
+    /// For each member, the bandwidth of its links in bytes per millisecond, and the time until
+    /// which that limit holds.
+    bandwidths: Vec<(u64, u64)>,
+    /// For each link, the time until which earlier bytes occupy it.
+    busy_until: Vec<u64>,
     rng: Rng,
     /// The last number given to a link incarnation or a connection.
     number: u64,
@@ -80,6 +87,9 @@ impl Network {
             loss: 0,
             loss_until: 0,
             is_healed: false,
+            is_steady: false,
+            bandwidths: vec![(0, 0); MAX_MEMBERS],
+            busy_until: vec![0; MAX_MEMBERS * MAX_MEMBERS],
             rng: Rng::new(seed),
             number: 0,
             epoch: Instant::now(),
@@ -149,11 +159,27 @@ impl Network {
         self.closed[member][address] = until;
     }
 
+    /// Limits each link to and from a member until `until`.
+    pub fn limit_bandwidth(&mut self, member: usize, bytes_per_milli: u64, until: u64) {
+        self.bandwidths[member] = (bytes_per_milli.max(1), until);
+    }
+
+    /// Occupies a link of limited bandwidth with `bytes`, after those that it already carries.
+    /// Returns how long it takes until they are sent, or `None` if the link has no limit.
+    pub fn occupy(&mut self, now: u64, (from, to): (usize, usize), bytes: usize) -> Option<u64> {
+        let limits = [self.bandwidths[from], self.bandwidths[to]].into_iter();
+        let (rate, _) = limits.filter(|(_, until)| now < *until).min()?;
+        let busy_until = &mut self.busy_until[from * MAX_MEMBERS + to];
+        *busy_until = now.max(*busy_until) + bytes as u64 * MS / rate;
+        Some(*busy_until - now)
+    }
+
     /// Stops all network faults.
     pub fn heal(&mut self) {
         self.loss = 0;
         self.is_healed = true;
         self.cuts.fill(0);
+        self.bandwidths.fill((0, 0));
         self.closed.fill([0; 2]);
     }
 
@@ -173,7 +199,7 @@ impl Network {
         let rare = if self.is_noisy(now) { 50 } else { 4000 };
         let max_delay = if !self.is_healed && self.rng.below(rare) == 0 {
             4 * ELECTION_TIMEOUT.as_micros() as usize
-        } else if self.rng.below(30) == 0 {
+        } else if !self.is_steady && self.rng.below(30) == 0 {
             60_000
         } else {
             self.rng.pick(&[300, 300, 300, 900, 900, 5_000])

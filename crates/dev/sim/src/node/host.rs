@@ -13,6 +13,7 @@ use process::StartError;
 
 use super::clocks::Clocks;
 use super::damage::Damage;
+use super::dialer::StartupPeers;
 use super::probe::Probe;
 use super::process::Process;
 use super::start::{self, Flags, StartParams};
@@ -38,6 +39,8 @@ const EXCESSIVE_DRIFT_PPM: i64 = 300_000;
 pub enum StartFailure {
     /// The process was killed or hit an injected fault.
     Fault,
+    /// The member has an empty directory, and no peer responded with the member list.
+    NoPeer,
     /// An earlier process found the data corrupt and marked the directory.
     MarkedCorrupt,
     /// The process rejected its files with this error.
@@ -62,6 +65,18 @@ pub struct Host {
     pub log_until: u64,
     /// Apply is stalled until this time.
     pub apply_until: u64,
+    /// How long a sync takes on a slow disk, and the time until which the disk is slow.
+    pub slow_syncs: (u64, u64),
+    /// A trial keeps the member from starting.
+    pub is_held_down: bool,
+    /// The member's quota, if it is small enough to be reached.
+    pub quota_bytes: Option<u64>,
+    /// Whether the member has ever lost its volume.
+    pub was_wiped: bool,
+    /// The next start ends in a power failure after this many mutating disk calls.
+    pub loses_power_at_start: Option<u64>,
+    /// The members that the database file lists as started.
+    pub stored_members: Vec<u64>,
     /// The member must not be started: it has left the cluster, or has not joined yet.
     pub gone: bool,
     /// The next process exit is a power failure.
@@ -151,6 +166,12 @@ impl Host {
             paused_until: 0,
             log_until: 0,
             apply_until: 0,
+            slow_syncs: (0, 0),
+            is_held_down: false,
+            quota_bytes: None,
+            was_wiped: false,
+            loses_power_at_start: None,
+            stored_members: Vec::new(),
             gone: false,
             loses_power: false,
             damage: Damage::default(),
@@ -215,6 +236,30 @@ impl Host {
         self.disk.exists(&self.dirs.marker(Marker::IncompleteLog))
     }
 
+    /// Returns the time that a slow disk adds to a sync that begins at `now`.
+    pub fn sync_time(&self, now: u64) -> u64 {
+        let (time, until) = self.slow_syncs;
+        if now < until { time } else { 0 }
+    }
+
+    /// Updates [`Host::stored_members`] after a commit of the database.
+    pub fn record_stored_members(&mut self) {
+        if let Some(process) = &self.process {
+            let membership = process.member.membership();
+            let started = membership.members().filter(|member| member.is_started());
+            self.stored_members = started.map(|member| member.id).collect();
+        }
+    }
+
+    /// Gives a stopped initial member an empty disk. It keeps its flags, except that it joins the
+    /// existing cluster.
+    pub fn wipe(&mut self) -> io::Result<()> {
+        self.disk = self.disk.replace()?;
+        (self.existing, self.was_wiped) = (true, true);
+        self.stored_members.clear();
+        Ok(())
+    }
+
     /// Injects `bug` if it concerns the host's disk or clocks.
     pub fn inject_bug(&mut self, bug: InjectedBug) {
         match bug {
@@ -253,9 +298,15 @@ impl Host {
         &mut self,
         now: u64,
         flags: &Flags,
+        peers: StartupPeers,
         bug: InjectedBug,
         oracle: &Arc<Oracle>,
     ) -> Result<(), StartFailure> {
+        if let Some(changes) = self.loses_power_at_start.take() {
+            self.loses_power = true;
+            self.disk.kill_after(changes);
+        }
+        let is_isolated = self.was_wiped && peers.is_empty();
         self.incarnation += 1;
         self.clocks.start(now);
         let probe = Probe {
@@ -270,6 +321,7 @@ impl Host {
             initial_cluster: &self.initial_cluster,
             url: &self.url,
             existing: self.existing,
+            peers: Arc::new(peers),
             is_etcd: self.is_etcd,
             dir: &self.dirs.root,
             incarnation: self.incarnation,
@@ -290,6 +342,9 @@ impl Host {
             Err(_) if self.disk.killed() || self.has_hit_faults() => Err(StartFailure::Fault),
             Err(StartError::Fatal { message, .. }) if message == bootstrap::DATA_DIVERGED => {
                 Err(StartFailure::MarkedCorrupt)
+            }
+            Err(StartError::Failed(error)) if is_isolated && error.contains("cannot fetch") => {
+                Err(StartFailure::NoPeer)
             }
             Err(error) => Err(StartFailure::BadFiles(error.to_string())),
         }

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod damage;
+mod dialer;
 mod executor;
 mod host;
 mod peers;
@@ -10,6 +11,7 @@ mod process;
 mod start;
 mod tampering;
 
+pub use dialer::StartupPeers;
 pub use host::{Host, StartFailure};
 pub use peers::{Outgoing, Request, Respond};
 pub use process::Process;

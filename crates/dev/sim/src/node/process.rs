@@ -24,6 +24,8 @@ pub struct Process {
     pub(crate) executor: Executor,
     /// The consensus thread and the log thread.
     pub(crate) raft: consensus::Steps,
+    /// The jobs that the log thread is writing to a slow disk.
+    pub(crate) writing: Vec<consensus::Job>,
     pub(crate) apply: ApplyThread,
     pub(crate) scrubber: Scrubber,
     /// The threads of the watch hub.
@@ -80,11 +82,21 @@ impl Process {
         self.serves && !self.is_diverged() && !self.member.is_quarantined()
     }
 
+    /// Finishes the log thread's iteration on a slow disk, or else runs a whole one.
+    pub(crate) fn write_log(&mut self) {
+        if self.writing.is_empty() {
+            self.raft.write();
+        } else {
+            self.raft.write_jobs(std::mem::take(&mut self.writing));
+        }
+    }
+
     /// Stops as [`member::Running::stop`] does, but runs the loops' last iterations instead of
     /// joining threads.
     pub(crate) fn stop(&mut self) -> Result<(), backend::Error> {
         self.member.stop();
         self.raft.run_iteration();
+        self.raft.write_jobs(std::mem::take(&mut self.writing));
         self.raft.write();
         while self.apply.waiting() > 0 {
             self.apply.step();

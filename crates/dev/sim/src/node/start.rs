@@ -2,7 +2,6 @@
 //! [`member::Loaded`] assembles the parts. Only flags, limits and intervals differ, so that a short
 //! run reaches them.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -18,8 +17,9 @@ use metrics::Metrics;
 use process::{SERVER_VERSION, StartError};
 use prost::Message as _;
 use rng::Rng;
-use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
+use transport::Dialer;
 
+use super::dialer::StartupPeers;
 use super::executor::Executor;
 use super::peers::Peers;
 use super::probe::Probe;
@@ -67,6 +67,11 @@ impl Flags {
         Self { arguments, random }
     }
 
+    /// Adds a flag, which overrides an earlier one of the same name.
+    pub fn add(&mut self, flag: &str) {
+        self.arguments.push(flag.to_owned());
+    }
+
     /// Adds `--auto-defrag` with this check interval.
     pub fn add_auto_defrag(&mut self, interval_millis: u64) {
         let interval = format!("--auto-defrag-interval={interval_millis}ms");
@@ -81,6 +86,7 @@ pub(super) struct StartParams<'a> {
     pub initial_cluster: &'a str,
     pub url: &'a str,
     pub existing: bool,
+    pub peers: Arc<StartupPeers>,
     /// The member stands in for etcd, which has none of Stele's safeguards.
     pub is_etcd: bool,
     pub dir: &'a std::path::Path,
@@ -92,16 +98,6 @@ pub(super) struct StartParams<'a> {
     pub metrics: &'a Arc<Metrics>,
     /// The member's client of the backup store, if it has a backup URL.
     pub backup_store: Option<&'a Arc<backup::store::Memory>>,
-}
-
-/// A dialer that refuses every connection. During bootstrap, no other member is running yet.
-struct RefusingDialer;
-
-impl Dialer for RefusingDialer {
-    fn dial<'a>(&'a self, _: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
-        let refused = io::ErrorKind::ConnectionRefused.into();
-        Box::pin(std::future::ready(Err(refused)))
-    }
 }
 
 struct NoObserver;
@@ -191,7 +187,7 @@ fn failed(error: impl std::fmt::Display) -> StartError {
 /// Starts the process.
 pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process, StartError> {
     let config = config(start)?;
-    let boot = boot(fs, &config)?;
+    let boot = boot(fs, &config, &(Arc::clone(&start.peers) as _))?;
     let settings = settings(&config, boot.member_id, start.flags);
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
@@ -233,6 +229,7 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         member: started.member,
         executor,
         raft: raft.expect("the node has started"),
+        writing: Vec::new(),
         apply: started.apply,
         scrubber: started.scrubber,
         watching: watching.expect("the hub has started"),
@@ -247,7 +244,7 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
 }
 
 /// Loads the data directory as the server does.
-fn boot(fs: &Arc<dyn Fs>, config: &Config) -> Result<Boot, StartError> {
+fn boot(fs: &Arc<dyn Fs>, config: &Config, dialer: &Arc<dyn Dialer>) -> Result<Boot, StartError> {
     let observers = Observers {
         backend: Arc::new(NoObserver),
         wal: Arc::new(wal::NoObserver),
@@ -256,7 +253,7 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config) -> Result<Boot, StartError> {
         fs,
         config,
         log: log_options(),
-        dialer: &(Arc::new(RefusingDialer) as Arc<dyn Dialer>),
+        dialer,
         observers: &observers,
         initial_members: &|| configured_initial_members(config),
     };

@@ -177,11 +177,72 @@ fn members_defragment_one_at_a_time_and_the_leader_last() {
     assert!(all > by_leaders.get() && by_leaders.get() > 0);
 }
 
+/// Runs the first `seeds` scripts that focus on `action`, which must all pass. Returns their reports.
+fn pass(action: Action, seeds: u64) -> Vec<Report> {
+    let run = |seed| {
+        let script = generate::focused_on(action, seed);
+        let report = simulate_catching_panics(&script);
+        assert!(
+            report.violations.is_empty(),
+            "seed {seed}: {:#?}\n{script}",
+            report.violations
+        );
+        assert_eq!(report.trials, usize::from(action.is_trial()));
+        report
+    };
+    (0..seeds).map(run).collect()
+}
+
+#[test]
+fn clusters_survive_slow_disks_and_thin_links_among_other_faults() {
+    pass(Action::SlowDisk, 6);
+    pass(Action::ThinLink, 6);
+}
+
+#[test]
+fn clusters_with_slow_disks_serve_requests_and_keep_their_leader() {
+    pass(Action::TrySlowDisks, 18);
+}
+
+#[test]
+fn clusters_with_slow_disks_elect_a_leader() {
+    pass(Action::TrySlowElection, 6);
+}
+
+#[test]
+fn partitioned_leader_with_a_slow_disk_steps_down() {
+    pass(Action::TrySlowPartition, 6);
+}
+
+#[test]
+fn follower_catches_up_over_a_thin_link_under_writes() {
+    pass(Action::TryThinLink, 3);
+}
+
+#[test]
+fn stalled_apply_neither_stops_the_cluster_nor_keeps_changing_the_leader() {
+    pass(Action::TryStalledApply, 6);
+}
+
+#[test]
+fn wiped_members_rejoin_and_lose_no_write() {
+    pass(Action::TryWipe, 14);
+    let reports = pass(Action::Wipe, 10);
+    assert!(reports.iter().any(|report| report.wipes > 0));
+}
+
+#[test]
+fn no_space_alarm_is_disarmed_only_when_all_members_have_room() {
+    pass(Action::TryNoSpace, 3);
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let scripts = (0..4).map(|seed| (seed, generate::script(seed)));
     let damaged = (0..4).map(|seed| (seed, generate::focused_on(Action::Damage, seed)));
-    let scripts: Vec<(u64, Script)> = scripts.chain(damaged).collect();
+    let degraded = [Action::TryWipe, Action::SlowDisk, Action::ThinLink];
+    let degraded = degraded.map(|action| (1, generate::focused_on(action, 1)));
+    let scripts: Vec<(u64, Script)> = scripts.chain(damaged).chain(degraded).collect();
     for (seed, script) in scripts {
         let [first, second] = [0; 2].map(|_| simulate_catching_panics(&script));
         assert_eq!(first.trace, second.trace, "seed {seed}");

@@ -130,3 +130,13 @@ fn member_starts_after_torn_log_write() {
         3152 delete 0 0 5",
     );
 }
+
+/// A member restarts with a database that is ahead of its commit index, and is elected. It can
+/// commit nothing until a lagging follower has received its snapshot.
+#[test]
+fn leader_sends_a_snapshot_before_it_has_replayed_its_log() {
+    assert_passes(
+        "seed 125 founders 3 broken nothing
+        0 try-wipe 1 47 1",
+    );
+}

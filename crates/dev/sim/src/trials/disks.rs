@@ -1,0 +1,107 @@
+//! Trials with slow disks.
+//!
+//! etcd's timers stand still while it syncs. It therefore keeps its leader however slow the disks
+//! are, and serves every request whose syncs fit into the request timeout.
+
+use service::State as _;
+
+use super::load::{ELECTION, Load, Meter, REQUEST_TIMEOUT};
+use super::{Roles, UNTIL_HEALED};
+use crate::world::World;
+
+/// Duration of the load on slow disks.
+const LOAD_TIME: u64 = 40 * ELECTION;
+/// The most syncs that a read or a forwarded write waits for, one after another.
+const MAX_SYNCS_PER_REQUEST: u64 = 8;
+/// A sync that outlasts the election timeout of every member.
+const STALLED_SYNC_TIME: u64 = 14 * ELECTION / 10;
+/// Time allowed for an election. Slow votes make several split votes in a row likely.
+const MAX_ELECTION_TIME: u64 = 150 * ELECTION;
+/// Time allowed for a partitioned leader to step down. A busy etcd leader ticks once per sync, and
+/// needs up to two election timeouts of ticks.
+const MAX_STEP_DOWN_TIME: u64 = 40 * ELECTION;
+
+impl World {
+    fn slow_down(&mut self, members: &[usize], sync_time: u64) {
+        for member in members {
+            self.hosts[*member].slow_syncs = (sync_time, UNTIL_HEALED);
+        }
+    }
+
+    /// Requests are served, and leadership moves at most once, from a slow disk to a fast one.
+    pub(super) fn try_slow_disks(
+        &mut self,
+        roles: &Roles,
+        sync_time: u64,
+        variant: u64,
+    ) -> Result<(), String> {
+        let (leader, follower) = (roles.leader, roles.followers[0]);
+        let (slow, max_terms) = match variant {
+            0 => (vec![leader], 1),
+            1 => (vec![follower], 0),
+            2 => (vec![leader, follower], 1),
+            _ => (roles.all(), 0),
+        };
+        self.slow_down(&slow, sync_time);
+        let mut load = Load::light();
+        if MAX_SYNCS_PER_REQUEST * sync_time < REQUEST_TIMEOUT {
+            (load.members, load.read_percent) = (roles.all(), 30);
+        }
+        let mut meter = Meter::start(self);
+        meter.drive(self, &load, LOAD_TIME);
+        meter.limit_terms(self, max_terms)?;
+        meter.require_service(self)?;
+        let must_move = variant == 0 && sync_time >= STALLED_SYNC_TIME && roles.followers.len() > 1;
+        if must_move && self.leader() == Some(leader) {
+            return Err("the only member with a stalled disk still leads".to_owned());
+        }
+        Ok(())
+    }
+
+    /// The survivors elect a leader, and keep it.
+    pub(super) fn try_slow_election(
+        &mut self,
+        roles: &Roles,
+        sync_time: u64,
+    ) -> Result<(), String> {
+        let load = Load::light();
+        self.slow_down(&roles.all(), sync_time);
+        Meter::start(self).drive(self, &load, 5 * ELECTION);
+        self.hold_down(&[self.leader().unwrap_or(roles.leader)]);
+        self.require_write_within(&load, MAX_ELECTION_TIME)?;
+        // The proposals that were held during the election go first.
+        Meter::start(self).drive(self, &load, REQUEST_TIMEOUT);
+        let mut meter = Meter::start(self);
+        meter.drive(self, &load, LOAD_TIME / 2);
+        meter.limit_terms(self, 0)?;
+        meter.require_service(self)
+    }
+
+    /// The leader steps down although it is always syncing, and the others replace it.
+    pub(super) fn try_slow_partition(
+        &mut self,
+        roles: &Roles,
+        sync_time: u64,
+    ) -> Result<(), String> {
+        let leader = roles.leader;
+        let mut load = Load {
+            members: vec![leader],
+            interval: (sync_time / 2).max(ELECTION / 10),
+            ..Load::light()
+        };
+        self.slow_down(&[leader], sync_time);
+        self.isolate(leader, self.now + 2 * MAX_STEP_DOWN_TIME);
+        let has_stepped_down = |world: &World, _: &Meter| {
+            let process = world.hosts[leader].process.as_ref();
+            process.is_some_and(|process| !process.member.is_leader())
+        };
+        if !Meter::start(self).drive_until(self, &load, MAX_STEP_DOWN_TIME, has_stepped_down) {
+            return Err("the partitioned leader does not step down".to_owned());
+        }
+        load.members.clone_from(&roles.followers);
+        self.require_write_within(&load, MAX_STEP_DOWN_TIME)?;
+        // The streams that survived the partition are stuck until its planned end.
+        self.hold_down(&[leader]);
+        Ok(())
+    }
+}
