@@ -236,9 +236,11 @@ impl World {
             leader.member.membership().conf_state().voters,
             leader.member.node().status().first_index,
         );
+        let progress = leader.member.node().progress().unwrap_or_default();
         let following = self.running().filter(|(_, process)| {
-            let last = process.member.node().status().last_index;
-            voters.contains(&process.member.id) && last + 1 >= first
+            let (id, last) = (process.member.id, process.member.node().status().last_index);
+            let is_active = progress.iter().any(|peer| peer.id == id && peer.active);
+            is_active && voters.contains(&id) && last + 1 >= first
         });
         following.count() <= voters.len() / 2
     }
