@@ -327,9 +327,9 @@ mod tests {
             survey(voters, &conditions.map(|known| (&[][..], Some(known)))).successors()
         };
         assert_eq!(successors(3, [Degraded, Healthy]), [3]);
-        assert_eq!(successors(3, [Degraded, Degraded]), []);
+        assert!(successors(3, [Degraded, Degraded]).is_empty());
         assert_eq!(successors(5, [Healthy, Degraded]), [2]);
-        assert_eq!(successors(5, [Healthy, CatchingUp]), []);
+        assert!(successors(5, [Healthy, CatchingUp]).is_empty());
     }
 
     #[test]
