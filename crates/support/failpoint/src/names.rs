@@ -52,6 +52,10 @@ names! {
     raftAfterWALRelease
     /// Before Raft is advanced past a Ready.
     raftBeforeAdvance
+    /// After a received database is renamed to `.snap.db`, before its directory is synced.
+    snapDBRenameBeforeDirSync
+    /// Error: the directory of a received database cannot be synced.
+    snapDBDirSyncError
     /// Before a received database is opened as the backend.
     applyBeforeOpenSnapshot
     /// After a received database is opened as the backend.

@@ -100,9 +100,11 @@ impl DbReceiver {
                 .rename(&self.temporary, &self.target)
                 .at(&self.target)?;
             self.finished = true;
+            failpoint::pass!(snapDBRenameBeforeDirSync);
         }
         // Sync even if the file already existed, because its creator may have failed at this step.
         let dir = disk::parent(&self.target);
+        failpoint::fail!(snapDBDirSyncError => |source| Error::Io { path: dir, source });
         self.fs.sync_dir(&dir).at(&dir)?;
         self.observer.snap_db_saved(sync, self.start.elapsed());
         let (path, bytes) = (self.target.display().to_string(), self.written);

@@ -63,6 +63,7 @@ const PANIC_FAILPOINTS: &[(&str, Trigger, Role)] = &[
     ("raftAfterApplySnap", Snapshot, Follower),
     ("raftAfterWALRelease", Load, Any),
     ("raftBeforeAdvance", Load, Any),
+    ("snapDBRenameBeforeDirSync", Snapshot, Follower),
     ("applyBeforeOpenSnapshot", Snapshot, Follower),
     ("applyAfterOpenSnapshot", Snapshot, Follower),
     ("beforeApplyOneEntryNormal", Load, Any),
@@ -102,7 +103,8 @@ const PANIC_FAILPOINTS: &[(&str, Trigger, Role)] = &[
 ];
 
 /// Failpoints that make an operation return an error.
-const ERROR_FAILPOINTS: [&str; 9] = [
+const ERROR_FAILPOINTS: [&str; 10] = [
+    "snapDBDirSyncError",
     "defragOpenFileError",
     "defragdbFail",
     "beforeWriteMetaError",
@@ -443,6 +445,61 @@ async fn sleeping_failpoint_does_not_block_other_clients() {
         let put = clients.put("b", &value);
         tokio::time::timeout(timeout, put).await.unwrap().unwrap();
     }
+}
+
+/// Starts three members, and restarts a follower with the failpoint `terms` once it needs a
+/// snapshot. Returns that follower's index.
+async fn follower_needs_snapshot(terms: &str) -> (Cluster, usize) {
+    let mut cluster = start(3);
+    let leader = cluster.leader().await;
+    let late = (leader + 1) % 3;
+    cluster.servers[late].kill();
+    let mut clients = Clients::new(&cluster.servers[leader].url());
+    for number in 0..200 {
+        clients.put("key", &number.to_string()).await.unwrap();
+    }
+    cluster.servers[late].set_env("GOFAIL_FAILPOINTS", terms);
+    cluster.servers[late].respawn();
+    (cluster, late)
+}
+
+/// The retries find the file of the first attempt, and must fail too until its name is durable.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn snapshot_is_rejected_until_its_directory_can_be_synced() {
+    const NAME: &str = "snapDBDirSyncError";
+    let terms = format!("{NAME}=return(\"some random error\")");
+    let (mut cluster, late) = follower_needs_snapshot(&terms).await;
+    let server = &mut cluster.servers[late];
+    let log = server.wait_for_log("failed to save incoming database snapshot");
+    assert!(log.contains("some random error"), "{log}");
+    let is_retried = || (server.failpoints().count(NAME) > 1).then_some(());
+    wait::until(wait::TIMEOUT, is_retried).expect("the leader retries");
+    assert!(!server.log().contains("received and saved database"));
+    server.failpoints().clear(NAME);
+    server.wait_ready().unwrap();
+    server.wait_for_log("applied snapshot");
+    cluster.assert_same_history().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn member_killed_before_snapshot_directory_sync_gets_another_snapshot() {
+    let terms = "snapDBRenameBeforeDirSync=sleep(\"1h\")";
+    let (mut cluster, late) = follower_needs_snapshot(terms).await;
+    let server = &mut cluster.servers[late];
+    let renamed = || {
+        let files = std::fs::read_dir(server.data_dir().join("member/snap")).ok()?;
+        let mut names = files.flatten().map(|file| file.file_name());
+        names.find(|name| name.to_string_lossy().ends_with(".snap.db"))
+    };
+    wait::until(wait::TIMEOUT, renamed).expect("the database is renamed");
+    server.kill();
+    assert!(!server.log().contains("received and saved database"));
+    server.set_env("GOFAIL_FAILPOINTS", "");
+    server.restart().unwrap();
+    server.wait_for_log("applied snapshot");
+    cluster.assert_same_history().await;
 }
 
 /// etcd issue 18055: a second snapshot arrived while the first was waiting to be applied, and the
