@@ -124,6 +124,13 @@ pub enum History {
     Diverged(String),
 }
 
+impl Server {
+    /// Returns the third number of the version.
+    pub fn patch(&self) -> Option<u32> {
+        self.version.split(['.', '-', '+']).nth(2)?.parse().ok()
+    }
+}
+
 impl Member {
     pub fn server(&self) -> Option<&Server> {
         match &self.state {

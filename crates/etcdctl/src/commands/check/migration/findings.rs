@@ -11,6 +11,12 @@ const RECOMMENDED_MAX_DB_BYTES: u64 = 32 << 30;
 /// The share of the quota at which a database counts as nearly full.
 const NEARLY_FULL_PERCENT: u64 = 80;
 
+/// For each release, the first patch that rejects the same entries as Stele. Earlier patches lack
+/// permission checks in transactions, or let nested puts pass the NOSPACE alarm. Up to 3.5.35, an
+/// alarm also suspends all permission checks.
+const FIRST_MATCHING_PATCHES: [(Release, u32); 3] =
+    [(Release(3, 5), 36), (Release(3, 6), 14), (Release(3, 7), 1)];
+
 const RUN_AGAIN: &str = "Run the check again in a few seconds.";
 const FREE_SPACE: &str = "Compact and defragment, or raise --quota-backend-bytes.";
 
@@ -188,9 +194,29 @@ fn versions(cluster: &Cluster) -> Finding {
             "A replaced member cannot return to this release. To keep a way back, upgrade the \
              cluster to 3.2 first.",
         )
+    } else if let Some(outdated) = outdated_patches(cluster) {
+        Status::Warning
+            .because(format!("{message}; {outdated}"))
+            .advise(
+                "These patches apply some requests that newer patches and Stele reject, such as \
+             unauthorized ones, and the members' data then diverges. Update etcd to the newest \
+             patch of its release first.",
+            )
     } else {
         Status::Passed.because(message)
     }
+}
+
+/// Names the etcd members whose patch lacks checks that Stele makes, if there are any.
+fn outdated_patches(cluster: &Cluster) -> Option<String> {
+    let of_release = |&(release, first): &(Release, u32)| {
+        let is_older = |server: &Server| server.patch().is_some_and(|patch| patch < first);
+        let names = cluster.names(|s| !s.is_stele && s.release == release && is_older(s))?;
+        Some(format!("older than {release}.{first}: {names}"))
+    };
+    let lists = FIRST_MATCHING_PATCHES.iter().filter_map(of_release);
+    let lists: Vec<String> = lists.collect();
+    (!lists.is_empty()).then(|| lists.join("; "))
 }
 
 fn downgrade(cluster: &Cluster) -> Finding {

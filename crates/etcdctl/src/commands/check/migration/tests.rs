@@ -68,6 +68,39 @@ fn a_cluster_version_that_is_about_to_rise_yields_no_flags() {
 }
 
 #[test]
+fn patches_that_lack_checks_get_a_warning() {
+    for (version, is_stele, expected) in [
+        ("3.4.16", false, None),
+        ("3.5.0-rc.1", false, Some("3.5.36")),
+        ("3.5.9", false, Some("3.5.36")),
+        ("3.5.35", false, Some("3.5.36")),
+        ("3.5.36", false, None),
+        ("3.5.0", true, None),
+        ("3.6.13", false, Some("3.6.14")),
+        ("3.6.14", false, None),
+        ("3.7.0", false, Some("3.7.1")),
+        ("3.7.1", false, None),
+    ] {
+        let report = judge(Release::parse(version).unwrap(), |server| {
+            (server.version, server.is_stele) = (version.to_owned(), is_stele);
+        });
+        let Finding {
+            status, message, ..
+        } = finding(&report, "versions");
+        if let Some(patch) = expected {
+            assert_eq!(*status, Status::Warning, "{version}");
+            assert!(
+                message.ends_with(&format!("older than {patch}: m1, m2, m3")),
+                "{message}"
+            );
+        } else {
+            assert_eq!(*status, Status::Passed, "{version}");
+        }
+        assert_eq!(report.verdict(), Verdict::Safe);
+    }
+}
+
+#[test]
 fn size_is_judged_against_the_quota_and_the_recommended_maximum() {
     for (gib, quota, expected) in [
         (7, Quota::Bytes(10 << 30), Status::Passed),
