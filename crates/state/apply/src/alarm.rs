@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::etcdserverpb::{AlarmMember, AlarmType};
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use backend::Bucket;
 use bytes::Bytes;
 use prost::Message;
@@ -13,6 +14,11 @@ use prost::Message;
 #[derive(Debug, Default)]
 pub struct Alarms {
     raised: BTreeSet<(i32, u64)>,
+    /// Up to this index, `raised` may be ahead of the log. Releases before 3.5 store alarms without
+    /// advancing the consistent index, so the entries before an alarm are replayed after it.
+    ahead_until: u64,
+    /// The alarms that the entries up to `ahead_until` have raised so far.
+    logged: BTreeSet<(i32, u64)>,
 }
 
 impl Alarms {
@@ -50,6 +56,30 @@ impl Alarms {
         known
     }
 
+    /// Declares that the loaded alarms may result from entries up to `index`.
+    pub(crate) fn set_ahead_until(&mut self, index: u64) {
+        self.ahead_until = index;
+    }
+
+    /// Records the alarm request at `index`, whether or not the database already contains it.
+    pub(crate) fn trace(&mut self, index: u64, request: &AlarmRequest) {
+        let alarm = (request.alarm, request.member_id);
+        if request.action == AlarmAction::Deactivate as i32 {
+            self.logged.remove(&alarm);
+        } else if request.action == AlarmAction::Activate as i32 && index <= self.ahead_until {
+            self.logged.insert(alarm);
+        }
+    }
+
+    /// Returns whether an alarm of this type is known to have been raised before the entry at
+    /// `index`, and is still active.
+    pub(crate) fn precedes(&self, index: u64, kind: AlarmType) -> bool {
+        if index > self.ahead_until {
+            return self.any(kind);
+        }
+        self.logged.iter().any(|(alarm, _)| *alarm == kind as i32)
+    }
+
     /// Returns the alarms of one type, or all alarms for [`AlarmType::None`].
     pub fn get(&self, kind: i32) -> Vec<AlarmMember> {
         self.raised
@@ -70,6 +100,7 @@ impl Alarms {
 pub struct AlarmView {
     list: RwLock<Vec<AlarmMember>>,
     no_space: AtomicBool,
+    corrupt: AtomicBool,
 }
 
 impl AlarmView {
@@ -86,10 +117,17 @@ impl AlarmView {
         self.no_space.load(Ordering::Acquire)
     }
 
+    /// Returns whether any member has an active CORRUPT alarm.
+    pub fn corrupt(&self) -> bool {
+        self.corrupt.load(Ordering::Acquire)
+    }
+
     pub(crate) fn set(&self, alarms: &Alarms) {
         let list = alarms.get(AlarmType::None as i32);
         self.no_space
             .store(alarms.any(AlarmType::Nospace), Ordering::Release);
+        self.corrupt
+            .store(alarms.any(AlarmType::Corrupt), Ordering::Release);
         *self
             .list
             .write()

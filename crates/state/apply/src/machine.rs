@@ -156,6 +156,11 @@ impl StateMachine {
         }
     }
 
+    /// Declares that etcd used the database last, and had committed the log up to `index`.
+    pub fn set_inherited_commit(&mut self, index: u64) {
+        self.alarms.set_ahead_until(index);
+    }
+
     /// Selects the rules of the cluster version, and returns that version.
     fn update_rules(&mut self) -> Option<Version> {
         let membership = self
@@ -214,6 +219,9 @@ impl StateMachine {
     ) -> Result<Applied, Fatal> {
         failpoint::pass!(beforeApplyOneEntryNormal);
         let is_new = at.index > self.consistent.index;
+        if let Op::Alarm(alarm) = &request.op {
+            self.alarms.trace(at.index, alarm);
+        }
         let applied = match request.op {
             Op::ClusterVersionSet(_)
             | Op::ClusterMemberAttrSet(_)
@@ -227,8 +235,8 @@ impl StateMachine {
                 result: None,
                 effect: None,
             },
-            Op::Auth(_) => self.apply_auth(request, has_waiter, now),
-            _ => self.apply_checked(request, has_waiter, now)?,
+            Op::Auth(_) => self.apply_auth(at, request, has_waiter, now),
+            _ => self.apply_checked(at, request, has_waiter, now)?,
         };
         if is_new {
             self.end_entry(at);
@@ -256,8 +264,21 @@ impl StateMachine {
         self.digest_recorder.end_entry(at.index, &mut self.kv);
     }
 
-    /// Applies an auth request. Alarms and the quota do not apply to these.
-    fn apply_auth(&mut self, request: Request, has_waiter: bool, now: Duration) -> Applied {
+    /// Returns whether old members apply the entry at `at` without any permission check. Stele never
+    /// proposes a request that would profit from this.
+    fn skips_permissions(&self, at: Position) -> bool {
+        let is_active = |kind| self.alarms.precedes(at.index, kind);
+        self.rules.skips_permissions(is_active)
+    }
+
+    /// Applies an auth request. Neither alarms nor the quota reject these.
+    fn apply_auth(
+        &mut self,
+        at: Position,
+        request: Request,
+        has_waiter: bool,
+        now: Duration,
+    ) -> Applied {
         let entry = auth::Entry {
             caller: auth::Caller {
                 username: &request.username,
@@ -267,6 +288,11 @@ impl StateMachine {
             now,
         };
         let result = match request.op {
+            // A read changes no state and is served only to a local client, so it is always checked.
+            Op::Auth(op) if !op.is_read_only() && self.skips_permissions(at) => self
+                .auth
+                .apply_unchecked(&mut self.db, op, &entry)
+                .map(Response::Auth),
             Op::Auth(op) if has_waiter || !op.is_read_only() => self
                 .auth
                 .apply(&mut self.db, op, &entry)
@@ -304,12 +330,14 @@ impl StateMachine {
     /// Checks alarms and permissions, executes the request, and then enforces the quota.
     fn apply_checked(
         &mut self,
+        at: Position,
         request: Request,
         has_waiter: bool,
         now: Duration,
     ) -> Result<Applied, Fatal> {
         let checked = match self.rejected_by_alarm(&request.op) {
             Some(error) => Err(error),
+            None if self.skips_permissions(at) => Ok(()),
             None => self.check_permission(&request),
         };
         if let Err(error) = checked {
@@ -341,18 +369,7 @@ impl StateMachine {
     }
 
     fn rejected_by_alarm(&self, op: &Op) -> Option<api::Error> {
-        let changes_data = matches!(
-            op,
-            Op::Put(_)
-                | Op::Range(_)
-                | Op::DeleteRange(_)
-                | Op::Txn(_)
-                | Op::Compaction(_)
-                | Op::LeaseGrant(_)
-                | Op::LeaseRevoke(_)
-        );
-        let is_corrupt = self.alarms.any(pb::AlarmType::Corrupt);
-        if changes_data && is_corrupt && self.rules.enforces_corrupt_alarm() {
+        if self.alarms.any(pb::AlarmType::Corrupt) && self.rules.needs_integrity(op) {
             return Some(api::Error::Corrupt);
         }
         let is_full = self.alarms.any(pb::AlarmType::Nospace);

@@ -22,6 +22,11 @@ impl Rules {
         membership.agreed_version().map_or(Self::CURRENT, Self)
     }
 
+    /// Returns the rules of a release.
+    pub fn of_release(release: Version) -> Self {
+        Self(release)
+    }
+
     pub(crate) fn auth(self) -> auth::Rules {
         auth::Rules::of_minor(self.0.minor)
     }
@@ -47,9 +52,32 @@ impl Rules {
         }
     }
 
-    /// Returns whether the CORRUPT alarm rejects requests. Earlier releases only store it.
-    pub(crate) fn enforces_corrupt_alarm(self) -> bool {
+    /// Returns whether the CORRUPT alarm has an effect. Earlier releases only store it.
+    fn enforces_corrupt_alarm(self) -> bool {
         self.0 >= Version::V3_3
+    }
+
+    /// Returns whether an alarm suspends all permission checks, as it does up to 3.4. `is_active`
+    /// reports the alarms of a type.
+    pub(crate) fn skips_permissions(self, is_active: impl Fn(pb::AlarmType) -> bool) -> bool {
+        self.0 < Version::V3_5
+            && (is_active(pb::AlarmType::Nospace)
+                || self.enforces_corrupt_alarm() && is_active(pb::AlarmType::Corrupt))
+    }
+
+    /// Returns whether the CORRUPT alarm rejects an operation.
+    pub fn needs_integrity(self, op: &Op) -> bool {
+        let uses_data = matches!(
+            op,
+            Op::Put(_)
+                | Op::Range(_)
+                | Op::DeleteRange(_)
+                | Op::Txn(_)
+                | Op::Compaction(_)
+                | Op::LeaseGrant(_)
+                | Op::LeaseRevoke(_)
+        );
+        uses_data && self.enforces_corrupt_alarm()
     }
 
     /// Returns whether the NOSPACE alarm rejects an operation. Up to 3.4, it overlooks puts in

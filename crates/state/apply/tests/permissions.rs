@@ -201,3 +201,101 @@ fn stored_term_of_an_old_cluster_is_not_used_for_a_snapshot() {
         assert_eq!(host.machine.position_at(index).is_some(), is_used);
     }
 }
+
+/// Applies an operation for the user `u`, and returns whether it succeeded.
+fn is_applied(host: &mut Host, op: Op) -> bool {
+    host.run_as("u", FRESH_AUTH_REVISION, op).is_ok()
+}
+
+fn add_role(name: &str) -> Op {
+    Op::Auth(AuthOp::RoleAdd(pb::AuthRoleAddRequest {
+        name: name.into(),
+    }))
+}
+
+const ACTIVATE: i32 = pb::alarm_request::AlarmAction::Activate as i32;
+const DEACTIVATE: i32 = pb::alarm_request::AlarmAction::Deactivate as i32;
+const NOSPACE: i32 = pb::AlarmType::Nospace as i32;
+const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
+
+#[test]
+fn an_alarm_suspends_permission_checks_of_changes_before_3_5() {
+    // Whether a forbidden delete and a forbidden change of roles succeed.
+    for (version, alarm, expected) in [
+        ("3.2.0", NOSPACE, [true, true]),
+        ("3.2.0", CORRUPT, [false, false]),
+        ("3.4.0", NOSPACE, [true, true]),
+        ("3.4.0", CORRUPT, [false, true]),
+        ("3.5.0", NOSPACE, [false, false]),
+        ("3.5.0", CORRUPT, [false, false]),
+    ] {
+        let (_dir, mut host) = host_at_version(version);
+        let attempt = |host: &mut Host, role| {
+            [Op::DeleteRange(delete("z", "")), add_role(role)].map(|op| is_applied(host, op))
+        };
+        host.alarm(ACTIVATE, 7, alarm);
+        assert_eq!(attempt(&mut host, "x"), expected, "{version} {alarm}");
+        let list = Op::Auth(AuthOp::UserList(pb::AuthUserListRequest {}));
+        assert!(!is_applied(&mut host, list));
+        host.alarm(DEACTIVATE, 7, alarm);
+        assert_eq!(attempt(&mut host, "y"), [false; 2], "{version} {alarm}");
+    }
+}
+
+#[test]
+fn permission_checks_resume_when_the_cluster_version_reaches_3_5() {
+    let (_dir, mut host) = host_at_version("3.4.0");
+    host.alarm(ACTIVATE, 7, NOSPACE);
+    assert!(is_applied(&mut host, add_role("x")));
+    let ver = "3.5.0".to_owned();
+    let request = api::membershippb::ClusterVersionSetRequest { ver };
+    host.run(Op::ClusterVersionSet(request)).unwrap();
+    assert!(!is_applied(&mut host, add_role("y")));
+}
+
+/// The database of an old release has an alarm that may come from any entry of the inherited log.
+#[test]
+fn an_inherited_alarm_suspends_checks_only_after_its_entry() {
+    let (dir, mut host) = host_at_version("3.4.0");
+    host.alarm(ACTIVATE, 7, NOSPACE);
+    let index = host.index;
+    host.backend.close().unwrap();
+    drop(host);
+    let mut host = Host::open(dir.path(), -1);
+    host.index = index;
+    host.machine.set_inherited_commit(index + 5);
+    assert!(!is_applied(&mut host, add_role("before")));
+    host.alarm(ACTIVATE, 8, NOSPACE);
+    assert!(is_applied(&mut host, add_role("during")));
+    host.alarm(DEACTIVATE, 8, NOSPACE);
+    assert!(!is_applied(&mut host, add_role("between")));
+    assert!(is_applied(&mut host, add_role("after the inherited log")));
+}
+
+/// The permissions for `a` to `b` and for `a` alone have equal keys. 3.7 puts the second to the left
+/// of the first and rebalances differently, which changes what the search reaches.
+#[test]
+fn the_check_of_an_empty_range_follows_the_cluster_version() {
+    let (_dir, mut host) = host_at_version("3.6.0");
+    for key in ["a", "e"] {
+        let grant = AuthOp::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+            name: "r".into(),
+            perm: Some(api::authpb::Permission {
+                perm_type: api::authpb::permission::Type::Readwrite as i32,
+                key: bytes(key),
+                range_end: bytes(""),
+            }),
+        });
+        host.run_as("root", FRESH_AUTH_REVISION, Op::Auth(grant))
+            .unwrap();
+    }
+    let attempt = |host: &mut Host| {
+        let ranges = [("aa", "a"), ("e", "a"), ("e", "e")];
+        ranges.map(|(key, end)| is_applied(host, Op::DeleteRange(delete(key, end))))
+    };
+    assert_eq!(attempt(&mut host), [false, false, true]);
+    let ver = "3.7.0".to_owned();
+    let request = api::membershippb::ClusterVersionSetRequest { ver };
+    host.run(Op::ClusterVersionSet(request)).unwrap();
+    assert_eq!(attempt(&mut host), [true, false, true]);
+}

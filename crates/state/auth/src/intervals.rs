@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// The end of an interval of keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum End {
     /// The exclusive upper bound.
     Before(Bytes),
@@ -13,17 +13,10 @@ pub(crate) enum End {
 
 impl End {
     /// Returns whether `key` is below this bound.
-    fn is_after(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < end.as_ref(),
             Self::Open => true,
-        }
-    }
-
-    fn max(self, other: Self) -> Self {
-        match (self, other) {
-            (Self::Before(a), Self::Before(b)) => Self::Before(a.max(b)),
-            _ => Self::Open,
         }
     }
 }
@@ -31,6 +24,11 @@ impl End {
 /// Returns whether a `range_end` means "no upper bound".
 pub(crate) fn is_open(range_end: &[u8]) -> bool {
     range_end == [0]
+}
+
+/// Returns whether a range contains no key because its end is not above its start.
+pub fn is_empty_range(key: &[u8], range_end: &[u8]) -> bool {
+    !range_end.is_empty() && !is_open(range_end) && range_end <= key
 }
 
 /// A set of keys, stored as sorted intervals that neither overlap nor touch.
@@ -71,8 +69,8 @@ impl IntervalSet {
         self.intervals.iter().map(range).collect()
     }
 
-    /// Returns whether the set contains the requested key or the whole requested range. For an
-    /// empty range only `key` is checked, as in etcd.
+    /// Returns whether the set contains the requested key or the whole requested range, which must
+    /// not be empty.
     pub(crate) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
         let after = self
             .intervals
@@ -91,7 +89,8 @@ impl IntervalSet {
     }
 }
 
-fn end_of(key: &Bytes, range_end: &Bytes) -> End {
+/// Returns the end of the interval that a key and a range end denote.
+pub(crate) fn end_of(key: &Bytes, range_end: &Bytes) -> End {
     if is_open(range_end) {
         End::Open
     } else if range_end.is_empty() {

@@ -14,6 +14,7 @@
 //! * This crate uses the request messages, but is independent of Raft and gRPC.
 
 pub mod gosort;
+mod grant_tree;
 mod identity;
 mod intervals;
 mod op;
@@ -30,6 +31,7 @@ mod users;
 mod view;
 
 pub use identity::{AuthInfo, Caller, Credentials, credentials};
+pub use intervals::is_empty_range;
 pub use op::AuthOp;
 pub use password::{
     Cost, HashError, MAX_PASSWORD_BYTES, PasswordPool, PoolConfig, hash, verify, wrap_hash,

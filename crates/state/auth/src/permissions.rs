@@ -7,8 +7,10 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use pb::request_op::Request as RequestOp;
 
+use crate::grant_tree::GrantTree;
 use crate::identity::Caller;
-use crate::intervals::IntervalSet;
+use crate::intervals::{IntervalSet, is_empty_range};
+use crate::rules::Rules;
 use crate::user_map::UserMap;
 
 /// The name of the root user and of the root role.
@@ -24,28 +26,46 @@ pub(crate) enum Access {
 /// The combined permissions of a user's roles, shared between users with the same roles.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Grants {
-    read: IntervalSet,
-    write: IntervalSet,
+    read: Granted,
+    write: Granted,
+}
+
+/// The permissions for one kind of access.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Granted {
+    keys: IntervalSet,
+    /// The same permissions, for checking empty ranges.
+    tree: GrantTree,
 }
 
 impl Grants {
-    /// Returns the union of permissions. A permission of an unknown type grants nothing.
-    pub(crate) fn union<'a>(
-        permissions: impl IntoIterator<Item = &'a Permission, IntoIter: Clone>,
-    ) -> Self {
-        let permissions = permissions.into_iter();
+    /// Combines permissions, given in the stored order of the roles and of their permissions. A
+    /// permission of an unknown type grants nothing.
+    pub(crate) fn union(permissions: &[&Permission], rules: Rules) -> Self {
         let of = |kind: Type| {
             let granting_types = [kind as i32, Type::Readwrite as i32];
-            IntervalSet::union(
-                permissions
-                    .clone()
-                    .filter(|permission| granting_types.contains(&permission.perm_type))
-                    .map(|permission| (&permission.key, &permission.range_end)),
-            )
+            let ranges = permissions
+                .iter()
+                .filter(|permission| granting_types.contains(&permission.perm_type))
+                .map(|permission| (&permission.key, &permission.range_end));
+            Granted {
+                keys: IntervalSet::union(ranges.clone()),
+                tree: GrantTree::new(ranges, rules),
+            }
         };
         Self {
             read: of(Type::Read),
             write: of(Type::Write),
+        }
+    }
+}
+
+impl Granted {
+    fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
+        if is_empty_range(key, range_end) {
+            self.tree.permits(key, range_end)
+        } else {
+            self.keys.covers(key, range_end)
         }
     }
 }
@@ -188,7 +208,7 @@ impl Permissions {
             Err(api::Error::PermissionDenied) => {
                 let user = self.users.get(caller.username.as_bytes());
                 let user = user.ok_or(api::Error::PermissionDenied)?;
-                Ok(user.grants.read.ranges())
+                Ok(user.grants.read.keys.ranges())
             }
             Err(error) => Err(error),
         }

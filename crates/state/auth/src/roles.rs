@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::gosort;
 use crate::identity::Caller;
-use crate::intervals::is_open;
+use crate::intervals::is_empty_range;
 use crate::permissions::ROOT;
 use crate::store::{AuthStore, check_name_len, has_role};
 use crate::users::names;
@@ -163,7 +163,7 @@ impl AuthStore {
 
 /// Returns whether a permission denotes a key or a non-empty range.
 pub(crate) fn is_valid_range(key: &[u8], range_end: &[u8]) -> bool {
-    !key.is_empty() && (range_end.is_empty() || is_open(range_end) || key < range_end)
+    !key.is_empty() && !is_empty_range(key, range_end)
 }
 
 /// Inserts a granted permission into a role's list exactly as etcd does.

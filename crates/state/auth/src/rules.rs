@@ -49,6 +49,12 @@ impl Rules {
         self.minor >= 5
     }
 
+    /// In the tree of a user's permissions, those with equal keys are ordered by their ends, and not
+    /// by insertion.
+    pub(crate) fn orders_grants_by_end(self) -> bool {
+        self.minor >= 7
+    }
+
     /// Every plaintext password is hashed, even an empty or an overlong one.
     pub(crate) fn hashes_any_password(self) -> bool {
         self.minor < 5

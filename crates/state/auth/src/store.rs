@@ -113,16 +113,16 @@ impl AuthStore {
         if !enabled {
             self.view.provider().drop_all();
         }
-        self.compiled = UserMap::default();
-        let names: Vec<Bytes> = self.users.keys().cloned().collect();
-        self.compile(names);
-        self.publish();
+        self.compile_all();
         Ok(())
     }
 
     /// Sets the rules for the following operations.
     pub fn set_rules(&mut self, rules: Rules) {
-        self.rules = rules;
+        let previous = std::mem::replace(&mut self.rules, rules);
+        if previous.orders_grants_by_end() != rules.orders_grants_by_end() {
+            self.compile_all();
+        }
     }
 
     /// Returns the view through which other threads read this store.
@@ -147,6 +147,16 @@ impl AuthStore {
         if op.needs_root() {
             self.permissions.is_admin(entry.caller)?;
         }
+        self.apply_unchecked(records, op, entry)
+    }
+
+    /// Like [`AuthStore::apply`], but lets any caller manage users and roles.
+    pub fn apply_unchecked(
+        &mut self,
+        records: &mut impl Records,
+        op: AuthOp,
+        entry: &Entry<'_>,
+    ) -> Result<AuthResponse, api::Error> {
         let before = self.revision;
         let response = match op {
             AuthOp::Authenticate(r) => self.authenticate(&r, entry).map(AuthResponse::Authenticate),
@@ -321,6 +331,14 @@ impl AuthStore {
         self.compile(affected);
     }
 
+    /// Recompiles all users and publishes the result.
+    fn compile_all(&mut self) {
+        self.compiled = UserMap::default();
+        let names: Vec<Bytes> = self.users.keys().cloned().collect();
+        self.compile(names);
+        self.publish();
+    }
+
     /// Recompiles the given users.
     fn compile(&mut self, names: impl IntoIterator<Item = Bytes>) {
         let mut by_roles: HashMap<&[String], Arc<Grants>> = HashMap::new();
@@ -334,7 +352,7 @@ impl AuthStore {
                     .iter()
                     .filter_map(|role| self.roles.get(role.as_bytes()));
                 let permissions: Vec<_> = roles.flat_map(|role| &role.key_permission).collect();
-                Arc::new(Grants::union(permissions.iter().copied()))
+                Arc::new(Grants::union(&permissions, self.rules))
             });
             let compiled = User {
                 password: user.password.clone(),

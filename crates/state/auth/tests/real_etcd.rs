@@ -132,14 +132,8 @@ impl Generator {
         }
     }
 
-    /// Generates a range that is never empty; see `docs/reference/auth.md`.
     fn range(&mut self) -> (Bytes, Bytes) {
-        let (key, end) = (self.key(), self.end());
-        if end.len() == 1 && end[0] == 0 || end > key {
-            (key, end)
-        } else {
-            (key, Bytes::new())
-        }
+        (self.key(), self.end())
     }
 
     fn txn(&mut self, depth: u32) -> pb::TxnRequest {

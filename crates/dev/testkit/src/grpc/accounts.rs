@@ -5,7 +5,6 @@ use std::time::Duration;
 use api::authpb::permission::Type;
 use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb as pb;
-use api::etcdserverpb::request_op::Request as Op;
 use bytes::Bytes;
 
 use super::admin::Admin;
@@ -209,7 +208,7 @@ impl StepGenerator {
         };
         Step {
             caller: self.caller(root),
-            action: Action::Send(avoid_empty_ranges(request)),
+            action: Action::Send(request),
         }
     }
 
@@ -389,44 +388,5 @@ impl StepGenerator {
             vec!["127.0.0.1:2380".to_owned()],
             vec!["http://127.0.0.1:2380".to_owned()],
         ])
-    }
-}
-
-/// Turns empty key ranges into single keys. etcd's permission check for an empty range depends on
-/// the shape of its interval tree.
-fn avoid_empty_ranges(mut request: Request) -> Request {
-    match &mut request {
-        Request::Range(range) | Request::RangeStream(range) => {
-            clear_end_if_empty(&range.key, &mut range.range_end);
-        }
-        Request::Delete(delete) => clear_end_if_empty(&delete.key, &mut delete.range_end),
-        Request::Txn(txn) => avoid_empty_ranges_in_txn(txn),
-        Request::WatchCreate(watch) | Request::WatchOnce(watch) => {
-            clear_end_if_empty(&watch.key, &mut watch.range_end);
-        }
-        _ => {}
-    }
-    request
-}
-
-fn avoid_empty_ranges_in_txn(txn: &mut pb::TxnRequest) {
-    for compare in &mut txn.compare {
-        clear_end_if_empty(&compare.key, &mut compare.range_end);
-    }
-    for op in txn.success.iter_mut().chain(&mut txn.failure) {
-        match &mut op.request {
-            Some(Op::RequestRange(range)) => clear_end_if_empty(&range.key, &mut range.range_end),
-            Some(Op::RequestDeleteRange(delete)) => {
-                clear_end_if_empty(&delete.key, &mut delete.range_end);
-            }
-            Some(Op::RequestTxn(nested)) => avoid_empty_ranges_in_txn(nested),
-            _ => {}
-        }
-    }
-}
-
-fn clear_end_if_empty(key: &Bytes, end: &mut Bytes) {
-    if end[..] != b"\x00"[..] && *end <= *key {
-        *end = Bytes::new();
     }
 }

@@ -1,9 +1,11 @@
 //! Checks that run before a proposal while the baseline is old. The current release makes them when
 //! it applies an entry, but old members lack some and would apply what Stele rejects.
 
+use api::etcdserverpb as pb;
 use apply::{Op, Rules};
-use auth::{AuthInfo, AuthOp, LeaseKeys};
+use auth::{AuthInfo, AuthOp, LeaseKeys, is_empty_range};
 use membership::Version;
+use pb::request_op::Request as RequestOp;
 use service::Caller;
 
 use crate::Member;
@@ -23,20 +25,35 @@ impl LeaseKeys for AttachedKeys<'_> {
     }
 }
 
+/// Returns whether a compare or an operation, at any depth, names an empty range.
+fn has_empty_range(txn: &pb::TxnRequest) -> bool {
+    let mut compares = txn.compare.iter();
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    compares.any(|compare| is_empty_range(&compare.key, &compare.range_end))
+        || operations.any(|operation| match &operation.request {
+            Some(RequestOp::RequestRange(r)) => is_empty_range(&r.key, &r.range_end),
+            Some(RequestOp::RequestDeleteRange(r)) => is_empty_range(&r.key, &r.range_end),
+            Some(RequestOp::RequestTxn(nested)) => has_empty_range(nested),
+            Some(RequestOp::RequestPut(_)) | None => false,
+        })
+}
+
 impl Member {
     /// Identifies the caller, and rejects the operation if the current rules would.
     ///
-    /// A change of permissions between this check and apply raises the auth revision, and every
-    /// release then rejects a put, delete or transaction as outdated.
+    /// If permissions change between this check and apply, the auth revision rises and the entry is
+    /// rejected as outdated, unless it [may go unchecked](Self::may_go_unchecked).
     pub(crate) async fn check_before_proposing(
         &self,
         caller: &Caller,
         op: &Op,
     ) -> Result<Option<AuthInfo>, api::Error> {
-        let info = self.identify(caller).await?;
-        let is_behind = |info: &AuthInfo| info.revision > self.auth.revision();
-        if !info.as_ref().is_some_and(is_behind) && self.check_now(&info, op).is_ok() {
-            return Ok(info);
+        if !self.may_go_unchecked(caller, op) {
+            let info = self.identify(caller).await?;
+            let is_behind = |info: &AuthInfo| info.revision > self.auth.revision();
+            if !info.as_ref().is_some_and(is_behind) && self.check_now(&info, op).is_ok() {
+                return Ok(info);
+            }
         }
         // This member may not have applied a change that the client already knows of.
         self.linearizable().await?;
@@ -45,11 +62,49 @@ impl Member {
         Ok(info)
     }
 
-    #[allow(clippy::ref_option)] // `auth::Caller` converts from this form
-    fn check_now(&self, info: &Option<AuthInfo>, op: &Op) -> Result<(), api::Error> {
-        if matches!(op, Op::Txn(_)) && self.alarms.no_space() && Rules::CURRENT.needs_space(op) {
+    /// Returns whether a client's operation may be applied without any permission check. Up to 3.4,
+    /// that happens to nested transactions, and to everything that an active alarm does not reject.
+    /// A lagging member may not even know of the alarm, or that authentication is enabled.
+    fn may_go_unchecked(&self, caller: &Caller, op: &Op) -> bool {
+        let baseline = self.proposer.baseline.get();
+        let changes_state = match op {
+            Op::DeleteRange(_) | Op::LeaseRevoke(_) => true,
+            Op::Txn(_) => !Rules::of_release(baseline).needs_space(op),
+            Op::Auth(op) => !op.is_read_only(),
+            _ => false,
+        };
+        baseline < Version::V3_5 && changes_state && !matches!(caller, Caller::Root)
+    }
+
+    /// Rejects a transaction with an empty range that the caller lacks permission for, whatever the
+    /// baseline. Earlier Stele releases check only the start key, and would apply the entry.
+    pub(crate) async fn check_empty_ranges(
+        &self,
+        caller: &Caller,
+        op: &Op,
+    ) -> Result<(), api::Error> {
+        if self.auth.enabled() && matches!(op, Op::Txn(txn) if has_empty_range(txn)) {
+            Box::pin(self.check_before_proposing(caller, op)).await?;
+        }
+        Ok(())
+    }
+
+    /// Rejects an operation that an alarm forbids. Up to 3.5, members stop enforcing one type of
+    /// alarm when the other is raised or disarmed.
+    fn check_alarms(&self, op: &Op) -> Result<(), api::Error> {
+        let rules = Rules::of_release(self.proposer.baseline.get());
+        if self.alarms.corrupt() && rules.needs_integrity(op) {
+            return Err(api::Error::Corrupt);
+        }
+        if self.alarms.no_space() && Rules::CURRENT.needs_space(op) {
             return Err(api::Error::NoSpace);
         }
+        Ok(())
+    }
+
+    #[allow(clippy::ref_option)] // `auth::Caller` converts from this form
+    fn check_now(&self, info: &Option<AuthInfo>, op: &Op) -> Result<(), api::Error> {
+        self.check_alarms(op)?;
         let permissions = self.auth.permissions();
         let Op::Auth(op) = op else {
             let keys = AttachedKeys(self);
@@ -82,7 +137,7 @@ impl Member {
         }
         self.linearizable().await?;
         let permissions = self.auth.permissions();
-        let status = api::etcdserverpb::AuthStatusResponse {
+        let status = pb::AuthStatusResponse {
             header: None,
             enabled: permissions.enabled(),
             auth_revision: permissions.revision(),
@@ -93,7 +148,7 @@ impl Member {
     /// Waits until everything that was committed before the call is applied locally, by proposing a
     /// read. etcd 3.0 has no ReadIndex, so it reads this way too.
     pub(crate) async fn read_through_log(&self) -> Result<(), api::Error> {
-        let read = api::etcdserverpb::RangeRequest {
+        let read = pb::RangeRequest {
             key: "\0".into(),
             count_only: true,
             ..Default::default()

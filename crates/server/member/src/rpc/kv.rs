@@ -95,8 +95,9 @@ impl Kv for Member {
         } else if self.proposer.baseline.is_old() {
             Box::pin(self.txn_for_baseline(caller, request)).await?
         } else {
-            let response = self.propose_for(caller, Op::Txn(request)).await?;
-            expect_response!(response, Txn)
+            let op = Op::Txn(request);
+            self.check_empty_ranges(caller, &op).await?;
+            expect_response!(self.propose_for(caller, op).await?, Txn)
         };
         self.fill_header(&mut response.header);
         Ok(response)
@@ -107,7 +108,11 @@ impl Kv for Member {
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, api::Error> {
         let (revision, physical) = (request.revision, request.physical);
-        let result = self.propose(Op::Compaction(request)).await;
+        let op = Op::Compaction(request);
+        if self.proposer.baseline.is_old() {
+            Box::pin(self.check_before_proposing(&Caller::Root, &op)).await?;
+        }
+        let result = self.propose(op).await;
         if physical && matches!(result, Ok(_) | Err(api::Error::Compacted)) {
             let store = Arc::clone(&self.store);
             // The compaction may have deleted the last corrupt record, and the client may rely on that at once.

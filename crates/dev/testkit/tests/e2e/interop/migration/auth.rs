@@ -7,7 +7,7 @@ use testkit::{Server, need};
 
 use super::{Migration, STABLE_LEADER, releases, retry, writable};
 
-async fn add_user(clients: &mut Clients, name: &str, password: &str, role: &str) {
+pub(super) async fn add_user(clients: &mut Clients, name: &str, password: &str, role: &str) {
     let user = pb::AuthUserAddRequest {
         name: name.to_owned(),
         password: password.to_owned(),
@@ -36,7 +36,7 @@ fn permission(key: &'static str, end: &'static str) -> pb::AuthRoleGrantPermissi
     }
 }
 
-async fn log_in(server: &Server, name: &str, password: &str) -> Credentials {
+pub(super) async fn log_in(server: &Server, name: &str, password: &str) -> Credentials {
     let mut clients = Clients::new(&server.url());
     let request = pb::AuthenticateRequest {
         name: name.to_owned(),
