@@ -73,6 +73,8 @@ pub struct Boot {
     pub snapshot_at: Option<u64>,
     /// The oldest release that a member of the cluster may run, with patch 0.
     pub oldest_release: Version,
+    /// The commit index at which etcd left the WAL; 0 if the WAL has Stele's tag.
+    pub inherited_commit: u64,
     /// Whether this member is the only voter once all committed entries are applied.
     pub is_sole_voter: bool,
 }
@@ -138,6 +140,7 @@ impl Bootstrap<'_> {
             peers,
             snapshot_at: identity.snapshot_at,
             oldest_release: identity.oldest_release,
+            inherited_commit: identity.inherited_commit,
             is_sole_voter: !identity.start.incomplete_log
                 && (identity.is_sole_voter
                     || identity.start.conf_state.voters == [identity.member_id]),

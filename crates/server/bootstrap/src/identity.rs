@@ -31,6 +31,8 @@ pub(super) struct Identity {
     pub is_sole_voter: bool,
     /// The oldest release that a member of the cluster may run.
     pub oldest_release: Version,
+    /// The commit index at which etcd left the WAL; 0 if the WAL has Stele's tag.
+    pub inherited_commit: u64,
 }
 
 impl Files<'_> {
@@ -145,6 +147,7 @@ impl Files<'_> {
             snapshot_at: None,
             is_sole_voter: false,
             oldest_release: self.release.cluster(),
+            inherited_commit: 0,
         })
     }
 
@@ -171,6 +174,7 @@ impl Files<'_> {
         let oldest_release = self
             .bootstrap
             .oldest_release(backend, &database, &recovered)?;
+        let inherited_commit = recovered.tag.map_or(recovered.hard_state.commit, |_| 0);
         let sources = Sources {
             fs: self.bootstrap.fs.as_ref(),
             wal_dir: &self.dirs.wal,
@@ -211,6 +215,7 @@ impl Files<'_> {
             snapshot_at,
             is_sole_voter,
             oldest_release,
+            inherited_commit,
         })
     }
 

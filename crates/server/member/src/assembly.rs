@@ -120,7 +120,8 @@ impl<'a> Loaded<'a> {
             && !boot.membership.downgrade().is_enabled();
         let stored = (boot.backend, boot.db, boot.membership);
         let scan = boot.deferred_scan;
-        let state = State::open(stored, scan, config, &settings, &env.metrics, start_hub)?;
+        let mut state = State::open(stored, scan, config, &settings, &env.metrics, start_hub)?;
+        state.machine.set_inherited_commit(boot.inherited_commit);
         let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
         // Connect before any slow step, so that the leader's messages arrive as soon as Raft
         // starts.
