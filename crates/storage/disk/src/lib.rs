@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use ownership::{for_file, for_member};
+pub use ownership::{for_file, for_member, may_change_owners};
 pub use real::RealFs;
 pub use write_behind::WriteBehind;
 

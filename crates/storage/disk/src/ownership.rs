@@ -1,7 +1,8 @@
 //! Ownership of new files in a member's directories.
 //!
 //! Data files have mode 0600. If root creates one in the directory of a member that runs as another
-//! user, that member can no longer start.
+//! user, that member can no longer start. The reverse holds too: root without
+//! `CAP_DAC_OVERRIDE`, as in many containers, cannot open a file that it has given away.
 
 use std::fs;
 use std::io;
@@ -9,15 +10,22 @@ use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
 use std::path::Path;
 use std::sync::Arc;
 
+use rustix::thread::{CapabilitySet, capabilities};
+
 use crate::{DirEntry, File, FileId, Fs, OpenOptions, RealFs, parent, real};
 
 /// Returns the file system for writing to a member's directories. When the process runs as root,
 /// new files and directories get the owner and group of the member's existing directories.
 pub fn for_member(data_dir: &Path, wal_dir: Option<&Path>) -> Arc<dyn Fs> {
     let member = data_dir.join("member");
-    // Innermost first: the root of a mounted volume often belongs to root.
-    let dirs = [&member.join("snap"), &member, data_dir];
-    with_owner_of(dirs.into_iter().chain(wal_dir))
+    // A member's own directories show its user, even if that is root.
+    let own = [member.join("snap"), member]
+        .into_iter()
+        .find_map(|dir| fs::metadata(dir).ok());
+    // The root of a mounted volume often belongs to root, and anyone may use a world-writable one.
+    let shows_user = |dir: &fs::Metadata| !is_roots(dir) && dir.mode() & 0o002 == 0;
+    let outer = [data_dir].into_iter().chain(wal_dir);
+    with_owner_of(own.or_else(|| outer.flat_map(fs::metadata).find(shows_user)))
 }
 
 /// Returns the file system for writing one file at a path that the user chose. Inside a data
@@ -29,14 +37,23 @@ pub fn for_file(path: &Path) -> Arc<dyn Fs> {
         let mut ancestors = dir.ancestors().take(DATA_DIR_DEPTH);
         ancestors.any(|dir| dir.join("member/snap").is_dir())
     });
-    with_owner_of(dir.as_deref())
+    with_owner_of(dir.and_then(|dir| fs::metadata(dir).ok()))
 }
 
-/// Uses the first directory that exists and does not belong to `root:root`.
-fn with_owner_of<'p>(dirs: impl IntoIterator<Item = &'p Path>) -> Arc<dyn Fs> {
-    let mut found = dirs.into_iter().filter_map(|dir| fs::metadata(dir).ok());
-    match found.find(|dir| (dir.uid(), dir.gid()) != (0, 0)) {
-        Some(dir) if rustix::process::geteuid().is_root() => Arc::new(OwnedFs {
+/// Returns whether this process may give a file to another user, and can still open it afterwards.
+pub fn may_change_owners() -> bool {
+    let needed = CapabilitySet::CHOWN | CapabilitySet::DAC_OVERRIDE;
+    rustix::process::geteuid().is_root()
+        && capabilities(None).is_ok_and(|sets| sets.effective.contains(needed))
+}
+
+fn is_roots(dir: &fs::Metadata) -> bool {
+    (dir.uid(), dir.gid()) == (0, 0)
+}
+
+fn with_owner_of(dir: Option<fs::Metadata>) -> Arc<dyn Fs> {
+    match dir {
+        Some(dir) if !is_roots(&dir) && may_change_owners() => Arc::new(OwnedFs {
             uid: dir.uid(),
             gid: dir.gid(),
         }),
@@ -44,24 +61,12 @@ fn with_owner_of<'p>(dirs: impl IntoIterator<Item = &'p Path>) -> Arc<dyn Fs> {
     }
 }
 
-/// [`RealFs`], except that everything it creates belongs to one user and group.
+/// [`RealFs`], except that everything it creates belongs to one user and group. Where that
+/// fails, as on NFS with root squashing or a file system without owners, the creator stays the owner.
 #[derive(Debug)]
 struct OwnedFs {
     uid: u32,
     gid: u32,
-}
-
-/// Ignores errors that mean that changing the owner is not allowed. Even root cannot always do so:
-/// containers drop the capability, NFS squashes root, and some file systems have no owners. A
-/// member that has always run that way must keep working.
-fn ignore_if_not_permitted(changed: io::Result<()>) -> io::Result<()> {
-    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-    match changed {
-        Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {
-            Ok(())
-        }
-        other => other,
-    }
 }
 
 impl Fs for OwnedFs {
@@ -76,7 +81,7 @@ impl Fs for OwnedFs {
         };
         match real::open(path, exclusive) {
             Ok(file) => {
-                ignore_if_not_permitted(fchown(&file, Some(self.uid), Some(self.gid)))?;
+                let _ = fchown(&file, Some(self.uid), Some(self.gid));
                 Ok(real::wrap(file))
             }
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -92,9 +97,10 @@ impl Fs for OwnedFs {
         RealFs.create_dir_all(path, mode)?;
         // Innermost first, so that the new owner cannot redirect a path: its parents still belong
         // to root.
-        missing.into_iter().try_for_each(|dir| {
-            ignore_if_not_permitted(lchown(dir, Some(self.uid), Some(self.gid)))
-        })
+        for dir in missing {
+            let _ = lchown(dir, Some(self.uid), Some(self.gid));
+        }
+        Ok(())
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -164,6 +170,16 @@ mod tests {
         for path in [parent(&snap), snap.join("db"), snap, copy] {
             assert_eq!(owner(&path), owner(data.path()), "{path:?}");
         }
+    }
+
+    #[test]
+    fn existing_member_keeps_its_user_in_a_foreign_data_directory() {
+        let data = foreign_dir();
+        let snap = data.path().join("member/snap");
+        fs::create_dir_all(&snap).unwrap();
+        let fs = for_member(data.path(), None);
+        fs.open(&snap.join("db"), OpenOptions::create()).unwrap();
+        assert_eq!(owner(&snap.join("db")), owner(&snap));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::{CWD, FallocateFlags, FlockOperation, RenameFlags, renameat_with};
+use rustix::io::Errno;
 
 use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, unlinked};
 
@@ -41,14 +42,30 @@ impl Drop for SharedFile {
 /// on any signal, and a profiler sends a hundred per second.
 const MAX_INTERRUPTIONS: usize = 10;
 
+/// Returns whether an optional system call failed because the kernel, the file system, a sandbox or
+/// a seccomp filter does not offer it. None of these is an error of the disk.
+fn is_unavailable(errno: Errno) -> bool {
+    use Errno as E;
+    [
+        E::NOSYS,
+        E::OPNOTSUPP,
+        E::PERM,
+        E::ACCESS,
+        E::INVAL,
+        E::NODEV,
+        E::SPIPE,
+    ]
+    .contains(&errno)
+}
+
 /// Preallocates space by calling `reserve`. Returns false if the file system does not support it,
 /// or if every attempt is interrupted.
 fn reserve(mut reserve: impl FnMut() -> rustix::io::Result<()>) -> io::Result<bool> {
     for _ in 0..MAX_INTERRUPTIONS {
         match reserve() {
             Ok(()) => return Ok(true),
-            Err(rustix::io::Errno::INTR) => {}
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => return Ok(false),
+            Err(Errno::INTR) => {}
+            Err(e) if is_unavailable(e) => return Ok(false),
             Err(e) => return Err(e.into()),
         }
     }
@@ -106,10 +123,9 @@ impl File for RealFile {
             return Ok(());
         }
         let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            // Some Linux emulations lack this call. Any other error may be a write error, which a
-            // later sync would not report again.
-            Some(libc::ENOSYS | libc::ESPIPE) => Ok(()),
+        match Errno::from_io_error(&error) {
+            // Any other error may be a write error, which a later sync would not report again.
+            Some(errno) if is_unavailable(errno) => Ok(()),
             _ => Err(error),
         }
     }
@@ -142,7 +158,13 @@ impl File for RealFile {
             LockKind::FlockShared => {
                 rustix::fs::flock(self.0.as_fd(), FlockOperation::NonBlockingLockShared)
             }
-            LockKind::OpenFileWrite => return ofd_lock(&self.0, libc::F_WRLCK),
+            LockKind::OpenFileWrite => {
+                return ofd_lock(
+                    &self.0,
+                    libc::F_WRLCK,
+                    FlockOperation::NonBlockingLockExclusive,
+                );
+            }
         };
         result.map_err(io::Error::from)
     }
@@ -152,7 +174,7 @@ impl File for RealFile {
             LockKind::FlockExclusive | LockKind::FlockShared => {
                 rustix::fs::flock(self.0.as_fd(), FlockOperation::Unlock).map_err(io::Error::from)
             }
-            LockKind::OpenFileWrite => ofd_lock(&self.0, libc::F_UNLCK),
+            LockKind::OpenFileWrite => ofd_lock(&self.0, libc::F_UNLCK, FlockOperation::Unlock),
         }
     }
 
@@ -168,7 +190,8 @@ impl File for RealFile {
 }
 
 /// Sets an open file description lock on the whole file. rustix offers only per-process locks.
-fn ofd_lock(file: &fs::File, kind: libc::c_int) -> io::Result<()> {
+/// Where there are no such locks, uses `flock` with `fallback`, as etcd does.
+fn ofd_lock(file: &fs::File, kind: libc::c_int, fallback: FlockOperation) -> io::Result<()> {
     // SAFETY: `flock` is a plain C structure for which all zeros is a valid value.
     let mut request: libc::flock = unsafe { std::mem::zeroed() };
     request.l_type = kind as libc::c_short;
@@ -180,8 +203,9 @@ fn ofd_lock(file: &fs::File, kind: libc::c_int) -> io::Result<()> {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    match error.raw_os_error() {
-        Some(libc::EAGAIN | libc::EACCES) => Err(io::ErrorKind::WouldBlock.into()),
+    match Errno::from_io_error(&error) {
+        Some(Errno::AGAIN | Errno::ACCESS) => Err(io::ErrorKind::WouldBlock.into()),
+        Some(errno) if is_unavailable(errno) => Ok(rustix::fs::flock(file, fallback)?),
         _ => Err(error),
     }
 }
@@ -282,7 +306,6 @@ impl Fs for RealFs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::io::Errno;
 
     #[test]
     fn file_system_without_size_is_not_full() {

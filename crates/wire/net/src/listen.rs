@@ -74,9 +74,9 @@ fn bind_dual_stack(port: u16, reuse_port: bool) -> std::io::Result<TcpListener> 
     bind((Ipv6Addr::UNSPECIFIED, port).into(), reuse_port).or_else(|error| {
         match Errno::from_io_error(&error) {
             // This machine has no IPv6.
-            Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL) => {
-                bind((Ipv4Addr::UNSPECIFIED, port).into(), reuse_port)
-            }
+            Some(
+                Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL | Errno::PROTONOSUPPORT | Errno::PERM,
+            ) => bind((Ipv4Addr::UNSPECIFIED, port).into(), reuse_port),
             _ => Err(error),
         }
     })
