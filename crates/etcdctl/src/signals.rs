@@ -2,7 +2,6 @@
 
 use std::io;
 
-use signal_hook::low_level::emulate_default_handler;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Handlers for SIGINT and SIGTERM. Once they are installed, the command must wait on
@@ -15,10 +14,12 @@ pub struct StopSignal {
 impl StopSignal {
     /// Installs the handlers.
     pub fn new() -> io::Result<Self> {
-        Ok(Self {
+        let handlers = Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-        })
+        };
+        cli::signals::take_over();
+        Ok(handlers)
     }
 
     /// Waits for the first signal and returns its number.
@@ -26,8 +27,7 @@ impl StopSignal {
         let signal = self.next().await;
         if let Ok(mut second) = Self::new() {
             tokio::spawn(async move {
-                // Terminates the process.
-                let _ = emulate_default_handler(second.next().await);
+                cli::signals::terminate(second.next().await);
             });
         }
         signal

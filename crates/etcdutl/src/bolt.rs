@@ -152,7 +152,7 @@ pub fn dump_page(path: &Path, id: u64, out: &mut dyn Write) -> Result<(), Error>
 pub fn compact(from: &Path, to: &Path, interrupt: &Interrupt) -> Result<(u64, u64), Error> {
     files::must_exist(from)?;
     let fs = disk::for_file(to);
-    let source = Database::open(fs.clone(), from, None)?;
+    let source = Database::open_until(fs.clone(), from, None, interrupt)?;
     let size = |path: &Path| {
         let file = fs
             .open(path, OpenOptions::read())

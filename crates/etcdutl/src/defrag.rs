@@ -16,6 +16,7 @@ pub fn defragment(
     files::must_exist(&path)?;
     let mut config = backend::Config::new(&path);
     config.bbolt.lock_timeout = timeout;
+    config.bbolt.cancel_lock_wait = Some(interrupt.flag());
     files::log_opening(&path, timeout);
     let fs = disk::for_member(data_dir, None);
     let (backend, _writer) = backend::open(fs, config).map_err(files::cannot_open(&path))?;

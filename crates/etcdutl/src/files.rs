@@ -9,7 +9,7 @@ use backend::{Bucket, Source, SourceError};
 use bytes::Bytes;
 use disk::{Fs, RealFs};
 
-use crate::Error;
+use crate::{Error, Interrupt};
 
 /// Returns the real file system.
 pub fn real() -> Arc<dyn Fs> {
@@ -88,9 +88,12 @@ pub(crate) fn write_durably(fs: &dyn Fs, path: &Path, content: &[u8]) -> Result<
 }
 
 /// Recursively gives `path` the owner and group of `owner`, so that the member's user can access
-/// what root has created.
+/// what root has created. Root keeps the files if it would lose its own access to them.
 pub(crate) fn chown_like(path: &Path, owner: &Path) -> Result<(), Error> {
     let expected = std::fs::metadata(owner).map_err(Error::file("stat", owner))?;
+    if rustix::process::geteuid().is_root() && !disk::may_change_owners() {
+        return Ok(());
+    }
     let mut pending = vec![path.to_path_buf()];
     while let Some(path) = pending.pop() {
         let found = std::fs::metadata(&path).map_err(Error::file("stat", &path))?;
@@ -119,12 +122,24 @@ impl Database {
     /// Opens a database or a snapshot with a shared lock. Waits up to `timeout` for a writer to
     /// release its lock; `None` waits indefinitely.
     pub fn open(fs: Arc<dyn Fs>, path: &Path, timeout: Option<Duration>) -> Result<Self, Error> {
+        Self::open_until(fs, path, timeout, &Interrupt::default())
+    }
+
+    /// Like [`Database::open`], but `interrupt` also ends the wait. An operation that handles
+    /// signals must use this for any file that another process may have locked.
+    pub fn open_until(
+        fs: Arc<dyn Fs>,
+        path: &Path,
+        timeout: Option<Duration>,
+        interrupt: &Interrupt,
+    ) -> Result<Self, Error> {
         if path.is_dir() {
             return Err(bbolt::Error::Invalid.into());
         }
         let options = bbolt::Options {
             read_only: true,
             lock_timeout: timeout,
+            cancel_lock_wait: Some(interrupt.flag()),
             ..bbolt::Options::default()
         };
         let db = bbolt::Db::open(fs, path, options)?;

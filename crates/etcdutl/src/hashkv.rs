@@ -30,13 +30,15 @@ pub fn hash_kv(
     interrupt: &Interrupt,
 ) -> Result<HashKv, Error> {
     files::must_exist(path)?;
-    let database = Database::open(files::real(), path, timeout).map_err(|error| match error {
-        Error::Database(bbolt::Error::Timeout) => files::locked(path),
-        error => Error::Other(format!(
-            "failed to open database {}: {error}",
-            path.display()
-        )),
-    })?;
+    let database = Database::open_until(files::real(), path, timeout, interrupt).map_err(
+        |error| match error {
+            Error::Database(bbolt::Error::Timeout) => files::locked(path),
+            error => Error::Other(format!(
+                "failed to open database {}: {error}",
+                path.display()
+            )),
+        },
+    )?;
     Records {
         database: &database,
         interrupt,

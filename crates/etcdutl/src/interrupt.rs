@@ -1,7 +1,7 @@
 //! Signal handling and progress reporting for long operations.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use cli::{Output, Step};
 
@@ -9,9 +9,13 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::Error;
 
-/// The termination signal that was received, or 0 for none.
+/// A cancellation request by a termination signal.
 #[derive(Clone, Debug, Default)]
-pub struct Interrupt(Arc<AtomicI32>);
+pub struct Interrupt {
+    /// The signal that was received, or 0 for none.
+    signal: Arc<AtomicI32>,
+    is_received: Arc<AtomicBool>,
+}
 
 impl Interrupt {
     /// Installs handlers that turn termination signals into a cancellation request, so that the
@@ -19,24 +23,31 @@ impl Interrupt {
     pub fn on_signals() -> Self {
         let interrupt = Self::default();
         for signal in [SIGINT, SIGTERM, SIGHUP] {
-            let received = Arc::clone(&interrupt.0);
+            let this = interrupt.clone();
             let handler = move || {
-                if received.swap(signal, Ordering::SeqCst) != 0 {
-                    let _ = signal_hook::low_level::emulate_default_handler(signal);
+                this.signal.store(signal, Ordering::SeqCst);
+                if this.is_received.swap(true, Ordering::SeqCst) {
+                    cli::signals::terminate(signal);
                 }
             };
-            // SAFETY: the handler only swaps an atomic and calls `emulate_default_handler`, which
-            // signal-hook documents as async-signal-safe.
+            // SAFETY: the handler only writes atomics and calls `terminate`, which is
+            // async-signal-safe.
             let registered = unsafe { signal_hook::low_level::register(signal, handler) };
             // If registration fails, the signal keeps its default action.
             drop(registered);
         }
+        cli::signals::take_over();
         interrupt
+    }
+
+    /// Returns the flag that ends a wait for a database's lock.
+    pub(crate) fn flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.is_received)
     }
 
     /// Fails if a signal has been received.
     pub fn check(&self) -> Result<(), Error> {
-        if self.0.load(Ordering::Relaxed) == 0 {
+        if self.signal.load(Ordering::Relaxed) == 0 {
             Ok(())
         } else {
             Err(Error::Interrupted)
@@ -46,9 +57,9 @@ impl Interrupt {
     /// Terminates the process with the received signal, so that the parent sees the cause. Does
     /// nothing if there was none.
     pub fn terminate_process(&self) {
-        let signal = self.0.load(Ordering::SeqCst);
+        let signal = self.signal.load(Ordering::SeqCst);
         if signal != 0 {
-            let _ = signal_hook::low_level::emulate_default_handler(signal);
+            cli::signals::terminate(signal);
         }
     }
 }
@@ -97,7 +108,7 @@ mod tests {
         let interrupt = Interrupt::default();
         let progress = Progress::new(&interrupt, "copying", 10);
         assert!(progress.reached(5).is_ok());
-        interrupt.0.store(SIGINT, Ordering::SeqCst);
+        interrupt.signal.store(SIGINT, Ordering::SeqCst);
         assert!(matches!(progress.reached(6), Err(Error::Interrupted)));
     }
 }

@@ -33,7 +33,7 @@ pub struct Status {
 /// with the file size.
 pub fn status(path: &Path, interrupt: &Interrupt) -> Result<Status, Error> {
     files::must_exist(path)?;
-    let database = Database::open(files::real(), path, None)?;
+    let database = Database::open_until(files::real(), path, None, interrupt)?;
     thread::scope(|scope| {
         let reading = scope.spawn(|| summary(&database, interrupt));
         let errors = check_pages(&database, false, interrupt)?;

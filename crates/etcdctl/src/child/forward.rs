@@ -29,6 +29,7 @@ impl Forwarded {
         let optional = [SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2].into_iter();
         let numbers = optional.filter(|number| !is_ignored(*number));
         let mut signals = SignalsInfo::<WithRawSiginfo>::new(numbers.chain([SIGINT, SIGTERM]))?;
+        cli::signals::take_over();
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_SIGNALS);
         let receive = move || {
             for info in &mut signals {

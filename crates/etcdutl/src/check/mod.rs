@@ -160,7 +160,7 @@ fn inspect(
         report.without_database(&layout, &log, v2.as_ref());
         return Ok((report, None));
     }
-    let database = Database::open(fs, &layout.db(), timeout);
+    let database = Database::open_until(fs, &layout.db(), timeout, interrupt);
     let read = report.read(database, &layout, &log, interrupt)?;
     let Some((content, stored)) = read else {
         report.predict_start();

@@ -64,9 +64,8 @@ fn lock_timeout(call: &Invocation) -> Option<Duration> {
 fn interruptible<T>(work: impl FnOnce(&Interrupt) -> Result<T, Error>) -> Result<T, Failure> {
     let interrupt = Interrupt::on_signals();
     work(&interrupt).map_err(|error| {
-        if matches!(error, Error::Interrupted) {
-            interrupt.terminate_process();
-        }
+        // An interrupted wait for a lock fails like one that has timed out.
+        interrupt.terminate_process();
         Failure::new(exit::ERROR, error)
     })
 }

@@ -95,7 +95,9 @@ impl MigrateV2 {
             return Ok(None);
         }
         let database = find_database(fs.as_ref(), &old, &history);
-        let stored = database.as_deref().map(|path| self.stored_members(path));
+        let stored = database
+            .as_deref()
+            .map(|path| self.stored_members(path, interrupt));
         let store = history.store(stored.transpose()?.as_ref())?;
         let mut cluster = store.cluster()?;
         if database.is_none() && history.start().index > 0 && !predates_v3(&cluster) {
@@ -164,8 +166,8 @@ impl MigrateV2 {
         })
     }
 
-    fn stored_members(&self, path: &Path) -> Result<StoredMembers, Error> {
-        let database = match Database::open(files::real(), path, self.timeout) {
+    fn stored_members(&self, path: &Path, interrupt: &Interrupt) -> Result<StoredMembers, Error> {
+        let database = match Database::open_until(files::real(), path, self.timeout, interrupt) {
             Err(Error::Database(bbolt::Error::Timeout)) => return Err(files::locked(path)),
             other => other?,
         };
@@ -262,7 +264,7 @@ pub(super) fn copy_database(
     interrupt: &Interrupt,
 ) -> Result<(), Error> {
     const CHUNK_BYTES: usize = 1 << 20;
-    let database = match Database::open(fs.clone(), from, timeout) {
+    let database = match Database::open_until(fs.clone(), from, timeout, interrupt) {
         Err(Error::Database(bbolt::Error::Timeout)) => return Err(files::locked(from)),
         other => other?,
     };

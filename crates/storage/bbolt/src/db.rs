@@ -437,7 +437,10 @@ fn lock(file: &dyn File, options: &Options, waited: &mut Duration) -> Result<(),
             Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
             Err(e) => return Err(Error::io("lock database")(e)),
         }
-        if options.lock_timeout.is_some_and(|limit| *waited >= limit) {
+        let cancel = options.cancel_lock_wait.as_ref();
+        if options.lock_timeout.is_some_and(|limit| *waited >= limit)
+            || cancel.is_some_and(|flag| flag.load(Ordering::Relaxed))
+        {
             return Err(Error::Timeout);
         }
         std::thread::sleep(LOCK_RETRY_INTERVAL);

@@ -1,6 +1,8 @@
 //! Options for opening a database.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// Options for opening a database.
@@ -34,6 +36,8 @@ pub struct Options {
     pub writeback_chunk_bytes: Option<NonZeroUsize>,
     /// How long to wait for another process's lock on the file. `None` waits forever.
     pub lock_timeout: Option<Duration>,
+    /// Ends the wait for the lock once it is set, as the timeout does.
+    pub cancel_lock_wait: Option<Arc<AtomicBool>>,
     /// Fill factor (0.1 to 1.0) for pages that are split, unless a bucket sets its own.
     pub fill_percent: f64,
 }
@@ -52,6 +56,7 @@ impl Default for Options {
             append_only: false,
             writeback_chunk_bytes: None,
             lock_timeout: None,
+            cancel_lock_wait: None,
             fill_percent: 0.5,
         }
     }

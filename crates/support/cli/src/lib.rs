@@ -46,6 +46,7 @@ mod parse;
 mod program;
 mod progress;
 mod shells;
+pub mod signals;
 mod suggest;
 mod table;
 mod value;

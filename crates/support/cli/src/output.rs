@@ -4,7 +4,6 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use signal_hook::consts::SIGPIPE;
-use signal_hook::low_level::emulate_default_handler;
 
 /// Standard output or standard error of a command. Clones share the destination.
 ///
@@ -131,7 +130,7 @@ impl Sink {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
                 // Terminates the process. SIGPIPE is ignored until here, because a lost network
                 // connection must not be fatal.
-                emulate_default_handler(SIGPIPE).and(Err(error))
+                crate::signals::terminate(SIGPIPE)
             }
             written => written,
         }

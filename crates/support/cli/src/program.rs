@@ -72,6 +72,7 @@ impl Program {
 
     /// Runs with the arguments of this process and returns its exit code.
     pub fn main(&self) -> u8 {
+        crate::signals::install_default_actions();
         let args = std::env::args_os().skip(1).map(OsString::into_vec);
         let (out, err) = Output::standard();
         self.run(&args.collect::<Vec<_>>(), out, err)

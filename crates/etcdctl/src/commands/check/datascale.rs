@@ -3,7 +3,6 @@
 use std::io::Write as _;
 
 use cli::{Failure, Flag, exit};
-use signal_hook::low_level::emulate_default_handler;
 use tokio::sync::mpsc;
 
 use super::load::Load;
@@ -68,8 +67,7 @@ pub(super) async fn check(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let revision = delete(&clients[0], &prefix).await.map_err(Failure::error)?;
     if let Some(signal) = interrupted {
         // The keys are deleted, so the signal can now terminate the process.
-        let _ = emulate_default_handler(signal);
-        return Err(Failure::silent(exit::INTERRUPTED));
+        cli::signals::terminate(signal);
     }
     compact(ctl, &clients[0], revision).await?;
     defragment(ctl, &clients[0]).await?;

@@ -15,7 +15,6 @@ use disk::{File, WriteBehind};
 use go_compat::GoDuration;
 use go_compat::human_bytes;
 use logging::{Format, Level, Record};
-use signal_hook::low_level::emulate_default_handler;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
@@ -99,8 +98,7 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         version = work => version?,
         signal = stop.received() => {
             // The temporary file is removed, so the signal can now terminate the process.
-            let _ = emulate_default_handler(signal);
-            return Err(Failure::silent(exit::INTERRUPTED));
+            cli::signals::terminate(signal);
         }
     };
     ctl.print_line(format_args!("Snapshot saved at {path}"))?;
