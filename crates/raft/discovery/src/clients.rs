@@ -1,6 +1,6 @@
 //! Client endpoint discovery from DNS SRV records.
 
-use crate::dns::{Dns, SrvRecord};
+use resolve::{Dns, SrvRecord};
 
 /// A client endpoint found in an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]

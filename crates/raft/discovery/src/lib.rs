@@ -14,13 +14,12 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod clients;
-mod dns;
 mod error;
 mod join;
 mod registry;
 mod service;
 pub mod srv;
 
-pub use dns::{Dns, LookupError, SrvRecord};
 pub use error::JoinError;
 pub use join::{Registrant, join};
+pub use resolve::{Dns, LookupError, SrvRecord};

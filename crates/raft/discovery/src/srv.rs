@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use go_compat::Url;
 
-use crate::dns::{Dns, LookupError};
+use resolve::{Dns, LookupError};
 
 /// The parameters of an SRV discovery.
 #[derive(Clone, Copy, Debug)]

@@ -1,14 +1,20 @@
-//! Comparison of URL lists after name resolution.
+//! Name resolution: shared lookups, SRV records, and the comparison of URL lists.
 //!
 //! Architecture invariant: this crate knows about URLs and addresses, not about clusters.
 
 #![allow(clippy::disallowed_methods)] // Lookups have a real-time deadline.
+
+mod dns;
+mod lookup;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use go_compat::Url;
+
+pub use dns::{Dns, LookupError, SrvRecord};
+pub use lookup::{addresses, names};
 
 /// Interval between lookups of a name. In dynamic environments, DNS records can appear with a
 /// delay.

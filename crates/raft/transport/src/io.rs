@@ -64,9 +64,9 @@ impl PlainDialer {
     pub async fn connect(url: &PeerUrl, from: Option<IpAddr>) -> io::Result<BoxIo> {
         match url.address() {
             PeerAddress::Tcp { host, port } => {
-                let to = (host.as_str(), *port);
+                let to = resolve::addresses(host, *port).await?;
                 let stream = match from {
-                    None => TcpStream::connect(to).await?,
+                    None => TcpStream::connect(&to[..]).await?,
                     Some(from) => connect_from(from, to).await?,
                 };
                 configure(&stream);
@@ -78,9 +78,9 @@ impl PlainDialer {
 }
 
 /// Connects from `from`, trying each resolved address of the same family.
-async fn connect_from(from: IpAddr, to: (&str, u16)) -> io::Result<TcpStream> {
+async fn connect_from(from: IpAddr, to: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::AddrNotAvailable, "no suitable address found");
-    for to in tokio::net::lookup_host(to).await? {
+    for to in to {
         if to.is_ipv4() != from.is_ipv4() {
             continue;
         }

@@ -81,7 +81,10 @@ impl PeerUrl {
     pub fn host(&self) -> &str {
         match &self.address {
             PeerAddress::Tcp { host, .. } => host,
-            PeerAddress::Unix(path) => path.to_str().unwrap_or_default(),
+            PeerAddress::Unix(path) => {
+                let name = path.to_str().unwrap_or_default();
+                go_compat::split_host_port(name).map_or(name, |(host, _)| host)
+            }
         }
     }
 
@@ -139,6 +142,7 @@ mod tests {
         assert_eq!(url.as_str(), "https://[::1]:2380");
         let url = PeerUrl::parse("unix://m1.sock:0/ignored").unwrap();
         assert_eq!(url.address(), &PeerAddress::Unix("m1.sock:0".into()));
+        assert_eq!(url.host(), "m1.sock");
         for bad in [
             "",
             "h:1",

@@ -147,7 +147,11 @@ async fn activate(remote: &Remote) -> Result<TcpStream, String> {
 /// Connects to a member. Errors use Go's wording.
 async fn dial(remote: &Remote) -> Result<TcpStream, String> {
     let address = remote.address();
-    match tokio::time::timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await {
+    let connect = async {
+        let (host, port) = go_compat::parse_host_port(address).map_err(io::Error::other)?;
+        TcpStream::connect(&resolve::addresses(host, port).await?[..]).await
+    };
+    match tokio::time::timeout(DIAL_TIMEOUT, connect).await {
         Ok(Ok(member)) => {
             set_socket_options(&member);
             Ok(member)

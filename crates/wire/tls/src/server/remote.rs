@@ -47,16 +47,11 @@ pub(crate) async fn check(
     ))
 }
 
-/// Returns whether one of `names` matches `host`, exactly or with a wildcard for the first label.
+/// Returns whether one of `names` matches `host`. As in etcd, a wildcard covers any number of labels.
 fn matches_host(names: &[String], host: &str) -> bool {
-    let host = host.trim_end_matches('.');
-    names.iter().any(|name| {
-        name.eq_ignore_ascii_case(host)
-            || name.strip_prefix("*.").is_some_and(|suffix| {
-                host.split_once('.')
-                    .is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(suffix))
-            })
-    })
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let mut names = names.iter().map(|name| name.to_ascii_lowercase());
+    names.any(|name| name == host || name.starts_with("*.") && host.ends_with(&name[1..]))
 }
 
 /// Succeeds if one of `names` resolves to `remote`. Otherwise returns the last lookup error, if
@@ -128,6 +123,7 @@ mod tests {
             Ok(())
         );
         assert_eq!(check_remote(&["b.example"], &[], "10.0.0.2").await, Ok(()));
+        assert!(matches_host(&["*.Svc".to_owned()], "m0.etcd.ns.svc."));
     }
 
     #[tokio::test]
@@ -150,7 +146,7 @@ mod tests {
                 .unwrap_err(),
             "tls: \"10.0.0.1\" does not match any of DNSNames [\"b.example\"]"
         );
-        // A wildcard matches one whole label.
+        // A wildcard matches whole labels.
         assert!(check_remote(&["*.le"], &[], "10.0.0.1").await.is_err());
         // A Unix socket has no remote address.
         assert!(check_remote(&["b.example"], &[], "").await.is_err());

@@ -1,7 +1,7 @@
 //! Forward and reverse DNS lookups.
 
 use std::future::Future;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 
 /// The future result of a lookup.
@@ -16,32 +16,24 @@ pub trait Resolver: Send + Sync + 'static {
     fn addresses(&self, name: String) -> LookupFuture<Vec<IpAddr>>;
 }
 
-/// The system resolver, using `getnameinfo` and `getaddrinfo`.
+/// The resolver of the system's hosts file and name servers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemResolver;
 
 impl Resolver for SystemResolver {
     fn names(&self, address: IpAddr) -> LookupFuture<Vec<String>> {
         Box::pin(async move {
-            // The call blocks.
-            let name = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address))
-                .await
-                .map_err(|error| error.to_string())?
-                .map_err(|_| format!("lookup {address}: no such host"))?;
-            // If the address has no name, `getnameinfo` returns the address itself.
-            if name.parse::<IpAddr>().is_ok() {
-                return Err(format!("lookup {address}: no such host"));
-            }
-            Ok(vec![name])
+            let found = resolve::names(address).await;
+            found.map_err(|error| format!("lookup {address}: {error}"))
         })
     }
 
     fn addresses(&self, name: String) -> LookupFuture<Vec<IpAddr>> {
         Box::pin(async move {
-            let found = tokio::net::lookup_host((name.as_str(), 0))
+            let found = resolve::addresses(&name, 0)
                 .await
                 .map_err(|_| format!("lookup {name}: no such host"))?;
-            Ok(found.map(|address| address.ip()).collect())
+            Ok(found.iter().map(SocketAddr::ip).collect())
         })
     }
 }

@@ -1,7 +1,7 @@
-//! DNS resolver for SRV records.
+//! DNS resolver for SRV and PTR records.
 //!
-//! Host names go through the system resolver, as they do for peer connections. It cannot query SRV
-//! records, so this module queries the configured servers in turn: over UDP, and over TCP if the
+//! Host names go through the system resolver. It cannot query SRV records and returns only one PTR
+//! record, so this module queries the configured servers in turn: over UDP, and over TCP if the
 //! response is truncated.
 
 use std::io;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-const HOSTS: &str = "/etc/hosts";
+pub(crate) const HOSTS: &str = "/etc/hosts";
 const PORT: u16 = 53;
 /// Maximum size of a UDP datagram.
 const MAX_DATAGRAM_BYTES: usize = 65_535;
@@ -55,6 +55,8 @@ pub struct SrvRecord {
     /// The target port.
     pub port: u16,
 }
+
+type Records = Vec<RData<'static>>;
 
 /// Why a query returned no records.
 enum QueryError {
@@ -96,11 +98,12 @@ impl Dns {
 
     /// Looks up the SRV records of a name such as `_etcd-server._tcp.example.com`, sorted by
     /// ascending priority.
-    pub(crate) async fn services(&self, name: &str) -> Result<Vec<SrvRecord>, LookupError> {
+    pub async fn services(&self, name: &str) -> Result<Vec<SrvRecord>, LookupError> {
         let mut last = None;
         for candidate in self.candidates(name) {
-            match self.query_servers(&candidate).await {
-                Ok(mut services) => {
+            match self.query_servers(&candidate, TYPE::SRV).await {
+                Ok(records) => {
+                    let mut services: Vec<_> = records.iter().filter_map(service).collect();
                     services.sort_by_key(|service| service.priority);
                     return Ok(services);
                 }
@@ -118,8 +121,18 @@ impl Dns {
         })
     }
 
+    /// Returns all PTR records of an address; none if the lookup fails.
+    pub(crate) async fn pointers(&self, address: IpAddr) -> Vec<String> {
+        let records = self.query_servers(&reverse_name(address), TYPE::PTR).await;
+        let name = |record: &RData<'_>| match record {
+            RData::PTR(pointer) => Some(pointer.0.to_string()),
+            _ => None,
+        };
+        records.iter().flatten().filter_map(name).collect()
+    }
+
     /// Resolves a host name or IP literal to one address. IPv4 is preferred, as in Go.
-    pub(crate) async fn address(&self, host: &str) -> Result<IpAddr, LookupError> {
+    pub async fn address(&self, host: &str) -> Result<IpAddr, LookupError> {
         // The system resolver does not match a name with a trailing dot, which SRV targets have,
         // against the hosts file.
         if let Some(name) = host.strip_suffix('.')
@@ -132,9 +145,8 @@ impl Dns {
             server: self.servers[0],
             cause: cause.to_owned(),
         };
-        let found = tokio::net::lookup_host((host, 0)).await;
-        let found: Vec<SocketAddr> = match found {
-            Ok(found) => found.collect(),
+        let found = match crate::addresses(host, 0).await {
+            Ok(found) => found,
             Err(error) if error.to_string().contains("Temporary failure") => {
                 return Err(failed("server misbehaving"));
             }
@@ -163,14 +175,19 @@ impl Dns {
         }
     }
 
-    async fn query_servers(&self, name: &str) -> Result<Vec<SrvRecord>, (SocketAddr, QueryError)> {
+    async fn query_servers(
+        &self,
+        name: &str,
+        kind: TYPE,
+    ) -> Result<Records, (SocketAddr, QueryError)> {
         let mut last = (self.servers[0], QueryError::NotFound);
         for _ in 0..self.attempts {
             for server in &self.servers {
                 let timed_out = || QueryError::Transient("i/o timeout".to_owned());
-                let result = tokio::time::timeout(self.timeout, query_server(*server, name)).await;
+                let result =
+                    tokio::time::timeout(self.timeout, query_server(*server, name, kind)).await;
                 match result.unwrap_or_else(|_| Err(timed_out())) {
-                    Ok(services) => return Ok(services),
+                    Ok(records) => return Ok(records),
                     Err(QueryError::NotFound) => return Err((*server, QueryError::NotFound)),
                     Err(error) => last = (*server, error),
                 }
@@ -193,16 +210,22 @@ fn preferred(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     first
 }
 
+/// Returns the pairs of address and name in the contents of a hosts file, without trailing dots.
+pub(crate) fn hosts_entries(text: &[u8]) -> Vec<(IpAddr, String)> {
+    let text = String::from_utf8_lossy(text);
+    let lines = text.lines().filter_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let address = words.next()?.parse::<IpAddr>().ok()?.to_canonical();
+        Some(words.map(move |name| (address, name.trim_end_matches('.').to_owned())))
+    });
+    lines.flatten().collect()
+}
+
 /// Looks up a name without a trailing dot in the contents of a hosts file.
 fn in_hosts_file(text: &[u8], name: &str) -> Option<IpAddr> {
-    let text = String::from_utf8_lossy(text);
-    let addresses = text.lines().filter_map(|line| {
-        let mut words = line.split('#').next()?.split_whitespace();
-        let address = words.next()?.parse().ok()?;
-        let known = |word: &str| word.trim_end_matches('.').eq_ignore_ascii_case(name);
-        words.any(known).then_some(address)
-    });
-    preferred(addresses)
+    let entries = hosts_entries(text).into_iter();
+    let matching = entries.filter(|(_, known)| known.eq_ignore_ascii_case(name));
+    preferred(matching.map(|(address, _)| address))
 }
 
 /// Returns a name server's socket address. A link-local address is scoped to the interface named
@@ -228,13 +251,13 @@ fn transient_io(error: &io::Error) -> QueryError {
     QueryError::Transient(go_compat::os_error(error))
 }
 
-async fn query_server(server: SocketAddr, name: &str) -> Result<Vec<SrvRecord>, QueryError> {
+async fn query_server(server: SocketAddr, name: &str, kind: TYPE) -> Result<Records, QueryError> {
     let id = rand::random();
     let mut query = Packet::new_query(id);
     query.set_flags(PacketFlag::RECURSION_DESIRED);
     query.questions.push(Question::new(
         Name::new(name).map_err(|error| transient(&error))?,
-        QTYPE::TYPE(TYPE::SRV),
+        QTYPE::TYPE(kind),
         QCLASS::CLASS(CLASS::IN),
         false,
     ));
@@ -242,13 +265,13 @@ async fn query_server(server: SocketAddr, name: &str) -> Result<Vec<SrvRecord>, 
     let response = over_udp(server, &query, id, name)
         .await
         .map_err(|error| transient_io(&error))?;
-    match parse_response(&response, id, name)? {
-        Some(services) => Ok(services),
+    match parse_response(&response, id, name, kind)? {
+        Some(records) => Ok(records),
         None => {
             let response = over_tcp(server, &query).await;
             let response = response.map_err(|error| transient_io(&error))?;
-            let services = parse_response(&response, id, name)?;
-            services.ok_or_else(|| QueryError::Transient("server misbehaving".to_owned()))
+            let records = parse_response(&response, id, name, kind)?;
+            records.ok_or_else(|| QueryError::Transient("server misbehaving".to_owned()))
         }
     }
 }
@@ -291,12 +314,13 @@ fn is_response_to(packet: &Packet<'_>, id: u16, name: &str) -> bool {
         && packet.questions.first().is_some_and(same)
 }
 
-/// Parses the SRV records of a response. Returns `None` if it is truncated.
+/// Parses a response's records of one kind. Returns `None` if it is truncated.
 fn parse_response(
     response: &[u8],
     id: u16,
     name: &str,
-) -> Result<Option<Vec<SrvRecord>>, QueryError> {
+    kind: TYPE,
+) -> Result<Option<Records>, QueryError> {
     let packet = Packet::parse(response).map_err(|error| transient(&error))?;
     if !is_response_to(&packet, id, name) {
         return Err(QueryError::Transient("server misbehaving".to_owned()));
@@ -309,23 +333,40 @@ fn parse_response(
         RCODE::NameError => return Err(QueryError::NotFound),
         _ => return Err(QueryError::Transient("server misbehaving".to_owned())),
     }
-    let services: Vec<SrvRecord> = packet
-        .answers
-        .iter()
-        .filter_map(|record| match &record.rdata {
-            RData::SRV(srv) => Some(SrvRecord {
-                priority: srv.priority,
-                weight: srv.weight,
-                target: format!("{}.", srv.target),
-                port: srv.port,
-            }),
-            _ => None,
-        })
-        .collect();
-    if services.is_empty() {
+    let answers = packet.answers.into_iter().map(|record| record.rdata);
+    let matching = answers.filter(|data| data.type_code() == kind);
+    let records: Records = matching.map(RData::into_owned).collect();
+    if records.is_empty() {
         return Err(QueryError::NotFound);
     }
-    Ok(Some(services))
+    Ok(Some(records))
+}
+
+fn service(record: &RData<'_>) -> Option<SrvRecord> {
+    let RData::SRV(srv) = record else {
+        return None;
+    };
+    Some(SrvRecord {
+        priority: srv.priority,
+        weight: srv.weight,
+        target: format!("{}.", srv.target),
+        port: srv.port,
+    })
+}
+
+/// Returns the name that has the PTR records of an address.
+fn reverse_name(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(address) => {
+            let reversed = Ipv4Addr::from_bits(address.to_bits().swap_bytes());
+            format!("{reversed}.in-addr.arpa")
+        }
+        IpAddr::V6(address) => {
+            let digits = format!("{:032x}", address.to_bits());
+            let labels = digits.chars().rev().flat_map(|digit| [digit, '.']);
+            labels.chain("ip6.arpa".chars()).collect()
+        }
+    }
 }
 
 #[cfg(test)]
@@ -372,10 +413,18 @@ mod tests {
     }
 
     #[test]
+    fn reverse_names_list_the_address_backwards() {
+        let name = |address: &str| reverse_name(address.parse().unwrap());
+        assert_eq!(name("10.1.2.3"), "3.2.1.10.in-addr.arpa");
+        let zeros = "0.".repeat(28);
+        assert_eq!(name("fd00::1a"), format!("a.1.{zeros}d.f.ip6.arpa"));
+    }
+
+    #[test]
     fn rejects_arbitrary_bytes() {
         for length in 0..64_u8 {
             let bytes: Vec<u8> = (0..length).map(|at| at.wrapping_mul(37) ^ length).collect();
-            assert!(parse_response(&bytes, 1, "x").is_err());
+            assert!(parse_response(&bytes, 1, "x", TYPE::SRV).is_err());
         }
     }
 }

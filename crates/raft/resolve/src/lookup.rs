@@ -1,0 +1,129 @@
+//! Forward and reverse lookups, one per name at a time.
+//!
+//! The system resolver blocks and cannot be canceled. While DNS is silent, callers time out and
+//! retry much faster than it returns, so they share the lookup that is in flight.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+use crate::dns::{Dns, HOSTS, hosts_entries};
+
+/// Maximum number of concurrent lookups of one kind, each of which has a thread. More fail at once.
+const MAX_LOOKUPS: usize = 256;
+
+/// Returns the addresses of a host name or IP literal, with `port`.
+pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = host.parse() {
+        return Ok(vec![SocketAddr::new(address, port)]);
+    }
+    let look_up = |host: &String| {
+        let found = (host.as_str(), 0).to_socket_addrs();
+        found.map(Vec::from_iter).map_err(|error| error.to_string())
+    };
+    let found = threads::local::<InFlight<_, _>>().join(host.to_owned(), look_up)?;
+    let mut found = outcome(found).await?.map_err(io::Error::other)?;
+    for address in &mut found {
+        address.set_port(port);
+    }
+    Ok(found)
+}
+
+/// Returns all names of an address. As in Go, these are its names in the hosts file, or else its
+/// PTR records.
+pub async fn names(address: IpAddr) -> io::Result<Vec<String>> {
+    outcome(threads::local::<InFlight<_, _>>().join(address, |address| all_names(*address))?).await
+}
+
+fn all_names(address: IpAddr) -> Vec<String> {
+    let entries = hosts_entries(&std::fs::read(HOSTS).unwrap_or_default()).into_iter();
+    let listed = entries.filter_map(|(known, name)| (known == address).then_some(name));
+    let mut names: Vec<String> = listed.collect();
+    if names.is_empty()
+        && let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+    {
+        names = runtime.block_on(Dns::system().pointers(address));
+        if !names.is_empty() {
+            return names;
+        }
+    }
+    // The system may have other sources. Without a name, it returns the address itself.
+    let name = dns_lookup::lookup_addr(&address).ok();
+    names.extend(name.filter(|name| name.parse::<IpAddr>().is_err()));
+    names
+}
+
+/// The result of a lookup; `None` while it runs.
+type Pending<T> = watch::Receiver<Option<T>>;
+
+async fn outcome<T: Clone>(mut pending: Pending<T>) -> io::Result<T> {
+    let result = pending.wait_for(Option::is_some).await.ok();
+    let result = result.and_then(|result| result.clone());
+    result.ok_or_else(|| io::Error::other("the lookup was aborted"))
+}
+
+/// The lookups in flight, by their key.
+struct InFlight<K, T>(Mutex<HashMap<K, Pending<T>>>);
+
+impl<K, T> Default for InFlight<K, T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Clone + Eq + Hash + Send + 'static, T: Send + Sync + 'static> InFlight<K, T> {
+    fn lookups(&self) -> MutexGuard<'_, HashMap<K, Pending<T>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Joins the lookup of `key`, and starts it if there is none.
+    fn join(
+        self: Arc<Self>,
+        key: K,
+        look_up: impl FnOnce(&K) -> T + Send + 'static,
+    ) -> io::Result<Pending<T>> {
+        let mut lookups = self.lookups();
+        if let Some(pending) = lookups.get(&key) {
+            return Ok(pending.clone());
+        }
+        if lookups.len() >= MAX_LOOKUPS {
+            return Err(io::Error::other("too many concurrent lookups"));
+        }
+        let (sender, pending) = watch::channel(None);
+        let (this, own_key) = (Arc::clone(&self), key.clone());
+        // The thread is in no group, so that a stopping server does not wait for DNS.
+        let thread = std::thread::Builder::new().name("lookup".to_owned());
+        thread.spawn(move || {
+            let result = look_up(&own_key);
+            this.lookups().remove(&own_key);
+            sender.send_replace(Some(result));
+        })?;
+        lookups.insert(key, pending.clone());
+        Ok(pending)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn callers_share_a_lookup_until_it_returns() {
+        let in_flight = Arc::<InFlight<&str, u32>>::default();
+        let join = |key, result| Arc::clone(&in_flight).join(key, move |_| result).unwrap();
+        let (respond, response) = std::sync::mpsc::channel();
+        // The first caller times out.
+        drop(Arc::clone(&in_flight).join("a", move |_| response.recv().unwrap()));
+        let second = join("a", 2);
+        assert_eq!(outcome(join("b", 3)).await.unwrap(), 3);
+        respond.send(1).unwrap();
+        assert_eq!(outcome(second).await.unwrap(), 1);
+        assert_eq!(outcome(join("a", 4)).await.unwrap(), 4);
+    }
+}
