@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use simple_dns::rdata::{A, RData, SRV};
+use simple_dns::rdata::{A, PTR, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 use tempfile::TempDir;
 
@@ -25,6 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Zone {
     hosts: BTreeMap<String, Ipv4Addr>,
     services: BTreeMap<String, Vec<(u16, String)>>,
+    pointers: BTreeMap<String, Vec<String>>,
+    /// Names whose queries get no response.
+    silent: Vec<String>,
     /// Extra `/etc/hosts` lines for processes that use this server.
     hosts_file: String,
 }
@@ -51,11 +54,28 @@ impl Zone {
         self
     }
 
+    /// Adds a PTR record.
+    pub fn pointer(mut self, address: Ipv4Addr, target: &str) -> Self {
+        let reversed = Ipv4Addr::from_bits(address.to_bits().swap_bytes());
+        let records = self.pointers.entry(format!("{reversed}.in-addr.arpa"));
+        records.or_default().push(target.to_owned());
+        self
+    }
+
+    /// Drops all queries for a name.
+    pub fn silent(mut self, name: &str) -> Self {
+        self.silent.push(name.to_owned());
+        self
+    }
+
     /// Returns the response to a query. With `datagram`, an oversized response is truncated.
     fn respond(&self, packet: &[u8], datagram: bool) -> Option<Vec<u8>> {
         let query = Packet::parse(packet).ok()?;
         let question = query.questions.first()?.clone();
         let name = question.qname.to_string().to_lowercase();
+        if self.silent.contains(&name) {
+            return None;
+        }
         let mut reply = Packet::new_reply(query.id());
         reply.questions.push(question.clone());
         let mut add = |data: RData<'static>| {
@@ -65,8 +85,12 @@ impl Zone {
         };
         let kind: u16 = question.qtype.into();
         let (address, services) = (self.hosts.get(&name), self.services.get(&name));
+        let pointers = self.pointers.get(&name);
         match kind {
             1 => address.iter().for_each(|ip| add(RData::A(A::from(**ip)))),
+            12 => pointers.into_iter().flatten().for_each(|target| {
+                add(RData::PTR(PTR(Name::new_unchecked(target).into_owned())));
+            }),
             33 => services.into_iter().flatten().for_each(|(port, target)| {
                 add(RData::SRV(SRV {
                     priority: 0,
@@ -77,7 +101,7 @@ impl Zone {
             }),
             _ => {}
         }
-        if address.is_none() && services.is_none() {
+        if address.is_none() && services.is_none() && pointers.is_none() {
             *reply.rcode_mut() = RCODE::NameError;
         }
         let whole = reply.build_bytes_vec().ok()?;

@@ -1,0 +1,83 @@
+//! Members with few capabilities and few system calls.
+
+use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::process::Command;
+
+use rustix::io::Errno;
+use testkit::{Server, Skip, cache, need, own, wait};
+
+use super::require_wrapper;
+
+const TIMEOUT: &str = "--command-timeout=60s";
+
+/// Writes enough for a commit in several chunks, defragments, and reads back after a restart.
+fn assert_works(server: &mut Server) {
+    let ctl = server.etcdctl(own::etcdctl());
+    for key in ["a", "b", "c"] {
+        ctl.run_with_input([TIMEOUT, "put", key], &vec![b'x'; 1_400_000])
+            .ok();
+    }
+    ctl.ok(&[TIMEOUT, "put", "small", "1"]);
+    ctl.ok(&[TIMEOUT, "defrag"]);
+    server.stop();
+    server.restart().unwrap();
+    assert_eq!(ctl.ok(&[TIMEOUT, "get", "small"]), "small\n1\n");
+}
+
+#[test]
+fn root_with_few_capabilities_keeps_access_to_its_files() {
+    let none = ["setpriv", "--inh-caps=-all", "--bounding-set=-all"];
+    need!(require_wrapper(&none));
+    for (kept, mode) in [("+chown", 0o770), ("+chown,+dac_override", 0o777)] {
+        let volume = tempfile::tempdir().unwrap();
+        chown(volume.path(), Some(1001), Some(0)).unwrap();
+        std::fs::set_permissions(volume.path(), std::fs::Permissions::from_mode(mode)).unwrap();
+        let builder = || Server::builder(own::etcd()).data_dir(volume.path());
+        let some = [none[0], none[1], &format!("{},{kept}", none[2])];
+        let mut server = builder().wrapper(&some).start().unwrap();
+        assert_works(&mut server);
+        server.stop();
+        // Neither may an offline tool with all capabilities lock the member out.
+        let etcdutl = testkit::Etcdctl::offline(own::etcdutl());
+        etcdutl.ok(&["defrag", "--data-dir", volume.path().to_str().unwrap()]);
+        builder().wrapper(&none).start().unwrap();
+    }
+}
+
+#[test]
+fn member_runs_without_optional_system_calls() {
+    let dir = tempfile::tempdir_in(cache::dir("deny")).unwrap();
+    let (source, deny) = (dir.path().join("deny.c"), dir.path().join("deny"));
+    std::fs::write(&source, include_str!("deny.c")).unwrap();
+    let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
+    assert!(
+        compiler
+            .arg("-o")
+            .args([&deny, &source])
+            .status()
+            .unwrap()
+            .success()
+    );
+    if !Command::new(&deny)
+        .args(["1", "true"])
+        .status()
+        .unwrap()
+        .success()
+    {
+        return testkit::skip::skipped(&Skip::new("needs seccomp"));
+    }
+    for errno in [Errno::NOSYS, Errno::PERM, Errno::OPNOTSUPP, Errno::INVAL] {
+        let wrapper = [deny.to_str().unwrap(), &errno.raw_os_error().to_string()];
+        let builder = || Server::builder(own::etcd()).wrapper(&wrapper);
+        let mut server = builder().start().unwrap();
+        assert_works(&mut server);
+        // The WAL is still locked against a second member.
+        let wal = format!("--wal-dir={}/member/wal", server.data_dir().display());
+        let mut second = builder().arg(wal).spawn();
+        assert!(
+            second.wait_exit(wait::TIMEOUT).is_some(),
+            "{}",
+            second.log()
+        );
+    }
+}
