@@ -216,6 +216,7 @@ impl Applier {
         self.publish(metadata.index, &mut WakeBatch::default());
         self.member.node.applied(metadata.index);
         self.member.signals.cluster_version.notify_one();
+        self.member.signals.snapshot_applied.notify_one();
         self.member.metrics.server.snapshot_apply_in_progress.set(0);
         self.log_snapshot("applied snapshot", snapshot);
         Ok(ControlFlow::Continue(()))

@@ -31,6 +31,8 @@ pub struct Signals {
     pub first_commit_in_term: Notify,
     /// The cluster version changed.
     pub cluster_version: Notify,
+    /// A snapshot from the leader was applied.
+    pub snapshot_applied: Notify,
     /// The member is stopping.
     pub stop: Notify,
 }
@@ -222,10 +224,13 @@ async fn publish(member: &Arc<Member>, config: &Config) -> bool {
     };
     failpoint::pass_async!(beforePublishing);
     loop {
-        match member
-            .propose(Op::ClusterMemberAttrSet(request.clone()))
-            .await
-        {
+        let result = tokio::select! {
+            biased;
+            result = member.propose(Op::ClusterMemberAttrSet(request.clone())) => result,
+            // If the snapshot contains the entry, the proposal would have to time out.
+            () = member.signals.snapshot_applied.notified() => continue,
+        };
+        match result {
             Ok(_) => {
                 tracing::info!(
                     "local-member-id" = member_hex,

@@ -97,3 +97,19 @@ async fn follower_whose_apply_stalls_keeps_appending_and_restarts() {
             .contains("applied snapshot")
     );
 }
+
+/// The entry with which a member publishes itself may reach it inside a snapshot. With this election
+/// timeout, the proposal would outlast the test's wait.
+#[tokio::test(flavor = "multi_thread")]
+async fn member_is_ready_as_soon_as_it_has_applied_its_snapshot() {
+    let limits = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
+    let mut cluster =
+        with_stopped_learner(&["--election-timeout=40000", limits[0], limits[1]]).await;
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for _ in 0..50 {
+        clients.put("k", "v").await.unwrap();
+    }
+    cluster.servers[1].restart().unwrap();
+    cluster.servers[1].wait_for_log("applied snapshot");
+    cluster.servers[1].wait_for_log("published local member");
+}
