@@ -27,8 +27,6 @@ pub struct Transfer {
     /// Number of bytes that have crossed a thin link.
     sent: usize,
     is_lost: bool,
-    /// Keeps the sender from compacting its log until the transfer is over.
-    _hold: Box<dyn Send>,
 }
 
 impl World {
@@ -220,7 +218,6 @@ impl World {
             database,
             sent: 0,
             is_lost,
-            _hold: snapshot.hold,
         };
         self.schedule(
             time + MS * u64::from(is_withheld) * 50,

@@ -41,9 +41,7 @@ pub use core::Core;
 pub use error::{ConfChangeError, Error, ProposalsRejected, StepError, Stopped, StoreError};
 pub use log_store::{LogStore, WalStore};
 pub use log_thread::{Job, LogWriter};
-pub use node::{
-    Apply, Clock, CompactionPause, Events, NoPeers, Node, ReadSink, Ticket, Transport, Wiring,
-};
+pub use node::{Apply, Clock, Events, NoPeers, Node, ReadSink, Ticket, Transport, Wiring};
 pub use status::Status;
 pub use steps::Steps;
 pub use types::{

@@ -428,16 +428,11 @@ impl Node {
         Ok(Ticket { done })
     }
 
-    /// Compacts the in-memory log up to `index`, but not past the applied index. Normally
+    /// Compacts the log up to `index`, but not past the applied index. Normally
     /// unnecessary: the log is compacted every `Config::compact_every` applied entries, keeping
     /// `Config::catchup_entries`.
     pub fn compact_to(&self, index: u64) -> Result<(), Stopped> {
         self.control(Control::CompactTo(index))
-    }
-
-    /// Has no effect: the core retains the log for the receiver of a snapshot by itself.
-    pub fn pause_compaction(&self) -> CompactionPause {
-        CompactionPause
     }
 
     /// Reports that messages to member `id` are being lost.
@@ -550,10 +545,6 @@ impl Ticket {
         self.done.await.map_err(|_| Stopped)
     }
 }
-
-/// The result of [`Node::pause_compaction`].
-#[derive(Debug)]
-pub struct CompactionPause;
 
 /// Stops the node if one of its threads panics or cannot be started, so that neither the other
 /// thread nor any caller waits forever.

@@ -37,8 +37,6 @@ pub struct Config {
     pub redial: Duration,
     /// Interval between probes of a peer.
     pub probe_interval: Duration,
-    /// How long the log is retained for a follower after it has received a snapshot.
-    pub snapshot_hold: Duration,
 }
 
 impl Config {
@@ -59,7 +57,6 @@ impl Config {
             write_timeout: Duration::from_secs(5),
             redial: Duration::from_millis(100),
             probe_interval: Duration::from_secs(4),
-            snapshot_hold: Duration::from_secs(30),
         }
     }
 

@@ -34,9 +34,6 @@ pub struct SnapshotToSend {
     pub database: Box<dyn Read + Send>,
     /// The length of `database` in bytes. The transfer fails if the actual length differs.
     pub length: u64,
-    /// A guard that is dropped when the follower no longer needs the log after the snapshot: 30 s
-    /// after the transfer, or immediately if it failed.
-    pub hold: Box<dyn Send>,
 }
 
 impl fmt::Debug for SnapshotToSend {
@@ -54,7 +51,6 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
         message,
         database,
         length,
-        hold,
     } = snapshot;
     let index = message
         .snapshot
@@ -82,10 +78,6 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
             tracing::info!("snapshot-index" = index, "remote-peer-id" = %to, bytes, size, "sent database snapshot");
             let took = go_compat::GoDuration(start.elapsed());
             tracing::info!(%from, %to, bytes, size, %took, "sent merged snapshot");
-            tokio::select! {
-                () = tokio::time::sleep(link.shared.config.snapshot_hold) => {}
-                () = link.stop.cancelled() => {}
-            }
         }
         Err(error) => {
             tracing::warn!(
@@ -100,7 +92,6 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
             }
         }
     }
-    drop(hold);
 }
 
 /// Makes one transfer attempt and returns the number of bytes sent.
@@ -135,7 +126,9 @@ async fn post(
         link.picker.unreachable(&url);
         SendError::Io(error)
     })?;
-    let driving = tokio::spawn(threads::task(driver));
+    // A set aborts its task when it is dropped, so a canceled transfer releases the database too.
+    let mut driving = tokio::task::JoinSet::new();
+    driving.spawn(threads::task(driver));
     let head = head.freeze();
     let reading = tokio::task::spawn_blocking(move || {
         threads::supervised(|| stream_database(head, database, length, &chunks))
@@ -155,7 +148,7 @@ async fn post(
     };
     let result = result.await;
     // This also stops the reader thread, by closing its channel.
-    driving.abort();
+    driving.abort_all();
     // A local read error is the root cause of the failed request, so report that instead.
     if result.is_err()
         && let Ok(Err(error)) = reading.await

@@ -379,7 +379,6 @@ fn exchanges_snapshots_with_etcd_3_7() {
             },
             length: database.len() as u64,
             database: Box::new(Cursor::new(database.clone())),
-            hold: Box::new(()),
         });
         wait_until("the transfer finishes", || {
             ours.state.snapshots.lock().unwrap().len() > before

@@ -143,7 +143,6 @@ impl TestPeer {
         log_for_debugging();
         let runtime = PeerRuntime::start(1).unwrap();
         let mut config = peer_config(id, CLUSTER, &url);
-        config.snapshot_hold = Duration::ZERO;
         change(&mut config);
         let recorded = Arc::new(Recorded {
             disk: AtomicUsize::new(usize::MAX),
@@ -512,11 +511,18 @@ fn stopped_peer_becomes_inactive_and_active_after_restart() {
 }
 
 /// Sets its flag when dropped.
-struct Hold(Arc<AtomicBool>);
+/// A database that sets a flag when it is dropped.
+struct Tracked<R>(R, Arc<AtomicBool>);
 
-impl Drop for Hold {
+impl<R: Read> Read for Tracked<R> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buf)
+    }
+}
+
+impl<R> Drop for Tracked<R> {
     fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
+        self.1.store(true, Ordering::SeqCst);
     }
 }
 
@@ -538,9 +544,8 @@ fn snapshot(
     let dropped = Arc::new(AtomicBool::new(false));
     let snapshot = SnapshotToSend {
         message,
-        database: Box::new(database),
+        database: Box::new(Tracked(database, Arc::clone(&dropped))),
         length,
-        hold: Box::new(Hold(Arc::clone(&dropped))),
     };
     (snapshot, dropped)
 }
@@ -597,7 +602,7 @@ fn databases_arrive_whole_or_not_at_all() {
     ];
     for (number, (reader, length, room, good)) in attempts.into_iter().enumerate() {
         b.recorded.disk.store(room, Ordering::SeqCst);
-        let (snapshot, hold) = snapshot(0xa, 0xb, reader, length);
+        let (snapshot, dropped) = snapshot(0xa, 0xb, reader, length);
         let files = b.recorded.files.lock().unwrap().len();
         a.transport.send_snapshot(snapshot);
         wait_until("the outcome is reported", || {
@@ -608,7 +613,9 @@ fn databases_arrive_whole_or_not_at_all() {
             (0xb, good),
             "attempt {number}"
         );
-        wait_until("the log is released", || hold.load(Ordering::SeqCst));
+        wait_until("the database is released", || {
+            dropped.load(Ordering::SeqCst)
+        });
         let got = b.recorded.files.lock().unwrap();
         assert_eq!(got.len(), files + usize::from(good));
         if number == 0 {
@@ -625,12 +632,14 @@ fn snapshot_to_unknown_or_dead_peer_fails() {
     a.transport
         .add_peer(0xb, &["http://127.0.0.1:1".to_owned()]);
     for to in [0xb, 0xc] {
-        let (snapshot, hold) = snapshot(0xa, to, io::empty(), 0);
+        let (snapshot, dropped) = snapshot(0xa, to, io::empty(), 0);
         a.transport.send_snapshot(snapshot);
         wait_until("it fails", || {
             a.recorded.snapshots.lock().unwrap().contains(&(to, false))
         });
-        wait_until("the log is released", || hold.load(Ordering::SeqCst));
+        wait_until("the database is released", || {
+            dropped.load(Ordering::SeqCst)
+        });
     }
 }
 
@@ -639,13 +648,14 @@ fn removing_a_peer_aborts_its_snapshot_transfer() {
     let a = TestPeer::start(0xa, |_| {});
     let (silent, url) = listener();
     a.transport.add_peer(0xb, &[url]);
-    let (snapshot, hold) = snapshot(0xa, 0xb, io::repeat(7), 1 << 40);
+    let (snapshot, dropped) = snapshot(0xa, 0xb, io::repeat(7), 1 << 40);
     a.transport.send_snapshot(snapshot);
     std::thread::sleep(Duration::from_millis(100));
-    assert!(!hold.load(Ordering::SeqCst));
+    assert!(!dropped.load(Ordering::SeqCst));
     a.transport.remove_peer(0xb);
-    wait_until("the transfer is aborted", || hold.load(Ordering::SeqCst));
-    assert_eq!(*a.recorded.snapshots.lock().unwrap(), [(0xb, false)]);
+    wait_until("the transfer is aborted", || {
+        dropped.load(Ordering::SeqCst) && *a.recorded.snapshots.lock().unwrap() == [(0xb, false)]
+    });
     drop(silent);
 }
 

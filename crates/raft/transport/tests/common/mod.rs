@@ -497,7 +497,6 @@ impl Applier {
             message,
             length: image.len() as u64,
             database: Box::new(Cursor::new(image)),
-            hold: Box::new(self.node.pause_compaction()),
         });
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use api::raftpb::{Message, Snapshot, SnapshotMetadata};
 use backend::View;
-use consensus::CompactionPause;
 use membership::{Membership, Settings};
 
 use crate::Member;
@@ -17,15 +16,13 @@ use crate::Member;
 /// Takes an image and sends it to the recipient of `message`. Corrupt records are sent only as
 /// the last resort, and diverged data never.
 pub(crate) fn start(member: &Arc<Member>, message: Message) {
-    // Pause log compaction now, because the recipient will need the entries after the image.
-    let hold = member.node.pause_compaction();
     member.spawn(|member| async move {
         let (sender, to) = (Arc::clone(&member), message.to);
         let is_last_resort =
             member.has_corrupt_data() && member.must_send_corrupt_records(to).await;
         let send = move || {
             sender.runtime.lower_priority();
-            send(&sender, message, hold, is_last_resort).map_err(|error| error.to_string())
+            send(&sender, message, is_last_resort).map_err(|error| error.to_string())
         };
         let sent = member.runtime.blocking("snapshot", send).await;
         let Err(error) = sent.unwrap_or_else(|error| Err(error.to_string())) else {
@@ -54,12 +51,7 @@ fn check_data(member: &Member, is_last_resort: bool) -> Result<(), &'static str>
     Ok(())
 }
 
-fn send(
-    member: &Member,
-    mut message: Message,
-    hold: CompactionPause,
-    is_last_resort: bool,
-) -> Result<(), Box<dyn Error>> {
+fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(), Box<dyn Error>> {
     check_data(member, is_last_resort)?;
     let image = if is_last_resort {
         let (image, list) = member.image_with_corrupt_records()?;
@@ -82,7 +74,6 @@ fn send(
         message,
         length: image.len(),
         database: Box::new(ImageReader { image, offset: 0 }),
-        hold: Box::new(hold),
     });
     Ok(())
 }
