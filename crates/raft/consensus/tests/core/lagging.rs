@@ -122,9 +122,9 @@ fn follower_within_the_catchup_entries_gets_evicted_entries() {
     let out = heartbeat_response(&mut core);
     assert_eq!((sent_entries(&out), snapshot_index(&out)), (vec![], None));
     serve(&mut core, &out.log_reads[0], 3);
-    assert_eq!(sent_entries(&core.poll()), Vec::from_iter(12..=41));
+    assert_eq!(sent_entries(&core.poll()), (12..=41).collect::<Vec<_>>());
     acknowledge(&mut core, 3, 41);
-    assert_eq!(sent_entries(&core.poll()), Vec::from_iter(42..=51));
+    assert_eq!(sent_entries(&core.poll()), (42..=51).collect::<Vec<_>>());
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn bytes_in_flight_to_a_lagging_follower_are_bounded() {
     write_without_follower(&mut core, 200);
     assert_eq!(sent_entries(&heartbeat_response(&mut core)), [12, 13]);
     acknowledge(&mut core, 3, 13);
-    assert_eq!(sent_entries(&core.poll()), Vec::from_iter(14..=33));
+    assert_eq!(sent_entries(&core.poll()), (14..=33).collect::<Vec<_>>());
 
     // All of them are lost. An empty append finds that out.
     write(&mut core, 5);
