@@ -358,7 +358,7 @@ impl Config {
         or_default(self.snapshot_count, 10_000)
     }
 
-    /// Returns the number of entries before a snapshot that are kept in memory for lagging members.
+    /// Returns the number of applied entries that stay in the log for lagging members.
     pub fn catchup_entries(&self) -> u64 {
         or_default(self.snapshot_catchup_entries, 5000)
     }

@@ -188,7 +188,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "snapshot-catchup-entries",
         Kind::Unsigned,
         "5000",
-        "Number of entries kept in memory after a snapshot, for slow followers to catch up.",
+        "Number of applied entries that stay in the log. A follower that lags further gets a snapshot.",
     ),
     Flag::new(
         Section::Unsafe,
