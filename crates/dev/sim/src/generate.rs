@@ -33,6 +33,9 @@ pub fn focused_on(action: Action, seed: u64) -> Script {
     if action == Action::Wipe {
         return with_wipes(seed);
     }
+    if action == Action::LargePut {
+        return with_large_values(seed);
+    }
     if action.is_trial() {
         return trial(action, seed);
     }
@@ -84,11 +87,31 @@ pub fn with_backups(seed: u64) -> Script {
     script
 }
 
-/// Returns a script for `seed` with slow disks, thin links, wiped volumes or a trial.
+/// Returns a script for `seed` with slow disks, thin links, wiped volumes, large values or a trial.
 pub fn degraded(seed: u64) -> Script {
-    let faults = [Action::SlowDisk, Action::ThinLink, Action::Wipe];
+    let faults = [
+        Action::SlowDisk,
+        Action::ThinLink,
+        Action::Wipe,
+        Action::LargePut,
+    ];
     let kinds = [&Action::TRIALS[..], &faults].concat();
     focused_on(Rng::new(seed ^ 0xde67_aded).pick(&kinds), seed)
+}
+
+/// Returns a script in which a few entries fill the in-memory log, so that members read entries
+/// back from the WAL while other faults strike.
+fn with_large_values(seed: u64) -> Script {
+    use Action::{Isolate, SlowApply, SlowDisk, ThinLink, Wipe};
+    let mut rng = Rng::new(seed ^ 0x001a_46e0);
+    let lag = rng.pick(&[Isolate, SlowApply, SlowApply, SlowDisk, ThinLink, Wipe]);
+    let mut script = focused_on(lag, seed);
+    for step in &mut script.steps {
+        if step.action == Action::Put {
+            (step.action, step.b) = (Action::LargePut, rng.between(500, 4000) as u64);
+        }
+    }
+    script
 }
 
 /// Returns a script in which members lose their volumes. The membership stays fixed: a peer that

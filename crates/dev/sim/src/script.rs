@@ -130,6 +130,8 @@ pub enum Action {
     Outage,
     /// For `a` milliseconds, the member's uploads of manifests time out. They arrive after that.
     LateUploads,
+    /// Puts key `a` with a value of at least `b` bytes.
+    LargePut,
     /// Makes every sync take `a` milliseconds, for `b` milliseconds.
     SlowDisk,
     /// Limits all links to and from the member to `a` bytes per millisecond, for `b` milliseconds.
@@ -156,7 +158,7 @@ pub enum Action {
     TryNoSpace,
 }
 
-const ACTION_NAMES: [(Action, &str); 48] = [
+const ACTION_NAMES: [(Action, &str); 49] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -195,6 +197,7 @@ const ACTION_NAMES: [(Action, &str); 48] = [
     (Action::Backup, "backup"),
     (Action::Outage, "outage"),
     (Action::LateUploads, "late-uploads"),
+    (Action::LargePut, "large-put"),
     (Action::SlowDisk, "slow-disk"),
     (Action::ThinLink, "thin-link"),
     (Action::Wipe, "wipe"),
@@ -235,6 +238,7 @@ impl Action {
         matches!(
             self,
             Self::Put
+                | Self::LargePut
                 | Self::Delete
                 | Self::Swap
                 | Self::Read

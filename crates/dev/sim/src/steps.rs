@@ -17,6 +17,7 @@ impl World {
         );
         match step.action {
             Action::Put => self.send_numbered_put(member, step.a),
+            Action::LargePut => self.send_padded_put(member, step.a, step.b as usize),
             Action::Delete => self.send_delete(member, step.a),
             Action::Swap => self.send_swap(member, vec![step.a, step.b]),
             Action::Read => self.send_read(member, false, 0),

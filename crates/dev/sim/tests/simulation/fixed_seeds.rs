@@ -200,6 +200,11 @@ fn clusters_survive_slow_disks_and_thin_links_among_other_faults() {
 }
 
 #[test]
+fn clusters_survive_faults_while_entries_are_evicted_from_memory() {
+    pass(Action::LargePut, 20);
+}
+
+#[test]
 fn clusters_with_slow_disks_serve_requests_and_keep_their_leader() {
     pass(Action::TrySlowDisks, 18);
 }
