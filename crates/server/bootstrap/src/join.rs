@@ -139,8 +139,12 @@ impl Bootstrap<'_> {
         };
         super::wiped::log_advice(own, &first_list);
         let lists = self.query_peers(|client| async move {
+            let peers: Vec<_> = members.iter().filter(|m| m.id != own.id).collect();
+            if let [only] = peers[..] {
+                return vec![(Some(only.id), first_list)];
+            }
             let mut lists = vec![(None, first_list)];
-            for peer in members.iter().filter(|m| m.id != own.id) {
+            for peer in peers {
                 let response = client.get_members(&peer.peer_urls, PROBE_TIMEOUT, false);
                 let cluster = response.await.ok().filter(|it| it.id == cluster_id);
                 lists.extend(cluster.map(|cluster| (Some(peer.id), cluster.members)));

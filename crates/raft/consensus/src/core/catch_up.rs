@@ -10,8 +10,8 @@
 //!    [`Core::resume_voting`] once an entry that the member proposed after its start is committed
 //!    and locally durable. That entry follows everything the member can ever have acknowledged.
 //!
-//! With two voters, the other one is no quorum. It has every committed entry, though, unless a conf
-//! change that it has not applied let others commit without it. The recovering member therefore
+//! With two voters, the other one is no quorum. Nothing is committed without it, though, unless a
+//! conf change that it has not applied has enlarged the cluster. The recovering member therefore
 //! votes for it, and that election takes the place of the first phase.
 
 use raft::ProgressState;
@@ -36,6 +36,8 @@ pub(super) struct CatchUp {
     /// The other one of two voters. It gets a vote even if its request has no context, as etcd's
     /// have none. Its appends are then checked for a conf change instead.
     other_voter: Option<u64>,
+    /// The leader was elected by such a request.
+    checks_appends: bool,
     /// Context of the read index request; differs between starts.
     context: Vec<u8>,
     /// A quorum of the other members has confirmed a leader.
@@ -55,6 +57,7 @@ impl CatchUp {
         Self {
             database_index,
             other_voter,
+            checks_appends: false,
             context: [CONTEXT_PREFIX, &seed.to_be_bytes()].concat(),
             confirmed: false,
             next_request_at: 0,
@@ -108,12 +111,14 @@ impl Core {
                 let may_vote = is_current && state.may_vote_for(message);
                 if may_vote {
                     (state.confirmed, state.heard_at) = (true, self.ticks);
+                    state.checks_appends = message.context.is_empty();
                 }
                 may_vote
             }
             // The leader commits nothing in its term before this append is acknowledged.
-            Type::MsgAppend if state.other_voter.is_some() && reveals_pending_change(message) => {
-                (state.confirmed, state.other_voter) = (false, None);
+            Type::MsgAppend if state.checks_appends && reveals_pending_change(message) => {
+                (state.confirmed, state.checks_appends) = (false, false);
+                state.other_voter = None;
                 self.node.raft.become_follower(self.node.raft.term, 0);
                 false
             }

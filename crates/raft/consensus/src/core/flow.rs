@@ -82,6 +82,13 @@ impl Core {
         }
     }
 
+    /// Ends the delay between probes, because the follower has responded to one.
+    pub(super) fn end_probe_delay(&mut self, follower: u64) {
+        if let Some(flow) = self.flows.get_mut(&follower) {
+            flow.resend_at = flow.resend_at.min(self.ticks + 1);
+        }
+    }
+
     /// Sends an append without entries after a full window. The follower rejects it if part of the
     /// window was lost.
     fn send_empty_append(&mut self, to: u64) {

@@ -248,6 +248,9 @@ impl Core {
         if message.reject && self.is_stale_rejection(&mut message) {
             return Ok(());
         }
+        if !message.reject {
+            self.end_probe_delay(from);
+        }
         self.step_raft(message);
         self.clamp_next_above_match(from);
         Ok(())

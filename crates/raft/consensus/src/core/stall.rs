@@ -14,8 +14,9 @@ use raft::{ProgressState, StateRole};
 use super::Core;
 
 /// How many times longer than the followers the leader must have taken to sync an entry. With
-/// equal disks the factor reaches 2, because an entry can wait for the previous sync.
-const MIN_SLOWDOWN: u64 = 4;
+/// equal disks the factor reaches 6: an entry can wait for the previous sync and for the four syncs
+/// of a local snapshot.
+const MIN_SLOWDOWN: u64 = 8;
 /// How long a stall must last if it is unknown whether a quorum would be faster, in election
 /// timeouts. It exceeds the few slow syncs of a database commit or a new WAL segment.
 const LONG_STALL_TIMEOUTS: u64 = 5;
@@ -145,13 +146,18 @@ impl Core {
     }
 
     /// Returns the ticks waited and the successor, if apply has stalled. A member that leadership
-    /// returns to during the same stall keeps it, because the others are no better.
+    /// returns to during the same stall keeps it for a while, because the others are no better.
     fn apply_transfer(&self) -> Option<(u64, u64)> {
         let (applied, since) = self.stall.apply?;
         let has_returned = (self.stall.apply_transfer)
             .is_some_and(|(index, term)| index == applied && term != self.node.raft.term);
+        let timeouts = if has_returned {
+            MAX_BACKOFF_TIMEOUTS
+        } else {
+            LONG_STALL_TIMEOUTS
+        };
         let waited = self.ticks - since;
-        if has_returned || waited < LONG_STALL_TIMEOUTS * u64::from(self.config.election_ticks) {
+        if waited < timeouts * u64::from(self.config.election_ticks) {
             return None;
         }
         Some((waited, self.successor(|_| true)?))

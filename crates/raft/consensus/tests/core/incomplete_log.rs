@@ -159,6 +159,12 @@ fn wiped_member_acknowledges_no_pending_conf_change_of_an_etcd_survivor() {
         };
         wiped.step(request).unwrap();
         assert!(!settle(&mut wiped).messages[0].reject);
+        // The member that the change adds campaigns too.
+        let from_added = Message {
+            to: 2,
+            ..message(MessageType::MsgPreVote, 3, 4)
+        };
+        wiped.step(from_added).unwrap();
         let mut log = [entries(1..=2, 2), entries(3..=3, 3)].concat();
         log[1] = Entry {
             r#type: EntryType::ConfChange as i32,

@@ -184,6 +184,12 @@ fn heartbeat_responses_do_not_fill_the_link_with_probes() {
         core.tick();
     }
     assert_eq!(probes, 2);
+
+    // The delay does not outlast the probe.
+    heartbeat_response(&mut core);
+    acknowledge(&mut core, 3, 16);
+    write_without_follower(&mut core, 1);
+    assert_eq!(sent_entries(&heartbeat_response(&mut core)), [17]);
 }
 
 #[test]

@@ -39,7 +39,9 @@ async fn leader_with_slow_disk_transfers_leadership() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_on_slow_disks_serves_writes_and_elects_a_leader() {
     let mut cluster = start(3);
-    for server in &cluster.servers {
+    // The leader comes last, so that it is never the only slow member.
+    let leader = cluster.leader().await;
+    for server in [1, 2, 3].map(|offset| &cluster.servers[(leader + offset) % 3]) {
         server
             .syncs()
             .delay("/member/", Duration::from_millis(1200));

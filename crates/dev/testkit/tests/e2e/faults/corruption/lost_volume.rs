@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, need, own};
 
-use super::{clients, error_with, errors_until, eventually, put, status, value};
+use super::{clients, error_with, errors_until, eventually, put, value};
 
 /// Kills a member, deletes its data and configures it to join, as Helm charts do.
 fn wipe(server: &mut Server) {
@@ -102,20 +102,18 @@ async fn two_voters_recover_from_one_lost_volume() {
     recovers_by_itself(&[need!(interop::etcd(Version::V37))]).await;
 }
 
+/// The two running members of three are a quorum only with its vote.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newly_added_member_votes_at_once() {
     let two = [own::etcd(), own::etcd()];
     let mut cluster = Cluster::start(&two, &["--strict-reconfig-check=false"]);
+    cluster.move_leader(0).await;
     cluster.add(0, &own::etcd(), false).await;
+    cluster.servers[2].wait_for_log("starting local member");
+    // The follower must know that the addition is committed.
+    put(&mut clients(&cluster.servers[1]), "k", "before").await;
+    cluster.servers[0].kill();
     let added = &cluster.servers[2];
-    assert_eq!(
-        status(added)
-            .await
-            .errors
-            .iter()
-            .find(|it| it.contains("incomplete")),
-        None
-    );
-    put(&mut clients(added), "k", "v").await;
+    put(&mut clients(added), "k", "after").await;
     assert!(!added.log().contains("voting again"));
 }
