@@ -48,6 +48,7 @@ pub use body::{Aborted, Body};
 pub use field::Target;
 pub use frame::{PREFACE, Reason};
 pub use options::Options;
+pub use schedule::Class;
 pub use serve::serve;
 pub use trace::Trace;
 
@@ -80,6 +81,12 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
     /// until the waker of that poll is woken.
     fn is_idle(&self) -> bool {
         false
+    }
+
+    /// Returns the class of the body's data, if the body knows it. Otherwise the class depends on how
+    /// much the body has produced since it last paused.
+    fn class(&self) -> Option<Class> {
+        None
     }
 
     /// Lets the body continue work that must not wait for the client, while data that it has

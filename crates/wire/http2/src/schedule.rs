@@ -13,14 +13,16 @@ const SMALL_BYTES_PER_BULK_TURN: usize = 256 * 1024;
 
 /// The priority of a stream's unsent data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub enum Class {
+    /// Overtakes bulk transfers.
     Small,
+    /// Takes turns with other bulk transfers.
     Bulk,
 }
 
 impl Class {
     /// Classifies a response by the bytes that it has produced since it last paused.
-    pub const fn of(burst: usize) -> Self {
+    pub(crate) const fn of(burst: usize) -> Self {
         if burst <= MAX_SMALL_BYTES {
             Self::Small
         } else {

@@ -209,7 +209,7 @@ impl Sender {
                     stream.phase = Phase::Sending(sending);
                 }
                 Phase::Sending(sending) if !sending.rest.is_empty() => {
-                    let class = Class::of(sending.burst);
+                    let class = sending.body.class().unwrap_or(Class::of(sending.burst));
                     let window = self.window_for(stream.send_balance);
                     let is_next = self.schedule.is_empty() || turn == Some(class);
                     if window == 0 || quantum == 0 || !is_next || !self.has_room() {

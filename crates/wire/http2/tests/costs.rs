@@ -17,7 +17,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Frame;
-use http2::{Body, Call, Content, Options, Service, StaticHeaders, Trace};
+use http2::{Body, Call, Class, Content, Options, Service, StaticHeaders, Trace};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -54,8 +54,14 @@ const ECHO: &[u8] = b"\x83\x86\x84";
 /// Headers of a GET, whose response is endless and whose request body is never read.
 const ENDLESS: &[u8] = b"\x82\x86\x84";
 
+/// Like [`ENDLESS`], with the path `/index.html`. Its response declares itself small.
+const ENDLESS_SMALL: &[u8] = b"\x82\x86\x85";
+/// Like [`ECHO`], with the path `/index.html`. Its response declares itself bulk.
+const ECHO_BULK: &[u8] = b"\x83\x86\x85";
+
 struct TestBody {
     request: Body,
+    class: Option<Class>,
     is_endless: bool,
 }
 
@@ -67,6 +73,9 @@ impl http_body::Body for TestBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if self.class == Some(Class::Small) {
+            return Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(&[1; 4096])))));
+        }
         if self.is_endless {
             return Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(&[7; 4096])))));
         }
@@ -76,6 +85,10 @@ impl http_body::Body for TestBody {
 }
 
 impl Content for TestBody {
+    fn class(&self) -> Option<Class> {
+        self.class
+    }
+
     fn static_headers(&self) -> StaticHeaders {
         &[("content-type", "application/grpc")]
     }
@@ -91,16 +104,23 @@ struct TestService;
 impl Service for TestService {
     type Body = TestBody;
     type ResponseFuture = Ready<Response<TestBody>>;
-    type Head = bool;
+    type Head = (bool, Option<Class>);
 
-    fn read(&mut self, headers: Request<()>) -> bool {
-        headers.method() == "GET"
+    fn read(&mut self, headers: Request<()>) -> Self::Head {
+        let is_endless = headers.method() == "GET";
+        let class = if is_endless {
+            Class::Small
+        } else {
+            Class::Bulk
+        };
+        (is_endless, (headers.uri().path() != "/").then_some(class))
     }
 
-    fn call(&mut self, call: Call<bool>) -> Self::ResponseFuture {
+    fn call(&mut self, call: Call<Self::Head>) -> Self::ResponseFuture {
         ready(Response::new(TestBody {
             request: call.body,
-            is_endless: call.head,
+            is_endless: call.head.0,
+            class: call.head.1,
         }))
     }
 }
@@ -375,4 +395,25 @@ fn small_responses_do_not_starve_bulk_responses() {
     };
     let (small, bulk) = (share(1), share(7));
     assert!(small > 2 * bulk && bulk > small / 10, "{small} {bulk}");
+}
+
+#[test]
+fn response_that_declares_itself_bulk_waits_for_its_turn() {
+    let mut connection = congested();
+    let stream = connection.open(ECHO_BULK);
+    connection.send(&frame(0, 1, stream, b"question"));
+    connection.transmit(0);
+    let has_echo = |written: Vec<u8>| written.windows(8).any(|word| word == b"question");
+    assert!(!has_echo(connection.transmit(1 << 20)));
+    assert!(has_echo(connection.transmit(8 << 20)));
+}
+
+#[test]
+fn response_that_declares_itself_small_is_never_demoted() {
+    let mut connection = congested();
+    connection.open(ENDLESS_SMALL);
+    connection.transmit(1 << 20);
+    let written = connection.transmit(1 << 20);
+    let small = written.chunks(64).filter(|chunk| **chunk == [1; 64]);
+    assert!(64 * small.count() > written.len() / 2);
 }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
-use http2::ReceivedData;
+use http2::{Class, ReceivedData};
 use tonic::Status;
 
 use super::chunks::RangeChunks;
@@ -383,6 +383,16 @@ impl http2::Content for ResponseBody {
         }
     }
 
+    fn class(&self) -> Option<Class> {
+        match &self.0 {
+            // A list pauses after every chunk, and its chunks may be small.
+            Kind::Chunks(_) => Some(Class::Bulk),
+            // A busy keep-alive stream may never pause.
+            Kind::Stream(stream) if stream.runs_ahead => Some(Class::Small),
+            _ => None,
+        }
+    }
+
     fn poll_ahead(&mut self, cx: &mut Context<'_>) {
         if let Kind::Prelude(prelude) = &mut self.0
             && prelude.poll_end(cx).is_ready()
@@ -427,6 +437,20 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
+
+    #[test]
+    fn lists_are_bulk_and_keep_alive_responses_are_small() {
+        use http2::Content as _;
+        let list = api::etcdserverpb::RangeResponse {
+            kvs: vec![api::RawKv::encode(b"key", 1, 1, 1, &[0; 1000], 0); 100],
+            ..Default::default()
+        };
+        let list = ResponseBody::chunks(RangeChunks::try_new(list).unwrap());
+        assert_eq!(list.class(), Some(Class::Bulk));
+        let stream = ResponseBody::stream(|_| std::future::pending());
+        assert_eq!(stream.class(), None);
+        assert_eq!(stream.running_ahead().class(), Some(Class::Small));
+    }
 
     /// The body must not spin within one poll when the task's cooperative budget is exhausted while
     /// messages are queued.
