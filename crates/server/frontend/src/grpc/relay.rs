@@ -1,7 +1,7 @@
 //! gRPC pass-through, used by the proxy.
 //!
 //! Framing, limits, timeouts, metrics and rejections are the same as in a member's services.
-//! Request and response messages are not decoded.
+//! Request and response messages are not decoded, except by [`ListBudget`].
 
 mod budget;
 
@@ -155,8 +155,8 @@ impl<R: Relay> RelayServer<R> {
             let is_list = self.relay.is_list(info.method, &request);
             let response = if is_list {
                 // Boxed, to keep the future of every call small.
-                let fetch = || Box::pin(self.relay.unary(&info, request.clone()));
-                budget.fetch(info.method == Method::Range, fetch).await?
+                let fetch = |request| Box::pin(self.relay.unary(&info, request));
+                budget.fetch(info.method, request, fetch).await?
             } else {
                 self.relay.unary(&info, request).await?
             };
