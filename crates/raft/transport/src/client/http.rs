@@ -22,8 +22,9 @@ use crate::io::{BoxIo, Deadlines, Dialer, dial_error};
 
 /// Idle connections are not reused after this time, because etcd's listener closes them after 5 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Maximum number of idle connections per URL.
-const MAX_IDLE_CONNECTIONS: usize = 8;
+/// Maximum number of idle connections per URL. A keep-alive stream forwards this many renewals to an
+/// etcd leader at a time, and must not open new connections for each round.
+const MAX_IDLE_CONNECTIONS: usize = 32;
 
 /// A request body.
 pub(crate) struct RequestBody(Kind);

@@ -5,7 +5,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -22,8 +22,11 @@ use super::wake_gated::WakeGated;
 /// Maximum number of requests in a batch.
 const MAX_BATCH_REQUESTS: usize = 4096;
 /// Maximum number of a batch's leases that are renewed individually at a time. A follower of an etcd
-/// leader needs a connection for each.
+/// leader needs a connection for each, so the peer transport must keep this many idle connections.
 const MAX_CONCURRENT_RENEWALS: usize = 32;
+/// Maximum time between a renewal and its response. A client counts the TTL from the response, and
+/// would overestimate the life of its lease.
+const MAX_RENEWAL_AGE: Duration = Duration::from_millis(500);
 /// Memory that a batch uses for each request, and for each individual renewal.
 const BYTES_PER_REQUEST: usize = 64;
 const BYTES_PER_RENEWAL: usize = 2048;
@@ -139,25 +142,38 @@ impl<F: Frontend> Responder<'_, F> {
         self.respond(header, request, ttl).await
     }
 
-    async fn renew_all(&self, requests: &[(i64, usize)]) -> Result<(), Status> {
+    async fn renew_all(&self, mut requests: &[(i64, usize)]) -> Result<(), Status> {
+        while !requests.is_empty() {
+            requests = &requests[self.renew_prefix(requests).await?..];
+        }
+        Ok(())
+    }
+
+    /// Renews the leases, and responds until a renewal has waited too long for earlier ones. Returns
+    /// the number of responses, which is at least one.
+    async fn renew_prefix(&self, requests: &[(i64, usize)]) -> Result<usize, Status> {
         let member = &self.services.member;
         let header = member.header();
         let ids: Vec<i64> = requests.iter().map(|(id, _)| *id).collect();
         let mut ttls = member.lease_renew_batch(&self.caller, &ids).await;
+        let batch_renewed = Instant::now();
         ttls.resize(ids.len(), 0);
         let is_left = |(id, ttl): (i64, &i64)| (*ttl <= 0).then_some(id);
         let left: Vec<i64> = ids.into_iter().zip(&ttls).filter_map(is_left).collect();
         let mut individual = futures_util::stream::iter(left)
-            .map(|id| member.lease_renew(&self.caller, id))
+            .map(|id| async move { (member.lease_renew(&self.caller, id).await, Instant::now()) })
             .buffered(MAX_CONCURRENT_RENEWALS);
-        for (request, ttl) in requests.iter().zip(ttls) {
-            let ttl = match ttl {
-                1.. => Ok(ttl),
-                _ => individual.next().await.unwrap_or(Err(Error::Stopped)),
+        for (sent, (request, ttl)) in requests.iter().zip(ttls).enumerate() {
+            let (ttl, renewed) = match ttl {
+                1.. => (Ok(ttl), batch_renewed),
+                _ => individual.next().await.ok_or(Error::Stopped)?,
             };
+            if sent > 0 && matches!(ttl, Ok(1..)) && renewed.elapsed() > MAX_RENEWAL_AGE {
+                return Ok(sent);
+            }
             self.respond(header, *request, ttl).await?;
         }
-        Ok(())
+        Ok(requests.len())
     }
 
     async fn respond(

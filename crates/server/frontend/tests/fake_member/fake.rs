@@ -24,6 +24,8 @@ use watch::{Event, EventKind, History, HistoryChunk, HistoryError, Hub, Revision
 
 pub const CLUSTER_ID: u64 = 0x00ab;
 pub const MEMBER_ID: u64 = 0x00cd;
+/// A lease that takes a second to be found missing. The revision increases meanwhile.
+pub const SLOW_LEASE: i64 = i64::MIN;
 
 /// A request that reached the fake, recorded for tests to inspect.
 #[derive(Clone, Debug, PartialEq)]
@@ -351,6 +353,11 @@ impl Lease for Fake {
     async fn lease_renew(&self, _: &Caller, id: i64) -> Result<i64, Error> {
         match id {
             0 => Err(Error::NoLeader),
+            SLOW_LEASE => {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                self.revision.fetch_add(1, Ordering::SeqCst);
+                Ok(0)
+            }
             id if id < 0 => Ok(0),
             id => Ok(id + 1),
         }

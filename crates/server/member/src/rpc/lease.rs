@@ -1,5 +1,6 @@
 //! Lease API. Only the leader tracks lease deadlines; renewals are not replicated.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -168,7 +169,8 @@ impl Member {
         }
         self.authorize(caller, Requirement::User).await?;
         let info = self.identify(caller).await?;
-        for id in ids {
+        // A check visits every key of the lease, and a batch may repeat one lease thousands of times.
+        for id in ids.iter().collect::<BTreeSet<_>>() {
             let lessor = self.lessor();
             let keys = |lease| lessor.keys(lease).into_iter().flatten();
             self.auth
