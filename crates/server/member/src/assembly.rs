@@ -109,7 +109,7 @@ impl<'a> Loaded<'a> {
         start_hub: StartHub<'_>,
     ) -> Result<Self, StartError> {
         let index = boot.backend.position().map_or(0, |position| position.index);
-        let markers = Markers::read(&boot.dirs, boot.fs.as_ref(), index);
+        let markers = Markers::read(&boot.dirs, boot.fs.as_ref(), index).map_err(failed)?;
         if !settings.limits.report_only {
             settings.store.known_corrupt = markers.corrupt.clone().unwrap_or_default();
         }

@@ -99,8 +99,8 @@ impl Store {
     /// Returns an image of the current database, and a list that includes all its corrupt records.
     /// `prepare` completes that list just before the image is taken.
     ///
-    /// Fails with [`Error::CorruptRecord`] if the list might be incomplete, because records were found
-    /// or repaired meanwhile, or because there are too many.
+    /// Fails with [`Error::CorruptRecord`] if the list might not match the image, because records were
+    /// found, repaired or compacted meanwhile, or because there are too many.
     pub fn image_with_corrupt_records(
         &self,
         prepare: impl FnOnce(&mut CorruptList),
@@ -109,6 +109,12 @@ impl Store {
         let mut list = self.review_corrupt_records()?;
         prepare(&mut list);
         let image = self.image()?;
+        // A compaction deletes records without updating the registry. The receiver would index a
+        // listed record that the image no longer has.
+        self.review_corrupt_records()?;
+        if let Some(gone) = list.records.iter().find(|record| !self.is_corrupt(record)) {
+            return Err(Error::CorruptRecord(gone.revision().unwrap_or_default()));
+        }
         let checked = self.check_image(&image, &|_| true);
         let is_complete =
             self.corruption_changes() == changes && list.records.len() < MAX_CORRUPT_RECORDS;

@@ -488,6 +488,24 @@ fn a_repair_does_not_bring_back_a_compacted_record() {
 }
 
 #[test]
+fn an_image_never_lists_a_corrupt_record_that_a_compaction_has_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::open(dir.path());
+    member.put("a", "value");
+    member.delete("a", "");
+    let last = member.put("b", "1");
+    member.backend.flush().unwrap();
+    corrupt_file(dir.path(), b"value", b"v4lue");
+    let store = Arc::clone(&member.store);
+    assert!(store.verified_image().is_err());
+    let listed = || store.image_with_corrupt_records(|_| ()).unwrap().1.records;
+    assert_eq!(listed().len(), 1);
+    let raced = store.image_with_corrupt_records(|_| member.compact(last).unwrap());
+    assert!(matches!(raced.map(drop), Err(Error::CorruptRecord(_))));
+    assert_eq!(listed(), []);
+}
+
+#[test]
 fn scrubbers_begin_at_their_own_offsets() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());

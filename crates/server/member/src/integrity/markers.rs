@@ -53,7 +53,10 @@ struct StoredRecord {
 impl Markers {
     /// Reads the markers for a database at entry `index`. One that cannot be read is reported and ignored, since etcd would
     /// start too.
-    pub fn read(dirs: &DataDir, fs: &dyn Fs, index: u64) -> Self {
+    ///
+    /// Fails if the database has arrived with corrupt records whose list cannot be made the marker. After the next applied
+    /// entry, a restart would not recognize that list, and would accept the records.
+    pub fn read(dirs: &DataDir, fs: &dyn Fs, index: u64) -> io::Result<Self> {
         let read = |marker| {
             dirs.read_marker(fs, marker).unwrap_or_else(|error| {
                 tracing::error!(path = %dirs.marker(marker).display(), %error, "failed to read a marker file");
@@ -69,21 +72,27 @@ impl Markers {
         });
         // The member may have stopped while it installed a database with corrupt records.
         let lists = ReceivedLists { dirs, fs };
-        let adopted = lists.read(index).and_then(|mut list| {
-            if !list.records.is_empty() {
+        match lists.read(index) {
+            Ok(mut list) if !list.records.is_empty() => {
                 merge(&mut list, corrupt.take().unwrap_or_default());
-                corrupt = Some(list.clone());
+                lists.settle(index, &list).map_err(|error| {
+                    let path = dirs.marker(Marker::CorruptRecords);
+                    let text = format!("failed to update {}: {error}", path.display());
+                    io::Error::new(error.kind(), text)
+                })?;
+                corrupt = Some(list);
             }
-            lists.settle(index, &list)
-        });
-        if let Err(error) = adopted {
-            tracing::error!(%error, "failed to update a marker file");
+            list => {
+                if let Err(error) = list.and_then(|empty| lists.settle(index, &empty)) {
+                    tracing::error!(%error, "failed to update a marker file");
+                }
+            }
         }
         let reason = |content: Vec<u8>| String::from_utf8_lossy(&content).trim().to_owned();
-        Self {
+        Ok(Self {
             corrupt,
             diverged: read(Marker::Quarantined).map(reason),
-        }
+        })
     }
 }
 

@@ -110,14 +110,28 @@ mod tests {
         for (index, position) in [(7, "b"), (7, "a"), (20, "c")] {
             lists.store(index, list(&[position])).unwrap();
         }
-        assert_eq!(Markers::read(dirs, fs, 5).corrupt, None);
+        assert_eq!(Markers::read(dirs, fs, 5).unwrap().corrupt, None);
         for index in [7, 9] {
             assert_eq!(
-                Markers::read(dirs, fs, index).corrupt,
+                Markers::read(dirs, fs, index).unwrap().corrupt,
                 Some(list(&["a", "b"]))
             );
         }
         assert!(!lists.path(7).exists());
         assert_eq!(lists.read(20).unwrap(), list(&["c"]));
+    }
+
+    #[test]
+    fn a_start_fails_until_the_received_list_is_the_marker() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dirs, fs) = (&DataDir::new(dir.path(), None), &RealFs);
+        dirs.prepare(fs).unwrap();
+        ReceivedLists { dirs, fs }.store(7, list(&["a"])).unwrap();
+        let obstacle = dirs.marker(Marker::CorruptRecords).with_extension("tmp");
+        std::fs::create_dir(&obstacle).unwrap();
+        assert!(Markers::read(dirs, fs, 7).is_err());
+        std::fs::remove_dir(&obstacle).unwrap();
+        let markers = Markers::read(dirs, fs, 7).unwrap();
+        assert_eq!(markers.corrupt, Some(list(&["a"])));
     }
 }
