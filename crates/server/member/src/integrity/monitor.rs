@@ -2,8 +2,9 @@
 //! or shutdown. [`super::survey`] has the rules.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use consensus::MemberProgress;
 use futures_util::future::join_all;
 use go_compat::Hex;
 use process::{Event, StartError};
@@ -23,22 +24,46 @@ const MAX_TRANSFER_DOUBLINGS: u32 = 5;
 
 /// Spaces out the leadership transfers of a member with corrupt data. Each blocks proposals, and it
 /// may fail, or the successor may hand the leadership back.
-#[derive(Default)]
 struct TransferBackoff {
+    /// Time after which a transfer has succeeded or was aborted.
+    timeout: Duration,
+    first_pause: Duration,
     attempts: u32,
     not_before: Option<Instant>,
 }
 
 impl TransferBackoff {
-    fn resign(&mut self, member: &Member, survey: &Survey) {
-        let now = member.runtime.now();
-        if self.not_before.is_none_or(|time| now >= time) && member.resign(survey) {
-            let factor = 1 << self.attempts.min(MAX_TRANSFER_DOUBLINGS);
-            let pause = member.limits.election_timeout + member.intervals.recovery * factor;
-            self.attempts = self.attempts.saturating_add(1);
-            self.not_before = now.checked_add(pause);
+    const fn new(timeout: Duration, first_pause: Duration) -> Self {
+        Self {
+            timeout,
+            first_pause,
+            attempts: 0,
+            not_before: None,
         }
     }
+
+    /// Calls `resign`, which returns whether it has started a transfer, unless it is too early.
+    fn attempt(&mut self, now: Instant, resign: impl FnOnce() -> bool) {
+        if self.not_before.is_none_or(|time| now >= time) && resign() {
+            let factor = 1 << self.attempts.min(MAX_TRANSFER_DOUBLINGS);
+            self.attempts = self.attempts.saturating_add(1);
+            self.not_before = now.checked_add(self.timeout + self.first_pause * factor);
+        }
+    }
+}
+
+/// Returns the first candidate that can catch up from a log that starts at `first_index`. The others
+/// would need a snapshot first, however few entries they lack.
+fn choose_successor(
+    candidates: &[u64],
+    progress: &[MemberProgress],
+    first_index: u64,
+) -> Option<u64> {
+    let follows_log = |id: &u64| {
+        let mut followers = progress.iter();
+        followers.any(|follower| follower.id == *id && follower.matched + 1 >= first_index)
+    };
+    candidates.iter().copied().find(follows_log)
 }
 
 /// Decides when digests are compared. An idle cluster sends no requests.
@@ -74,12 +99,14 @@ pub(super) async fn run(member: Arc<Member>) {
         span: 0,
         left: 0,
     };
-    let mut transfers = TransferBackoff::default();
+    let backoff =
+        || TransferBackoff::new(member.limits.election_timeout, member.intervals.recovery);
+    let mut transfers = backoff();
     while !member.is_stopping() {
         member.runtime.sleep(member.intervals.recovery).await;
         let condition = member.condition();
         if condition == Condition::Healthy {
-            transfers = TransferBackoff::default();
+            transfers = backoff();
         }
         let must_act = !member.limits.report_only
             && (condition.is_quarantined()
@@ -91,7 +118,7 @@ pub(super) async fn run(member: Arc<Member>) {
         let survey = member.survey().await;
         member.evaluate_survey(&survey, generation).await;
         if must_act && member.is_leader() {
-            transfers.resign(&member, &survey);
+            transfers.attempt(member.runtime.now(), || member.resign(&survey));
         } else if must_act {
             member.consider_shutdown(&survey, generation).await;
         }
@@ -194,16 +221,10 @@ impl Member {
     /// Transfers leadership to a voter in better condition. A transfer blocks proposals, so the
     /// voter must have caught up. Returns whether a transfer has started.
     pub(super) fn resign(&self, survey: &Survey) -> bool {
-        let mut caught_up = self.caught_up_members();
-        let first = self.node.status().first_index;
-        for follower in self.node.progress().unwrap_or_default() {
-            // It would need a snapshot first, however few entries it lacks.
-            caught_up.retain(|id| *id != follower.id || follower.matched + 1 >= first);
-        }
-        let successor = survey
-            .successors()
-            .into_iter()
-            .find(|id| caught_up.contains(id));
+        let (mut candidates, caught_up) = (survey.successors(), self.caught_up_members());
+        candidates.retain(|id| caught_up.contains(id));
+        let progress = self.node.progress().unwrap_or_default();
+        let successor = choose_successor(&candidates, &progress, self.node.status().first_index);
         if let Some(to) = successor {
             tracing::warn!("transferee-member-id" = %Hex(to), "transferring leadership because this member's data is corrupt");
             // A stopped node is no longer the leader anyway.
@@ -313,5 +334,40 @@ impl Member {
         let own = Report::new(self.id, self.integrity_report());
         !learner.is_healthy()
             || !learner.agrees_with(&own) && self.survey().await.contradiction(&learner).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::disallowed_methods)] // The determinism rules do not apply to tests.
+
+    use super::*;
+
+    #[test]
+    fn pause_between_started_transfers_doubles_up_to_a_limit() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut backoff = TransferBackoff::new(second, second);
+        let mut transfers = Vec::new();
+        for time in 0..120 {
+            backoff.attempt(start + second * time, || {
+                // There is no successor at first.
+                transfers.extend((time >= 10).then_some(time));
+                time >= 10
+            });
+        }
+        assert_eq!(transfers, [10, 12, 15, 20, 29, 46, 79, 112]);
+    }
+
+    #[test]
+    fn voter_that_needs_a_snapshot_is_no_successor() {
+        let progress = [(2, 98), (3, 99)].map(|(id, matched)| MemberProgress {
+            id,
+            matched,
+            next: matched + 1,
+            learner: false,
+            active: true,
+        });
+        let successor = |first_index| choose_successor(&[2, 3], &progress, first_index);
+        assert_eq!([99, 100, 101].map(successor), [Some(2), Some(3), None]);
     }
 }
