@@ -58,6 +58,23 @@ fn is_unavailable(errno: Errno) -> bool {
     .contains(&errno)
 }
 
+/// Writes a range back by calling `sync_file_range` with its flags. Succeeds if the system does not
+/// offer that call.
+fn write_back_with(sync_file_range: impl Fn(libc::c_uint) -> io::Result<()>) -> io::Result<()> {
+    let all = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+        | libc::SYNC_FILE_RANGE_WRITE
+        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    let Err(error) = sync_file_range(all) else {
+        return Ok(());
+    };
+    // The call consumes a write error, which a later sync would not report again, and on NFS or
+    // FUSE that error can have any number. Without flags, the call does no I/O.
+    if Errno::from_io_error(&error).is_some_and(is_unavailable) && sync_file_range(0).is_err() {
+        return Ok(());
+    }
+    Err(error)
+}
+
 /// Preallocates space by calling `reserve`. Returns false if the file system does not support it,
 /// or if every attempt is interrupted.
 fn reserve(mut reserve: impl FnMut() -> rustix::io::Result<()>) -> io::Result<bool> {
@@ -115,19 +132,13 @@ impl File for RealFile {
         let (Ok(offset), Ok(len)) = (offset.try_into(), len.try_into()) else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
-        let all = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-            | libc::SYNC_FILE_RANGE_WRITE
-            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        // SAFETY: the descriptor is open for as long as `self` lives; no memory is passed.
-        if unsafe { libc::sync_file_range(self.0.as_raw_fd(), offset, len, all) } == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        match Errno::from_io_error(&error) {
-            // Any other error may be a write error, which a later sync would not report again.
-            Some(errno) if is_unavailable(errno) => Ok(()),
-            _ => Err(error),
-        }
+        write_back_with(|flags| {
+            // SAFETY: the descriptor is open for as long as `self` lives; no memory is passed.
+            match unsafe { libc::sync_file_range(self.0.as_raw_fd(), offset, len, flags) } {
+                0 => Ok(()),
+                _ => Err(io::Error::last_os_error()),
+            }
+        })
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -326,5 +337,18 @@ mod tests {
         assert!(!reserve(|| Err(Errno::OPNOTSUPP)).unwrap());
         let full = reserve(|| Err(Errno::NOSPC)).unwrap_err();
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
+    }
+
+    #[test]
+    fn write_error_is_not_mistaken_for_an_unavailable_call() {
+        for errno in [Errno::ACCESS, Errno::PERM, Errno::INVAL, Errno::NODEV] {
+            let failing_disk = |flags| match flags {
+                0 => Ok(()),
+                _ => Err(errno.into()),
+            };
+            assert!(write_back_with(failing_disk).is_err());
+            assert!(write_back_with(|_| Err(errno.into())).is_ok());
+        }
+        assert!(write_back_with(|_| Err(Errno::IO.into())).is_err());
     }
 }
