@@ -1,5 +1,6 @@
 //! The bootstrap sequence, with its inputs and its result.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backend::Backend;
@@ -73,8 +74,8 @@ pub struct Boot {
     pub snapshot_at: Option<u64>,
     /// The oldest release that a member of the cluster may run, with patch 0.
     pub oldest_release: Version,
-    /// The commit index at which etcd left the WAL; 0 if the WAL has Stele's tag.
-    pub inherited_commit: u64,
+    /// The alarms, by type and member ID, that the database may have before their entry's index.
+    pub early_alarms: BTreeMap<(i32, u64), u64>,
     /// Whether this member is the only voter once all committed entries are applied.
     pub is_sole_voter: bool,
 }
@@ -140,7 +141,7 @@ impl Bootstrap<'_> {
             peers,
             snapshot_at: identity.snapshot_at,
             oldest_release: identity.oldest_release,
-            inherited_commit: identity.inherited_commit,
+            early_alarms: identity.early_alarms,
             is_sole_voter: !identity.start.incomplete_log
                 && (identity.is_sole_voter
                     || identity.start.conf_state.voters == [identity.member_id]),

@@ -1,5 +1,6 @@
 //! Member identity: created for a new or joining member, or recovered from the WAL.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ use super::boot::Origin;
 use super::files::Files;
 use super::members::{self, Sources};
 use super::v2_keys::{LastUser, V2Content};
-use super::{Marker, force_new_cluster};
+use super::{Marker, force_new_cluster, old_alarms};
 
 /// A member's IDs, its WAL, and the initial state for consensus.
 pub(super) struct Identity {
@@ -31,8 +32,8 @@ pub(super) struct Identity {
     pub is_sole_voter: bool,
     /// The oldest release that a member of the cluster may run.
     pub oldest_release: Version,
-    /// The commit index at which etcd left the WAL; 0 if the WAL has Stele's tag.
-    pub inherited_commit: u64,
+    /// The alarms, by type and member ID, that the database may have before their entry's index.
+    pub early_alarms: BTreeMap<(i32, u64), u64>,
 }
 
 impl Files<'_> {
@@ -72,7 +73,9 @@ impl Files<'_> {
         let log = &self.bootstrap.log;
         wal::Options {
             max_replay_bytes: log.max_replay_bytes.min(self.memory.raft_log()),
-            is_always_needed: membership::is_read_at_startup,
+            is_always_needed: |entry| {
+                membership::is_read_at_startup(entry) || old_alarms::request_of(entry).is_some()
+            },
             no_sync: self.bootstrap.config.unsafe_no_fsync,
             observer: Arc::clone(&self.bootstrap.observers.wal),
             applied: backend.position().map_or(0, |p| p.index),
@@ -147,7 +150,7 @@ impl Files<'_> {
             snapshot_at: None,
             is_sole_voter: false,
             oldest_release: self.release.cluster(),
-            inherited_commit: 0,
+            early_alarms: BTreeMap::new(),
         })
     }
 
@@ -174,7 +177,11 @@ impl Files<'_> {
         let oldest_release = self
             .bootstrap
             .oldest_release(backend, &database, &recovered)?;
-        let inherited_commit = recovered.tag.map_or(recovered.hard_state.commit, |_| 0);
+        let early_alarms = if oldest_release < Version::V3_5 {
+            old_alarms::raised_after(index, &recovered)
+        } else {
+            BTreeMap::new()
+        };
         let sources = Sources {
             fs: self.bootstrap.fs.as_ref(),
             wal_dir: &self.dirs.wal,
@@ -215,7 +222,7 @@ impl Files<'_> {
             snapshot_at,
             is_sole_voter,
             oldest_release,
-            inherited_commit,
+            early_alarms,
         })
     }
 

@@ -16,6 +16,7 @@ mod initial_members;
 mod join;
 mod markers;
 mod members;
+mod old_alarms;
 mod old_members;
 mod page_scan;
 mod short_log;

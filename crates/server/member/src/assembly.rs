@@ -121,7 +121,7 @@ impl<'a> Loaded<'a> {
         let stored = (boot.backend, boot.db, boot.membership);
         let scan = boot.deferred_scan;
         let mut state = State::open(stored, scan, config, &settings, &env.metrics, start_hub)?;
-        state.machine.set_inherited_commit(boot.inherited_commit);
+        state.machine.set_early_alarms(boot.early_alarms);
         let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
         // Connect before any slow step, so that the leader's messages arrive as soon as Raft
         // starts.
@@ -242,7 +242,7 @@ impl<'a> Loaded<'a> {
                 settings.limits,
                 &env,
                 epoch,
-                Baseline::new(baseline, release),
+                Baseline::new(baseline, log.oldest_release, release),
             ),
             node,
             backend: state.store.backend(),

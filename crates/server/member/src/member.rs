@@ -190,7 +190,7 @@ impl Member {
     ) -> Result<Response, api::Error> {
         self.wait_until_can_propose(&op).await?;
         self.check_quarantine(caller)?;
-        let info = if self.proposer.baseline.is_old() {
+        let info = if self.proposer.baseline.needs_checks() {
             Box::pin(self.check_before_proposing(caller, &op)).await?
         } else {
             self.identify(caller).await?

@@ -1,11 +1,10 @@
 //! Cluster alarms.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::etcdserverpb::alarm_request::AlarmAction;
-use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::Bucket;
 use bytes::Bytes;
 use prost::Message;
@@ -14,11 +13,8 @@ use prost::Message;
 #[derive(Debug, Default)]
 pub struct Alarms {
     raised: BTreeSet<(i32, u64)>,
-    /// Up to this index, `raised` may be ahead of the log. Releases before 3.5 store alarms without
-    /// advancing the consistent index, so the entries before an alarm are replayed after it.
-    ahead_until: u64,
-    /// The alarms that the entries up to `ahead_until` have raised so far.
-    logged: BTreeSet<(i32, u64)>,
+    /// The alarms that may be in `raised` ahead of their entry, and the index of that entry.
+    early: BTreeMap<(i32, u64), u64>,
 }
 
 impl Alarms {
@@ -40,6 +36,7 @@ impl Alarms {
 
     /// Raises an alarm. Returns `false` if it was already active.
     pub(crate) fn raise(&mut self, db: &mut backend::Writer, alarm: &AlarmMember) -> bool {
+        self.early.remove(&(alarm.alarm, alarm.member_id));
         let new = self.raised.insert((alarm.alarm, alarm.member_id));
         if new {
             db.put(Bucket::Alarm, alarm.encode_to_vec(), Bytes::new());
@@ -56,28 +53,15 @@ impl Alarms {
         known
     }
 
-    /// Declares that the loaded alarms may result from entries up to `index`.
-    pub(crate) fn set_ahead_until(&mut self, index: u64) {
-        self.ahead_until = index;
+    pub(crate) fn set_early(&mut self, early: BTreeMap<(i32, u64), u64>) {
+        self.early = early;
     }
 
-    /// Records the alarm request at `index`, whether or not the database already contains it.
-    pub(crate) fn trace(&mut self, index: u64, request: &AlarmRequest) {
-        let alarm = (request.alarm, request.member_id);
-        if request.action == AlarmAction::Deactivate as i32 {
-            self.logged.remove(&alarm);
-        } else if request.action == AlarmAction::Activate as i32 && index <= self.ahead_until {
-            self.logged.insert(alarm);
-        }
-    }
-
-    /// Returns whether an alarm of this type is known to have been raised before the entry at
-    /// `index`, and is still active.
+    /// Returns whether an alarm of this type was raised before the entry at `index`, and is still
+    /// active.
     pub(crate) fn precedes(&self, index: u64, kind: AlarmType) -> bool {
-        if index > self.ahead_until {
-            return self.any(kind);
-        }
-        self.logged.iter().any(|(alarm, _)| *alarm == kind as i32)
+        let mut raised = self.raised.iter().filter(|alarm| alarm.0 == kind as i32);
+        raised.any(|alarm| self.early.get(alarm).is_none_or(|at| *at < index))
     }
 
     /// Returns the alarms of one type, or all alarms for [`AlarmType::None`].

@@ -1,5 +1,6 @@
 //! The state machine and the handlers for each request type.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
@@ -156,9 +157,10 @@ impl StateMachine {
         }
     }
 
-    /// Declares that etcd used the database last, and had committed the log up to `index`.
-    pub fn set_inherited_commit(&mut self, index: u64) {
-        self.alarms.set_ahead_until(index);
+    /// Declares the alarms, by type and member ID, that a release before 3.5 may have stored ahead
+    /// of the consistent index. Each suspends permission checks only after the given index.
+    pub fn set_early_alarms(&mut self, alarms: BTreeMap<(i32, u64), u64>) {
+        self.alarms.set_early(alarms);
     }
 
     /// Selects the rules of the cluster version, and returns that version.
@@ -219,9 +221,6 @@ impl StateMachine {
     ) -> Result<Applied, Fatal> {
         failpoint::pass!(beforeApplyOneEntryNormal);
         let is_new = at.index > self.consistent.index;
-        if let Op::Alarm(alarm) = &request.op {
-            self.alarms.trace(at.index, alarm);
-        }
         let applied = match request.op {
             Op::ClusterVersionSet(_)
             | Op::ClusterMemberAttrSet(_)

@@ -253,7 +253,7 @@ fn permission_checks_resume_when_the_cluster_version_reaches_3_5() {
     assert!(!is_applied(&mut host, add_role("y")));
 }
 
-/// The database of an old release has an alarm that may come from any entry of the inherited log.
+/// The database of an old release has an alarm whose entry is yet to be replayed.
 #[test]
 fn an_inherited_alarm_suspends_checks_only_after_its_entry() {
     let (dir, mut host) = host_at_version("3.4.0");
@@ -263,13 +263,14 @@ fn an_inherited_alarm_suspends_checks_only_after_its_entry() {
     drop(host);
     let mut host = Host::open(dir.path(), -1);
     host.index = index;
-    host.machine.set_inherited_commit(index + 5);
+    let early = [((NOSPACE, 7), index + 5)];
+    host.machine.set_early_alarms(early.into());
     assert!(!is_applied(&mut host, add_role("before")));
     host.alarm(ACTIVATE, 8, NOSPACE);
-    assert!(is_applied(&mut host, add_role("during")));
+    assert!(is_applied(&mut host, add_role("during another")));
     host.alarm(DEACTIVATE, 8, NOSPACE);
-    assert!(!is_applied(&mut host, add_role("between")));
-    assert!(is_applied(&mut host, add_role("after the inherited log")));
+    host.alarm(ACTIVATE, 7, NOSPACE);
+    assert!(is_applied(&mut host, add_role("after")));
 }
 
 /// The permissions for `a` to `b` and for `a` alone have equal keys. 3.7 puts the second to the left

@@ -27,6 +27,8 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// The tag of that hard state; see [`crate::Wal::set_tag`].
     pub tag: Option<u32>,
+    /// The index of the last entry that was written while the hard state had no tag.
+    pub untagged_to: u64,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
     /// Entries up to this index may lack their data, because of [`Options::max_replay_bytes`]. They
@@ -229,6 +231,9 @@ impl Replay {
         self.last_index = entry.index.max(start.index);
         if entry.index <= start.index {
             return Ok(());
+        }
+        if self.recovered.tag.is_none() {
+            self.recovered.untagged_to = entry.index;
         }
         let offset = entry.index - start.index - 1;
         let entries = &mut self.recovered.entries;

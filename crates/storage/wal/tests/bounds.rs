@@ -99,3 +99,18 @@ fn segments_long_before_the_newest_snapshot_are_not_read() {
         Some(snapshot(1, 990))
     );
 }
+
+#[test]
+fn every_replay_finds_the_last_entry_from_before_the_tag() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("wal");
+    write_log(&dir, 990, 0);
+    for index in 1001..1004 {
+        let opened = Wal::open(real(), &dir, &WalSnapshot::default(), options());
+        let (mut wal, recovered) = opened.unwrap();
+        assert_eq!(recovered.untagged_to, 1000);
+        wal.set_tag(4).unwrap();
+        wal.append(None, &[entry(1, index, ENTRY_BYTES)]).unwrap();
+        wal.close().unwrap();
+    }
+}

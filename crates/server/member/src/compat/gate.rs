@@ -66,14 +66,15 @@ impl Member {
     /// that happens to nested transactions, and to everything that an active alarm does not reject.
     /// A lagging member may not even know of the alarm, or that authentication is enabled.
     fn may_go_unchecked(&self, caller: &Caller, op: &Op) -> bool {
-        let baseline = self.proposer.baseline.get();
-        let changes_state = match op {
+        if !self.proposer.baseline.has_unchecked_entries() || matches!(caller, Caller::Root) {
+            return false;
+        }
+        match op {
             Op::DeleteRange(_) | Op::LeaseRevoke(_) => true,
-            Op::Txn(_) => !Rules::of_release(baseline).needs_space(op),
+            Op::Txn(_) => !Rules::of_release(Version::V3_4).needs_space(op),
             Op::Auth(op) => !op.is_read_only(),
             _ => false,
-        };
-        baseline < Version::V3_5 && changes_state && !matches!(caller, Caller::Root)
+        }
     }
 
     /// Rejects a transaction with an empty range that the caller lacks permission for, whatever the

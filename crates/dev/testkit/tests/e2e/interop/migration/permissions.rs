@@ -374,6 +374,32 @@ async fn an_alarm_of_3_4_admits_only_later_requests_and_none_of_steles_clients()
     assert_eq!(assert_same_state(&cluster).await, ["writable"]);
 }
 
+/// The member serves clients before it has raised the cluster version.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_member_checks_requests_under_an_alarm_of_3_4() {
+    let migration = need!(Migration::from(Version::V34));
+    let mut cluster = Cluster::start(&[&migration.old], &[]);
+    wait_for_cluster_version(&cluster, migration.minor);
+    let mut clients = writable(&cluster.servers[OLD]).await;
+    add_user(&mut clients, "root", PASSWORD, "root").await;
+    clients.put("secret", "v").await.unwrap();
+    let enable = clients.auth.auth_enable(pb::AuthEnableRequest {});
+    enable.await.unwrap();
+    set_alarm(&mut session(&cluster, OLD, "root").await, Activate, Nospace).await;
+    cluster.servers[OLD].stop();
+    let anonymous = tokio::spawn(async move {
+        loop {
+            drop(clients.delete("secret").await);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+    cluster.servers[OLD].restart_as(own::etcd()).unwrap();
+    wait_for_cluster_version(&cluster, Version::V37.minor());
+    anonymous.abort();
+    let mut root = session(&cluster, OLD, "root").await;
+    assert!(root.get("secret", 0).await.unwrap().0.is_some());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_member_does_not_propose_with_a_revoked_permission() {
     let migration = need!(Migration::from(Version::V34));
