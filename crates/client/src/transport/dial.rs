@@ -14,6 +14,7 @@ use tokio::net::{TcpStream, UnixStream};
 use crate::Peer;
 use crate::endpoint::{Address, Endpoint};
 use crate::transport::http_proxy::HttpProxy;
+use crate::transport::lookup;
 
 /// Head start of one address of a name before the next one is tried as well (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -164,8 +165,7 @@ async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
         go_compat::parse_host_port(address).map_err(|error| format!("dial tcp: {error}"))?;
     // An empty host means this machine.
     let name = if host.is_empty() { "localhost" } else { host };
-    let found = tokio::net::lookup_host((name, port)).await;
-    let addresses: Vec<SocketAddr> = found.into_iter().flatten().collect();
+    let addresses = lookup::addresses(name, port).await;
     if addresses.is_empty() {
         return Err(format!("dial tcp: lookup {host}: no such host"));
     }

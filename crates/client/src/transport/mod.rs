@@ -7,5 +7,6 @@ pub(crate) mod dial;
 pub(crate) mod frame;
 pub(crate) mod http_proxy;
 pub(crate) mod liveness;
+mod lookup;
 pub(crate) mod preface;
 pub(crate) mod response;

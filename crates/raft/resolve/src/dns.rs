@@ -121,14 +121,18 @@ impl Dns {
         })
     }
 
-    /// Returns all PTR records of an address; none if the lookup fails.
-    pub(crate) async fn pointers(&self, address: IpAddr) -> Vec<String> {
-        let records = self.query_servers(&reverse_name(address), TYPE::PTR).await;
+    /// Returns all PTR records of an address, or `None` if no server gave a result.
+    pub(crate) async fn pointers(&self, address: IpAddr) -> Option<Vec<String>> {
+        let records = match self.query_servers(&reverse_name(address), TYPE::PTR).await {
+            Ok(records) => records,
+            Err((_, QueryError::NotFound)) => Vec::new(),
+            Err((_, QueryError::Transient(_))) => return None,
+        };
         let name = |record: &RData<'_>| match record {
             RData::PTR(pointer) => Some(pointer.0.to_string()),
             _ => None,
         };
-        records.iter().flatten().filter_map(name).collect()
+        Some(records.iter().filter_map(name).collect())
     }
 
     /// Resolves a host name or IP literal to one address. IPv4 is preferred, as in Go.
@@ -410,6 +414,17 @@ mod tests {
         assert_eq!(find("m3.test").unwrap(), "fd00::2");
         assert_eq!(find("m2"), None);
         assert_eq!(find("m9"), None);
+    }
+
+    #[tokio::test]
+    async fn silent_server_does_not_mean_that_an_address_has_no_names() {
+        let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let dns = Dns {
+            servers: vec![silent.local_addr().unwrap()],
+            timeout: Duration::from_millis(10),
+            ..Dns::new(b"")
+        };
+        assert_eq!(dns.pointers(Ipv4Addr::LOCALHOST.into()).await, None);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::hash::Hash;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -15,6 +16,9 @@ use crate::dns::{Dns, HOSTS, hosts_entries};
 
 /// Maximum number of concurrent lookups of one kind, each of which has a thread. More fail at once.
 const MAX_LOOKUPS: usize = 256;
+/// Maximum wait for a reverse lookup. A second name server is queried after 5 s by default, and a
+/// forward lookup must still fit into the 10 s of a TLS handshake.
+const REVERSE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns the addresses of a host name or IP literal, with `port`.
 pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -36,7 +40,8 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 /// Returns all names of an address. As in Go, these are its names in the hosts file, or else its
 /// PTR records.
 pub async fn names(address: IpAddr) -> io::Result<Vec<String>> {
-    outcome(threads::local::<InFlight<_, _>>().join(address, |address| all_names(*address))?).await
+    let found = threads::local::<InFlight<_, _>>().join(address, |address| all_names(*address))?;
+    tokio::time::timeout(REVERSE_TIMEOUT, outcome(found)).await?
 }
 
 fn all_names(address: IpAddr) -> Vec<String> {
@@ -48,9 +53,10 @@ fn all_names(address: IpAddr) -> Vec<String> {
             .enable_all()
             .build()
     {
-        names = runtime.block_on(Dns::system().pointers(address));
-        if !names.is_empty() {
-            return names;
+        match runtime.block_on(Dns::system().pointers(address)) {
+            Some(found) if found.is_empty() => {}
+            // After a failure, the system would only wait for the same servers again.
+            found => return found.unwrap_or_default(),
         }
     }
     // The system may have other sources. Without a name, it returns the address itself.
