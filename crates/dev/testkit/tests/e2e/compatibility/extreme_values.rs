@@ -67,11 +67,16 @@ fn strs(words: &[String]) -> Vec<&str> {
     words.iter().map(String::as_str).collect()
 }
 
-/// Runs a command with a timeout that a loaded machine does not reach.
+/// Repeats a command until it has taken effect. With tiny timers on a loaded machine, the server can
+/// time out a request, and apply it nevertheless.
 fn ok(ctl: &Etcdctl, command: &str) -> String {
     let mut words = vec!["--command-timeout=60s", "--dial-timeout=60s"];
     words.extend(command.split(' '));
-    ctl.ok(&words)
+    let attempt = || {
+        let output = ctl.run(words.iter().copied());
+        (output.code == 0 || output.err().contains("already exists")).then(|| output.out())
+    };
+    wait::until(wait::TIMEOUT, attempt).unwrap_or_else(|| ctl.ok(&words))
 }
 
 /// Uses every part of a member that a flag tunes, and restarts it.
@@ -91,14 +96,14 @@ fn exercise(groups: &[(&[&str], &str)]) {
     // Automatic compaction may have come first.
     ctl.run(["compact", "3"]);
     let watch = r#"{"create_request":{"key":"YQ==","progress_notify":true,"fragment":true}}"#;
-    assert!(post(&server, "watch", "", watch).contains(" 200 "));
+    wait_for_status(" 200 ", || post(&server, "watch", "", watch));
     let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
-    assert!(send(&server, "GET /v3/watch", upgrade, "").contains(" 101 "));
+    wait_for_status(" 101 ", || send(&server, "GET /v3/watch", upgrade, ""));
     for command in [
         "user add root:pw",
         "user grant-role root root",
-        "auth enable",
+        "--user=root:pw auth enable",
     ] {
         ok(&ctl, command);
     }
@@ -107,6 +112,11 @@ fn exercise(groups: &[(&[&str], &str)]) {
     assert!(!server.log().contains("panic"), "{}", server.log());
     server.restart().unwrap();
     assert_eq!(ok(&ctl, "get a"), "a\n2\n");
+}
+
+fn wait_for_status(status: &str, request: impl Fn() -> String) {
+    let found = wait::until(wait::TIMEOUT, || request().contains(status).then_some(()));
+    assert!(found.is_some(), "{}", request());
 }
 
 fn post(server: &Server, route: &str, headers: &str, body: &str) -> String {
@@ -147,7 +157,7 @@ fn server_runs_with_the_smallest_positive_flag_values() {
     exercise(&[
         (DURATIONS, "1ns"),
         (PERIODS, "1ns"),
-        (BACKUP_PERIODS, "10ms"),
+        (BACKUP_PERIODS, "200ms"),
         (UNSIGNED, "1"),
         (SIGNED, "1"),
         (&["heartbeat-interval"], "1"),

@@ -1,5 +1,15 @@
 //! What containers differ in: DNS, PID 1, capabilities and the available system calls.
 
+/// Like `need!`, but also skips the test in CI, where a kernel feature cannot be installed.
+macro_rules! need_kernel {
+    ($what:expr) => {
+        match $what {
+            Ok(value) => value,
+            Err(reason) => return testkit::skip::report(&reason),
+        }
+    };
+}
+
 mod names;
 mod privileges;
 mod tool_signals;
@@ -8,7 +18,7 @@ use std::process::{Command, Stdio};
 
 use testkit::Skip;
 
-/// Checks that `wrapper` can run a command here.
+/// Checks that `wrapper` can run a command here. In CI, it must at least be installed.
 fn require_wrapper(wrapper: &[&str]) -> Result<(), Skip> {
     let mut command = Command::new(wrapper[0]);
     let status = command
@@ -16,6 +26,9 @@ fn require_wrapper(wrapper: &[&str]) -> Result<(), Skip> {
         .arg("true")
         .stderr(Stdio::null())
         .status();
+    if let Err(error) = &status {
+        testkit::skip::skipped(&Skip::new(format!("{}: {error}", wrapper[0])));
+    }
     match status {
         Ok(status) if status.success() && rustix::process::getuid().is_root() => Ok(()),
         _ => Err(Skip::new(format!("needs root and {}", wrapper[0]))),

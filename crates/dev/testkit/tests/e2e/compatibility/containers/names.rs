@@ -2,11 +2,11 @@
 
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use testkit::certs::{Ca, dns};
 use testkit::mocks::dns::{DnsServer, Zone};
-use testkit::{Server, need, own, wait};
+use testkit::{Server, own, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::strs;
@@ -22,18 +22,23 @@ fn peer_tls(dir: &Path, names: &[&str]) -> Vec<String> {
     flags
 }
 
-/// Connects to a peer port from an address with two names. The certificate matches only the second,
-/// and only with a wildcard for two labels.
+const PEER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
+
+/// Gives the peer two names. The certificate matches only the second, and only with a wildcard for
+/// two labels.
 fn assert_accepts_any_name(add_name: fn(Zone, Ipv4Addr, &str) -> Zone) {
-    let address = Ipv4Addr::new(127, 0, 0, 77);
-    let zone = add_name(Zone::default(), address, "client.other.test");
-    let zone = add_name(zone, address, "pod.etcd.ns.test");
-    let names = need!(DnsServer::for_child_processes(&zone));
+    let zone = add_name(Zone::default(), PEER, "client.other.test");
+    assert_accepts_peer(&add_name(zone, PEER, "pod.etcd.ns.test"), "*.ns.test");
+}
+
+/// Asserts that the peer port accepts a certificate for `name` from [`PEER`] only.
+fn assert_accepts_peer(zone: &Zone, name: &str) {
+    let names = need_kernel!(DnsServer::for_child_processes(zone));
     let dir = tempfile::tempdir().unwrap();
     let server = Server::builder(own::etcd())
         .secure_peers()
         .wrapper(&strs(&names.wrapper()))
-        .args(&strs(&peer_tls(dir.path(), &["*.ns.test"])))
+        .args(&strs(&peer_tls(dir.path(), &[name])))
         .start()
         .unwrap();
     let file = |name: &str| dir.path().join(name).display().to_string();
@@ -56,7 +61,10 @@ fn assert_accepts_any_name(add_name: fn(Zone, Ipv4Addr, &str) -> Zone) {
     };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(async {
-        assert_eq!(get_version(address).await, Some(b'H'), "{}", server.log());
+        let start = Instant::now();
+        while get_version(PEER).await != Some(b'H') {
+            assert!(start.elapsed() < wait::TIMEOUT, "{}", server.log());
+        }
         assert_eq!(get_version(Ipv4Addr::new(127, 0, 0, 78)).await, None);
     });
 }
@@ -72,8 +80,14 @@ fn peer_certificate_may_match_any_name_in_the_hosts_file() {
 }
 
 #[test]
+fn peer_certificate_may_match_a_forward_lookup_if_the_reverse_lookup_is_silent() {
+    let zone = Zone::default().silent("77.0.0.127.in-addr.arpa");
+    assert_accepts_peer(&zone.host("pod.ns.test", PEER), "pod.ns.test");
+}
+
+#[test]
 fn silent_dns_gets_one_lookup_per_name() {
-    let names = need!(DnsServer::for_child_processes(
+    let names = need_kernel!(DnsServer::for_child_processes(
         &Zone::default().silent("gone.test")
     ));
     let mut server = Server::builder(own::etcd())

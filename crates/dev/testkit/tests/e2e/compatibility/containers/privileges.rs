@@ -4,7 +4,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::process::Command;
 
 use rustix::io::Errno;
-use testkit::{Server, Skip, cache, need, own, wait};
+use testkit::{Server, Skip, cache, own, wait};
 
 use super::require_wrapper;
 
@@ -27,13 +27,15 @@ fn assert_works(server: &mut Server) {
 #[test]
 fn root_with_few_capabilities_keeps_access_to_its_files() {
     let none = ["setpriv", "--inh-caps=-all", "--bounding-set=-all"];
-    need!(require_wrapper(&none));
+    need_kernel!(require_wrapper(&none));
     for (kept, mode) in [("+chown", 0o770), ("+chown,+dac_override", 0o777)] {
         let volume = tempfile::tempdir().unwrap();
-        chown(volume.path(), Some(1001), Some(0)).unwrap();
+        let changed = chown(volume.path(), Some(1001), Some(0));
+        need_kernel!(changed.map_err(|_| Skip::new("needs CAP_CHOWN")));
         std::fs::set_permissions(volume.path(), std::fs::Permissions::from_mode(mode)).unwrap();
         let builder = || Server::builder(own::etcd()).data_dir(volume.path());
         let some = [none[0], none[1], &format!("{},{kept}", none[2])];
+        need_kernel!(require_wrapper(&some));
         let mut server = builder().wrapper(&some).start().unwrap();
         assert_works(&mut server);
         server.stop();
@@ -64,7 +66,7 @@ fn member_runs_without_optional_system_calls() {
         .unwrap()
         .success()
     {
-        return testkit::skip::skipped(&Skip::new("needs seccomp"));
+        return testkit::skip::report(&Skip::new("needs seccomp"));
     }
     for errno in [Errno::NOSYS, Errno::PERM, Errno::OPNOTSUPP, Errno::INVAL] {
         let wrapper = [deny.to_str().unwrap(), &errno.raw_os_error().to_string()];

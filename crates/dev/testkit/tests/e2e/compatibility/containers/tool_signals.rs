@@ -6,11 +6,19 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::interop::{self, Version};
-use testkit::{Server, guard, need, own, wait};
+use testkit::{Server, Skip, guard, need, own, wait};
 
 use super::require_wrapper;
 
 const AS_INIT: &[&str] = &["unshare", "--pid", "--fork", "--kill-child"];
+
+/// Checks that a tool can run as PID 1, and that its process can be found.
+fn require_pid_namespaces() -> Result<(), Skip> {
+    if !Path::new("/proc/thread-self/children").exists() {
+        return Err(Skip::new("needs the children of a task in /proc"));
+    }
+    require_wrapper(AS_INIT)
+}
 
 /// A running tool, killed on drop.
 struct Tool {
@@ -69,7 +77,7 @@ impl Drop for Tool {
 
 #[test]
 fn etcdctl_as_pid_1_exits_like_etcds() {
-    need!(require_wrapper(AS_INIT));
+    need_kernel!(require_pid_namespaces());
     let real = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
     for signal in [Signal::TERM, Signal::INT] {
@@ -85,7 +93,7 @@ fn etcdctl_as_pid_1_exits_like_etcds() {
 
 #[test]
 fn etcdctl_as_pid_1_leaves_the_queue_of_a_lock() {
-    need!(require_wrapper(AS_INIT));
+    need_kernel!(require_pid_namespaces());
     let server = Server::fresh(own::etcd());
     let (ctl, endpoint) = (server.etcdctl(own::etcdctl()), server.endpoint());
     // The oldest key under the name holds the lock.
@@ -142,6 +150,6 @@ fn etcdutl_exits_while_it_waits_for_the_database() {
 
 #[test]
 fn etcdutl_as_pid_1_exits_while_it_waits_for_the_database() {
-    need!(require_wrapper(AS_INIT));
+    need_kernel!(require_pid_namespaces());
     interrupt_lock_waits(AS_INIT, |status, _| status.code() == Some(2));
 }
