@@ -87,6 +87,8 @@ pub struct Core {
     /// Proposed conf changes. A leader accepts one at a time.
     conf_changes: Proposals,
     reads: Reads,
+    /// A leader that was reported as unreachable and has sent nothing since; 0 if none.
+    unreachable_leader: u64,
     /// Whether a leader has been known since startup.
     has_seen_leader: bool,
     /// The term whose first commit was reported.
@@ -165,6 +167,7 @@ impl Core {
                 config.ticks(config.read_resend),
                 config.ticks(config.read_timeout),
             ),
+            unreachable_leader: 0,
             has_seen_leader: false,
             committed_term: 0,
             conf_index: start.conf_index.max(start.snapshot.index),
@@ -267,6 +270,9 @@ impl Core {
 
     /// Reports that messages to member `id` were lost.
     pub fn report_unreachable(&mut self, id: u64) {
+        if id == self.node.raft.leader_id {
+            self.unreachable_leader = id;
+        }
         self.node.report_unreachable(id);
     }
 

@@ -14,6 +14,9 @@ impl Core {
     /// stepped.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
         let message = translate::message_in(message, self.config.id)?;
+        if message.from == self.unreachable_leader {
+            self.unreachable_leader = 0;
+        }
         if !self.admit_while_catching_up(&message) {
             return Ok(());
         }

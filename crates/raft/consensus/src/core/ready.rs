@@ -75,7 +75,8 @@ impl Core {
             StateRole::Leader => {
                 raft.lead_transferee.is_none() && !self.removed_leader() && !self.is_backlogged()
             }
-            StateRole::Follower => raft.leader_id != 0,
+            // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
+            StateRole::Follower => raft.leader_id != 0 && raft.leader_id != self.unreachable_leader,
             StateRole::Candidate | StateRole::PreCandidate => false,
         }
     }

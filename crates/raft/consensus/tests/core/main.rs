@@ -875,3 +875,18 @@ fn first_probe_after_a_restart_is_acknowledged() {
         1
     );
 }
+
+#[test]
+fn follower_holds_proposals_while_its_leader_is_unreachable() {
+    for (next_leader, term) in [(2, 2), (3, 3)] {
+        let mut core = core(&[1, 2, 3], &[]);
+        core.step(message(MessageType::MsgHeartbeat, 2, 2)).unwrap();
+        core.report_unreachable(2);
+        core.propose(proposals(1));
+        assert!(of_kind(&settle(&mut core), MessageType::MsgProp).is_empty());
+        core.step(message(MessageType::MsgHeartbeat, next_leader, term))
+            .unwrap();
+        let out = settle(&mut core);
+        assert_eq!(of_kind(&out, MessageType::MsgProp)[0].to, next_leader);
+    }
+}
