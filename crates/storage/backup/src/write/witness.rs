@@ -68,7 +68,7 @@ impl Capture {
         revision: i64,
     ) -> Result<Option<Id>, Error> {
         let (first, mut witness) = (Revision::new(revision, 0), None);
-        store.export(&self.view, first, &mut |found, is_tombstone, value| {
+        let is_verified = store.export(&self.view, first, &mut |found, is_tombstone, value| {
             if found != first {
                 return ControlFlow::Break(());
             }
@@ -77,7 +77,8 @@ impl Capture {
             witness = Some(Id::of(&[&secret, key.as_ref(), &checksum.to_be_bytes()]));
             ControlFlow::Continue(())
         })?;
-        Ok(witness)
+        // A record that the index does not know may be corrupt, and is then no evidence.
+        Ok(witness.filter(|_| is_verified))
     }
 
     /// Compares a manifest of the member's history with this state.
