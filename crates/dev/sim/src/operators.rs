@@ -219,6 +219,10 @@ impl World {
             is_member(host.id)
                 && (host.marked_corrupt || host.is_diverged && self.operators.removes_diverged)
         };
+        // A member that is about to shut down counts on the others, and cannot foresee a removal.
+        if self.hosts.iter().any(|host| host.stopping_since.is_some()) {
+            return;
+        }
         if let Some(host) = self
             .hosts
             .iter()

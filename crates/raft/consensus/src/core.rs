@@ -476,6 +476,12 @@ impl Core {
         translate::conf_state_out(&self.node.raft.prs().conf().to_conf_state())
     }
 
+    /// Returns whether the log has a conf change that is not known to be committed.
+    pub fn has_uncommitted_change(&self) -> bool {
+        let log = self.node.store();
+        log.has_conf_change(self.committed() + 1, log.last())
+    }
+
     /// Returns the target of the leadership transfer in progress, or 0.
     pub fn transferee(&self) -> u64 {
         self.node.raft.lead_transferee.unwrap_or(0)

@@ -23,6 +23,8 @@ pub struct Status {
     pub applied: u64,
     /// The target of the leadership transfer in progress; 0 if none.
     pub transferee: u64,
+    /// Whether the log has a conf change that is not known to be committed.
+    pub has_uncommitted_change: bool,
     /// First index of the log.
     pub first_index: u64,
     /// Last index of the log.
@@ -40,6 +42,7 @@ pub(crate) struct SharedStatus {
     vote: AtomicU64,
     committed: AtomicU64,
     transferee: AtomicU64,
+    has_uncommitted_change: AtomicBool,
     first_index: AtomicU64,
     last_index: AtomicU64,
     log_bytes: AtomicUsize,
@@ -79,6 +82,8 @@ impl SharedStatus {
         self.role.store(role as u8, Ordering::Release);
         self.committed.store(core.committed(), Ordering::Release);
         self.transferee.store(core.transferee(), Ordering::Release);
+        self.has_uncommitted_change
+            .store(core.has_uncommitted_change(), Ordering::Release);
         let (first, last) = core.log_range();
         self.first_index.store(first, Ordering::Relaxed);
         self.last_index.store(last, Ordering::Relaxed);
@@ -144,6 +149,7 @@ impl SharedStatus {
             committed: self.committed.load(Ordering::Acquire),
             applied: self.applied(),
             transferee: self.transferee.load(Ordering::Acquire),
+            has_uncommitted_change: self.has_uncommitted_change.load(Ordering::Acquire),
             first_index: self.first_index.load(Ordering::Relaxed),
             last_index: self.last_index.load(Ordering::Relaxed),
             log_bytes: self.log_bytes.load(Ordering::Relaxed),

@@ -890,3 +890,16 @@ fn follower_holds_proposals_while_its_leader_is_unreachable() {
         assert_eq!(of_kind(&out, MessageType::MsgProp)[0].to, next_leader);
     }
 }
+
+#[test]
+fn conf_change_is_reported_until_it_is_committed() {
+    let mut core = leader();
+    acknowledge(&mut core, 2, 11);
+    settle(&mut core);
+    assert!(!core.has_uncommitted_change());
+    core.propose_conf_change(&add_learner(4));
+    settle(&mut core);
+    assert!(core.has_uncommitted_change());
+    acknowledge(&mut core, 2, 12);
+    assert!(!core.has_uncommitted_change());
+}

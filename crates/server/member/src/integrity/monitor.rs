@@ -265,7 +265,7 @@ impl Member {
     }
 
     /// Returns the voters as this member and each reachable peer list them. Empty unless another
-    /// member is the leader and has responded.
+    /// member is the leader and has responded, and no membership change is in progress.
     async fn configurations(&self) -> Vec<Vec<u64>> {
         let (leader, peers) = (self.node.leader(), self.reachable_peers());
         let voters_of = async |peer: &Peer| {
@@ -284,7 +284,8 @@ impl Member {
             .into_iter()
             .flatten()
             .collect();
-        if !lists.iter().any(|(id, _)| *id == leader) {
+        let is_changing = self.node.status().has_uncommitted_change;
+        if is_changing || !lists.iter().any(|(id, _)| *id == leader) {
             return Vec::new();
         }
         let own = self.membership().voters().map(|voter| voter.id).collect();
