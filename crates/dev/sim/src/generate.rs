@@ -115,7 +115,7 @@ fn with_large_values(seed: u64) -> Script {
 }
 
 /// Returns a script in which members lose their volumes. The membership stays fixed: a peer that
-/// does not know the wiped member yet cannot tell that it has run before.
+/// does not know the wiped member yet cannot report that it has run before.
 fn with_wipes(seed: u64) -> Script {
     use Action::{
         Blackout, Cut, Isolate, Kill, Noise, Pause, Power, SlowApply, SlowDisk, Stop, ThinLink,

@@ -24,7 +24,7 @@ impl World {
     }
 
     /// Returns whether all other members have complete logs, and know this one as started even
-    /// after a crash. Otherwise it could not tell that it has lost its data.
+    /// after a crash. Otherwise it could not detect that it has lost its data.
     fn may_wipe(&self, member: usize) -> bool {
         let id = self.hosts[member].id;
         let is_witness = |host: &Host| {

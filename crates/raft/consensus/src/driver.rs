@@ -49,7 +49,7 @@ pub(crate) struct Driver {
     rejected: u64,
     /// Index of the last local snapshot.
     snapshot_index: u64,
-    /// The WAL has been told to retain the entries after this index.
+    /// The WAL retains the entries after this index.
     retained_after: u64,
     /// When a rejected message was last logged.
     rejection_logged_at: Option<Instant>,

@@ -1,5 +1,5 @@
 //! Peers as a starting member sees them. Bootstrap queries them over HTTP from a thread of its own
-//! while simulated time stands still, so their responses are prepared in advance.
+//! while simulated time is paused, so their responses are prepared in advance.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,6 @@
 //! Trials with slow disks.
 //!
-//! etcd's timers stand still while it syncs. It therefore keeps its leader however slow the disks
+//! etcd's timers pause while it syncs. It therefore keeps its leader however slow the disks
 //! are, and serves every request whose syncs fit into the request timeout.
 
 use service::State as _;

@@ -141,7 +141,7 @@ impl Core {
         }
     }
 
-    /// Tells the other one of two voters whether it may vote for this member with an incomplete log.
+    /// States in a vote request whether the other one of two voters may grant it with an incomplete log.
     pub(super) fn mark_vote_request(&self, message: &mut eraftpb::Message) {
         let is_request = matches!(
             message.get_msg_type(),
