@@ -17,7 +17,7 @@ use go_compat::Hex;
 use member::{DiskObserver, Launch, Member, Running, log_serving_status};
 use metrics::{Metrics, TlsMetrics};
 use net::{Security, SocketFile, Threads};
-use process::{Event, StartError};
+use process::{Event, MemoryBudget, StartError};
 use tokio_util::sync::CancellationToken;
 use transport::Dialer;
 
@@ -113,6 +113,7 @@ impl Server {
             metrics: &metrics,
             events,
         };
+        in_flight::set_budget(MemoryBudget::new(config.memory_budget_bytes).bytes());
         let running = launch.run(boot)?;
         log_addresses(&running.member, &config);
 

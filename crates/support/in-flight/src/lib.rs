@@ -1,0 +1,182 @@
+//! Accounting of the memory that requests and responses hold while they are in flight.
+//!
+//! A server has two pools, [`InFlight::requests`] and [`InFlight::responses`], so that clients that
+//! do not read cannot block writes, and the reverse. Both are shares of the memory budget, and belong
+//! to the server's [thread group](threads::Group). Memory is counted in one of two ways:
+//!
+//! * A [`Reservation`] waits for room before the memory is allocated.
+//! * A [`Charge`] counts memory that exists already, and never waits.
+//!
+//! A pool takes nothing back. Each holder watches its own client, and gives up if the client stalls
+//! while the pool [is contended](InFlight::is_contended).
+//!
+//! Architecture invariant: Raft, apply, lease renewals and health checks never wait for a pool.
+
+// The order of waiters needs the real clock.
+#![allow(clippy::disallowed_methods)]
+
+mod charge;
+mod queue;
+mod reservation;
+
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+pub use charge::Charge;
+pub use reservation::{Rejected, Reservation};
+
+/// The time for which a client may read nothing of a response while [`InFlight::responses`] is
+/// contended.
+pub const READER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The budget of a process that sets none, such as a proxy.
+const DEFAULT_BUDGET_BYTES: u64 = 1 << 30;
+
+/// A pool of memory. Clones refer to the same pool.
+#[derive(Clone, Debug)]
+pub struct InFlight(Arc<Pool>);
+
+#[derive(Debug, Default)]
+struct Pool {
+    limit: AtomicUsize,
+    charged: AtomicUsize,
+    /// Changes only while `queue` is locked, as does `waiting`.
+    reserved: AtomicUsize,
+    waiting: AtomicUsize,
+    evictions: AtomicU64,
+    queue: Mutex<queue::Queue>,
+}
+
+/// The pools of one server.
+struct Pools {
+    requests: InFlight,
+    responses: InFlight,
+}
+
+impl Pools {
+    /// Each pool can exceed its limit by what clients send or hold before they are throttled, so the
+    /// limits leave a part of the budget free.
+    fn set_budget(&self, bytes: u64) {
+        let eighth = usize::try_from(bytes / 8).unwrap_or(usize::MAX / 8);
+        self.requests.0.limit.store(3 * eighth, Relaxed);
+        self.responses.0.limit.store(2 * eighth, Relaxed);
+    }
+}
+
+impl Default for Pools {
+    fn default() -> Self {
+        let pools = Self {
+            requests: InFlight::new(0),
+            responses: InFlight::new(0),
+        };
+        pools.set_budget(DEFAULT_BUDGET_BYTES);
+        pools
+    }
+}
+
+/// Sizes the pools of the calling thread's server for a memory budget.
+pub fn set_budget(bytes: u64) {
+    threads::local::<Pools>().set_budget(bytes);
+}
+
+/// The state of a pool, for metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// The size of the pool in bytes.
+    pub limit: usize,
+    /// The bytes that are charged or reserved.
+    pub used: usize,
+    /// The number of reservations that wait for room.
+    pub waiting: usize,
+    /// The number of calls and connections that were ended to free memory.
+    pub evictions: u64,
+}
+
+impl InFlight {
+    /// Creates a pool of `limit` bytes that belongs to no server.
+    pub fn new(limit: usize) -> Self {
+        Self(Arc::new(Pool {
+            limit: AtomicUsize::new(limit),
+            ..Pool::default()
+        }))
+    }
+
+    /// Returns the pool for requests of the calling thread's server.
+    pub fn requests() -> Self {
+        threads::local::<Pools>().requests.clone()
+    }
+
+    /// Returns the pool for responses and watch events of the calling thread's server.
+    pub fn responses() -> Self {
+        threads::local::<Pools>().responses.clone()
+    }
+
+    /// Counts `bytes` until the result is dropped.
+    pub fn charge(&self, bytes: usize) -> Charge {
+        Charge::new(self.clone(), bytes)
+    }
+
+    /// Waits for room for `bytes`. A reservation of any size is granted once it is the only one.
+    pub async fn reserve(&self, bytes: usize) -> Reservation {
+        let mut reservation = Reservation::new(self.clone(), None, bytes, false);
+        // Only the waiters of `enqueue` are ever rejected.
+        let _ = std::future::poll_fn(|cx| reservation.poll_granted(cx)).await;
+        reservation
+    }
+
+    /// Requests room for `bytes` on behalf of `client`, whose data is buffered meanwhile. The caller
+    /// must wait for [`Reservation::poll_granted`]. All callers without an address are one client.
+    pub fn enqueue(&self, client: Option<SocketAddr>, bytes: usize) -> Reservation {
+        Reservation::new(self.clone(), client, bytes, true)
+    }
+
+    /// Returns whether the limit is exceeded. Work that can wait should then do so.
+    pub fn is_full(&self) -> bool {
+        self.0.used() > self.0.limit.load(Relaxed)
+    }
+
+    /// Returns whether memory that a stalled client holds is needed by others.
+    pub fn is_contended(&self) -> bool {
+        self.is_full() || self.0.waiting.load(Relaxed) > 0
+    }
+
+    /// Returns whether the charges alone exceed the limit by half. Waiting no longer bounds the
+    /// memory then, and the clients that hold the most must be rejected.
+    pub fn is_overdrawn(&self) -> bool {
+        self.0.charged.load(Relaxed) > self.0.limit.load(Relaxed) / 2 * 3
+    }
+
+    /// Counts a call or connection that was ended to free memory.
+    pub fn record_eviction(&self) {
+        self.0.evictions.fetch_add(1, Relaxed);
+    }
+
+    /// Returns the state of the pool.
+    pub fn usage(&self) -> Usage {
+        Usage {
+            limit: self.0.limit.load(Relaxed),
+            used: self.0.used(),
+            waiting: self.0.waiting.load(Relaxed),
+            evictions: self.0.evictions.load(Relaxed),
+        }
+    }
+}
+
+impl Pool {
+    fn used(&self) -> usize {
+        self.charged.load(Relaxed) + self.reserved.load(Relaxed)
+    }
+
+    /// Returns whether a reservation of `bytes` can be granted. Half of the pool is available
+    /// whatever the charges are, because they include the buffered data of the waiters themselves.
+    fn has_room(&self, bytes: usize) -> bool {
+        let (limit, reserved) = (self.limit.load(Relaxed), self.reserved.load(Relaxed));
+        reserved == 0 || reserved + bytes <= limit / 2 || self.used() + bytes <= limit
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,111 @@
+use std::sync::atomic::AtomicBool;
+use std::task::{Context, Poll, Wake, Waker};
+
+use super::*;
+
+const MIB: usize = 1 << 20;
+
+fn enqueue(pool: &InFlight, port: u16, mebibytes: usize) -> Reservation {
+    pool.enqueue(Some(([10, 0, 0, 1], port).into()), mebibytes * MIB)
+}
+
+fn state(reservation: &mut Reservation) -> Poll<Result<(), Rejected>> {
+    reservation.poll_granted(&Context::from_waker(Waker::noop()))
+}
+
+fn is_granted(reservation: &mut Reservation) -> bool {
+    state(reservation) == Poll::Ready(Ok(()))
+}
+
+#[test]
+fn reservation_of_any_size_proceeds_alone() {
+    let pool = InFlight::new(10 * MIB);
+    let _charge = pool.charge(12 * MIB);
+    let mut first = enqueue(&pool, 1, 100);
+    let mut second = enqueue(&pool, 2, 100);
+    assert!(is_granted(&mut first) && !is_granted(&mut second));
+    drop(first);
+    assert!(is_granted(&mut second));
+}
+
+#[test]
+fn charges_leave_half_of_the_pool_to_reservations() {
+    let pool = InFlight::new(10 * MIB);
+    let charge = pool.charge(10 * MIB);
+    let mut held: Vec<_> = (0..6).map(|port| enqueue(&pool, port, 1)).collect();
+    assert_eq!(pool.usage().waiting, 1);
+    drop(charge);
+    assert!(held.iter_mut().all(is_granted));
+}
+
+#[test]
+fn client_with_many_requests_waits_behind_others() {
+    let pool = InFlight::new(10 * MIB);
+    let mut flood: Vec<_> = (0..20).map(|_| enqueue(&pool, 1, 10)).collect();
+    let mut modest = enqueue(&pool, 2, 10);
+    assert!(!is_granted(&mut modest));
+    flood.remove(0);
+    assert!(is_granted(&mut modest));
+}
+
+#[test]
+fn room_of_a_stalled_holder_goes_to_the_newest_waiter() {
+    let pool = InFlight::new(MIB);
+    let mut stalled: Vec<_> = (0..20).map(|port| enqueue(&pool, port, 1)).collect();
+    let mut modest = enqueue(&pool, 99, 1);
+    stalled.remove(0).set_depends_on_client(true);
+    assert!(is_granted(&mut modest));
+    drop(modest);
+    assert!(is_granted(&mut stalled[0]));
+}
+
+#[test]
+fn overdrawn_pool_rejects_the_last_waiter() {
+    let pool = InFlight::new(10 * MIB);
+    let mut flood: Vec<_> = (0..5).map(|_| enqueue(&pool, 1, 10)).collect();
+    let _buffered = pool.charge(16 * MIB);
+    let mut modest = enqueue(&pool, 2, 10);
+    assert_eq!(state(&mut flood[4]), Poll::Ready(Err(Rejected)));
+    assert!(state(&mut modest).is_pending() && state(&mut flood[3]).is_pending());
+    assert_eq!(pool.usage().evictions, 1);
+}
+
+#[test]
+fn release_wakes_the_waiter_and_returns_everything() {
+    struct Flag(AtomicBool);
+    impl Wake for Flag {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Relaxed);
+        }
+    }
+    let (pool, flag) = (InFlight::new(MIB), Arc::new(Flag(AtomicBool::new(false))));
+    let mut holder = enqueue(&pool, 1, 1);
+    assert!(is_granted(&mut holder));
+    holder.grow(3 * MIB);
+    let (mut waiter, canceled) = (enqueue(&pool, 1, 1), enqueue(&pool, 1, 1));
+    let waker = Waker::from(Arc::clone(&flag));
+    assert!(
+        waiter
+            .poll_granted(&Context::from_waker(&waker))
+            .is_pending()
+    );
+    assert_eq!((pool.usage().used, pool.usage().waiting), (3 * MIB, 2));
+    drop((canceled, holder));
+    assert!(flag.0.load(Relaxed));
+    // It was granted, but has not noticed.
+    drop(waiter);
+    assert_eq!((pool.usage().used, pool.usage().waiting), (0, 0));
+}
+
+#[test]
+fn each_server_has_its_own_pools() {
+    let limit = |budget: Option<u64>| {
+        let group = threads::Group::new(tracing::Span::none(), drop);
+        let _entered = group.enter();
+        if let Some(bytes) = budget {
+            set_budget(bytes);
+        }
+        InFlight::responses().usage().limit
+    };
+    assert_eq!((limit(Some(64 << 20)), limit(None)), (16 * MIB, 256 * MIB));
+}
