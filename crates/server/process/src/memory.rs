@@ -8,6 +8,9 @@ const DEFAULT_DIVISOR: u64 = 4;
 const MAX_DEFAULT_BYTES: u64 = 1 << 30;
 /// Minimum budget. Every share of it holds at least one request of the default maximum size.
 const MIN_BYTES: u64 = 64 << 20;
+/// Maximum size of the watch event log under the default budget. Unlike the caches, the log is
+/// always full, and only a watcher that lags reads more than its end.
+const MAX_DEFAULT_EVENT_LOG_BYTES: usize = 16 << 20;
 
 /// The memory for a member's caches and buffers, and its shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +18,7 @@ pub struct MemoryBudget {
     bytes: u64,
     /// The smaller of the machine's memory and the limits of the process's cgroups, if known.
     limit: Option<u64>,
+    is_default: bool,
 }
 
 impl MemoryBudget {
@@ -31,7 +35,11 @@ impl MemoryBudget {
             bytes => bytes,
         };
         let bytes = bytes.max(MIN_BYTES);
-        Self { bytes, limit }
+        Self {
+            bytes,
+            limit,
+            is_default: configured == 0,
+        }
     }
 
     /// Returns the whole budget in bytes.
@@ -44,12 +52,12 @@ impl MemoryBudget {
         self.limit
     }
 
-    /// Returns the size of the value cache.
+    /// Returns the maximum size of the value cache.
     pub fn value_cache(self) -> usize {
         self.share(12)
     }
 
-    /// Returns the size of the committed Raft entries that stay in memory, also at a restart.
+    /// Returns the maximum size of the committed Raft entries in memory, also at a restart.
     pub fn raft_log(self) -> usize {
         self.share(8)
     }
@@ -61,7 +69,11 @@ impl MemoryBudget {
 
     /// Returns the size of the watch event log.
     pub fn event_log(self) -> usize {
-        self.share(1)
+        if self.is_default {
+            self.share(1).min(MAX_DEFAULT_EVENT_LOG_BYTES)
+        } else {
+            self.share(1)
+        }
     }
 
     /// Returns the size of the largest file that is likely to fit into the page cache.

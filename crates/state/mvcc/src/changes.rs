@@ -202,6 +202,7 @@ impl Changes {
             create: detail.create,
             version: detail.version,
             checksum: detail.checksum,
+            size: self.event(latest).kv.encoded().len() as u32,
         })
     }
 }

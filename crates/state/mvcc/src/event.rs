@@ -40,6 +40,10 @@ pub trait EventSink: Send + Sync {
     fn publish(&self, revision: i64, events: Arc<[Event]>);
     /// Reports that revisions below `revision` can no longer be read.
     fn compacted(&self, revision: i64);
+    /// Returns whether [`Event::prev`] is worth a read of the database.
+    fn wants_previous(&self) -> bool {
+        false
+    }
 }
 
 /// A chunk of the event history.

@@ -218,7 +218,8 @@ impl Store {
         !values.is_frozen() && (state.epoch != epoch || state.frozen.is_some())
     }
 
-    /// Loads the uncached values from the backend and offers them to the cache.
+    /// Loads the uncached values from the backend and offers them to the cache. A scan that reads
+    /// each value once therefore leaves the cache as it is, unless that is nearly empty.
     fn load(
         &self,
         epoch: u64,
@@ -228,19 +229,22 @@ impl Store {
         let Some(values) = values else {
             return Ok(());
         };
-        let loaded = rows::load(self, epoch, values, rows)?;
+        let mut loaded = rows::load(self, epoch, values, rows)?;
         // Take the write lock only if there is something to cache. Large ranges run on low-priority
         // threads, and one that is preempted while holding it would block every write.
-        if loaded.is_empty() || !self.read().cache.has_room_for_read() {
+        if loaded.is_empty() {
             return Ok(());
         }
+        let state = self.read();
+        loaded.retain(|i| state.cache.wants(rows[*i].is_hot));
+        drop(state);
         for chunk in loaded.chunks(CACHE_FILLS_PER_LOCK) {
             // Caching is optional, so never wait for the lock.
             let Some(mut state) = self.try_write() else {
                 continue;
             };
             for row in chunk.iter().map(|i| &rows[*i]) {
-                if let Some(kv) = row.kv.as_ref().filter(|_| state.cache.has_room_for_read()) {
+                if let Some(kv) = row.kv.as_ref().filter(|_| state.cache.wants(row.is_hot)) {
                     state.admit(kv.key_slice(), row.meta.modified, kv);
                 }
             }

@@ -19,6 +19,8 @@ pub(crate) struct Row {
     pub meta: KeyMeta,
     /// `None` until the record is loaded from the backend.
     pub kv: Option<RawKv>,
+    /// Whether the value was used recently, and is therefore worth caching.
+    pub is_hot: bool,
 }
 
 impl Row {
@@ -26,14 +28,16 @@ impl Row {
     /// then. With `from_index`, the pair is built from the index, without value or lease.
     pub fn of(entry: &Entry, at: i64, from_index: bool) -> Option<Self> {
         let meta = entry.at(at)?;
+        let mut is_hot = false;
         let kv = if from_index {
             Some(without_value(entry.key(), meta))
         } else if meta.modified == entry.head() {
+            is_hot = entry.mark_used();
             entry.cached().cloned()
         } else {
             None
         };
-        Some(Self { meta, kv })
+        Some(Self { meta, kv, is_hot })
     }
 }
 
@@ -144,7 +148,7 @@ pub(crate) fn truncate(rows: &mut Vec<Row>, options: &RangeOptions) -> bool {
 pub(crate) fn finish(rows: Vec<Row>, options: &RangeOptions) -> Result<Vec<RawKv>, Error> {
     let strip = options.keys_only && !options.needs_no_records();
     rows.into_iter()
-        .map(|Row { meta, kv }| {
+        .map(|Row { meta, kv, .. }| {
             let kv = kv.ok_or(Error::Missing(meta.modified))?;
             Ok(if strip { record::strip_value(&kv) } else { kv })
         })

@@ -13,6 +13,8 @@ use crate::{Error, Revision};
 const VALUE_OVERHEAD_BYTES: usize = 80;
 /// Maximum number of leaves that one eviction call sweeps, which bounds how long the lock is held.
 const MAX_EVICTION_LEAVES: usize = 8;
+/// Up to this size, or an eighth of its budget if that is less, the cache accepts every value.
+const MAX_SMALL_CACHE_BYTES: usize = 8 << 20;
 
 /// The index and the state that must be read atomically with it.
 #[derive(Debug)]
@@ -69,16 +71,26 @@ impl Cache {
         self.bytes -= value.map_or(0, cost);
     }
 
-    /// Returns whether a read may add values to the cache. The last sixteenth is reserved for
+    /// Returns whether a read should add a value to the cache. The last sixteenth is reserved for
     /// writes: a full cache evicts on every write, and readers would take the lock to add one value
     /// each.
-    pub fn has_room_for_read(&self) -> bool {
-        self.bytes < self.budget - self.budget / 16
+    pub fn wants(&self, is_hot: bool) -> bool {
+        self.is_small() || (is_hot && self.bytes < self.budget - self.budget / 16)
     }
 
-    /// Returns whether the cache is so small that evicting unused values is not worthwhile.
+    fn small_bytes(&self) -> usize {
+        (self.budget / 8).min(MAX_SMALL_CACHE_BYTES)
+    }
+
+    /// Returns whether the cache accepts values that may never be used again.
     pub fn is_small(&self) -> bool {
-        self.bytes <= self.budget / 32
+        self.bytes < self.small_bytes()
+    }
+
+    /// Returns whether unused values should be evicted. That begins while the cache is small, so
+    /// that the values of frequently written keys replace those that were written once.
+    pub fn is_worth_sweeping(&self) -> bool {
+        self.bytes > self.small_bytes() / 2
     }
 
     /// Returns whether a value may be cached. Eviction is done in small steps and can lag, so

@@ -169,7 +169,7 @@ impl Store {
         let mut evicted = Vec::new();
         let mut state = self.write();
         state.cache.due = state.cache.due.min(0.0) + fraction * state.tree.live() as f64;
-        while state.cache.due > 0.0 && !state.cache.is_small() {
+        while state.cache.due > 0.0 && state.cache.is_worth_sweeping() {
             let passed = state.move_hand(&mut |value| evicted.push(value));
             state.cache.due -= passed.max(1) as f64;
             let old = evicted

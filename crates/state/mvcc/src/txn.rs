@@ -1,5 +1,6 @@
 //! Write transactions.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -16,6 +17,8 @@ use crate::{Error, Event, EventKind, RangeOptions, RangeResult, Revision, Store,
 
 /// Number of changes inserted into the index per lock acquisition.
 const CHANGES_PER_LOCK: usize = 512;
+/// Maximum size of the previous pairs that one transaction loads for its events.
+const MAX_LOADED_PREVIOUS_BYTES: usize = 4 << 20;
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug)]
@@ -33,6 +36,8 @@ pub struct WriteTxn<'a> {
     backend: &'a mut backend::Writer,
     base: i64,
     changes: Changes,
+    /// What is left of [`MAX_LOADED_PREVIOUS_BYTES`].
+    room_for_previous: Cell<usize>,
 }
 
 impl<'a> WriteTxn<'a> {
@@ -43,6 +48,7 @@ impl<'a> WriteTxn<'a> {
             backend,
             base,
             changes: Changes::new(base + 1),
+            room_for_previous: Cell::new(MAX_LOADED_PREVIOUS_BYTES),
         }
     }
 
@@ -110,7 +116,11 @@ impl<'a> WriteTxn<'a> {
         } else {
             event.kv.clone()
         };
-        Some(Row { meta, kv: Some(kv) })
+        Some(Row {
+            meta,
+            kv: Some(kv),
+            is_hot: false,
+        })
     }
 
     /// Loads uncached values. The writer always reads the live database.
@@ -121,6 +131,24 @@ impl<'a> WriteTxn<'a> {
         let values = ValueSource::Live(Arc::clone(self.backend.backend()));
         let epoch = self.store().read().epoch;
         rows::load(self.store(), epoch, &values, rows).map(drop)
+    }
+
+    /// Returns the pair that a change replaces, for its event. Loading it here saves each watcher a
+    /// read, which a compaction could also overtake. It is optional, so it neither waits for the
+    /// disk nor fails.
+    fn previous(&self, row: Row) -> Option<RawKv> {
+        if row.kv.is_some() {
+            return row.kv;
+        }
+        let room = (self.room_for_previous.get()).checked_sub(row.meta.size as usize)?;
+        if !self.store().sink()?.wants_previous() || !self.backend.backend().fits_in_page_cache() {
+            return None;
+        }
+        self.room_for_previous.set(room);
+        let mut rows = [row];
+        self.load(&mut rows).ok()?;
+        let [row] = rows;
+        row.kv
     }
 
     /// Returns a key's current pair.
@@ -271,13 +299,15 @@ impl<'a> WriteTxn<'a> {
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: i64) -> i64 {
         let (key, value) = (key.as_ref(), value.as_ref());
         self.writer.counts.put(key.len() + value.len());
-        let (old, prev) = self.row(key).map(|row| (row.meta, row.kv)).unzip();
-        self.changes.put((key, value, lease), old, prev.flatten());
+        let row = self.row(key);
+        let old = row.as_ref().map(|row| row.meta);
+        let prev = row.and_then(|row| self.previous(row));
+        self.changes.put((key, value, lease), old, prev);
         self.revision()
     }
 
-    /// Deletes the keys of a range in ascending order, and returns their events. Uncached previous
-    /// values are not loaded.
+    /// Deletes the keys of a range in ascending order, and returns their events, which may lack
+    /// their previous pairs.
     pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> &[Event] {
         self.writer.counts.delete();
         let deletions = self.deletions(Keys::new(key, end), &mut |_| ());
@@ -311,7 +341,7 @@ impl<'a> WriteTxn<'a> {
                     .and_then(|entry| Row::of(entry, self.base, false)),
             };
             if let Some(row) = row {
-                deletions.delete(key, row.kv);
+                deletions.delete(key, self.previous(row));
             }
         }
         self.changes.append(deletions);
@@ -326,7 +356,7 @@ impl<'a> WriteTxn<'a> {
         let mut deletions = self.changes.continuation(count);
         let mut delete = |key: &[u8], row: Row| {
             on_row(&row);
-            deletions.delete(key, row.kv);
+            deletions.delete(key, self.previous(row));
             ControlFlow::Continue(())
         };
         match keys {
@@ -391,25 +421,28 @@ fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
 }
 
 impl State {
+    /// Applies a put. Its value is cached if the previous one was, or if the cache is small.
     fn put(&mut self, event: &Event, stamp: Stamp) {
-        let mut cached = self.cache.admits(&event.kv).then(|| event.kv.clone());
-        if let Some(kv) = &cached {
-            self.cache.added(kv);
-        }
-        let mut old = None;
-        self.tree.upsert(&event.key, &mut |entry| match entry {
-            Some(entry) => {
-                old = entry.set_cached(cached.take());
-                entry.put(stamp);
-                None
+        let cache = &mut self.cache;
+        self.tree.upsert(&event.key, &mut |entry| {
+            let was_cached = entry.as_ref().is_some_and(|entry| entry.cached().is_some());
+            let is_cached = (was_cached || cache.is_small()) && cache.admits(&event.kv);
+            let cached = is_cached.then(|| event.kv.clone());
+            if is_cached {
+                cache.added(&event.kv);
             }
-            None => {
+            let Some(entry) = entry else {
                 let mut entry = Entry::new(&event.key, stamp);
-                entry.set_cached(cached.take());
-                Some(entry)
+                entry.set_cached(cached);
+                return Some(entry);
+            };
+            cache.removed(entry.set_cached(cached).as_ref());
+            if !is_cached {
+                entry.mark_unused();
             }
+            entry.put(stamp);
+            None
         });
-        self.cache.removed(old.as_ref());
     }
 
     /// Applies the leading deletions of `events` whose keys share a leaf. Returns their number.

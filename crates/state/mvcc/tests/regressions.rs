@@ -858,7 +858,7 @@ fn cache_stays_near_its_budget_while_eviction_passes_uncached_keys() {
 }
 
 #[test]
-fn unused_values_are_evicted_and_reloaded() {
+fn cache_keeps_only_values_that_are_read_again() {
     let dir = tempfile::tempdir().unwrap();
     let roomy = Config {
         value_cache_bytes: 4 << 20,
@@ -869,9 +869,13 @@ fn unused_values_are_evicted_and_reloaded() {
         member.put(&format!("{i:04}"), &format!("{i:01000}"));
     }
     let plain = RangeOptions::default();
-    let (before, store) = (all(&member, &plain), &member.store);
-    let full = store.stats().cached_bytes;
-    let percent = || store.stats().cached_bytes * 100 / full;
+    let store = &member.store;
+    let percent = || store.stats().cached_bytes / 1100 * 100 / 2000;
+    assert!(percent() < 25, "written values fill only a small cache");
+    let before = all(&member, &plain);
+    assert!(percent() < 25, "values that are read once are not cached");
+    assert_eq!(all(&member, &plain), before);
+    assert!(percent() >= 99, "values that are read again are cached");
     for _ in 0..6 {
         store.range(b"0000", b"0500", &plain).unwrap();
         (0..500).for_each(|_| store.age_values(0.001));
@@ -881,9 +885,48 @@ fn unused_values_are_evicted_and_reloaded() {
         "recently used values stay cached"
     );
     (0..2).for_each(|_| store.age_values(1.0));
-    assert!((1..=6).contains(&percent()), "a small cache is not evicted");
+    assert!(
+        (6..=12).contains(&percent()),
+        "a small cache is not evicted"
+    );
     assert_eq!(all(&member, &plain), before);
-    assert_eq!(percent(), 100);
+    assert!(percent() < 25, "an earlier read is forgotten after a sweep");
+}
+
+struct PreviousWanted(AtomicBool);
+
+impl mvcc::EventSink for PreviousWanted {
+    fn publish(&self, _: i64, _: Arc<[mvcc::Event]>) {}
+
+    fn compacted(&self, _: i64) {}
+
+    fn wants_previous(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+#[test]
+fn events_carry_a_bounded_amount_of_uncached_previous_pairs_if_wanted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut file = backend::Config::new(dir.path().join("db"));
+    file.bbolt.max_prefetch_bytes = 1 << 30;
+    let (backend, mut log) = backend::open(real(), file).unwrap();
+    let mut restored = mvcc::open(backend, config()).unwrap();
+    let sink = Arc::new(PreviousWanted(AtomicBool::new(false)));
+    restored.store.set_sink(sink.clone());
+    let mut overwrite = |byte: u8| {
+        let mut txn = restored.writer.begin(&mut log);
+        for key in 1..=10 {
+            txn.put([key], vec![byte; 1_000_000], 0);
+        }
+        let events = txn.finish().events;
+        let previous = events.iter().filter_map(|event| event.prev.as_ref());
+        previous.map(|kv| kv.value_slice()[0]).collect::<Vec<_>>()
+    };
+    overwrite(1);
+    assert_eq!(overwrite(2), []);
+    sink.0.store(true, Ordering::Relaxed);
+    assert_eq!(overwrite(3), [2; 4]);
 }
 
 /// A large range loads its values from one view, which must include uncommitted records.

@@ -219,6 +219,11 @@ impl mvcc::EventSink for Sink {
             shared.set_compacted(revision);
         }
     }
+
+    fn wants_previous(&self) -> bool {
+        let shared = self.0.upgrade();
+        shared.is_some_and(|shared| shared.stats.snapshot().with_prev_kv > 0)
+    }
 }
 
 /// Creates both halves of a stream and registers it with the dispatcher.

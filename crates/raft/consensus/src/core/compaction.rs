@@ -9,6 +9,9 @@ use super::Core;
 
 /// How long the entries after a snapshot are kept for a follower that acknowledges none of them.
 const RETENTION_TIMEOUT: Duration = Duration::from_mins(1);
+/// Size of the entries that stay in memory although no member is known to need them. A follower
+/// that becomes the leader sends them to the followers that are slightly behind it.
+const RECENT_ENTRY_BYTES: usize = 4 << 20;
 
 /// The entries that are kept for a follower until it has caught up after a snapshot. Without them,
 /// each snapshot over a thin link would be out of date on arrival.
@@ -28,6 +31,25 @@ impl Core {
         // A follower that needs compacted entries must be offered a snapshot that covers them.
         self.offer_snapshot(index);
         self.node.mut_store().compact(index);
+    }
+
+    /// Evicts the entries that exceed the memory limit, and those that neither the apply thread nor
+    /// a follower needs any more.
+    pub(super) fn evict(&mut self) {
+        let (committable, max_bytes) = (self.committable(), self.config.catchup_bytes);
+        self.node.mut_store().evict(committable, max_bytes);
+        if self.node.store().bytes() > RECENT_ENTRY_BYTES {
+            let applied = self.window.applied().min(committable);
+            let unneeded = self.matched_in_log().fold(applied, u64::min);
+            self.node.mut_store().evict(unneeded, RECENT_ENTRY_BYTES);
+        }
+    }
+
+    /// Returns the match index of each voter and learner that can catch up from this leader's log.
+    fn matched_in_log(&self) -> impl Iterator<Item = u64> {
+        let (raft, first) = (&self.node.raft, self.node.store().first());
+        let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
+        matched.filter(move |index| raft.state == StateRole::Leader && index + 1 >= first)
     }
 
     /// Raises the index of the snapshot that lagging followers are offered.
@@ -60,12 +82,11 @@ impl Core {
     /// Returns the index after which a follower needs entries, or would need them after a snapshot.
     /// The WAL should keep them, because they may be evicted from memory.
     pub fn needed_after(&self) -> u64 {
-        let (raft, log) = (&self.node.raft, self.node.store());
-        let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
-        matched
-            .filter(|_| raft.state == StateRole::Leader)
-            .chain(self.retained.values().map(|it| it.after))
+        let log = self.node.store();
+        let retained = self.retained.values().map(|it| it.after);
+        retained
             .filter(|index| index + 1 >= log.first())
+            .chain(self.matched_in_log())
             .fold(log.snapshot_index(), u64::min)
     }
 

@@ -41,8 +41,7 @@ impl Core {
         self.acknowledge();
         self.deliver_committed();
         self.read_for_followers();
-        let (committable, max_bytes) = (self.committable(), self.config.catchup_bytes);
-        self.node.mut_store().evict(committable, max_bytes);
+        self.evict();
         self.flush_commit_index();
         std::mem::take(&mut self.out)
     }

@@ -1,7 +1,7 @@
 //! Followers and state machines that lag further than the entries in memory reach.
 
 use api::raftpb::{Entry, Message, MessageType};
-use consensus::{Config, Core, LogRead, Output, Start};
+use consensus::{Config, Core, LogRead, Output, Proposal, Start};
 
 use crate::{
     acknowledge, append, entries, leader_with, members, message, of_kind, persist, proposals,
@@ -92,6 +92,26 @@ fn follower_whose_apply_is_paused_keeps_appending_in_bounded_memory() {
         delivered.extend(out.apply.into_iter().flat_map(|batch| batch.entries));
     }
     assert_eq!(delivered, entries(11..=500, 2));
+}
+
+#[test]
+fn entries_leave_memory_once_every_follower_has_them() {
+    const MIB: usize = 1 << 20;
+    let mut core = leader(Config::new(1));
+    let data = bytes::Bytes::from(vec![0; MIB]);
+    for id in 0..20 {
+        let data = data.clone();
+        core.propose(vec![Proposal { id, data }]);
+        settle(&mut core);
+        let last = core.last_position().index;
+        acknowledge(&mut core, 2, last);
+        settle(&mut core);
+    }
+    assert!(core.log_bytes() > 20 * MIB);
+    let last = core.last_position().index;
+    acknowledge(&mut core, 3, last);
+    settle(&mut core);
+    assert!(core.log_bytes() <= 4 * MIB);
 }
 
 #[test]

@@ -115,13 +115,8 @@ async fn sweep_tokens(member: Arc<Member>) {
 async fn evict_cold_values(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(CACHE_SWEEP_STEP_INTERVAL).await;
-        // A `prev_kv` watcher needs the old value of any key that changes. Once that value is only
-        // in the file, a compaction could delete it before the event is sent.
-        if member.hub.stats().with_prev_kv == 0 {
-            member
-                .store
-                .age_values(CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD));
-        }
+        let fraction = CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD);
+        member.store.age_values(fraction);
     }
 }
 

@@ -51,6 +51,8 @@ pub struct KeyMeta {
     pub version: i64,
     /// Checksum of the stored record.
     pub(crate) checksum: u32,
+    /// Length of the stored record; 0 if it was corrupt when the index was built.
+    pub(crate) size: u32,
 }
 
 /// One key with its history. In the common case, a live key with one version, only the key is
@@ -70,7 +72,8 @@ pub(crate) struct Entry {
     /// The latest pair, if it is cached. Boxed, because most keys of a large store have none.
     value: Option<Box<RawKv>>,
     deleted: bool,
-    /// The CLOCK reference bit: set if the value was used since the hand last passed.
+    /// The CLOCK reference bit: set if the value, cached or not, was used since the hand last
+    /// passed.
     used: AtomicBool,
 }
 
@@ -241,6 +244,7 @@ impl Entry {
             create,
             version,
             checksum: change.checksum,
+            size: change.size() as u32,
         };
         if self.head().main <= at {
             let newest = || meta(self.head, self.create, self.version);
@@ -388,14 +392,20 @@ impl Entry {
         (kept, oldest != Oldest::None)
     }
 
-    /// Returns the cached latest pair, if any, and sets the reference bit.
+    /// Returns the cached latest pair, if any.
     pub fn cached(&self) -> Option<&RawKv> {
+        self.value.as_deref()
+    }
+
+    /// Sets the reference bit. Returns whether it was set already.
+    pub fn mark_used(&self) -> bool {
         // The bit is usually set already. Unlike a store, a load does not invalidate the cache line
         // for other readers.
-        if !self.used.load(Ordering::Relaxed) {
+        let was_used = self.used.load(Ordering::Relaxed);
+        if !was_used {
             self.used.store(true, Ordering::Relaxed);
         }
-        self.value.as_deref()
+        was_used
     }
 
     /// Sets or clears the cached pair. Returns the previous one.
@@ -409,11 +419,16 @@ impl Entry {
     /// Performs a CLOCK step: clears the reference bit, and evicts and returns the cached pair if
     /// the bit was not set.
     pub fn age(&mut self) -> Option<RawKv> {
-        if self.value.is_some() && !self.used.swap(false, Ordering::Relaxed) {
-            self.set_cached(None)
-        } else {
+        if std::mem::take(self.used.get_mut()) {
             None
+        } else {
+            self.set_cached(None)
         }
+    }
+
+    /// Clears the reference bit.
+    pub fn mark_unused(&mut self) {
+        *self.used.get_mut() = false;
     }
 
     /// Returns the number of indexed changes of the key.
