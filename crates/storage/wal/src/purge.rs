@@ -14,35 +14,49 @@ use crate::error::WithPath;
 /// Deletes the oldest segments until `keep` remain (`--max-wals`); 0 keeps all. Locked segments are
 /// kept. Returns the deleted paths.
 pub fn segments(fs: &dyn Fs, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, Error> {
-    purge_by_suffix(fs, dir, ".wal", keep, true)
+    remove(fs, &surplus(fs, dir, ".wal", keep)?, true)
 }
 
 /// Deletes the oldest `.snap` and `.snap.db` files until `keep` of each kind remain
-/// (`--max-snapshots`); 0 keeps all. Returns the deleted paths.
-pub fn snapshots(fs: &dyn Fs, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, Error> {
-    let mut removed = purge_by_suffix(fs, dir, ".snap.db", keep, false)?;
-    removed.extend(purge_by_suffix(fs, dir, ".snap", keep, false)?);
+/// (`--max-snapshots`); 0 keeps all. A received database beyond the `applied` index is kept, because
+/// it may wait for its installation. Returns the deleted paths.
+pub fn snapshots(
+    fs: &dyn Fs,
+    dir: &Path,
+    keep: usize,
+    applied: u64,
+) -> Result<Vec<PathBuf>, Error> {
+    let is_pending = |path: &Path| {
+        let name = path.file_name().and_then(|name| name.to_str());
+        let index = name.and_then(|name| name.strip_suffix(".snap.db"));
+        index.is_some_and(|index| u64::from_str_radix(index, 16).is_ok_and(|at| at > applied))
+    };
+    let mut databases = surplus(fs, dir, ".snap.db", keep)?;
+    databases.retain(|path| !is_pending(path));
+    let mut removed = remove(fs, &databases, false)?;
+    removed.extend(remove(fs, &surplus(fs, dir, ".snap", keep)?, false)?);
     Ok(removed)
 }
 
-fn purge_by_suffix(
-    fs: &dyn Fs,
-    dir: &Path,
-    suffix: &str,
-    keep: usize,
-    lock: bool,
-) -> Result<Vec<PathBuf>, Error> {
-    let mut removed = Vec::new();
+/// Returns the files with `suffix` except for the last `keep`.
+fn surplus(fs: &dyn Fs, dir: &Path, suffix: &str, keep: usize) -> Result<Vec<PathBuf>, Error> {
     if keep == 0 {
-        return Ok(removed);
+        return Ok(Vec::new());
     }
     let entries = fs.read_dir(dir).at(dir)?;
-    let paths: Vec<PathBuf> = entries
+    let mut paths: Vec<PathBuf> = entries
         .iter()
         .filter(|e| e.name.ends_with(suffix))
         .map(|e| dir.join(&e.name))
         .collect();
-    for path in paths.iter().take(paths.len().saturating_sub(keep)) {
+    paths.truncate(paths.len().saturating_sub(keep));
+    Ok(paths)
+}
+
+/// Deletes files in order. With `lock`, stops at the first one that is locked.
+fn remove(fs: &dyn Fs, paths: &[PathBuf], lock: bool) -> Result<Vec<PathBuf>, Error> {
+    let mut removed = Vec::new();
+    for path in paths {
         // Hold the lock until the file is deleted, so that no member can start using it meanwhile.
         let _lock_guard = if lock {
             let file = fs.open(path, OpenOptions::write()).at(path)?;

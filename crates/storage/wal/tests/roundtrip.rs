@@ -295,12 +295,24 @@ fn snapshots_are_purged_by_kind() {
             RealFs.open(&path, OpenOptions::create()).unwrap();
         }
     }
-    let removed = wal::purge::snapshots(&RealFs, root.path(), 3).unwrap();
+    let removed = wal::purge::snapshots(&RealFs, root.path(), 3, 9).unwrap();
     let names: Vec<_> = removed
         .iter()
         .map(|p| p.file_name().unwrap().to_str().unwrap())
         .collect();
     assert_eq!(names, ["0000000000000000.snap.db", "0000000000000000.snap"]);
+}
+
+#[test]
+fn purge_keeps_received_databases_that_wait_for_apply() {
+    let root = tempfile::tempdir().unwrap();
+    let path = |index: u64| root.path().join(format!("{index:016x}.snap.db"));
+    for index in [10, 20, 30, 40] {
+        RealFs.open(&path(index), OpenOptions::create()).unwrap();
+    }
+    let purge = |applied| wal::purge::snapshots(&RealFs, root.path(), 1, applied).unwrap();
+    assert_eq!(purge(19), [path(10)]);
+    assert_eq!(purge(40), [path(20), path(30)]);
 }
 
 #[derive(Debug, Default)]

@@ -289,8 +289,9 @@ async fn purge(member: Arc<Member>, keep: Retention) {
     }
     while !member.is_stopping() {
         let (fs, dirs) = (Arc::clone(&member.fs), dirs.clone());
+        let applied = member.applied();
         let purge = move || {
-            wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots)?;
+            wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots, applied)?;
             wal::purge::segments(fs.as_ref(), &dirs.wal, keep.segments).map(drop)
         };
         match member.runtime.blocking("purge", purge).await {
