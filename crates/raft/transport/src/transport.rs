@@ -192,13 +192,6 @@ impl Transport {
         }
     }
 
-    /// Removes all peers, before those of a received snapshot are added.
-    pub fn remove_all_peers(&self) {
-        for id in self.peers() {
-            self.remove_peer(id);
-        }
-    }
-
     /// Replaces a peer's URLs.
     pub fn update_peer(&self, id: u64, urls: &[String]) {
         let Some(peer) = self.members.peer(id) else {

@@ -28,8 +28,8 @@ pub trait Network: Send + Sync + 'static {
     fn update_peer(&self, id: u64, urls: &[String]);
     /// Stops exchanging messages with a member.
     fn remove_peer(&self, id: u64);
-    /// Stops exchanging messages with all members.
-    fn remove_all_peers(&self);
+    /// Stops exchanging messages with all members for which `keep` returns false.
+    fn retain_peers(&self, keep: &dyn Fn(u64) -> bool);
     /// Returns the time since which a member has been continuously reachable.
     fn active_since(&self, id: u64) -> Option<Instant>;
     /// Returns the number of reachable members.

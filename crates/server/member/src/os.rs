@@ -81,8 +81,10 @@ impl Network for SocketNetwork {
         self.transport.remove_peer(id);
     }
 
-    fn remove_all_peers(&self) {
-        self.transport.remove_all_peers();
+    fn retain_peers(&self, keep: &dyn Fn(u64) -> bool) {
+        for id in self.transport.peers().into_iter().filter(|id| !keep(*id)) {
+            self.transport.remove_peer(id);
+        }
     }
 
     fn active_since(&self, id: u64) -> Option<Instant> {

@@ -124,7 +124,7 @@ impl Network for Peers {
     fn add_peer(&self, _: u64, _: &[String]) {}
     fn update_peer(&self, _: u64, _: &[String]) {}
     fn remove_peer(&self, _: u64) {}
-    fn remove_all_peers(&self) {}
+    fn retain_peers(&self, _: &dyn Fn(u64) -> bool) {}
 
     fn active_since(&self, id: u64) -> Option<Instant> {
         lock(&self.active).get(&id).copied()

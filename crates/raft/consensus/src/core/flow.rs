@@ -8,6 +8,9 @@ use raft::{ProgressState, StateRole, eraftpb};
 use super::Core;
 use crate::LogRead;
 
+/// Number of full appends in flight to a follower whose probe has just been acknowledged.
+const INITIAL_FULL_APPENDS: usize = 2;
+
 /// The leader's flow control state for one follower.
 #[derive(Debug, Default)]
 pub(super) struct Flow {
@@ -15,6 +18,8 @@ pub(super) struct Flow {
     is_reading: bool,
     /// The tick from which a heartbeat response may trigger another append.
     resend_at: u64,
+    /// Number of appends that the follower has acknowledged since it was last probed.
+    acknowledged: usize,
 }
 
 impl Core {
@@ -30,22 +35,61 @@ impl Core {
         (count as usize).clamp(1, self.config.max_inflight_messages)
     }
 
-    /// Allows fewer appends in flight to a follower that lags so far that all of them are full.
+    /// Returns the number of full appends that may be in flight to a follower now. It starts small,
+    /// because a probe can be acknowledged while an earlier window is still in transit. Each such
+    /// response sends the window again, and a large one would occupy a thin link for seconds.
+    fn full_appends(&self, follower: u64) -> usize {
+        let acknowledged = self.flows.get(&follower).map_or(0, |it| it.acknowledged);
+        (INITIAL_FULL_APPENDS + acknowledged).min(self.max_full_appends())
+    }
+
+    /// Allows fewer appends in flight to the followers that lag so far that all of them are full.
     pub(super) fn limit_inflight_bytes(&mut self) {
-        if self.node.raft.state != StateRole::Leader {
+        if self.node.raft.state == StateRole::Leader {
+            let followers = self
+                .node
+                .raft
+                .prs()
+                .iter()
+                .map(|(id, it)| (*id, it.matched));
+            for (id, matched) in followers.collect::<Vec<_>>() {
+                self.limit_inflight_bytes_to(id, matched);
+            }
+        }
+    }
+
+    fn limit_inflight_bytes_to(&mut self, follower: u64, matched: u64) {
+        let count = self.full_appends(follower);
+        let max_bytes = if count == self.max_full_appends() {
+            self.max_inflight_bytes()
+        } else {
+            count.saturating_mul(self.config.max_size_per_message as usize)
+        };
+        let limit = if self.node.store().fits_after(matched, max_bytes) {
+            self.config.max_inflight_messages
+        } else {
+            count
+        };
+        self.node.raft.adjust_max_inflight_msgs(follower, limit);
+    }
+
+    /// Updates a follower's window for its acknowledgement of `index`, before `raft` sees that.
+    pub(super) fn on_acknowledged(&mut self, follower: u64, index: u64) {
+        let max_appends = self.max_full_appends();
+        let Some(progress) = self.node.raft.prs().get(follower) else {
+            return;
+        };
+        let flow = self.flows.entry(follower).or_default();
+        // The follower has responded to a probe, so the next one need not be delayed.
+        flow.resend_at = flow.resend_at.min(self.ticks + 1);
+        if progress.state != ProgressState::Replicate {
+            flow.acknowledged = 0;
+        } else if index > progress.matched && flow.acknowledged < max_appends {
+            flow.acknowledged += 1;
+        } else {
             return;
         }
-        let (log, max_bytes) = (self.node.store(), self.max_inflight_bytes());
-        let limits = self.node.raft.prs().iter().map(|(id, progress)| {
-            if log.fits_after(progress.matched, max_bytes) {
-                (*id, self.config.max_inflight_messages)
-            } else {
-                (*id, self.max_full_appends())
-            }
-        });
-        for (id, limit) in limits.collect::<Vec<_>>() {
-            self.node.raft.adjust_max_inflight_msgs(id, limit);
-        }
+        self.limit_inflight_bytes_to(follower, index.max(progress.matched));
     }
 
     /// Steps a heartbeat response. It triggers an append, in case one was lost, at most once per
@@ -82,13 +126,6 @@ impl Core {
         }
     }
 
-    /// Ends the delay between probes, because the follower has responded to one.
-    pub(super) fn end_probe_delay(&mut self, follower: u64) {
-        if let Some(flow) = self.flows.get_mut(&follower) {
-            flow.resend_at = flow.resend_at.min(self.ticks + 1);
-        }
-    }
-
     /// Sends an append without entries after a full window. The follower rejects it if part of the
     /// window was lost.
     fn send_empty_append(&mut self, to: u64) {
@@ -118,11 +155,12 @@ impl Core {
         if raft.state != StateRole::Leader || !log.is_evicted(log.first()) {
             return;
         }
-        let max_appends = self.max_full_appends();
         for (id, progress) in raft.prs().iter() {
             let room = match progress.state {
                 _ if progress.is_paused() => 0,
-                ProgressState::Replicate => max_appends.saturating_sub(progress.ins.count()),
+                ProgressState::Replicate => {
+                    self.full_appends(*id).saturating_sub(progress.ins.count())
+                }
                 ProgressState::Probe | ProgressState::Snapshot => 1,
             };
             if room == 0 || *id == self.config.id || !log.is_evicted(progress.next_idx) {

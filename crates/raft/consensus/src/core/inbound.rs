@@ -252,7 +252,7 @@ impl Core {
             return Ok(());
         }
         if !message.reject {
-            self.end_probe_delay(from);
+            self.on_acknowledged(from, message.index);
         }
         self.step_raft(message);
         self.clamp_next_above_match(from);

@@ -222,20 +222,46 @@ fn bytes_in_flight_to_a_lagging_follower_are_bounded() {
     });
     write_without_follower(&mut core, 200);
     assert_eq!(sent_entries(&heartbeat_response(&mut core)), [12, 13]);
-    acknowledge(&mut core, 3, 13);
-    assert_eq!(sent_entries(&core.poll()), (14..=33).collect::<Vec<_>>());
+    // The window grows with each acknowledgement, up to its limit.
+    for index in (13..50).step_by(2) {
+        acknowledge(&mut core, 3, index);
+        core.poll();
+    }
+    acknowledge(&mut core, 3, 69);
+    assert_eq!(sent_entries(&core.poll()), (70..=89).collect::<Vec<_>>());
 
     // All of them are lost. An empty append finds that out.
     write(&mut core, 5);
     let out = heartbeat_response(&mut core);
     let appends = of_kind(&out, MessageType::MsgApp);
-    assert_eq!((appends[0].index, appends[0].entries.len()), (33, 0));
+    assert_eq!((appends[0].index, appends[0].entries.len()), (89, 0));
     let rejection = Message {
-        index: 33,
+        index: 89,
         reject: true,
-        reject_hint: 13,
+        reject_hint: 69,
         ..message(MessageType::MsgAppResp, 3, 3)
     };
     core.step(rejection).unwrap();
-    assert_eq!(sent_entries(&core.poll()), [14, 15]);
+    assert_eq!(sent_entries(&core.poll()), [70, 71]);
+}
+
+#[test]
+fn window_starts_small_after_every_probe() {
+    let mut core = leader(Config {
+        max_size_per_message: 1,
+        ..Config::new(1)
+    });
+    write_without_follower(&mut core, 100);
+    let mut acknowledge_up_to = |index, is_lost| {
+        if is_lost {
+            core.report_unreachable(3);
+        }
+        acknowledge(&mut core, 3, index);
+        sent_entries(&core.poll())
+    };
+    assert_eq!(acknowledge_up_to(12, false), [13, 14]);
+    assert_eq!(acknowledge_up_to(13, false), [15, 16]);
+    assert_eq!(acknowledge_up_to(16, false), [17, 18, 19, 20]);
+    // The stream breaks, and a response that was in transit then counts as that to a probe.
+    assert_eq!(acknowledge_up_to(17, true), [18, 19]);
 }

@@ -247,8 +247,12 @@ impl Applier {
         if let Some(backups) = &member.backups {
             backups.database_replaced(&member.store);
         }
-        member.network.remove_all_peers();
-        for peer in member.membership().members() {
+        // Streams stay open: the appends that follow the snapshot are already in transit on them.
+        let membership = member.membership();
+        let is_member = |id| membership.members().any(|peer| peer.id == id);
+        member.network.retain_peers(&is_member);
+        for peer in membership.members() {
+            member.network.update_peer(peer.id, &peer.peer_urls);
             member.network.add_peer(peer.id, &peer.peer_urls);
         }
         Ok(())
