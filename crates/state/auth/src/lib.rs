@@ -34,7 +34,8 @@ pub use identity::{AuthInfo, Caller, Credentials, credentials};
 pub use intervals::is_empty_range;
 pub use op::AuthOp;
 pub use password::{
-    Cost, HashError, MAX_PASSWORD_BYTES, PasswordPool, PoolConfig, hash, verify, wrap_hash,
+    Cost, HashError, Interest, MAX_PASSWORD_BYTES, PasswordPool, PoolConfig, hash,
+    significant_part, verify, wrap_hash,
 };
 pub use permissions::{LeaseKeys, PasswordCheck, Permissions};
 pub use recover::RecoverError;

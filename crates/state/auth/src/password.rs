@@ -4,6 +4,6 @@ mod cache;
 mod hash;
 mod pool;
 
-pub use hash::{Cost, HashError, MAX_PASSWORD_BYTES, hash, verify, wrap_hash};
+pub use hash::{Cost, HashError, MAX_PASSWORD_BYTES, hash, significant_part, verify, wrap_hash};
 pub(crate) use hash::{derived_salt, hash_truncated, unwrap_hash};
-pub use pool::{PasswordPool, PoolConfig};
+pub use pool::{Interest, PasswordPool, PoolConfig};

@@ -28,10 +28,11 @@ fn check_of(user: &str, password: &str, revision: u64) -> PasswordCheck {
 /// Verifies a password and waits for the result.
 fn check(pool: &PasswordPool, check: &PasswordCheck, password: &str) -> bool {
     let (sender, receiver) = mpsc::channel();
-    pool.check(check.clone(), password, move |matches| {
-        sender.send(matches).unwrap();
-    })
-    .unwrap();
+    let _interest = pool
+        .check(check.clone(), password, move |matches| {
+            sender.send(matches).unwrap();
+        })
+        .unwrap();
     receiver.recv().unwrap()
 }
 
@@ -42,27 +43,26 @@ fn passwords_are_checked_and_hashed() {
     assert!(check(&pool, &ann, "pw"));
     assert!(!check(&pool, &ann, "pW"));
     let (sender, receiver) = mpsc::channel();
-    for password in ["new".to_owned(), "x".repeat(73)] {
+    let hash = |password| {
         let sender = sender.clone();
-        pool.hash(password, [1; 16], move |hash| sender.send(hash).unwrap())
-            .unwrap();
-    }
-    assert!(auth::verify(
-        "new",
-        receiver.recv().unwrap().unwrap().as_bytes()
-    ));
-    assert_eq!(receiver.recv().unwrap(), Err(HashError::TooLong));
+        let done = move |hash| sender.send(hash).unwrap();
+        let _interest = pool.hash(password, [1; 16], done).unwrap();
+        receiver.recv().unwrap()
+    };
+    assert!(auth::verify("new", hash("new".into()).unwrap().as_bytes()));
+    assert_eq!(hash("x".repeat(73)), Err(HashError::TooLong));
 }
 
 /// Blocks the pool's only thread until the sender is dropped.
 fn block(pool: &PasswordPool) -> mpsc::Sender<()> {
     let (sender, receiver) = mpsc::channel::<()>();
     let (started, running) = mpsc::channel();
-    pool.hash(String::new(), [0; 16], move |_| {
-        started.send(()).unwrap();
-        let _ = receiver.recv();
-    })
-    .unwrap();
+    let _interest = pool
+        .hash(String::new(), [0; 16], move |_| {
+            started.send(()).unwrap();
+            let _ = receiver.recv();
+        })
+        .unwrap();
     running.recv().unwrap();
     sender
 }
@@ -78,6 +78,7 @@ fn verified_password_is_cached_until_revision_changes() {
         "served from the cache while no thread is free"
     );
     let (sender, receiver) = mpsc::channel();
+    let mut interests = Vec::new();
     for (check, password) in [
         (ann.clone(), "pw "),
         (
@@ -97,10 +98,8 @@ fn verified_password_is_cached_until_revision_changes() {
         (PasswordCheck { revision: 2, ..ann }, "pw"),
     ] {
         let sender = sender.clone();
-        pool.check(check, password, move |matches| {
-            sender.send(matches).unwrap();
-        })
-        .unwrap();
+        let done = move |matches| sender.send(matches).unwrap();
+        interests.push(pool.check(check, password, done).unwrap());
     }
     assert_eq!(pool.queued(), 4);
     assert!(receiver.try_recv().is_err(), "no other check is cached");
@@ -125,19 +124,15 @@ fn identical_checks_are_merged() {
             sender.send(matches).unwrap();
         })
     };
-    for _ in 0..6 {
-        submit().unwrap();
-    }
+    let _interests: Vec<_> = (0..6).map(|_| submit().unwrap()).collect();
     assert_eq!(pool.queued(), 1);
-    assert_eq!(submit(), Err(Error::TooManyRequests));
+    assert_eq!(submit().err(), Some(Error::TooManyRequests));
     drop(blocked);
     assert_eq!(receiver.iter().take(6).collect::<Vec<_>>(), [true; 6]);
     // The waiter slots are free again.
     pool.clear_cache();
     let blocked = block(&pool);
-    for _ in 0..6 {
-        submit().unwrap();
-    }
+    let _interests: Vec<_> = (0..6).map(|_| submit().unwrap()).collect();
     drop(blocked);
     assert_eq!(receiver.iter().take(6).count(), 6);
 }
@@ -151,15 +146,46 @@ fn full_pool_rejects_work() {
     .unwrap();
     let blocked = block(&pool);
     let submit = |password: &str| pool.check(check_of("ann", "pw", 1), password, |_| {});
-    submit("1").unwrap();
-    pool.hash("2".into(), [0; 16], |_| {}).unwrap();
-    assert_eq!(submit("3"), Err(Error::TooManyRequests));
+    let _first = submit("1").unwrap();
+    let _second = pool.hash("2".into(), [0; 16], |_| {}).unwrap();
+    assert_eq!(submit("3").err(), Some(Error::TooManyRequests));
     assert_eq!(
-        pool.hash("4".into(), [0; 16], |_| {}),
-        Err(Error::TooManyRequests)
+        pool.hash("4".into(), [0; 16], |_| {}).err(),
+        Some(Error::TooManyRequests)
     );
-    submit("1").unwrap();
+    let _merged = submit("1").unwrap();
     drop(blocked);
+}
+
+#[test]
+fn abandoned_checks_leave_the_queue() {
+    let pool = PasswordPool::start(PoolConfig {
+        queue: 2,
+        ..config()
+    })
+    .unwrap();
+    let blocked = block(&pool);
+    let (sender, receiver) = mpsc::channel();
+    let submit = |password: &'static str| {
+        let sender = sender.clone();
+        let done = move |_| sender.send(password).unwrap();
+        pool.check(check_of("ann", "pw", 1), password, done)
+            .unwrap()
+    };
+    for password in ["1", "2", "3", "pw"] {
+        drop(submit(password));
+    }
+    let _waiting = submit("last");
+    drop(blocked);
+    assert_eq!(receiver.recv(), Ok("last"));
+}
+
+#[test]
+fn only_the_significant_part_of_a_long_password_is_checked() {
+    let pool = PasswordPool::start(config()).unwrap();
+    let ann = check_of("ann", &"é".repeat(36), 1);
+    assert!(check(&pool, &ann, &"é".repeat(100_000)));
+    assert!(!check(&pool, &ann, &format!("x{}", "é".repeat(100_000))));
 }
 
 #[test]
@@ -167,10 +193,11 @@ fn dropping_the_pool_releases_waiters() {
     let pool = PasswordPool::start(config()).unwrap();
     let blocked = block(&pool);
     let (sender, receiver) = mpsc::channel();
-    pool.check(check_of("ann", "pw", 1), "pw", move |matches| {
-        sender.send(matches).unwrap();
-    })
-    .unwrap();
+    let _interest = pool
+        .check(check_of("ann", "pw", 1), "pw", move |matches| {
+            sender.send(matches).unwrap();
+        })
+        .unwrap();
     let stopper = std::thread::Builder::new()
         .spawn(move || drop(pool))
         .unwrap();

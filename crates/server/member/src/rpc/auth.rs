@@ -151,7 +151,7 @@ impl Member {
         fill_random(&mut salt)?;
         let (done, result) = oneshot::channel();
         // The caller may be gone by the time the hash is ready.
-        self.passwords.hash(password, salt, move |hash| {
+        let _interest = self.passwords.hash(password, salt, move |hash| {
             let _ = done.send(hash);
         })?;
         Ok(result.await.map_err(|_| Error::Stopped)??)
@@ -159,7 +159,7 @@ impl Member {
 
     async fn check_password(&self, check: PasswordCheck, password: &str) -> Result<(), Error> {
         let (done, result) = oneshot::channel();
-        self.passwords.check(check, password, move |is_valid| {
+        let _interest = self.passwords.check(check, password, move |is_valid| {
             let _ = done.send(is_valid);
         })?;
         if result.await.map_err(|_| Error::Stopped)? {

@@ -94,6 +94,11 @@ pub fn verify(password: &str, hash: &[u8]) -> bool {
     constant_time::verify_slices_are_equal(computed.as_bytes(), expected).is_ok()
 }
 
+/// Returns a short prefix of a password that [`verify`] treats like the whole.
+pub fn significant_part(password: &str) -> &str {
+    &password[..password.ceil_char_boundary(MAX_PASSWORD_BYTES)]
+}
+
 /// Returns the encoded bcrypt digest. The hashed key includes the password's terminating zero byte.
 fn digest_of(password: &[u8], cost: u32, salt: [u8; SALT_BYTES]) -> String {
     let mut key = Vec::with_capacity(MAX_PASSWORD_BYTES);

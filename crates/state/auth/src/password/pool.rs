@@ -1,7 +1,7 @@
 //! Thread pool for bcrypt.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::JoinHandle;
 
 use aws_lc_rs::hmac;
@@ -42,8 +42,29 @@ impl PoolConfig {
     }
 }
 
-type CheckDone = Box<dyn FnOnce(bool) + Send>;
-type HashDone = Box<dyn FnOnce(Result<String, HashError>) + Send>;
+/// A caller's interest in a result. A queued job is discarded once no caller is interested.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct Interest(Arc<()>);
+
+/// The receiver of a job's result.
+struct Callback<T> {
+    interest: Weak<()>,
+    done: Box<dyn FnOnce(T) + Send>,
+}
+
+impl<T> Callback<T> {
+    fn new(interest: &Interest, done: impl FnOnce(T) + Send + 'static) -> Self {
+        Self {
+            interest: Arc::downgrade(&interest.0),
+            done: Box::new(done),
+        }
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.interest.strong_count() > 0
+    }
+}
 
 enum Job {
     /// Verifies a password. The callbacks are in `State::checks`.
@@ -55,17 +76,37 @@ enum Job {
     Hash {
         password: String,
         salt: [u8; 16],
-        done: HashDone,
+        callback: Callback<Result<String, HashError>>,
     },
 }
 
 struct State {
     jobs: VecDeque<Job>,
     /// The callbacks waiting for each queued or running check.
-    checks: HashMap<Fingerprint, Vec<CheckDone>>,
+    checks: HashMap<Fingerprint, Vec<Callback<bool>>>,
     waiters: usize,
     verified: VerifiedCache,
     stopping: bool,
+}
+
+impl State {
+    /// Discards the queued jobs and the callbacks of callers that have left.
+    fn discard_abandoned(&mut self) {
+        self.jobs.retain(|job| match job {
+            Job::Hash { callback, .. } => callback.is_wanted(),
+            Job::Check { id, .. } => {
+                let callbacks = self.checks.entry(*id).or_default();
+                self.waiters -= callbacks.len().saturating_sub(1);
+                callbacks.retain(Callback::is_wanted);
+                self.waiters += callbacks.len().saturating_sub(1);
+                let is_wanted = !callbacks.is_empty();
+                if !is_wanted {
+                    self.checks.remove(id);
+                }
+                is_wanted
+            }
+        });
+    }
 }
 
 struct PoolInner {
@@ -121,16 +162,21 @@ impl PasswordPool {
         check: PasswordCheck,
         password: &str,
         done: impl FnOnce(bool) + Send + 'static,
-    ) -> Result<(), api::Error> {
+    ) -> Result<Interest, api::Error> {
+        let (interest, password) = (Interest::default(), hash::significant_part(password));
         let id = self.inner.fingerprint(&check, password);
         let mut state = self.inner.state();
         if state.verified.contains(check.revision, &id) {
             drop(state);
             done(true);
-            return Ok(());
+            return Ok(interest);
+        }
+        let config = &self.inner.config;
+        if state.jobs.len() >= config.queue || state.waiters >= config.waiters {
+            state.discard_abandoned();
         }
         if state.checks.contains_key(&id) {
-            if state.waiters >= self.inner.config.waiters {
+            if state.waiters >= config.waiters {
                 return Err(api::Error::TooManyRequests);
             }
             state.waiters += 1;
@@ -145,27 +191,34 @@ impl PasswordPool {
                 },
             )?;
         }
-        state.checks.entry(id).or_default().push(Box::new(done));
-        Ok(())
+        let callback = Callback::new(&interest, done);
+        state.checks.entry(id).or_default().push(callback);
+        Ok(interest)
     }
 
     /// Hashes a new password and passes the hash to `done` on a pool thread, where `done` must not
-    /// block. If the pool is full, drops `done` and returns `TooManyRequests`.
+    /// block. A password that is too long fails immediately. If the pool is full, drops `done` and
+    /// returns `TooManyRequests`.
     pub fn hash(
         &self,
         password: String,
         salt: [u8; 16],
         done: impl FnOnce(Result<String, HashError>) + Send + 'static,
-    ) -> Result<(), api::Error> {
-        let done = Box::new(done);
-        self.inner.push(
-            &mut self.inner.state(),
-            Job::Hash {
-                password,
-                salt,
-                done,
-            },
-        )
+    ) -> Result<Interest, api::Error> {
+        let interest = Interest::default();
+        if password.len() > hash::MAX_PASSWORD_BYTES {
+            done(Err(HashError::TooLong));
+            return Ok(interest);
+        }
+        let job = Job::Hash {
+            password,
+            salt,
+            callback: Callback::new(&interest, done),
+        };
+        let mut state = self.inner.state();
+        state.discard_abandoned();
+        self.inner.push(&mut state, job)?;
+        Ok(interest)
     }
 
     /// Clears the cache. This is not needed after user changes, which the auth revision already
@@ -233,16 +286,16 @@ impl PoolInner {
                     let waiting = state.checks.remove(&id).unwrap_or_default();
                     state.waiters -= waiting.len().saturating_sub(1);
                     drop(state);
-                    for done in waiting {
-                        done(matches);
+                    for callback in waiting {
+                        (callback.done)(matches);
                     }
                 }
                 Job::Hash {
                     password,
                     salt,
-                    done,
+                    callback,
                 } => {
-                    done(hash::hash(&password, self.config.cost, salt));
+                    (callback.done)(hash::hash(&password, self.config.cost, salt));
                 }
             }
         }
@@ -255,6 +308,7 @@ impl PoolInner {
             if state.stopping {
                 return None;
             }
+            state.discard_abandoned();
             match state.jobs.pop_front() {
                 Some(job) => return Some(job),
                 None => {
