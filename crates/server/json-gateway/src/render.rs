@@ -66,8 +66,15 @@ impl Renderer {
                 .field(&self.schema, self.message, number, value, out, 0)?;
             left = after;
         }
-        self.rest = left.to_vec();
+        // A long field arrives in many chunks, and must not be copied for each.
+        let is_untouched = !rest.is_empty() && left.len() == rest.len();
+        self.rest = if is_untouched { rest } else { left.to_vec() };
         Ok(())
+    }
+
+    /// Returns the length of the incomplete field.
+    pub const fn buffered_bytes(&self) -> usize {
+        self.rest.len()
     }
 
     /// Closes the JSON object. The whole message must have been pushed.

@@ -214,7 +214,12 @@ impl Member {
             Op::Txn(txn) => prost::Message::encoded_len(txn),
             _ => 0,
         };
-        Box::pin(self.proposer.delayed.retry(&*self.runtime, bytes, check)).await
+        Box::pin(crate::propose::overload::retry(
+            &*self.runtime,
+            bytes,
+            check,
+        ))
+        .await
     }
 
     fn check_can_propose(&self, op: &Op) -> Result<(), api::Error> {

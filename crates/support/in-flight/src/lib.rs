@@ -91,8 +91,6 @@ pub struct Usage {
     pub used: usize,
     /// The number of reservations that wait for room.
     pub waiting: usize,
-    /// The number of calls and connections that were ended to free memory.
-    pub evictions: u64,
 }
 
 impl InFlight {
@@ -154,13 +152,17 @@ impl InFlight {
         self.0.evictions.fetch_add(1, Relaxed);
     }
 
+    /// Returns the number of evictions since the last call.
+    pub fn take_evictions(&self) -> u64 {
+        self.0.evictions.swap(0, Relaxed)
+    }
+
     /// Returns the state of the pool.
     pub fn usage(&self) -> Usage {
         Usage {
             limit: self.0.limit.load(Relaxed),
             used: self.0.used(),
             waiting: self.0.waiting.load(Relaxed),
-            evictions: self.0.evictions.load(Relaxed),
         }
     }
 }
@@ -172,9 +174,12 @@ impl Pool {
 
     /// Returns whether a reservation of `bytes` can be granted. Half of the pool is available
     /// whatever the charges are, because they include the buffered data of the waiters themselves.
-    fn has_room(&self, bytes: usize) -> bool {
+    /// The other half is not available to a heavy client.
+    fn has_room(&self, bytes: usize, is_heavy: bool) -> bool {
         let (limit, reserved) = (self.limit.load(Relaxed), self.reserved.load(Relaxed));
-        reserved == 0 || reserved + bytes <= limit / 2 || self.used() + bytes <= limit
+        reserved == 0
+            || reserved + bytes <= limit / 2
+            || (!is_heavy && self.used() + bytes <= limit)
     }
 }
 

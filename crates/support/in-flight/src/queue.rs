@@ -20,8 +20,10 @@ pub(crate) type Ticket = (Instant, u64);
 
 #[derive(Debug)]
 pub(crate) struct Waiter {
-    pub bytes: usize,
-    pub may_be_rejected: bool,
+    bytes: usize,
+    may_be_rejected: bool,
+    /// Whether its client wanted more than half of the pool when it arrived.
+    is_heavy: bool,
     pub waker: Option<Waker>,
 }
 
@@ -40,10 +42,22 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Adds a waiter and returns its ticket.
-    pub fn push(&mut self, client: Option<SocketAddr>, waiter: Waiter) -> Ticket {
+    /// Adds a waiter for `bytes` to the queue of a pool of `limit` bytes, and returns its ticket.
+    pub fn push(
+        &mut self,
+        client: Option<SocketAddr>,
+        bytes: usize,
+        may_be_rejected: bool,
+        limit: usize,
+    ) -> Ticket {
         let total = self.clients.entry(client).or_default();
-        *total += waiter.bytes;
+        let waiter = Waiter {
+            bytes,
+            may_be_rejected,
+            is_heavy: *total > 0 && *total + bytes > limit / 2,
+            waker: None,
+        };
+        *total += bytes;
         self.arrivals += 1;
         let delay = Duration::from_micros((*total as u64).saturating_mul(MICROS_PER_BYTE));
         let ticket = (Instant::now() + delay, self.arrivals);
@@ -77,15 +91,14 @@ impl Queue {
         self.woken.extend(waker);
     }
 
-    /// Returns the ticket and the size of the waiter that is next.
-    fn next(&self) -> Option<(Ticket, usize)> {
+    /// Returns the waiter that is next.
+    fn next(&self) -> Option<(&Ticket, &Waiter)> {
         let mut waiters = self.waiters.iter();
-        let next = if self.prefers_newest {
+        if self.prefers_newest {
             waiters.max_by_key(|((_, arrival), _)| *arrival)
         } else {
             waiters.next()
-        };
-        next.map(|(ticket, waiter)| (*ticket, waiter.bytes))
+        }
     }
 }
 
@@ -94,10 +107,10 @@ impl Pool {
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut queue);
-        while let Some((ticket, bytes)) = queue.next()
-            && self.has_room(bytes)
+        while let Some((&ticket, waiter)) = queue.next()
+            && self.has_room(waiter.bytes, waiter.is_heavy)
         {
-            self.reserved.fetch_add(bytes, Relaxed);
+            self.reserved.fetch_add(waiter.bytes, Relaxed);
             queue.remove_and_wake(ticket);
             queue.prefers_newest = false;
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use crate::InFlight;
-use crate::queue::{Ticket, Waiter};
+use crate::queue::{Queue, Ticket};
 
 /// The waiters buffer too much data, and this one was the last in line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,9 +18,8 @@ pub struct Reservation {
     client: Option<SocketAddr>,
     ticket: Ticket,
     /// The bytes that were requested.
+    requested: usize,
     bytes: usize,
-    /// The bytes added by [`Self::grow`].
-    growth: usize,
     is_granted: bool,
     depends_on_client: bool,
 }
@@ -32,21 +31,18 @@ impl Reservation {
         bytes: usize,
         may_be_rejected: bool,
     ) -> Self {
-        let waiter = Waiter {
-            bytes,
-            may_be_rejected,
-            waker: None,
-        };
-        let ticket = pool.0.update(|queue| queue.push(client, waiter));
-        if may_be_rejected && pool.is_overdrawn() && pool.0.update(|queue| queue.reject_last()) {
+        let limit = pool.0.limit.load(Relaxed);
+        let push = |queue: &mut Queue| queue.push(client, bytes, may_be_rejected, limit);
+        let ticket = pool.0.update(push);
+        if may_be_rejected && pool.is_overdrawn() && pool.0.update(Queue::reject_last) {
             pool.record_eviction();
         }
         Self {
             pool,
             client,
             ticket,
+            requested: bytes,
             bytes,
-            growth: 0,
             is_granted: false,
             depends_on_client: false,
         }
@@ -74,16 +70,15 @@ impl Reservation {
 
     /// Returns the size of this reservation.
     pub const fn bytes(&self) -> usize {
-        self.bytes + self.growth
+        self.bytes
     }
 
-    /// Grows a granted reservation to `bytes` without waiting. Later reservations wait instead.
-    pub fn grow(&mut self, bytes: usize) {
-        let growth = bytes.saturating_sub(self.bytes());
-        if self.is_granted && growth > 0 {
-            self.growth += growth;
-            let pool = &self.pool.0;
-            pool.update(|_| pool.reserved.fetch_add(growth, Relaxed));
+    /// Changes the size of a granted reservation without waiting. Later reservations wait instead.
+    pub fn resize(&mut self, bytes: usize) {
+        if self.is_granted && bytes != self.bytes {
+            let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
+            let reserved = &pool.reserved;
+            pool.update(|_| reserved.store(reserved.load(Relaxed) - before + bytes, Relaxed));
         }
     }
 
@@ -98,11 +93,11 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         let pool = &self.pool.0;
         pool.update(|queue| {
-            queue.credit(self.client, self.bytes);
+            queue.credit(self.client, self.requested);
             let was_granted = queue.waiters.remove(&self.ticket).is_none()
                 && !queue.rejected.remove(&self.ticket);
             if was_granted {
-                pool.reserved.fetch_sub(self.bytes(), Relaxed);
+                pool.reserved.fetch_sub(self.bytes, Relaxed);
                 queue.prefers_newest |= self.depends_on_client;
             }
         });

@@ -49,6 +49,14 @@ fn client_with_many_requests_waits_behind_others() {
 }
 
 #[test]
+fn one_client_leaves_half_of_the_pool_to_others() {
+    let pool = InFlight::new(10 * MIB);
+    let _flood: Vec<_> = (0..20).map(|_| enqueue(&pool, 1, 1)).collect();
+    assert_eq!(pool.usage().used, 5 * MIB);
+    assert!(is_granted(&mut enqueue(&pool, 2, 1)));
+}
+
+#[test]
 fn room_of_a_stalled_holder_goes_to_the_newest_waiter() {
     let pool = InFlight::new(MIB);
     let mut stalled: Vec<_> = (0..20).map(|port| enqueue(&pool, port, 1)).collect();
@@ -67,7 +75,7 @@ fn overdrawn_pool_rejects_the_last_waiter() {
     let mut modest = enqueue(&pool, 2, 10);
     assert_eq!(state(&mut flood[4]), Poll::Ready(Err(Rejected)));
     assert!(state(&mut modest).is_pending() && state(&mut flood[3]).is_pending());
-    assert_eq!(pool.usage().evictions, 1);
+    assert_eq!(pool.take_evictions(), 1);
 }
 
 #[test]
@@ -81,7 +89,7 @@ fn release_wakes_the_waiter_and_returns_everything() {
     let (pool, flag) = (InFlight::new(MIB), Arc::new(Flag(AtomicBool::new(false))));
     let mut holder = enqueue(&pool, 1, 1);
     assert!(is_granted(&mut holder));
-    holder.grow(3 * MIB);
+    holder.resize(3 * MIB);
     let (mut waiter, canceled) = (enqueue(&pool, 1, 1), enqueue(&pool, 1, 1));
     let waker = Waker::from(Arc::clone(&flag));
     assert!(

@@ -3,7 +3,7 @@
 //! Each server runs in a [`Group`]. A thread started with [`spawn`] joins the group of the thread
 //! that starts it. The group receives the panics of its threads and [`task`]s, waits for its
 //! threads to exit, passes the host's `tracing` subscriber on to them, and holds the values that
-//! would otherwise be statics ([`local`], [`Charge`]).
+//! would otherwise be statics ([`local`]).
 //!
 //! [`poll_inline`] lets one thread run a short step of another thread's task, to save a wake-up.
 //! [`LoadMeter`] tells a thread when to yield the CPU for larger batches.
@@ -13,14 +13,12 @@
 //! Architecture invariant: nothing here changes the process. In particular, panics are caught where
 //! threads and tasks begin, without a panic hook.
 
-mod charge;
 mod group;
 mod inline;
 mod load_meter;
 mod local;
 mod spawn;
 
-pub use charge::Charge;
 pub use group::{Entered, Group, Panic, has_panicked, is_closing};
 pub use inline::{InlinePhase, InlineTask, poll_inline};
 pub use load_meter::{BusyLoad, LoadMeter};

@@ -47,16 +47,6 @@ pub fn local<T: Default + Send + Sync + 'static>() -> Arc<T> {
     value
 }
 
-/// Calls `read` with the same instance as [`local`], without writing to its shared reference count.
-pub(crate) fn with<T: Default + Send + Sync + 'static, R>(read: impl Fn(&T) -> R) -> R {
-    let cached = CACHE.try_with(|cache| {
-        let cache = cache.borrow();
-        let (_, value) = cache.iter().find(|(id, _)| *id == TypeId::of::<T>())?;
-        value.downcast_ref().map(&read)
-    });
-    cached.ok().flatten().unwrap_or_else(|| read(&local()))
-}
-
 /// Forgets the cached values, because the thread has changed its group.
 pub(crate) fn clear_cache() {
     // The thread-local may have been destroyed already.

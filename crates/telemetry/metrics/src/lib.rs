@@ -16,6 +16,7 @@ mod go;
 mod grpc;
 mod lazy;
 mod legacy;
+mod memory;
 mod own;
 mod peers;
 mod process;
@@ -30,6 +31,7 @@ mod watch;
 
 use factory::MetricFactory;
 use go::GoMetrics;
+use memory::MemoryMetrics;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Registry};
 use scraped::ScrapedGauges;
 use service::Frontend;
@@ -77,6 +79,7 @@ pub struct Metrics {
     pub backup: BackupMetrics,
     apply: ApplyMetrics,
     go: GoMetrics,
+    memory: MemoryMetrics,
     features: IntGaugeVec,
     scrapes: IntCounter,
     scrapes_in_flight: IntGauge,
@@ -109,6 +112,7 @@ impl Metrics {
             backup: BackupMetrics::new(&factory),
             apply: ApplyMetrics::new(&factory),
             go: factory.collector(GoMetrics::new()),
+            memory: MemoryMetrics::new(&factory),
             features: factory.gauge_vec(
                 "etcd_server_feature_enabled",
                 "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
@@ -156,6 +160,7 @@ impl Metrics {
         self.scrapes_in_flight.inc();
         self.grpc.flush();
         self.lease.flush();
+        self.memory.update();
         let text = text::render(&self.registry.gather());
         self.scrapes_in_flight.dec();
         self.scrapes.inc();

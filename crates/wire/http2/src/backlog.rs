@@ -1,26 +1,30 @@
 //! Accounting of request bytes that were received and not yet read.
 //!
-//! The connection window is returned on receipt, so that a stalled stream cannot block the others. The window therefore
-//! does not bound memory; these limits do.
+//! The connection window is returned on receipt, so that a stalled stream cannot block the others.
+//! The number of streams is unlimited, so their windows do not bound memory either.
 
-use threads::Charge;
+use in_flight::{Charge, InFlight};
+
+use crate::unsent::counted;
 
 /// Unread bytes that a connection may always hold.
-const GUARANTEED_BYTES: usize = 4 << 20;
-/// Unread bytes that a connection may hold at most.
-const MAX_CONNECTION_BYTES: usize = 64 << 20;
-/// Unread bytes beyond [`GUARANTEED_BYTES`] that all connections of the server may hold together.
-const MAX_SERVER_BYTES: usize = 128 << 20;
+const GUARANTEED_BYTES: usize = 1 << 20;
 
-/// The unread bytes of one connection. Below [`GUARANTEED_BYTES`] it touches no shared state.
-#[derive(Debug, Default)]
+/// The unread bytes of one connection.
+#[derive(Debug)]
 pub(crate) struct Backlog {
     bytes: usize,
-    /// The bytes beyond [`GUARANTEED_BYTES`].
-    excess: Charge<Self>,
+    charge: Charge,
 }
 
 impl Backlog {
+    pub fn new() -> Self {
+        Self {
+            bytes: 0,
+            charge: InFlight::requests().charge(0),
+        }
+    }
+
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -34,12 +38,15 @@ impl Backlog {
     }
 
     pub fn is_over_limit(&self) -> bool {
-        self.bytes > GUARANTEED_BYTES
-            && (self.bytes > MAX_CONNECTION_BYTES || Charge::<Self>::total() > MAX_SERVER_BYTES)
+        self.bytes > GUARANTEED_BYTES && self.pool().is_overdrawn()
+    }
+
+    pub const fn pool(&self) -> &InFlight {
+        self.charge.pool()
     }
 
     fn set(&mut self, bytes: usize) {
         self.bytes = bytes;
-        self.excess.set(bytes.saturating_sub(GUARANTEED_BYTES));
+        self.charge.set(counted(bytes));
     }
 }

@@ -49,6 +49,14 @@ impl Body {
     pub(crate) const fn streaming(inbox: Arc<Inbox>) -> Self {
         Self(Kind::Streaming(Reader(inbox)))
     }
+
+    /// Lets the client send `bytes` beyond the stream's window, because the reader has room for them.
+    pub fn expect(&self, bytes: usize) {
+        if let Kind::Streaming(Reader(inbox)) = &self.0 {
+            inbox.lock().expected = bytes;
+            inbox.stream.wake_by_ref();
+        }
+    }
 }
 
 impl http_body::Body for Body {
@@ -110,13 +118,25 @@ pub(crate) struct Inbox {
     wake_threshold: usize,
 }
 
+/// The bytes that a reader has consumed, and those that it newly [expects](Body::expect).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Progress {
+    pub consumed: usize,
+    pub expected: usize,
+}
+
 #[derive(Debug, Default)]
 struct State {
     chunks: VecDeque<Vec<u8>>,
     end: Option<End>,
     reader: Option<Waker>,
-    /// Bytes consumed since the last call to [`Inbox::take_read`].
+    /// Bytes consumed since the last call to [`Inbox::take_progress`].
     read: usize,
+    /// The length of the chunk that the reader took last. It counts as consumed only when the reader
+    /// asks for more, so that a reader that waits for memory opens no window.
+    in_hand: usize,
+    /// See [`Body::expect`].
+    expected: usize,
     /// Whether the reader was dropped, in which case incoming data is discarded.
     reader_dropped: bool,
 }
@@ -172,9 +192,13 @@ impl Inbox {
         state.reader.is_some() && state.end.is_none()
     }
 
-    /// Returns the number of bytes consumed since the last call.
-    pub fn take_read(&self) -> usize {
-        std::mem::take(&mut self.lock().read)
+    /// Returns what the reader has done since the last call.
+    pub fn take_progress(&self) -> Progress {
+        let mut state = self.lock();
+        Progress {
+            consumed: std::mem::take(&mut state.read),
+            expected: std::mem::take(&mut state.expected),
+        }
     }
 
     fn poll(&self, cx: &Context<'_>) -> Poll<Option<Result<Bytes, Aborted>>> {
@@ -182,24 +206,28 @@ impl Inbox {
         if state.end == Some(End::Aborted) {
             return Poll::Ready(Some(Err(Aborted)));
         }
-        let Some(bytes) = state.chunks.pop_front() else {
-            if state.end.is_some() {
-                return Poll::Ready(None);
-            }
-            match &mut state.reader {
-                Some(reader) => reader.clone_from(cx.waker()),
-                none => *none = Some(cx.waker().clone()),
-            }
-            return Poll::Pending;
-        };
         let before = state.read;
-        state.read += bytes.len();
+        state.read += std::mem::take(&mut state.in_hand);
         let should_wake = before < self.wake_threshold && state.read >= self.wake_threshold;
+        let next = match state.chunks.pop_front() {
+            Some(bytes) => {
+                state.in_hand = bytes.len();
+                Poll::Ready(Some(Ok(bytes.into())))
+            }
+            None if state.end.is_some() => Poll::Ready(None),
+            None => {
+                match &mut state.reader {
+                    Some(reader) => reader.clone_from(cx.waker()),
+                    none => *none = Some(cx.waker().clone()),
+                }
+                Poll::Pending
+            }
+        };
         drop(state);
         if should_wake {
             self.stream.wake_by_ref();
         }
-        Poll::Ready(Some(Ok(bytes.into())))
+        next
     }
 }
 
@@ -219,7 +247,8 @@ impl Drop for Reader {
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.reader_dropped = true;
-        let discarded: usize = state.chunks.drain(..).map(|chunk| chunk.len()).sum();
+        let queued: usize = state.chunks.drain(..).map(|chunk| chunk.len()).sum();
+        let discarded = queued + std::mem::take(&mut state.in_hand);
         state.read += discarded;
         drop(state);
         if discarded > 0 {

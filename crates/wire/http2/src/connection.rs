@@ -3,6 +3,7 @@
 
 mod calls;
 mod control;
+mod stalls;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::stream::{Opening, Stream};
 use crate::trace::Trace;
 use crate::wake::ReadyQueue;
 use crate::{ReceivedData, Service};
+pub(crate) use stalls::STALL_CHECK_INTERVAL;
 
 /// The protocol's initial connection window.
 const DEFAULT_WINDOW: u32 = 65_535;
@@ -115,6 +117,8 @@ pub(crate) struct Connection<S: Service> {
     /// woken.
     windows_grew: bool,
     strikes: Strikes,
+    /// Number of checks for stalls since the socket last accepted data.
+    blocked_checks: u8,
 }
 
 impl<S: Service> Connection<S> {
@@ -139,7 +143,7 @@ impl<S: Service> Connection<S> {
             state: State::Open,
             ready: Arc::default(),
             woken: Vec::new(),
-            backlog: Backlog::default(),
+            backlog: Backlog::new(),
             credit: 0,
             idle_frames: 0,
             data_frames: 0,
@@ -147,6 +151,7 @@ impl<S: Service> Connection<S> {
             calls_changed: false,
             windows_grew: false,
             strikes: Strikes::default(),
+            blocked_checks: 0,
         };
         connection.send_preface();
         connection
@@ -224,6 +229,10 @@ impl<S: Service> Connection<S> {
     /// Reports the end of a write attempt to the service. `written` is whether any bytes were
     /// written.
     pub fn after_write(&mut self, written: bool) {
+        self.sender.account();
+        if written {
+            self.blocked_checks = 0;
+        }
         let data_frames = std::mem::take(&mut self.data_frames);
         if written && data_frames > 0 {
             self.service.on_responded(data_frames);
@@ -238,10 +247,12 @@ impl<S: Service> Connection<S> {
         self.sender.goaway(self.last_id, fault.reason, fault.text);
         self.state = State::Failed;
         for stream in &mut self.streams {
+            self.sender.unsent.release(&mut stream.held);
             self.backlog.remove(stream.close());
         }
         self.slots.clear();
         self.unstarted.clear();
+        self.sender.release_slots();
     }
 
     fn frames(&mut self, mut bytes: &[u8]) -> Result<(), ConnectionError> {
@@ -486,20 +497,9 @@ impl<S: Service> Connection<S> {
             self.abandon(id, end_stream);
             return Ok(());
         }
-        let limit = self.options.max_concurrent_streams;
-        if limit.is_some_and(|limit| self.slots.len() >= limit as usize) {
-            self.sender.reset(id, Reason::RefusedStream);
-            self.abandon(id, end_stream);
-            return Ok(());
-        }
-        let opening = match read {
+        let opening = match self.accept(read) {
             Ok(opening) => opening,
-            Err(rejection) => {
-                let reason = match rejection {
-                    Rejection::Malformed => Reason::Protocol,
-                    Rejection::TooLarge => Reason::FrameSize,
-                    Rejection::OutOfMemory => Reason::EnhanceYourCalm,
-                };
+            Err(reason) => {
                 self.sender.reset(id, reason);
                 self.abandon(id, end_stream);
                 return Ok(());
@@ -518,6 +518,27 @@ impl<S: Service> Connection<S> {
             self.end_of_request(slot);
         }
         Ok(())
+    }
+
+    /// Decides whether a new stream is served, or why it is reset.
+    fn accept(
+        &self,
+        read: Result<Opening<S::Head>, Rejection>,
+    ) -> Result<Opening<S::Head>, Reason> {
+        let limit = self.options.max_concurrent_streams;
+        if limit.is_some_and(|limit| self.slots.len() >= limit as usize) {
+            return Err(Reason::RefusedStream);
+        }
+        let opening = read.map_err(|rejection| match rejection {
+            Rejection::Malformed => Reason::Protocol,
+            Rejection::TooLarge => Reason::FrameSize,
+            Rejection::OutOfMemory => Reason::EnhanceYourCalm,
+        })?;
+        if self.sender.unsent.is_over_limit() && !S::is_urgent(&opening.head) {
+            self.sender.unsent.pool().record_eviction();
+            return Err(Reason::RefusedStream);
+        }
+        Ok(opening)
     }
 
     /// Parses a header block, or reuses the cached result of an equivalent one.
@@ -614,6 +635,7 @@ impl<S: Service> Connection<S> {
     fn close(&mut self, slot: usize) {
         let stream = &mut self.streams[slot];
         self.slots.remove(&stream.id);
+        self.sender.unsent.release(&mut stream.held);
         let unread = stream.close();
         self.free_slots.push(slot);
         self.calls_changed = true;

@@ -1,12 +1,21 @@
 //! Memory accounting for large request headers.
 
-use threads::Charge;
+use in_flight::{Charge, InFlight};
 
 /// Header bytes that every request may hold. This is one frame, more than almost any request needs.
 const GUARANTEED_BYTES: usize = 16 * 1024;
-/// Header bytes beyond [`GUARANTEED_BYTES`] that all requests of the server may hold together.
+/// Header bytes beyond [`GUARANTEED_BYTES`] that all requests may hold, however large the budget is.
 /// This fits the largest header list in both its encoded and its decoded form.
 const MAX_SERVER_BYTES: usize = 32 << 20;
+
+/// The large headers of a server. A few kilobytes on the wire can decode to megabytes.
+struct LargeHeaders(InFlight);
+
+impl Default for LargeHeaders {
+    fn default() -> Self {
+        Self(InFlight::new(MAX_SERVER_BYTES))
+    }
+}
 
 /// A header memory limit was exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,20 +24,25 @@ pub(crate) struct LimitExceeded;
 /// One request's share of the header memory, released on drop.
 ///
 /// Header lists of up to 16 MiB are accepted, so anything beyond [`GUARANTEED_BYTES`] is charged to
-/// the server's budget. Many connections with unfinished headers, or many long-lived calls, then
-/// use no more memory than a few.
+/// the server's pool for requests. Flow control does not apply to headers, so they cannot wait for
+/// room.
 #[derive(Debug, Default)]
-pub(crate) struct HeaderReservation(Charge<Self>);
+pub(crate) struct HeaderReservation(Option<Box<[Charge; 2]>>);
 
 impl HeaderReservation {
     /// Grows the reservation to `bytes` in total. It never shrinks.
     pub fn grow(&mut self, bytes: usize) -> Result<(), LimitExceeded> {
         let excess = bytes.saturating_sub(GUARANTEED_BYTES);
-        if excess <= self.0.bytes() {
+        if excess <= self.0.as_ref().map_or(0, |charges| charges[0].bytes()) {
             return Ok(());
         }
-        self.0.set(excess);
-        if Charge::<Self>::total() > MAX_SERVER_BYTES {
+        let [requests, headers] = &mut **self.0.get_or_insert_with(|| {
+            let headers = threads::local::<LargeHeaders>().0.charge(0);
+            Box::new([InFlight::requests().charge(0), headers])
+        });
+        requests.set(excess);
+        headers.set(excess);
+        if requests.pool().is_overdrawn() || headers.pool().is_full() {
             Err(LimitExceeded)
         } else {
             Ok(())
@@ -99,16 +113,12 @@ impl PartialBlock {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Mutex, PoisonError};
-
     use super::*;
 
-    /// Serializes the tests, because they share one budget.
-    static BUDGET_LOCK: Mutex<()> = Mutex::new(());
+    const BUDGET_BYTES: usize = 64 << 20;
 
     #[test]
     fn reassembles_header_fragments() {
-        let _guard = BUDGET_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         for step in [1, 1000, CHUNK_BYTES, 3 * CHUNK_BYTES] {
             let bytes: Vec<u8> = (0..CHUNK_BYTES * 4 + 7).map(|n| (n % 251) as u8).collect();
             let (first, rest) = bytes.split_at(16_000);
@@ -123,7 +133,9 @@ mod tests {
 
     #[test]
     fn long_headers_share_a_budget() {
-        let _guard = BUDGET_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let group = threads::Group::new(tracing::Span::none(), drop);
+        let _entered = group.enter();
+        in_flight::set_budget(BUDGET_BYTES as u64);
         let chunk = vec![0; 1 << 20];
         let fill = || {
             let mut block = PartialBlock::new(1, true, &[]);
@@ -146,11 +158,7 @@ mod tests {
         );
         blocks.clear();
         assert!(fill().is_some());
-        assert!(
-            calls[0]
-                .grow(MAX_SERVER_BYTES + GUARANTEED_BYTES + 1)
-                .is_err()
-        );
+        assert!(calls[0].grow(BUDGET_BYTES).is_err());
         assert!(calls[1].grow(GUARANTEED_BYTES + 1).is_err());
         calls.clear();
         assert!(fill().is_some());

@@ -34,6 +34,7 @@ mod sender;
 mod serve;
 mod stream;
 mod trace;
+mod unsent;
 mod wake;
 
 use std::convert::Infallible;
@@ -74,6 +75,12 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
     /// Takes the trailers if they are constant and nothing else remains of the body. They are
     /// returned only once.
     fn take_static_trailers(&mut self) -> Option<StaticHeaders> {
+        None
+    }
+
+    /// Returns the trailers that end this response early because its client has stalled. Without
+    /// them, the stream is reset.
+    fn stall_trailers(&self) -> Option<StaticHeaders> {
         None
     }
 
@@ -130,6 +137,12 @@ pub trait Service {
     /// Returns whether calls with these headers may continue on the thread that wakes them, if the
     /// connection is a [`threads::InlineTask`]. They must then do little work and never block.
     fn may_run_inline(head: &Self::Head) -> bool {
+        let _ = head;
+        false
+    }
+
+    /// Returns whether calls with these headers never wait for memory. Their responses must be tiny.
+    fn is_urgent(head: &Self::Head) -> bool {
         let _ = head;
         false
     }

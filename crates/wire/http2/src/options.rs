@@ -7,7 +7,8 @@ use std::time::Duration;
 pub struct Options {
     /// Maximum number of open streams; `None` means no limit.
     pub max_concurrent_streams: Option<u32>,
-    /// Bytes that a client may send ahead of the reader of one request.
+    /// Bytes that a client may send ahead of the reader of one request, unless the reader
+    /// [expects](crate::Body::expect) more.
     pub stream_window: u32,
     /// Bytes a client may have in flight on the connection. The window is returned on receipt.
     pub connection_window: u32,
@@ -29,7 +30,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             max_concurrent_streams: None,
-            stream_window: 1 << 20,
+            stream_window: 64 << 10,
             connection_window: 4 << 20,
             max_header_list: 16 << 20,
             varying: None,

@@ -1,6 +1,7 @@
 //! Sending side of a connection: control frames, and responses subject to flow control and the
 //! output limit.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -18,12 +19,15 @@ use crate::request::CONNECTION_HEADERS;
 use crate::schedule::{Class, Schedule};
 use crate::stream::{AfterData, Phase, Sending, Stream};
 use crate::trace::Trace;
-use crate::{Content, ReceivedData, Service};
+use crate::unsent::Unsent;
+use crate::{Content, ReceivedData, Service, StaticHeaders};
 
 /// The protocol's initial window size.
 const DEFAULT_WINDOW: i64 = 65_535;
 /// Response data is queued only while less than this is waiting to be written.
 const SEND_PAUSE_BYTES: usize = 128 * 1024;
+/// Like [`SEND_PAUSE_BYTES`], while the server's pool for responses is full.
+const THROTTLED_SEND_PAUSE_BYTES: usize = 16 * 1024;
 /// Reading pauses while more than this is waiting to be written, so that a client that does not
 /// read cannot create more work.
 const READ_PAUSE_BYTES: usize = 2 * SEND_PAUSE_BYTES;
@@ -31,6 +35,17 @@ const READ_PAUSE_BYTES: usize = 2 * SEND_PAUSE_BYTES;
 const STREAM_QUANTUM_BYTES: usize = 64 * 1024;
 /// Maximum payload of a sent frame, even if the client accepts more.
 const MAX_SEND_PAYLOAD_BYTES: usize = 64 * 1024;
+
+/// The reason why a stream is advanced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// It was woken.
+    Woken,
+    /// It may send data of this class ahead of other waiting streams.
+    Send(Class),
+    /// It may produce a frame ahead of parked streams.
+    Produce,
+}
 
 /// The sending side of a connection.
 #[derive(Debug)]
@@ -44,7 +59,10 @@ pub(crate) struct Sender {
     pub initial_window: i64,
     /// Whether response headers or data were sent since the last ping, for the ping policy.
     pub responded: bool,
+    /// Whether data was sent since the last check for stalls.
+    pub has_sent_data: bool,
     pub probe: BandwidthProbe,
+    pub unsent: Unsent,
     max_payload: usize,
     schedule: Schedule,
     /// Buffer for an encoded header block, which may span several frames.
@@ -60,7 +78,9 @@ impl Sender {
             window: DEFAULT_WINDOW,
             initial_window: DEFAULT_WINDOW,
             responded: false,
+            has_sent_data: false,
             probe: BandwidthProbe::default(),
+            unsent: Unsent::new(),
             max_payload: MAX_PAYLOAD_BYTES,
             schedule: Schedule::default(),
             scratch: Vec::new(),
@@ -77,14 +97,34 @@ impl Sender {
         self.output.len() > READ_PAUSE_BYTES
     }
 
-    /// Returns whether a stream is waiting for space in the output buffer.
-    pub fn is_blocked_on_output(&self) -> bool {
-        !self.schedule.is_empty() && self.window > 0
+    /// Returns whether the output buffer and the connection window have room for data.
+    fn has_room(&self) -> bool {
+        let queued = self.output.len();
+        self.window > 0
+            && (queued < THROTTLED_SEND_PAUSE_BYTES
+                || (queued < SEND_PAUSE_BYTES && !self.unsent.pool().is_full()))
     }
 
-    /// Returns whether the output buffer and the connection window have room for data.
-    const fn has_room(&self) -> bool {
-        self.output.len() < SEND_PAUSE_BYTES && self.window > 0
+    /// Returns whether there is memory for another frame.
+    fn has_memory(&self) -> bool {
+        (self.unsent.is_within_allowance() && self.schedule.is_empty())
+            || !self.unsent.pool().is_full()
+    }
+
+    /// Returns whether a call may run until it has produced a frame. Otherwise parks it.
+    pub fn admit<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) -> bool {
+        if stream.is_urgent || (self.unsent.parked.is_empty() && self.has_memory()) {
+            return true;
+        }
+        if !std::mem::replace(&mut stream.is_parked, true) {
+            self.unsent.parked.push_back(slot);
+        }
+        false
+    }
+
+    /// Charges the pool for what the connection holds now.
+    pub fn account(&mut self) {
+        self.unsent.account(self.output.len());
     }
 
     /// Returns how many bytes a stream with this window balance may send now.
@@ -120,7 +160,7 @@ impl Sender {
     /// Accounts for a DATA frame that was just queued.
     fn data_sent(&mut self, length: usize) {
         self.window -= length as i64;
-        self.responded = true;
+        (self.responded, self.has_sent_data) = (true, true);
         if self.probe.sent(length, self.initial_window) {
             self.ping(flag::ACK, bandwidth_probe::PAYLOAD);
         }
@@ -163,116 +203,161 @@ impl Sender {
         consumed
     }
 
-    /// Returns the next waiting stream and the class of its turn, if there is room for its data.
-    pub fn next_waiting<S: Service>(
-        &mut self,
-        streams: &mut [Stream<S>],
-    ) -> Option<(usize, Class)> {
-        if !self.has_room() {
+    /// Returns the next waiting stream and its turn, if there is room for its data.
+    pub fn next_waiting<S: Service>(&mut self, streams: &mut [Stream<S>]) -> Option<(usize, Turn)> {
+        if self.has_room()
+            && let Some((slot, class)) = self.schedule.pop()
+        {
+            streams[slot].is_scheduled[class as usize] = false;
+            return Some((slot, Turn::Send(class)));
+        }
+        if self.unsent.parked.is_empty() || !self.has_memory() {
             return None;
         }
-        let (slot, class) = self.schedule.pop()?;
-        streams[slot].is_scheduled[class as usize] = false;
-        Some((slot, class))
+        let slot = self.unsent.parked.pop_front()?;
+        streams[slot].is_parked = false;
+        Some((slot, Turn::Produce))
     }
 
     /// Frees the wait queues. Call this only when no stream is open.
     pub fn release_slots(&mut self) {
         self.schedule = Schedule::default();
+        self.unsent.parked = VecDeque::new();
     }
 
-    /// Advances a call as far as possible. Returns whether its response is complete. While other
-    /// streams wait, it sends data only if it has a `turn` for that data's class.
+    /// Advances a call as far as possible. Returns whether its response is complete.
     ///
     /// The body is polled even without room, because the size of its next frame decides the class.
     /// A stream therefore holds at most one frame that is not in the output buffer.
-    pub fn advance<S: Service>(
-        &mut self,
-        stream: &mut Stream<S>,
-        slot: usize,
-        turn: Option<Class>,
-    ) -> bool {
+    pub fn advance<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize, turn: Turn) -> bool {
         let mut quantum = STREAM_QUANTUM_BYTES;
-        let mut idle = false;
+        let (mut idle, mut is_admitted) = (false, turn == Turn::Produce);
         loop {
+            if stream.has_unsent() {
+                match self.send_data(stream, slot, turn, &mut quantum) {
+                    Poll::Ready(false) => continue,
+                    result => return result.is_ready(),
+                }
+            }
+            if let Phase::Sending(sending) = &mut stream.phase {
+                if self.send_end(stream.id, sending) {
+                    return true;
+                }
+                if idle {
+                    sending.burst = 0;
+                    return false;
+                }
+            }
+            if !is_admitted && !self.admit(stream, slot) {
+                return false;
+            }
+            let cx = &mut Context::from_waker(&stream.waker);
             match &mut stream.phase {
                 Phase::Free | Phase::New(..) => return false,
                 Phase::Handling(future) => {
-                    let cx = &mut Context::from_waker(&stream.waker);
                     let Poll::Ready(response) = Pin::new(future).poll(cx) else {
                         return false;
                     };
-                    let Some(sending) = self.send_head(stream.id, stream.head_only, response)
-                    else {
-                        return true;
-                    };
-                    stream.phase = Phase::Sending(sending);
-                }
-                Phase::Sending(sending) if !sending.rest.is_empty() => {
-                    let class = sending.body.class().unwrap_or(Class::of(sending.burst));
-                    let window = self.window_for(stream.send_balance);
-                    let is_next = self.schedule.is_empty() || turn == Some(class);
-                    if window == 0 || quantum == 0 || !is_next || !self.has_room() {
-                        // Without stream window, the next window update wakes the stream.
-                        if self.initial_window + stream.send_balance > 0
-                            && !std::mem::replace(&mut stream.is_scheduled[class as usize], true)
-                        {
-                            self.schedule.push(class, slot);
-                        }
-                        let cx = &mut Context::from_waker(&stream.waker);
-                        sending.body.poll_ahead(cx);
-                        return false;
+                    match self.send_head(stream.id, stream.head_only, response) {
+                        Some(sending) => stream.phase = Phase::Sending(sending),
+                        None => return true,
                     }
-                    let length = sending.rest.len().min(window).min(self.max_payload);
-                    let chunk = sending.rest.split_to(length);
-                    let end =
-                        sending.rest.is_empty() && matches!(sending.after_data, AfterData::End);
-                    stream.send_balance -= length as i64;
-                    quantum = quantum.saturating_sub(length);
-                    let flags = if end { flag::END_STREAM } else { 0 };
-                    self.trace.sent(kind::DATA, flags, stream.id);
-                    self.output
-                        .frame_with_payload(kind::DATA, flags, stream.id, chunk);
-                    self.data_sent(length);
-                    self.schedule.sent(class, length);
-                    if end {
-                        return true;
-                    }
+                    is_admitted = true;
                 }
-                Phase::Sending(sending) => match &sending.after_data {
-                    AfterData::More if idle => {
+                Phase::Sending(sending) => {
+                    let Poll::Ready(frame) = Pin::new(&mut sending.body).poll_frame(cx) else {
                         sending.burst = 0;
                         return false;
+                    };
+                    (idle, is_admitted) = (sending.body.is_idle(), false);
+                    store_frame(sending, frame);
+                    if !sending.rest.is_empty() {
+                        stream.held = self.unsent.hold(sending.rest.len());
                     }
-                    AfterData::More => {
-                        if let Some(trailers) = sending.body.take_static_trailers() {
-                            self.scratch.clear();
-                            self.encoder.static_fields(trailers, &mut self.scratch);
-                            self.header_frames(stream.id, true);
-                            return true;
-                        }
-                        let cx = &mut Context::from_waker(&stream.waker);
-                        let Poll::Ready(frame) = Pin::new(&mut sending.body).poll_frame(cx) else {
-                            sending.burst = 0;
-                            return false;
-                        };
-                        idle = sending.body.is_idle();
-                        store_frame(sending, frame);
-                    }
-                    AfterData::Trailers(trailers) => {
-                        self.scratch.clear();
-                        self.encoder.trailers(trailers, &mut self.scratch);
-                        self.header_frames(stream.id, true);
-                        return true;
-                    }
-                    AfterData::End => {
-                        self.output
-                            .frame(kind::DATA, flag::END_STREAM, stream.id, |_| ());
-                        return true;
-                    }
-                },
+                }
             }
         }
+    }
+
+    /// Queues one DATA frame of a stream that has unsent data, and returns whether it has ended the
+    /// stream. While other streams wait, that needs a `turn` for the data's class.
+    fn send_data<S: Service>(
+        &mut self,
+        stream: &mut Stream<S>,
+        slot: usize,
+        turn: Turn,
+        quantum: &mut usize,
+    ) -> Poll<bool> {
+        let Phase::Sending(sending) = &mut stream.phase else {
+            return Poll::Pending;
+        };
+        let class = sending.body.class().unwrap_or(Class::of(sending.burst));
+        let window = self.window_for(stream.send_balance);
+        let is_next = self.schedule.is_empty() || turn == Turn::Send(class);
+        if window == 0 || *quantum == 0 || !is_next || !self.has_room() {
+            // Without stream window, the next window update wakes the stream.
+            if self.initial_window + stream.send_balance > 0
+                && !std::mem::replace(&mut stream.is_scheduled[class as usize], true)
+            {
+                self.schedule.push(class, slot);
+            }
+            let cx = &mut Context::from_waker(&stream.waker);
+            sending.body.poll_ahead(cx);
+            self.account();
+            return Poll::Pending;
+        }
+        let length = sending.rest.len().min(window).min(self.max_payload);
+        let chunk = sending.rest.split_to(length);
+        if sending.rest.is_empty() {
+            self.unsent.release(&mut stream.held);
+        }
+        let end = sending.rest.is_empty() && matches!(sending.after_data, AfterData::End);
+        stream.send_balance -= length as i64;
+        stream.idle_checks = 0;
+        *quantum = quantum.saturating_sub(length);
+        let flags = if end { flag::END_STREAM } else { 0 };
+        self.trace.sent(kind::DATA, flags, stream.id);
+        self.output
+            .frame_with_payload(kind::DATA, flags, stream.id, chunk);
+        self.data_sent(length);
+        self.schedule.sent(class, length);
+        Poll::Ready(end)
+    }
+
+    /// Ends a response whose data has been sent. Returns false if its body may have more.
+    fn send_end<B: Content>(&mut self, stream: u32, sending: &mut Sending<B>) -> bool {
+        match &sending.after_data {
+            AfterData::More => match sending.body.take_static_trailers() {
+                Some(trailers) => self.static_trailers(stream, trailers),
+                None => return false,
+            },
+            AfterData::Trailers(trailers) => {
+                self.scratch.clear();
+                self.encoder.trailers(trailers, &mut self.scratch);
+                self.header_frames(stream, true);
+            }
+            AfterData::End => self
+                .output
+                .frame(kind::DATA, flag::END_STREAM, stream, |_| ()),
+        }
+        true
+    }
+
+    /// Ends a response with its [`Content::stall_trailers`]. Returns false if it has none.
+    pub fn send_stall_trailers<S: Service>(&mut self, stream: &Stream<S>) -> bool {
+        let Phase::Sending(sending) = &stream.phase else {
+            return false;
+        };
+        let trailers = sending.body.stall_trailers();
+        trailers
+            .map(|trailers| self.static_trailers(stream.id, trailers))
+            .is_some()
+    }
+
+    fn static_trailers(&mut self, stream: u32, trailers: StaticHeaders) {
+        self.scratch.clear();
+        self.encoder.static_fields(trailers, &mut self.scratch);
+        self.header_frames(stream, true);
     }
 
     /// Sends the headers of a response. Returns the state for sending its body, if it has one.

@@ -15,7 +15,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::Service;
 use crate::bandwidth_probe::MAX_ACK_DELAY;
-use crate::connection::{Connection, DRAIN_ACK_TIMEOUT, POLL_BUDGET};
+use crate::connection::{Connection, DRAIN_ACK_TIMEOUT, POLL_BUDGET, STALL_CHECK_INTERVAL};
 use crate::options::Options;
 use crate::output::MAX_IO_SLICES;
 use crate::trace::Trace;
@@ -79,6 +79,7 @@ where
         stop: Some(Box::pin(stop.cancelled_owned())),
         drain_timer: None,
         probe_timer: None,
+        stall_timer: None,
         keepalive: options.keepalive.map(|(interval, timeout)| Keepalive {
             timer: Box::pin(sleep(interval)),
             interval,
@@ -120,6 +121,8 @@ struct ConnectionFuture<I, S: Service> {
     drain_timer: Option<Pin<Box<Sleep>>>,
     /// Bounds the delay of the acknowledgement of a bandwidth probe.
     probe_timer: Option<Pin<Box<Sleep>>>,
+    /// Runs while the connection has unsent data.
+    stall_timer: Option<Pin<Box<Sleep>>>,
     keepalive: Option<Keepalive>,
     /// Whether written data may still be buffered by TLS.
     unflushed: bool,
@@ -163,6 +166,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Connectio
                 this.linger = Some(Box::pin(sleep(LINGER_TIMEOUT)));
                 return this.poll_linger(cx);
             }
+            this.start_stall_timer();
             let is_spent = more || this.connection.is_read_budget_spent();
             let read = !this.connection.is_finished()
                 && !this.connection.sender.is_full()
@@ -194,7 +198,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
         if is_done {
             self.inline_error = self.write(cx).err();
         }
-        if !is_done || self.inline_error.is_some() {
+        if !is_done || self.inline_error.is_some() || self.connection.has_unsent() {
             cx.waker().wake_by_ref();
         }
     }
@@ -266,6 +270,13 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
         }
     }
 
+    fn start_stall_timer(&mut self) {
+        if self.stall_timer.is_none() && self.connection.has_unsent() {
+            self.stall_timer = Some(Box::pin(sleep(STALL_CHECK_INTERVAL)));
+            self.timer_waker.wake_by_ref();
+        }
+    }
+
     /// Verifies and strips the remaining bytes of the preface.
     fn strip_preface<'a>(&mut self, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
         let expected = &crate::PREFACE[crate::PREFACE.len() - self.preface..];
@@ -300,6 +311,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
         {
             self.probe_timer = None;
             self.connection.sender.acknowledge_probe();
+        }
+        if let Some(stall_timer) = &mut self.stall_timer
+            && stall_timer.as_mut().poll(cx).is_ready()
+        {
+            self.stall_timer = None;
+            self.connection.evict_stalled();
         }
         let Some(keepalive) = &mut self.keepalive else {
             return Ok(());

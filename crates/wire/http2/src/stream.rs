@@ -34,6 +34,8 @@ pub(crate) struct Stream<S: Service> {
     pub unread: usize,
     /// Bytes consumed but not yet returned in a window update.
     pub credit: usize,
+    /// Window that was granted before its bytes were consumed.
+    pub advance: usize,
     /// Bytes that the client may still send.
     pub receive_window: i64,
     /// The send window minus the initial window. It is relative because SETTINGS changes the
@@ -43,6 +45,14 @@ pub(crate) struct Stream<S: Service> {
     pub head_only: bool,
     /// Whether the slot waits for its turn, by [`crate::schedule::Class`]. This outlives the call.
     pub is_scheduled: [bool; 2],
+    /// Whether the slot is [parked](crate::unsent). This outlives the call, too.
+    pub is_parked: bool,
+    /// See [`Service::is_urgent`].
+    pub is_urgent: bool,
+    /// The memory that is counted for the call's unsent frame.
+    pub held: usize,
+    /// Number of checks for stalls since the call last sent data.
+    pub idle_checks: u8,
 }
 
 /// The initial state of a call, derived from its headers.
@@ -97,10 +107,15 @@ impl<S: Service> Stream<S> {
             reservation: HeaderReservation::default(),
             unread: 0,
             credit: 0,
+            advance: 0,
             receive_window: 0,
             send_balance: 0,
             head_only: false,
             is_scheduled: [false; 2],
+            is_parked: false,
+            is_urgent: false,
+            held: 0,
+            idle_checks: 0,
         }
     }
 
@@ -109,6 +124,8 @@ impl<S: Service> Stream<S> {
         self.id = id;
         self.head_only = opening.head_only;
         self.reservation = opening.reservation;
+        self.is_urgent = S::is_urgent(&opening.head);
+        self.idle_checks = 0;
         self.phase = Phase::New(opening.head, opening.varying);
         self.remote_open = true;
         self.receive_window = i64::from(receive_window);
@@ -153,7 +170,7 @@ impl<S: Service> Stream<S> {
             self.early = BytesMut::new();
         }
         self.reservation = HeaderReservation::default();
-        self.credit = 0;
+        (self.credit, self.advance) = (0, 0);
         std::mem::take(&mut self.unread)
     }
 }

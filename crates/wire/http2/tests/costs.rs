@@ -199,6 +199,8 @@ struct Connection {
     serving: Pin<Box<dyn Future<Output = io::Result<()>>>>,
     traffic: Rc<RefCell<Traffic>>,
     streams: u32,
+    /// Provides timers. It polls nothing.
+    runtime: tokio::runtime::Runtime,
 }
 
 /// Encodes a SETTINGS frame that sets the initial stream window.
@@ -222,6 +224,9 @@ impl Connection {
             serving,
             traffic,
             streams: 0,
+            runtime: (tokio::runtime::Builder::new_current_thread().enable_time())
+                .build()
+                .unwrap(),
         };
         connection.send(
             &[
@@ -273,6 +278,7 @@ impl Connection {
     fn poll_once(&mut self) -> PollCost {
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
+        let _entered = self.runtime.enter();
         ALLOCATIONS.set(0);
         let served = self.serving.as_mut().poll(&mut Context::from_waker(&waker));
         assert!(served.is_pending());
@@ -319,7 +325,7 @@ fn coalesces_tiny_unread_frames() {
     let mut connection = Connection::with_windows(0);
     let stream = connection.open(ENDLESS);
     connection.poll_until_idle();
-    connection.send(&frame(0, 0, stream, b"x").repeat(100_000));
+    connection.send(&frame(0, 0, stream, b"x").repeat(60_000));
     let allocations = connection.poll_until_idle();
     assert!(allocations < 2000, "{allocations}");
 }

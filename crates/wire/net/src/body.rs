@@ -19,6 +19,13 @@ pub enum Incoming {
 }
 
 impl Incoming {
+    /// Lets the client send `bytes` more without waiting for the reader, which has room for them.
+    pub fn expect(&self, bytes: usize) {
+        if let Self::Http2(body) = self {
+            body.expect(bytes);
+        }
+    }
+
     /// Declares that the response may be delayed indefinitely. The call is then canceled when an HTTP/1 client closes its
     /// side of the connection. HTTP/2 clients cancel calls explicitly.
     pub fn set_blocking(&self) {

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::half_close::Activity;
 use super::listener::Raw;
 use super::normalize::Normalized;
+use super::paced::{Paced, Unflushed};
 use super::security::{Secured, Security, Stream};
 use super::{
     Handler, Incoming, Prepared, ResponseFuture, VARYING_HEADER, header_dump, yield_policy,
@@ -167,15 +168,18 @@ async fn serve_http1(
     stop: CancellationToken,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let activity = Arc::new(Activity::default());
+    let unflushed = Unflushed::default();
+    let io = Paced::new(io, unflushed.clone());
     let io = Normalized::new(io, first, Arc::clone(&activity));
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-        let call = activity.call();
+        let (call, unflushed) = (activity.call(), unflushed.clone());
         let mut request = request.map(|body| Incoming::Http1(body, Arc::clone(&activity)));
         if let Some(secured) = &connection_service.secured {
             request.extensions_mut().insert(Arc::clone(secured));
         }
         let response = connection_service.handler.handle(request);
-        async move { Ok::<_, Infallible>(response.await.map(|body| call.body(body))) }
+        let wrap = move |body| call.body(unflushed.body(body));
+        async move { Ok::<_, Infallible>(response.await.map(wrap)) }
     });
     let connection = Options::http1().serve_connection(TokioIo::new(io), service);
     let mut connection = pin!(connection.with_upgrades());
@@ -210,6 +214,10 @@ impl<H: Handler> http2::Service for ConnectionService<H> {
 
     fn may_run_inline(head: &Head<H::Body>) -> bool {
         matches!(head, Head::Prepared(prepared) if prepared.may_run_inline())
+    }
+
+    fn is_urgent(head: &Head<H::Body>) -> bool {
+        matches!(head, Head::Prepared(prepared) if prepared.is_urgent())
     }
 
     fn on_responded(&mut self, frames: usize) {

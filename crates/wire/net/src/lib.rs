@@ -17,6 +17,7 @@ mod header_dump;
 mod listen;
 mod listener;
 mod normalize;
+mod paced;
 mod security;
 mod threads;
 mod yield_policy;
@@ -76,6 +77,11 @@ pub trait Prepared<B>: Send + Sync {
     /// Returns whether the calls may continue on the thread that wakes them; see
     /// [`http2::Service::may_run_inline`].
     fn may_run_inline(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the calls never wait for memory; see [`http2::Service::is_urgent`].
+    fn is_urgent(&self) -> bool {
         false
     }
 }

@@ -1,115 +1,60 @@
-//! Which requests wait in which [`FairQueue`].
+//! Admission of large writes.
 //!
-//! Only KV requests that can be expensive are queued. Reads of a single key, lease requests,
-//! compactions, health checks and watch requests never are.
+//! The log and the apply thread are FIFO queues. Large writes wait in front of them instead, so that
+//! a small write is never behind more than a few. No other request waits for a turn.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use api::etcdserverpb as pb;
-use pb::request_op::Request as Op;
-use slowlog::Breakdown;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::call::Call;
-use super::chunks::RangeChunks;
-use super::fair_queue::{FairQueue, Limits};
-use super::tally::Tally;
+use super::upload::SMALL_BYTES;
 
-/// Limits for executing requests. A small request waits behind at most one window of other work.
-const EXECUTION_LIMITS: Limits = Limits {
-    allowance: 64 << 10,
-    window: 1 << 20,
-    hold_time: Duration::from_millis(20),
-    max_wait: Duration::from_secs(5),
-};
+/// Total size of the large writes that run concurrently.
+const WINDOW_BYTES: u32 = 2 << 20;
+/// Time after which a write runs anyway. The window must not limit throughput while earlier writes
+/// wait for a slow disk, a distant member or an election.
+const MAX_WAIT: Duration = Duration::from_millis(250);
 
-/// Limits for sending large lists, which compete with other requests for CPU time on both the
-/// server and the clients.
-const SENDING_LIMITS: Limits = Limits {
-    allowance: 0,
-    window: 32 << 20,
-    hold_time: Duration::from_millis(250),
-    max_wait: Duration::from_secs(1),
-};
-
-/// Smaller lists are sent at once.
-const MIN_QUEUED_LIST_BYTES: usize = 1 << 20;
-
-/// What a request uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Class {
-    /// One index lookup.
-    Lookup,
-    /// A scan of the index.
-    Scan,
-    /// The log and the apply thread.
-    Write,
-}
-
-impl Class {
-    pub fn of_range(request: &pb::RangeRequest) -> Self {
-        if request.range_end.is_empty() {
-            Self::Lookup
-        } else {
-            Self::Scan
-        }
-    }
-
-    pub fn of_txn(request: &pb::TxnRequest) -> Self {
-        let mut operations = request.success.iter().chain(&request.failure);
-        if operations.all(|op| matches!(op.request, Some(Op::RequestRange(_)))) {
-            Self::Scan
-        } else {
-            Self::Write
-        }
-    }
-}
-
-/// The queues of a member.
+/// The window of a member's large writes.
 #[derive(Debug)]
-pub(super) struct Admission {
-    scans: FairQueue,
-    writes: FairQueue,
-    lists: FairQueue,
-}
+pub(super) struct Admission(Arc<Semaphore>);
 
 impl Default for Admission {
     fn default() -> Self {
-        Self {
-            scans: FairQueue::new(EXECUTION_LIMITS),
-            writes: FairQueue::new(EXECUTION_LIMITS),
-            lists: FairQueue::new(SENDING_LIMITS),
-        }
+        Self(Arc::new(Semaphore::new(WINDOW_BYTES as usize)))
     }
 }
 
 impl Admission {
-    /// Runs the member's `work` for a call when it is the call's turn.
-    pub async fn run<T>(
-        &self,
-        class: Class,
-        call: &mut Call,
-        tally: &Tally,
-        work: Pin<&mut (impl Future<Output = T> + Send)>,
-    ) -> T {
-        let queue = match class {
-            Class::Lookup => return work.await,
-            Class::Scan => &self.scans,
-            Class::Write => &self.writes,
-        };
-        let result = queue.run(call.remote, call.request.len(), work).await;
-        if let Some(breakdown) = Breakdown::peek(tally.started()) {
-            queue.record_execution(call.remote, breakdown.apply);
+    /// Waits until a write of `bytes` may run. The caller keeps the result until it has finished.
+    pub async fn admit(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        if bytes <= SMALL_BYTES {
+            return None;
         }
-        result
+        let cost = u32::try_from(bytes).map_or(WINDOW_BYTES, |bytes| bytes.min(WINDOW_BYTES));
+        let permit = Arc::clone(&self.0).acquire_many_owned(cost);
+        // Boxed, to keep the future of every call small.
+        let permit = Box::pin(tokio::time::timeout(MAX_WAIT, permit));
+        permit.await.ok()?.ok()
     }
+}
 
-    /// Waits until a list may be sent.
-    pub async fn wait_to_send(&self, call: &mut Call, chunks: &mut RangeChunks) {
-        let bytes = chunks.message_length();
-        if bytes >= MIN_QUEUED_LIST_BYTES {
-            chunks.hold(Box::pin(self.lists.reserve(call.remote, bytes)).await);
-        }
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn full_window_delays_only_large_writes_and_only_briefly() {
+        let admission = Admission::default();
+        let held = admission.admit(usize::MAX).await;
+        assert!(held.is_some());
+        assert!(admission.admit(SMALL_BYTES).now_or_never().is_some());
+        assert!(admission.admit(SMALL_BYTES + 1).now_or_never().is_none());
+        assert!(admission.admit(SMALL_BYTES + 1).await.is_none());
+        drop(held);
+        assert!(admission.admit(SMALL_BYTES + 1).await.is_some());
     }
 }

@@ -2,12 +2,14 @@
 
 use api::etcdserverpb as pb;
 use auth::{AuthOp, AuthResponse};
+use prost::Message as _;
 use service::Frontend;
 use tonic::Status;
 
 use super::call::Call;
 use super::services::Services;
 use super::tally::Tally;
+use super::upload::SMALL_BYTES;
 
 /// Defines the methods that each map to one `AuthOp` in the Raft log.
 macro_rules! operations {
@@ -57,7 +59,13 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<pb::AuthenticateResponse, Status> {
-        let request = self.receive(call, tally).await?;
+        let mut request: pb::AuthenticateRequest = self.receive(call, tally).await?;
+        // The check may wait for long, and must not hold the memory of a huge password meanwhile.
+        if request.password.len() > SMALL_BYTES && request.name.len() <= SMALL_BYTES {
+            request.password = auth::significant_part(&request.password).to_owned();
+            call.request = request.encode_to_vec().into();
+            call.messages.upload.release();
+        }
         let token = self.member.authenticate(request).await?;
         Ok(pb::AuthenticateResponse {
             header: Some(self.member.header()),

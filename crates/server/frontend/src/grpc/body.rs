@@ -12,7 +12,6 @@ use http2::{Class, ReceivedData};
 use tonic::Status;
 
 use super::chunks::RangeChunks;
-use super::in_flight::InFlight;
 use super::outbox::{Outbox, OutboxReceiver, new_outbox};
 use super::wake_gated::WakeGated;
 
@@ -86,7 +85,6 @@ impl ResponseBody {
         Self(Kind::FeedStream(Box::new(FeedStream {
             work: WakeGated::new(work),
             feed,
-            in_flight: InFlight::default(),
         })))
     }
 
@@ -182,7 +180,6 @@ pub(super) trait Feed: Send {
 struct FeedStream {
     work: WakeGated<Work>,
     feed: Box<dyn Feed>,
-    in_flight: InFlight,
 }
 
 impl std::fmt::Debug for FeedStream {
@@ -194,13 +191,11 @@ impl std::fmt::Debug for FeedStream {
 impl FeedStream {
     /// Polls for the next message, or for the stream's final status.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        ready!(self.in_flight.poll_capacity(cx));
         // Poll the work first: a client that cancels the stream wants no further messages.
         if let Poll::Ready(result) = Pin::new(&mut self.work).poll(cx) {
             return Poll::Ready(Err(result.err().unwrap_or_else(|| Status::ok(""))));
         }
-        let message = ready!(self.feed.poll_next(cx))?;
-        Poll::Ready(Ok(self.in_flight.track(message)))
+        self.feed.poll_next(cx)
     }
 }
 
@@ -212,7 +207,6 @@ pub(super) type Work = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
 struct Stream {
     work: Option<Work>,
     receiver: OutboxReceiver,
-    in_flight: InFlight,
     final_status: Status,
     /// Whether the work is pending and all of its messages have been taken.
     idle: bool,
@@ -238,7 +232,6 @@ impl Stream {
         Self {
             work: Some(Box::pin(work(outbox))),
             receiver,
-            in_flight: InFlight::default(),
             final_status: Status::ok(""),
             idle: false,
             runs_ahead: false,
@@ -249,12 +242,12 @@ impl Stream {
     /// Polls for the next message, or for the stream's final status.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         self.idle = false;
-        ready!(self.in_flight.poll_capacity(cx));
         let mut paused = false;
         loop {
+            let was_blocked = paused && self.receiver.is_blocking_work();
             if let Some(message) = self.receiver.take() {
-                self.idle = paused && self.receiver.is_empty();
-                return Poll::Ready(Ok(self.in_flight.track(message)));
+                self.idle = paused && !was_blocked && self.receiver.is_empty();
+                return Poll::Ready(Ok(message));
             }
             if self.work.is_none() {
                 return Poll::Ready(Err(self.final_status.clone()));
@@ -353,8 +346,20 @@ impl Body for ResponseBody {
 const GRPC_HEADERS: http2::StaticHeaders = &[("content-type", "application/grpc")];
 /// Trailers of a successful call.
 const OK_TRAILERS: http2::StaticHeaders = &[("grpc-status", "0"), ("grpc-message", "")];
+/// Trailers of a call whose client has stopped reading. Clients resume watches after this code.
+const STALL_TRAILERS: http2::StaticHeaders = &[
+    ("grpc-status", "14"),
+    (
+        "grpc-message",
+        "etcdserver: response stalled while the member is short of memory",
+    ),
+];
 
 impl http2::Content for ResponseBody {
+    fn stall_trailers(&self) -> Option<http2::StaticHeaders> {
+        (!self.static_headers().is_empty()).then_some(STALL_TRAILERS)
+    }
+
     fn static_headers(&self) -> http2::StaticHeaders {
         match self.0 {
             // A Trailers-Only or plain HTTP response sets all its headers itself.

@@ -11,7 +11,8 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
 use net::{Incoming, Secured};
 use service::Caller;
-use service::method::Method;
+use service::method::{Kind, Method};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::frame::{Encoding, Messages};
@@ -81,6 +82,8 @@ pub struct Call {
     pub request: Bytes,
     /// The client's address.
     pub remote: Option<SocketAddr>,
+    /// The turn of a large write; see [`super::admission`].
+    pub turn: Option<OwnedSemaphorePermit>,
     head: Arc<CallHead>,
 }
 
@@ -112,15 +115,24 @@ impl Call {
         )
     }
 
-    fn from_parts(head: Arc<CallHead>, timeout: Option<Duration>, messages: Messages) -> Self {
+    fn from_parts(head: Arc<CallHead>, timeout: Option<Duration>, mut messages: Messages) -> Self {
+        messages.is_long_lived = head.method.info().kind != Kind::Unary
+            || matches!(head.method, Method::Lock | Method::Campaign);
         Self {
             method: head.method,
             messages,
             timeout,
             request: Bytes::new(),
             remote: None,
+            turn: None,
             head,
         }
+    }
+
+    /// Sets the client's address.
+    pub const fn set_remote(&mut self, remote: Option<SocketAddr>) {
+        self.remote = remote;
+        self.messages.upload.set_client(remote);
     }
 
     /// Returns the call's headers and request messages.

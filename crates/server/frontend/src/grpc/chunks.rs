@@ -9,8 +9,6 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 use super::frame;
-use super::in_flight::{self, InFlight};
-use super::window::Permit;
 
 /// Target size of a chunk.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -34,10 +32,6 @@ pub struct RangeChunks {
     length: usize,
     /// Whether a chunk has been produced since the last yield.
     must_yield: bool,
-    in_flight: InFlight,
-    /// This list's share of the lists that are sent concurrently, released when the list is sent or
-    /// the client disconnects.
-    permit: Option<Permit>,
 }
 
 impl RangeChunks {
@@ -74,14 +68,7 @@ impl RangeChunks {
             pending: None,
             length,
             must_yield: false,
-            in_flight: InFlight::default(),
-            permit: None,
         })
-    }
-
-    /// Keeps `permit` until the list has been sent.
-    pub fn hold(&mut self, permit: Option<Permit>) {
-        self.permit = permit;
     }
 
     /// Returns the length of the whole message, excluding its frame header.
@@ -89,28 +76,27 @@ impl RangeChunks {
         self.length
     }
 
-    /// Yields to the thread's other clients after each chunk, and waits while the in-flight limit
-    /// is exceeded.
+    /// Yields to the thread's other clients after each chunk.
     pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if std::mem::replace(&mut self.must_yield, false) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        self.in_flight.poll_capacity(cx)
+        Poll::Ready(())
     }
 
     /// Returns the next chunk, or `None` after the last one.
     pub fn next_chunk(&mut self) -> Option<Bytes> {
         let chunk = self.encode_next()?;
         self.must_yield = true;
-        Some(self.in_flight.track(chunk))
+        Some(chunk)
     }
 
     fn encode_next(&mut self) -> Option<Bytes> {
         if let Some(big) = self.pending.take() {
             return Some(big);
         }
-        let max_bytes = if in_flight::is_over_limit() {
+        let max_bytes = if in_flight::InFlight::responses().is_full() {
             SMALL_CHUNK_BYTES
         } else {
             CHUNK_BYTES

@@ -1,6 +1,7 @@
 //! gRPC message framing: a compression flag, a length and the message.
 
 use std::any::Any;
+use std::future::poll_fn;
 use std::io::Read;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,15 +13,17 @@ use api::etcdserverpb as pb;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use http_body::Body as _;
-use http_body_util::BodyExt;
 use net::{Incoming, Interrupted};
 use prost::{DecodeError, Message};
 use tonic::{Code, Status};
 
-use super::partial::PartialRequest;
+use super::upload::{SMALL_BYTES, Upload};
 
 /// Size of the prefix of each message: compression flag and length.
 pub const HEADER_BYTES: usize = 5;
+
+/// Number of copies of a request that exist while it runs: the message and the log entry.
+const COPIES: usize = 2;
 
 /// The compression of a request's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,20 +53,21 @@ impl std::fmt::Debug for Source {
 }
 
 impl Source {
-    /// Returns the next chunk, or `None` at the end of the request. Cancel-safe.
-    async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+    /// Polls for the next chunk, or for `None` at the end of the request.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let body = match self {
             Self::Wire(body) => body,
-            Self::Local(stream) => return stream.next().await,
+            Self::Local(stream) => return stream.poll_next_unpin(cx),
         };
         loop {
-            match body.frame().await? {
-                Ok(frame) => {
+            match ready!(Pin::new(&mut *body).poll_frame(cx)) {
+                Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
-                        return Some(Ok(data));
+                        return Poll::Ready(Some(Ok(data)));
                     }
                 }
-                Err(error) => return Some(Err(transport_error(&error))),
+                Some(Err(error)) => return Poll::Ready(Some(Err(transport_error(&error)))),
+                None => return Poll::Ready(None),
             }
         }
     }
@@ -83,7 +87,7 @@ impl BoundaryFlag {
 /// An incremental reader of a request's messages.
 ///
 /// It buffers at most one message beyond what the transport has delivered. Declared lengths are
-/// limited to `max`, and the partial messages of all calls share one memory limit.
+/// limited to `max`, and a large message first waits for memory.
 #[derive(Debug)]
 pub struct Messages {
     source: Source,
@@ -91,7 +95,12 @@ pub struct Messages {
     buffer: Bytes,
     encoding: Encoding,
     max: usize,
-    partial: PartialRequest,
+    /// The memory of the current message. It is released when the next one is read.
+    pub(super) upload: Upload,
+    /// Whether the current message has been returned.
+    is_taken: bool,
+    /// Whether the call may hold its message indefinitely.
+    pub(super) is_long_lived: bool,
     boundary: Option<BoundaryFlag>,
 }
 
@@ -112,7 +121,9 @@ impl Messages {
             buffer: Bytes::new(),
             encoding,
             max,
-            partial: PartialRequest::default(),
+            upload: Upload::default(),
+            is_taken: false,
+            is_long_lived: false,
             boundary: None,
         }
     }
@@ -174,61 +185,84 @@ impl Messages {
         }
     }
 
-    /// Like [`Self::next`], but also returns the encoded message.
-    pub async fn next_with_bytes<M: Message + Default + 'static>(
-        &mut self,
-    ) -> Result<Option<(M, usize, Bytes)>, Status> {
-        let Some((bytes, length)) = self.next_encoded().await? else {
-            return Ok(None);
-        };
-        match M::decode(bytes.clone()) {
-            Ok(message) => Ok(Some((message, length, bytes))),
-            Err(error) => {
-                let message = decode_deep_txn(bytes.clone(), &error)?;
-                Ok(Some((message, length, bytes)))
-            }
-        }
-    }
-
     /// Returns the next message, decompressed but not decoded, and its wire length, or `None` after
     /// the last one. Cancel-safe.
     pub async fn next_encoded(&mut self) -> Result<Option<(Bytes, usize)>, Status> {
-        let Some((compressed, bytes)) = self.next_frame().await? else {
-            return Ok(None);
-        };
-        let length = bytes.len();
-        let plain = if compressed {
-            self.decompress(&bytes)?
-        } else {
-            bytes
-        };
-        Ok(Some((plain, length)))
+        poll_fn(|cx| self.poll_encoded(cx)).await
     }
 
-    async fn next_frame(&mut self) -> Result<Option<(bool, Bytes)>, Status> {
+    /// Waits for room for `overhead` more bytes, which the current message needs once it is decoded.
+    pub async fn reserve_decoded(&mut self, length: usize, overhead: usize) -> Result<(), Status> {
+        let needed = COPIES * length + overhead;
+        poll_fn(|cx| self.upload.poll_room(cx, needed, length)).await?;
+        Ok(())
+    }
+
+    fn poll_encoded(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<(Bytes, usize)>, Status>> {
+        if std::mem::take(&mut self.is_taken) {
+            self.upload.release();
+        }
+        let Some(length) = ready!(self.poll_complete(cx))? else {
+            return Poll::Ready(Ok(None));
+        };
+        let plain = match self.buffer[0] {
+            1 => Some(ready!(self.poll_decompress(cx, length))?),
+            _ => None,
+        };
+        self.buffer.advance(HEADER_BYTES);
+        let wire = self.buffer.split_to(length);
+        let plain = plain.unwrap_or(wire);
+        self.is_taken = true;
+        self.upload.complete(COPIES * plain.len());
+        if self.is_long_lived {
+            self.upload.keep_indefinitely()?;
+        }
+        Poll::Ready(Ok(Some((plain, length))))
+    }
+
+    /// Polls until the buffer starts with a complete message, and returns its length.
+    fn poll_complete(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<usize>, Status>> {
         loop {
-            if let Some(length) = self.declared_length()?
-                && self.buffer.len() >= HEADER_BYTES + length
-            {
-                self.partial.release();
-                let compressed = self.buffer[0] == 1;
-                self.buffer.advance(HEADER_BYTES);
-                return Ok(Some((compressed, self.buffer.split_to(length))));
+            if let Some(BoundaryFlag(boundary)) = &self.boundary {
+                boundary.store(false, Ordering::Relaxed);
             }
-            if !self.buffer.is_empty() {
-                self.partial.hold(self.buffer.len())?;
+            if let Some(length) = self.declared_length()? {
+                let is_new = ready!(self.upload.poll_room(cx, length, self.buffer.len()))?;
+                match (HEADER_BYTES + length).saturating_sub(self.buffer.len()) {
+                    0 => return Poll::Ready(Ok(Some(length))),
+                    missing if is_new => self.expect(missing),
+                    _ => {}
+                }
             }
             if let Some(BoundaryFlag(boundary)) = &self.boundary {
                 boundary.store(self.buffer.is_empty(), Ordering::Relaxed);
             }
-            match self.source.next().await {
-                Some(data) => self.append(data?),
-                None if self.buffer.is_empty() => return Ok(None),
-                None if self.buffer.len() < HEADER_BYTES => {
-                    return Err(Status::new(Code::Unknown, "EOF"));
+            let Poll::Ready(next) = self.source.poll_next(cx) else {
+                return self.upload.poll_stall(cx, self.buffer.len()).map(Err);
+            };
+            let reason = match next {
+                Some(data) => {
+                    self.append(data?);
+                    continue;
                 }
-                None => return Err(Status::new(Code::Unknown, "unexpected EOF")),
-            }
+                None if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
+                None if self.buffer.len() < HEADER_BYTES => "EOF",
+                None => "unexpected EOF",
+            };
+            return Poll::Ready(Err(Status::new(Code::Unknown, reason)));
+        }
+    }
+
+    /// Allocates the `missing` bytes of the current message, and lets the client send them.
+    fn expect(&mut self, missing: usize) {
+        let mut whole = BytesMut::with_capacity(self.buffer.len() + missing);
+        whole.extend_from_slice(&self.buffer);
+        self.buffer = whole.freeze();
+        if let Source::Wire(body) = &self.source {
+            body.expect(missing);
         }
     }
 
@@ -265,29 +299,42 @@ impl Messages {
         self.buffer = joined.freeze();
     }
 
-    fn decompress(&self, bytes: &[u8]) -> Result<Bytes, Status> {
+    /// Decompresses the buffered message of `length` bytes. Its size is unknown beforehand, so one
+    /// that turns out not to be small waits for room for the maximum.
+    fn poll_decompress(&mut self, cx: &Context<'_>, length: usize) -> Poll<Result<Bytes, Status>> {
         if self.encoding == Encoding::Identity {
             let text = "grpc: compressed flag set with identity or empty encoding";
-            return Err(Status::new(Code::Internal, text));
+            return Poll::Ready(Err(Status::new(Code::Internal, text)));
         }
-        let mut plain = Vec::new();
-        let limit = self.max as u64 + 1;
-        if let Err(error) = flate2::read::MultiGzDecoder::new(bytes)
-            .take(limit)
-            .read_to_end(&mut plain)
-        {
-            let text = format!("grpc: failed to decompress the received message: {error}");
-            return Err(Status::new(Code::Internal, text));
+        let wire = &self.buffer[HEADER_BYTES..HEADER_BYTES + length];
+        if let Some(plain) = decompress(wire, SMALL_BYTES)? {
+            return Poll::Ready(Ok(plain));
         }
-        if plain.len() > self.max {
+        ready!(self.upload.poll_room(cx, self.max, self.buffer.len()))?;
+        Poll::Ready(decompress(wire, self.max)?.ok_or_else(|| {
             let text = format!(
                 "grpc: received message after decompression larger than max {}",
                 self.max
             );
-            return Err(Status::new(Code::ResourceExhausted, text));
-        }
-        Ok(plain.into())
+            Status::new(Code::ResourceExhausted, text)
+        }))
     }
+}
+
+/// Decompresses a message. Returns `None` if the result is longer than `limit` bytes.
+fn decompress(wire: &[u8], limit: usize) -> Result<Option<Bytes>, Status> {
+    let mut plain = Vec::new();
+    let mut decoder = flate2::read::MultiGzDecoder::new(wire).take(limit as u64 + 1);
+    if let Err(error) = decoder.read_to_end(&mut plain) {
+        let text = format!("grpc: failed to decompress the received message: {error}");
+        return Err(Status::new(Code::Internal, text));
+    }
+    Ok((plain.len() <= limit).then(|| plain.into()))
+}
+
+/// Decodes a message that shares its large fields with `bytes`.
+pub fn decode<M: Message + Default + 'static>(bytes: &Bytes) -> Result<M, Status> {
+    M::decode(bytes.clone()).or_else(|error| decode_deep_txn(bytes.clone(), &error))
 }
 
 /// Retries a failed decode with a higher nesting limit if the message is a transaction. Otherwise

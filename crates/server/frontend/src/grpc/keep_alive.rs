@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use api::Error;
 use api::etcdserverpb as pb;
 use futures_util::{FutureExt as _, StreamExt as _};
+use in_flight::{Charge, InFlight};
 use service::{Caller, Frontend};
-use threads::Charge;
 use tonic::{Code, Status};
 
 use super::call::Call;
@@ -30,8 +30,8 @@ const MAX_RENEWAL_AGE: Duration = Duration::from_millis(500);
 /// Memory that a batch uses for each request, and for each individual renewal.
 const BYTES_PER_REQUEST: usize = 64;
 const BYTES_PER_RENEWAL: usize = 2048;
-/// Memory of all batches of a server above which streams renew one lease at a time.
-const MAX_SERVER_BYTES: usize = 32 << 20;
+/// Number of requests in a batch that do not depend on free memory.
+const GUARANTEED_BATCH_REQUESTS: usize = 256;
 
 /// Requests that are renewed together.
 #[derive(Default)]
@@ -40,7 +40,7 @@ struct Batch {
     requests: Vec<(i64, usize)>,
     /// How the stream ends after these requests, if it does.
     end: Option<Result<(), Status>>,
-    charge: Charge<Self>,
+    charge: Option<Charge>,
 }
 
 impl Batch {
@@ -52,8 +52,9 @@ impl Batch {
                 Ok(Some((request, length))) => self.requests.push((request.id, length)),
                 end => self.end = Some(end.map(drop)),
             }
-            let has_room = self.requests.len() < MAX_BATCH_REQUESTS
-                && Charge::<Self>::total() <= MAX_SERVER_BYTES;
+            let count = self.requests.len();
+            let has_room = count < GUARANTEED_BATCH_REQUESTS
+                || (count < MAX_BATCH_REQUESTS && !InFlight::requests().is_overdrawn());
             if self.end.is_some() || !has_room {
                 break;
             }
@@ -64,8 +65,8 @@ impl Batch {
         let count = self.requests.len();
         if count > 1 {
             let renewals = count.min(MAX_CONCURRENT_RENEWALS);
-            self.charge
-                .set(count * BYTES_PER_REQUEST + renewals * BYTES_PER_RENEWAL);
+            let bytes = count * BYTES_PER_REQUEST + renewals * BYTES_PER_RENEWAL;
+            self.charge = Some(InFlight::requests().charge(bytes));
         }
     }
 
@@ -73,7 +74,7 @@ impl Batch {
     fn clear(&mut self) {
         if self.requests.len() > 1 {
             self.requests = Vec::new();
-            self.charge.set(0);
+            self.charge = None;
         }
         self.requests.clear();
     }

@@ -1,12 +1,9 @@
 //! The KV service.
 
-use std::pin::pin;
-
 use api::etcdserverpb as pb;
 use service::{Frontend, Requirement};
 use tonic::Status;
 
-use super::admission::Class;
 use super::body::ResponseBody;
 use super::call::Call;
 use super::chunks::RangeChunks;
@@ -32,15 +29,12 @@ impl<F: Frontend> Services<F> {
             .await?;
         validate::range(&request)?;
         let span = trace::range(tally, &request);
-        let (caller, class) = (call.caller(), Class::of_range(&request));
-        let work = pin!(self.member.range(&caller, request));
-        let response = self.admission.run(class, call, tally, work).await?;
+        let response = self.member.range(&call.caller(), request).await?;
         drop(span);
         tally.record_counts(response.count, false);
         Ok(match RangeChunks::try_new(response) {
-            Ok(mut chunks) => {
+            Ok(chunks) => {
                 frame::check_sendable(chunks.message_length())?;
-                self.admission.wait_to_send(call, &mut chunks).await;
                 tally.sent(chunks.message_length());
                 ResponseBody::chunks(chunks)
             }
@@ -61,9 +55,7 @@ impl<F: Frontend> Services<F> {
         self.member.check_quota(apply::put_cost(&request))?;
         validate::put(&request)?;
         let span = trace::put(tally, &request);
-        let caller = call.caller();
-        let work = pin!(self.member.put(&caller, request));
-        let result = self.admission.run(Class::Write, call, tally, work).await;
+        let result = self.member.put(&call.caller(), request).await;
         trace::finish(span);
         Ok(result?)
     }
@@ -76,9 +68,7 @@ impl<F: Frontend> Services<F> {
         let request = self.receive(call, tally).await?;
         validate::delete_range(&request)?;
         let span = trace::delete_range(tally, &request);
-        let caller = call.caller();
-        let work = pin!(self.member.delete_range(&caller, request));
-        let result = self.admission.run(Class::Write, call, tally, work).await;
+        let result = self.member.delete_range(&call.caller(), request).await;
         trace::finish(span);
         let response = result?;
         tally.record_counts(response.deleted, false);
@@ -94,9 +84,7 @@ impl<F: Frontend> Services<F> {
         self.member.check_quota(apply::txn_cost(&request))?;
         validate::txn(&request, self.settings.max_txn_ops)?;
         let span = trace::txn(tally, &request);
-        let (caller, class) = (call.caller(), Class::of_txn(&request));
-        let work = pin!(self.member.txn(&caller, request));
-        let result = self.admission.run(class, call, tally, work).await;
+        let result = self.member.txn(&call.caller(), request).await;
         trace::finish(span);
         let response = result?;
         tally.record_counts(0, response.succeeded);

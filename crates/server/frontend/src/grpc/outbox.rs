@@ -6,25 +6,29 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use threads::Charge;
+use in_flight::{Charge, InFlight};
 
 /// Maximum number of queued messages. The work waits while the queue is full.
 const MAX_QUEUED_MESSAGES: usize = 8;
+/// Queued bytes from which the work waits before it produces more. The transport accounts only for
+/// the message that it has taken.
+const PAUSE_BYTES: usize = 16 * 1024;
 /// Maximum number of messages in an extended queue. etcd buffers 64 KiB per stream, which is
 /// about half as many keep-alive responses.
 const MAX_EXTENDED_MESSAGES: usize = 4096;
+/// Number of messages in an extended queue that never wait for memory.
+const GUARANTEED_EXTENDED_MESSAGES: usize = 512;
 /// Memory that a message in an extended queue is assumed to use.
 const BYTES_PER_MESSAGE: usize = 128;
-/// Memory that the extensions of all queues of a server may use.
-const MAX_EXTENSION_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 struct Queue {
     messages: VecDeque<Bytes>,
+    bytes: usize,
     /// The work's waker, while it waits for capacity.
     waker: Option<Waker>,
     /// The memory beyond [`MAX_QUEUED_MESSAGES`], if the queue is extended.
-    extension: Option<Charge<Self>>,
+    extension: Option<Charge>,
 }
 
 impl Queue {
@@ -34,17 +38,20 @@ impl Queue {
         if count < MAX_QUEUED_MESSAGES {
             return true;
         }
-        let has_room =
-            count < MAX_EXTENDED_MESSAGES && Charge::<Self>::total() < MAX_EXTENSION_BYTES;
-        let Some(extension) = self.extension.as_mut().filter(|_| has_room) else {
+        let Some(extension) = &mut self.extension else {
             return false;
         };
+        let is_overdrawn = count >= GUARANTEED_EXTENDED_MESSAGES && extension.pool().is_overdrawn();
+        if count >= MAX_EXTENDED_MESSAGES || is_overdrawn {
+            return false;
+        }
         extension.set(extension.bytes().max(count * BYTES_PER_MESSAGE));
         true
     }
 
     fn pop(&mut self) -> Option<Bytes> {
         let message = self.messages.pop_front();
+        self.bytes -= message.as_ref().map_or(0, Bytes::len);
         if let Some(extension) = &mut self.extension
             && self.messages.is_empty()
             && extension.bytes() > 0
@@ -83,12 +90,15 @@ impl Outbox {
         let mut encoded = Some(encoded);
         poll_fn(|cx| {
             let mut queue = lock(&self.0);
-            if !queue.reserve() {
-                queue.waker = Some(cx.waker().clone());
-                return Poll::Pending;
+            if let Some(message) = encoded.take_if(|_| queue.reserve()) {
+                queue.bytes += message.len();
+                queue.messages.push_back(message);
             }
-            queue.messages.extend(encoded.take());
-            Poll::Ready(())
+            if encoded.is_none() && (queue.bytes < PAUSE_BYTES || queue.extension.is_some()) {
+                return Poll::Ready(());
+            }
+            queue.waker = Some(cx.waker().clone());
+            Poll::Pending
         })
         .await;
     }
@@ -97,7 +107,7 @@ impl Outbox {
 impl OutboxReceiver {
     /// Lets the queue hold many more messages, which must be tiny.
     pub fn extend(&self) {
-        lock(&self.0).extension.get_or_insert_default();
+        lock(&self.0).extension = Some(InFlight::responses().charge(0));
     }
 
     /// Removes and returns the next message, if any.
@@ -110,6 +120,11 @@ impl OutboxReceiver {
             waker.wake();
         }
         message
+    }
+
+    /// Returns whether the work waits for messages to be taken.
+    pub fn is_blocking_work(&self) -> bool {
+        lock(&self.0).waker.is_some()
     }
 
     /// Returns whether the queue is empty.

@@ -27,7 +27,8 @@ use super::frame::{self, Encoding, LocalMessages, Messages};
 use super::outbox::Outbox;
 use super::stream::OpenStream;
 use super::tally::Tally;
-use super::{status, trace};
+use super::upload::Upload;
+use super::{decoded_size, status, trace};
 
 /// Configuration of the gRPC services.
 #[derive(Clone, Debug)]
@@ -94,7 +95,7 @@ impl<F: Frontend> Services<F> {
     ) -> ResponseFuture {
         match open(request, self.settings.max_receive_bytes()) {
             Ok(mut call) => {
-                call.remote = remote;
+                call.set_remote(remote);
                 Box::pin(self.dispatch(call))
             }
             Err(rejection) => Box::pin(std::future::ready(*rejection)),
@@ -120,17 +121,18 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Handles an in-process call with the same checks, limits and metrics as a gRPC call.
-    /// `headers` is the metadata.
+    /// `headers` is the metadata, and `upload` the memory that the first message has reserved.
     pub(crate) async fn call_local(
         self: Arc<Self>,
         method: Method,
         headers: HeaderMap,
         timeout: Option<Duration>,
-        (messages, remote): (LocalMessages, Option<SocketAddr>),
+        (messages, upload, remote): (LocalMessages, Upload, Option<SocketAddr>),
     ) -> Response<ResponseBody> {
-        let messages = Messages::local(messages, self.settings.max_receive_bytes());
+        let mut messages = Messages::local(messages, self.settings.max_receive_bytes());
+        messages.upload = upload;
         let mut call = Call::local(method, headers, timeout, messages);
-        call.remote = remote;
+        call.set_remote(remote);
         self.dispatch(Box::new(call)).await
     }
 
@@ -346,10 +348,24 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
         needs: impl FnOnce(&M) -> Needs,
     ) -> Result<M, Status> {
-        let request = single_message(call, tally).await?;
+        read_single(call, tally).await?;
+        // Taken, so that the slow-request log does not decode what is too expensive to decode twice.
+        let bytes = std::mem::take(&mut call.request);
+        let length = bytes.len();
+        let overhead = decoded_size::overhead(call.method, &bytes, self.settings.max_txn_ops)?;
+        let request = if overhead > 0 {
+            call.messages.reserve_decoded(length, overhead).await?;
+            frame::decode(&bytes)?
+        } else {
+            call.request = bytes;
+            frame::decode(&call.request)?
+        };
         let needs = needs(&request);
         self.admit(call, needs, "unary")?;
         self.wait_until_ready(needs).await?;
+        if matches!(call.method, Method::Put | Method::Txn) {
+            call.turn = self.admission.admit(length + overhead).await;
+        }
         Ok(request)
     }
 
@@ -390,7 +406,7 @@ impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
         let (head, max) = (Arc::clone(&self.head), self.services.max_receive_bytes());
         match begin(head, timeout.as_ref(), body, max) {
             Ok(mut call) => {
-                call.remote = self.remote;
+                call.set_remote(self.remote);
                 Box::pin(Arc::clone(&self.services).dispatch(call))
             }
             Err(rejection) => Box::pin(std::future::ready(*rejection)),
@@ -403,6 +419,13 @@ impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
         matches!(
             self.head.method(),
             Method::Put | Method::Txn | Method::Watch
+        )
+    }
+
+    fn is_urgent(&self) -> bool {
+        matches!(
+            self.head.method(),
+            Method::LeaseKeepAlive | Method::HealthCheck
         )
     }
 }
@@ -447,12 +470,18 @@ pub(super) async fn single_message<M: Message + Default + 'static>(
     call: &mut Call,
     tally: &Tally,
 ) -> Result<M, Status> {
-    let Some((request, length, bytes)) = call.messages.next_with_bytes().await? else {
+    read_single(call, tally).await?;
+    frame::decode(&call.request)
+}
+
+/// Reads the single request message into [`Call::request`].
+async fn read_single(call: &mut Call, tally: &Tally) -> Result<(), Status> {
+    let Some((bytes, length)) = call.messages.next_encoded().await? else {
         return Err(Status::new(Code::Internal, "unexpected EOF"));
     };
     call.request = bytes;
     tally.received(length);
-    Ok(request)
+    Ok(())
 }
 
 /// Parses the request headers. Rejects anything that is not a call of a known method.

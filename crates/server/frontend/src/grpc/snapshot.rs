@@ -3,6 +3,8 @@
 //! Dedicated threads read and verify the database, so that the frontend thread, which serves other
 //! clients too, only sends.
 
+use std::future::poll_fn;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
@@ -12,6 +14,7 @@ use std::time::{Duration, Instant};
 use api::Error;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use in_flight::{InFlight, Reservation};
 use prost::encoding::{WireType, encode_key, encode_varint, string, uint64};
 use service::{Frontend, Requirement, Snapshot};
 use sha2::{Digest, Sha256};
@@ -30,6 +33,11 @@ const BLOB_ALIGNMENT: usize = 64;
 /// Maximum number of messages queued for a slow client. The reading thread blocks while the queue
 /// is full.
 const MAX_QUEUED_MESSAGES: usize = 16;
+/// Memory of one download: its queue and its threads.
+const DOWNLOAD_BYTES: usize = 1 << 20;
+/// The client for which all downloads reserve memory. Together they then get at most half of the
+/// pool, and wait behind other responses.
+const ALL_DOWNLOADS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Maximum pause in the stream while the checksums are still being verified, which can take much
 /// longer than the copy after a compaction. Clients abort a stream that seems to have stalled.
@@ -53,6 +61,7 @@ impl<F: Frontend> Services<F> {
         self.member
             .authorize(&call.caller(), Requirement::Root)
             .await?;
+        let mut memory = reserve_download().await?;
         let started = Instant::now();
         let deadline = call.deadline(out.tally.started());
         let snapshot = self.member.snapshot(deadline).await?;
@@ -70,6 +79,7 @@ impl<F: Frontend> Services<F> {
         while let Some(message) = encoded.recv().await {
             out.send_encoded(message?).await;
         }
+        memory.set_depends_on_client(false);
         self.record_stream(&call, &out.tally);
         self.metrics
             .disk
@@ -84,6 +94,15 @@ impl<F: Frontend> Services<F> {
         );
         Ok(())
     }
+}
+
+/// Waits for the memory of a download. This also limits the number of threads and of pinned views.
+async fn reserve_download() -> Result<Reservation, Error> {
+    let mut memory = InFlight::responses().enqueue(Some(ALL_DOWNLOADS), DOWNLOAD_BYTES);
+    let granted = poll_fn(|cx| memory.poll_granted(cx)).await;
+    granted.map_err(|_| Error::TooManyRequests)?;
+    memory.set_depends_on_client(true);
+    Ok(memory)
 }
 
 /// Converts a failure to spawn a thread into a status.

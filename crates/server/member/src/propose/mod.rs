@@ -1,7 +1,7 @@
 //! Requests that go through Raft: proposals, ReadIndex rounds and their waiters.
 
 pub(crate) mod ids;
-mod overload;
+pub(crate) mod overload;
 pub(crate) mod pending;
 pub(crate) mod proposer;
 pub(crate) mod read_index;

@@ -3,8 +3,9 @@
 //! etcd rejects them at once with `too many requests`, which its clients do not retry and
 //! Kubernetes reports as a server error. This member first waits for the overload to pass.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+
+use in_flight::InFlight;
 
 use crate::Runtime;
 
@@ -13,46 +14,27 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// Total delay after which a proposal is rejected. It is below the request timeout, and below the
 /// five seconds for which `etcdctl` waits, so that clients learn that nothing was written.
 const MAX_DELAY: Duration = Duration::from_secs(3);
-/// Maximum total size of the delayed proposals. Further ones are rejected at once.
-const MAX_DELAYED_BYTES: usize = 256 << 20;
 /// Memory that a delayed call uses apart from its request.
 const CALL_OVERHEAD_BYTES: usize = 16 << 10;
 
-/// The proposals that are being delayed.
-#[derive(Debug, Default)]
-pub(crate) struct Delayed {
-    bytes: AtomicUsize,
-}
-
-/// One proposal's share of [`Delayed`], released on drop.
-struct Share<'a>(&'a Delayed, usize);
-
-impl Drop for Share<'_> {
-    fn drop(&mut self) {
-        self.0.bytes.fetch_sub(self.1, Ordering::Relaxed);
-    }
-}
-
-impl Delayed {
-    /// Repeats `attempt`, for a proposal of `bytes`, while it fails with `TooManyRequests`.
-    pub async fn retry(
-        &self,
-        runtime: &dyn Runtime,
-        bytes: usize,
-        mut attempt: impl FnMut() -> Result<(), api::Error>,
-    ) -> Result<(), api::Error> {
-        let share = Share(self, bytes + CALL_OVERHEAD_BYTES);
-        let has_room = self.bytes.fetch_add(share.1, Ordering::Relaxed) < MAX_DELAYED_BYTES;
-        let (deadline, mut pause) = (runtime.now() + MAX_DELAY, FIRST_PAUSE);
-        while has_room && runtime.now() < deadline {
-            runtime.sleep(pause).await;
-            match attempt() {
-                Err(api::Error::TooManyRequests) => pause = MAX_PAUSE.min(2 * pause),
-                result => return result,
-            }
+/// Repeats `attempt`, for a proposal of `bytes`, while it fails with `TooManyRequests`. Rejects the
+/// proposal at once if there is no memory to delay it.
+pub(crate) async fn retry(
+    runtime: &dyn Runtime,
+    bytes: usize,
+    mut attempt: impl FnMut() -> Result<(), api::Error>,
+) -> Result<(), api::Error> {
+    let charge = InFlight::requests().charge(bytes + CALL_OVERHEAD_BYTES);
+    let has_room = !charge.pool().is_overdrawn();
+    let (deadline, mut pause) = (runtime.now() + MAX_DELAY, FIRST_PAUSE);
+    while has_room && runtime.now() < deadline {
+        runtime.sleep(pause).await;
+        match attempt() {
+            Err(api::Error::TooManyRequests) => pause = MAX_PAUSE.min(2 * pause),
+            result => return result,
         }
-        Err(api::Error::TooManyRequests)
     }
+    Err(api::Error::TooManyRequests)
 }
 
 #[cfg(test)]
@@ -96,33 +78,29 @@ mod tests {
     }
 
     /// Returns whether a proposal is accepted during an overload of this length, and its delay.
-    fn propose(delayed: &Delayed, overload: Duration) -> (bool, Duration) {
+    fn propose(bytes: usize, overload: Duration) -> (bool, Duration) {
         let start = Instant::now();
         let clock = Clock(Mutex::new(start));
         let attempt = || {
             let is_over = clock.now() - start >= overload;
             is_over.then_some(()).ok_or(api::Error::TooManyRequests)
         };
-        let result = delayed.retry(&clock, 100, attempt).now_or_never().unwrap();
+        let result = retry(&clock, bytes, attempt).now_or_never().unwrap();
         (result.is_ok(), clock.now() - start)
     }
 
     #[test]
     fn proposal_outlasts_a_short_overload_but_not_a_long_one() {
-        let delayed = Delayed::default();
-        let (is_accepted, delay) = propose(&delayed, MAX_DELAY / 2);
+        let (is_accepted, delay) = propose(100, MAX_DELAY / 2);
         assert!(is_accepted && delay <= MAX_DELAY / 2 + MAX_PAUSE);
-        let (is_accepted, delay) = propose(&delayed, 2 * MAX_DELAY);
+        let (is_accepted, delay) = propose(100, 2 * MAX_DELAY);
         assert!(!is_accepted && (MAX_DELAY..=MAX_DELAY + MAX_PAUSE).contains(&delay));
-        assert_eq!(delayed.bytes.load(Ordering::Relaxed), 0);
     }
 
     #[test]
     fn proposal_is_rejected_at_once_when_too_many_are_delayed() {
-        let bytes = AtomicUsize::new(MAX_DELAYED_BYTES);
-        assert_eq!(
-            propose(&Delayed { bytes }, FIRST_PAUSE),
-            (false, Duration::ZERO)
-        );
+        let group = threads::Group::new(tracing::Span::none(), drop);
+        let _entered = group.enter();
+        assert_eq!(propose(1 << 30, FIRST_PAUSE), (false, Duration::ZERO));
     }
 }

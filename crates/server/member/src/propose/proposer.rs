@@ -12,7 +12,7 @@ use metrics::{Metrics, op_name};
 use tokio::sync::mpsc;
 
 use crate::compat::Baseline;
-use crate::propose::overload::Delayed;
+use crate::propose::overload;
 use crate::propose::pending::{Outcome, Proposed};
 use crate::{Environment, IdGenerator, Limits, Pending, Runtime, Wait};
 
@@ -29,7 +29,6 @@ pub(crate) struct Proposer {
     pub ids: IdGenerator,
     /// Proposals that wait for their entry to be applied.
     pub pending: Pending,
-    pub delayed: Delayed,
     /// The oldest release that must be able to apply the proposals.
     pub(crate) baseline: Baseline,
     pub(crate) runtime: Arc<dyn Runtime>,
@@ -56,7 +55,6 @@ impl Proposer {
         Self {
             ids,
             pending: Pending::default(),
-            delayed: Delayed::default(),
             baseline,
             node: Arc::new(node.clone()),
             limits,
@@ -105,7 +103,7 @@ impl Proposer {
         let submit = || self.submit(id, &data, &wait);
         let mut submitted = submit();
         if matches!(submitted, Err(Error::TooManyRequests)) {
-            submitted = Box::pin(self.delayed.retry(&*self.runtime, data.len(), submit)).await;
+            submitted = Box::pin(overload::retry(&*self.runtime, data.len(), submit)).await;
         }
         if let Err(error) = submitted {
             self.pending.reject(id, error);

@@ -8,9 +8,12 @@ use hashbrown::HashMap;
 use super::{BYTES_PER_POLL, Connection, MAX_IDLE_SLOTS};
 use crate::body::{Body, Inbox};
 use crate::frame::Reason;
-use crate::schedule::Class;
+use crate::sender::Turn;
 use crate::stream::Phase;
 use crate::{Call, Service};
+
+/// Maximum window that a stream gets in advance. It keeps the window within the protocol's limit.
+const MAX_ADVANCE_BYTES: usize = 1 << 30;
 
 impl<S: Service> Connection<S> {
     /// Records that `count` bytes of a stream were consumed, and returns stream window in batches.
@@ -22,7 +25,9 @@ impl<S: Service> Connection<S> {
         let unread = count.min(stream.unread);
         stream.unread -= unread;
         self.backlog.remove(unread);
-        stream.credit += count;
+        let repaid = count.min(stream.advance);
+        stream.advance -= repaid;
+        stream.credit += count - repaid;
         if stream.remote_open && stream.credit >= self.options.stream_window as usize / 4 {
             let increment = std::mem::take(&mut stream.credit);
             stream.receive_window += increment as i64;
@@ -53,6 +58,7 @@ impl<S: Service> Connection<S> {
         while self.backlog.bytes() > target
             && let Some(slot) = slots.pop()
         {
+            self.backlog.pool().record_eviction();
             self.reset_stream(slot, Reason::EnhanceYourCalm);
         }
     }
@@ -60,8 +66,21 @@ impl<S: Service> Connection<S> {
     /// Accounts for the bytes that a stream's reader has consumed.
     pub(super) fn collect_consumed(&mut self, slot: usize) {
         if let Some(inbox) = &self.streams[slot].inbox {
-            let count = inbox.take_read();
-            self.consume(slot, count);
+            let progress = inbox.take_progress();
+            self.extend_window(slot, progress.expected);
+            self.consume(slot, progress.consumed);
+        }
+    }
+
+    /// Grants stream window for bytes that the reader [expects](Body::expect).
+    fn extend_window(&mut self, slot: usize, expected: usize) {
+        let stream = &mut self.streams[slot];
+        let increment = expected.min(MAX_ADVANCE_BYTES);
+        let increment = increment.saturating_sub(stream.advance);
+        if stream.remote_open && increment > 0 {
+            stream.advance += increment;
+            stream.receive_window += increment as i64;
+            self.sender.window_update(stream.id, increment as u32);
         }
     }
 
@@ -69,9 +88,9 @@ impl<S: Service> Connection<S> {
     /// again. Returns `true` if `budget` ran out, so that more work may be ready.
     pub fn run(&mut self, woken: bool, budget: &mut usize) -> bool {
         while let Some((slot, id)) = self.unstarted.pop_front() {
-            if self.streams[slot].id == id {
-                self.start_call(slot);
-                self.poll_stream(slot, None, budget);
+            let stream = &mut self.streams[slot];
+            if stream.id == id && self.sender.admit(stream, slot) {
+                self.poll_stream(slot, Turn::Produce, budget);
             }
             if *budget == 0 {
                 return true;
@@ -84,14 +103,14 @@ impl<S: Service> Connection<S> {
             // Ignore a late wake-up for a slot that no longer exists.
             if let Some(stream) = self.streams.get(slot) {
                 stream.signal.reset();
-                self.poll_stream(slot, None, budget);
+                self.poll_stream(slot, Turn::Woken, budget);
             }
             if *budget == 0 {
                 return true;
             }
         }
-        while let Some((slot, class)) = self.sender.next_waiting(&mut self.streams) {
-            self.poll_stream(slot, Some(class), budget);
+        while let Some((slot, turn)) = self.sender.next_waiting(&mut self.streams) {
+            self.poll_stream(slot, turn, budget);
             if *budget == 0 {
                 return true;
             }
@@ -111,15 +130,15 @@ impl<S: Service> Connection<S> {
         while let Some(slot) = self.woken.pop() {
             if let Some(stream) = self.streams.get(slot) {
                 stream.signal.reset();
-                self.advance(slot, None);
+                self.advance(slot, Turn::Woken);
             }
         }
         self.release_idle_slots();
-        !self.sender.is_blocked_on_output() && !self.is_finished()
+        !self.sender.unsent.has_calls() && !self.is_finished()
     }
 
     /// Advances a call and charges it to `budget`. Large response chunks are charged by size.
-    fn poll_stream(&mut self, slot: usize, turn: Option<Class>, budget: &mut usize) {
+    fn poll_stream(&mut self, slot: usize, turn: Turn, budget: &mut usize) {
         let before = self.sender.output.len();
         self.advance(slot, turn);
         let sent = self.sender.output.len() - before;
@@ -139,7 +158,7 @@ impl<S: Service> Connection<S> {
         self.sender.release_slots();
     }
 
-    pub(super) fn start_call(&mut self, slot: usize) {
+    fn start_call(&mut self, slot: usize) {
         let stream = &mut self.streams[slot];
         let Phase::New(head, varying) = std::mem::replace(&mut stream.phase, Phase::Free) else {
             return;
@@ -167,22 +186,30 @@ impl<S: Service> Connection<S> {
         self.consume(slot, consumed);
     }
 
-    fn advance(&mut self, slot: usize, turn: Option<Class>) {
+    fn advance(&mut self, slot: usize, turn: Turn) {
+        if turn == Turn::Produce && matches!(self.streams[slot].phase, Phase::New(..)) {
+            self.start_call(slot);
+        }
         let stream = &mut self.streams[slot];
-        if stream.id == 0 {
+        if matches!(stream.phase, Phase::Free | Phase::New(..)) {
             return;
         }
         let done = self.sender.advance(stream, slot, turn);
         self.collect_consumed(slot);
         if done {
-            let stream = &self.streams[slot];
-            let (id, open) = (stream.id, stream.remote_open);
-            if open {
-                // The client need not send the rest.
-                self.sender.reset(id, Reason::NoError);
-                self.abandon(id, false);
-            }
-            self.close(slot);
+            self.finish_call(slot);
         }
+    }
+
+    /// Closes a stream whose response is complete.
+    pub(super) fn finish_call(&mut self, slot: usize) {
+        let stream = &self.streams[slot];
+        let (id, open) = (stream.id, stream.remote_open);
+        if open {
+            // The client need not send the rest.
+            self.sender.reset(id, Reason::NoError);
+            self.abandon(id, false);
+        }
+        self.close(slot);
     }
 }

@@ -1,19 +1,21 @@
 //! Transcoding of JSON request bodies to framed gRPC messages.
 
+use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use ::json_gateway::{MessageId, Schema, SplitError, Splitter};
 use bytes::{Bytes, BytesMut};
-use futures_util::{Stream, StreamExt};
+use futures_util::Stream;
 use http_body::Body;
 use net::Incoming;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
 use super::super::drain::drain;
-use crate::grpc::{FRAME_HEADER, PartialRequest, put_header};
+use crate::grpc::{FRAME_HEADER, SMALL_BYTES, Upload, put_header};
 
 /// Maximum size of a JSON value, as a multiple of the maximum message size. Base64 adds a third,
 /// and whitespace and escapes add more.
@@ -22,8 +24,8 @@ const MAX_JSON_EXPANSION: usize = 4;
 /// The source of a request's JSON.
 #[derive(Debug)]
 pub(super) enum RequestBody {
-    /// An HTTP request body.
-    Http(Incoming),
+    /// An HTTP request body, and its declared length.
+    Http(Incoming, Option<usize>),
     /// The messages of a WebSocket.
     Socket(mpsc::Receiver<Bytes>),
 }
@@ -31,14 +33,14 @@ pub(super) enum RequestBody {
 impl RequestBody {
     /// Discards the rest of an HTTP body. Does nothing for a WebSocket.
     pub async fn drain(&mut self) {
-        if let Self::Http(body) = self {
+        if let Self::Http(body, _) = self {
             drain(body).await;
         }
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let body = match self {
-            Self::Http(body) => body,
+            Self::Http(body, _) => body,
             Self::Socket(receiver) => return receiver.poll_recv(cx).map(|data| data.map(Ok)),
         };
         loop {
@@ -71,8 +73,8 @@ pub(super) struct JsonFrames {
     schema: Arc<Schema>,
     message: MessageId,
     splitter: Splitter,
-    /// Counts the splitter's buffer toward the limit for partial requests.
-    partial: PartialRequest,
+    /// The memory of the current value.
+    upload: Upload,
     /// Bytes received but not yet scanned.
     rest: Bytes,
     /// Whether a message has been produced.
@@ -83,13 +85,24 @@ pub(super) struct JsonFrames {
 
 impl JsonFrames {
     /// Creates a stream of messages of at most `max` bytes.
-    pub fn new(body: RequestBody, schema: Arc<Schema>, message: MessageId, max: usize) -> Self {
+    pub fn new(
+        body: RequestBody,
+        client: Option<SocketAddr>,
+        schema: Arc<Schema>,
+        message: MessageId,
+        max: usize,
+    ) -> Self {
+        let mut upload = Upload::default();
+        // Values of unknown length reserve the maximum. As one client, they wait behind the others.
+        if matches!(body, RequestBody::Http(_, Some(_))) {
+            upload.set_client(client);
+        }
         Self {
             body,
             schema,
             message,
             splitter: Splitter::new(max * MAX_JSON_EXPANSION),
-            partial: PartialRequest::default(),
+            upload,
             rest: Bytes::new(),
             started: false,
             finished: false,
@@ -98,11 +111,62 @@ impl JsonFrames {
     }
 
     /// Returns the request of a call that takes a single message: the first value, or an empty
-    /// message if there is none. Any further input is discarded.
-    pub async fn single(mut self) -> Result<Bytes, Status> {
-        let first = self.next().await;
+    /// message if there is none. Any further input is discarded. The call takes over the memory.
+    pub async fn single(mut self) -> Result<(Bytes, Upload), Status> {
+        let first = poll_fn(|cx| self.poll_value(cx)).await;
+        if matches!(first, Some(Err(_))) {
+            self.splitter = Splitter::new(0);
+            self.upload.release();
+        }
         self.body.drain().await;
-        first.unwrap_or_else(|| Ok(framed(&[])))
+        Ok((first.unwrap_or_else(|| Ok(framed(&[])))?, self.upload))
+    }
+
+    /// Polls for the next message.
+    fn poll_value(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        while !self.finished {
+            match self.take() {
+                Ok(Some(value)) => return Poll::Ready(self.encode(&value)),
+                Ok(None) => {}
+                Err(error) => return Poll::Ready(self.reject(&error)),
+            }
+            let next = ready!(self.poll_input(cx));
+            self.finished = !matches!(next, Some(Ok(_)));
+            match next {
+                Some(Ok(data)) => self.rest = data,
+                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
+                None => match self.splitter.end() {
+                    Ok(None) => {}
+                    Ok(Some(value)) => return Poll::Ready(self.encode(&value)),
+                    Err(error) => return Poll::Ready(self.reject(&error)),
+                },
+            }
+        }
+        Poll::Ready(None)
+    }
+
+    /// Polls for more input. A value that has grown large first waits for memory.
+    fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        let buffered = self.splitter.buffered_bytes();
+        if buffered > SMALL_BYTES {
+            let limit = self.max * MAX_JSON_EXPANSION;
+            let needed = match &self.body {
+                RequestBody::Http(_, Some(length)) => limit.min(*length),
+                _ => limit,
+            };
+            if ready!(self.upload.poll_room(cx, needed, buffered))?
+                && let RequestBody::Http(body, _) = &self.body
+            {
+                body.expect(needed);
+            }
+        }
+        match self.body.poll_next(cx) {
+            Poll::Pending => self
+                .upload
+                .poll_stall(cx, buffered)
+                .map(|end| Some(Err(end))),
+            next @ Poll::Ready(_) => next,
+        }
     }
 
     /// Returns the next complete value in the received bytes.
@@ -155,39 +219,10 @@ impl Stream for JsonFrames {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        loop {
-            if this.finished {
-                return Poll::Ready(None);
-            }
-            match this.take() {
-                Ok(Some(value)) => {
-                    this.partial.release();
-                    return Poll::Ready(this.encode(&value));
-                }
-                Ok(None) => {
-                    if let Err(error) = this.partial.hold(this.splitter.buffered_bytes()) {
-                        this.finished = true;
-                        return Poll::Ready(Some(Err(error.into())));
-                    }
-                }
-                Err(error) => return Poll::Ready(this.reject(&error)),
-            }
-            match ready!(this.body.poll_next(cx)) {
-                Some(Ok(data)) => this.rest = data,
-                Some(Err(status)) => {
-                    this.finished = true;
-                    return Poll::Ready(Some(Err(status)));
-                }
-                None => {
-                    this.finished = true;
-                    return Poll::Ready(match this.splitter.end() {
-                        Ok(None) => None,
-                        Ok(Some(value)) => this.encode(&value),
-                        Err(error) => this.reject(&error),
-                    });
-                }
-            }
-        }
+        let next = ready!(this.poll_value(cx));
+        // The reader of a stream accounts for each complete message itself.
+        this.upload.release();
+        Poll::Ready(next)
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod bodies;
 mod errors;
+mod frames;
 mod metadata;
 mod response;
 mod socket;
@@ -25,7 +26,7 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use super::reply::{self, Reply};
-use crate::grpc::Services;
+use crate::grpc::{Services, Upload};
 use bodies::{JsonFrames, RequestBody};
 use errors::ErrorStyle;
 use metadata::Metadata;
@@ -116,12 +117,14 @@ impl<F: Frontend> Gateway<F> {
             body.set_blocking();
         }
         let (method, headers) = (effective_method(request), request.headers());
+        let length = headers.get(header::CONTENT_LENGTH);
+        let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
         let remote = request.extensions().get().copied();
         self.respond(
             route,
             &method,
             (headers, remote),
-            RequestBody::Http(body),
+            RequestBody::Http(body, length),
             style,
         )
         .await
@@ -170,13 +173,14 @@ impl<F: Frontend> Gateway<F> {
         let message = |name| self.schema.message(name).ok_or_else(broken);
         let (request, response) = (message(route.request)?, message(route.response)?);
         let max = self.services.max_receive_bytes();
-        let frames = JsonFrames::new(body, Arc::clone(&self.schema), request, max);
-        let requests = if method.info().kind == Kind::BidiStream {
-            Box::pin(frames) as crate::grpc::LocalMessages
-        } else {
-            let first = deadline.run(frames.single()).await?;
-            Box::pin(futures_util::stream::iter([Ok(first)]))
-        };
+        let frames = JsonFrames::new(body, remote, Arc::clone(&self.schema), request, max);
+        let (requests, upload): (crate::grpc::LocalMessages, _) =
+            if method.info().kind == Kind::BidiStream {
+                (Box::pin(frames), Upload::default())
+            } else {
+                let (first, upload) = deadline.run(frames.single()).await?;
+                (Box::pin(futures_util::stream::iter([Ok(first)])), upload)
+            };
         let permit = match &self.call_limit {
             None => None,
             Some(call_limit) => {
@@ -187,7 +191,12 @@ impl<F: Frontend> Gateway<F> {
         };
         let services = Arc::clone(&self.services);
         let reply = services
-            .call_local(method, headers, deadline.remaining()?, (requests, remote))
+            .call_local(
+                method,
+                headers,
+                deadline.remaining()?,
+                (requests, upload, remote),
+            )
             .await;
         let reply =
             response::JsonResponse::new(reply, Arc::clone(&self.schema), response, style, permit);

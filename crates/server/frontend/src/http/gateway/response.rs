@@ -2,19 +2,25 @@
 
 use std::sync::Arc;
 
-use ::json_gateway::{Malformed, MessageId, Renderer, Schema};
+use ::json_gateway::{MessageId, Renderer, Schema};
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderValue, Response, header};
 use http_body_util::BodyExt;
+use in_flight::{Charge, InFlight};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::super::reply::{self, Reply};
 use super::errors::ErrorStyle;
-use crate::grpc::{FRAME_HEADER, ResponseBody, read_status};
+use crate::grpc::{FRAME_HEADER, Outbox, ResponseBody, read_status};
 
 /// Larger responses are transcoded while they are sent, and have no `Content-Length`.
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
+/// Bytes of a message that are transcoded at a time. This replaces [`MAX_BUFFERED_BYTES`] while the
+/// pool for responses is full.
+const STEP_BYTES: usize = 16 * 1024;
+/// The text around each message of a stream.
+const LINE: [&str; 2] = ["{\"result\":", "}\n"];
 
 /// A gRPC response that is being transcoded.
 pub(super) struct JsonResponse {
@@ -23,6 +29,8 @@ pub(super) struct JsonResponse {
     status: Option<Status>,
     /// Bytes received but not yet consumed.
     buffer: BytesMut,
+    /// Counts the untranscoded part of a large message.
+    charge: Charge,
     schema: Arc<Schema>,
     message: MessageId,
     style: ErrorStyle,
@@ -43,6 +51,7 @@ impl JsonResponse {
             body,
             status: read_status(&parts.headers),
             buffer: BytesMut::new(),
+            charge: InFlight::responses().charge(0),
             schema,
             message,
             style,
@@ -55,59 +64,99 @@ impl JsonResponse {
         let Some(length) = self.next_length().await else {
             return Err(self.final_status());
         };
-        if length > MAX_BUFFERED_BYTES {
-            return Ok(self.large_message(length));
+        if self.is_large(length) {
+            let body = ResponseBody::text_stream(|out| async move {
+                self.send_in_steps(length, ["", ""], &out).await
+            });
+            return Ok(with_grpc_metadata(streamed(body)));
         }
-        let message = self.take(length).await.ok_or_else(malformed)?;
-        let mut body = String::new();
-        Renderer::whole(&self.schema, self.message, &message, &mut body)
-            .map_err(|_| malformed())?;
+        let body = self.whole(length, ["", ""]).await?;
         Ok(with_grpc_metadata(reply::json(body)))
     }
 
-    /// Transcodes a large message while it is sent.
-    fn large_message(mut self, length: usize) -> Reply {
-        let body = ResponseBody::text_stream(|out| async move {
-            let mut renderer = Renderer::new(Arc::clone(&self.schema), self.message);
-            let mut left = length;
-            while left > 0 {
-                if self.buffer.is_empty() && !self.receive().await {
-                    return Err(malformed());
-                }
-                let chunk = self.buffer.split_to(self.buffer.len().min(left));
-                left -= chunk.len();
-                let mut text = String::new();
-                renderer.push(&chunk, &mut text).map_err(|_| malformed())?;
-                if !text.is_empty() {
-                    out.send(text.into()).await;
-                }
+    fn is_large(&self, length: usize) -> bool {
+        length > MAX_BUFFERED_BYTES || (length > STEP_BYTES && self.charge.pool().is_full())
+    }
+
+    /// Transcodes the next message at once, between a prefix and a suffix.
+    async fn whole(
+        &mut self,
+        length: usize,
+        [prefix, suffix]: [&str; 2],
+    ) -> Result<String, Status> {
+        let message = self.take(length).await?;
+        let mut text = String::from(prefix);
+        Renderer::whole(&self.schema, self.message, &message, &mut text)
+            .map_err(|_| malformed())?;
+        text.push_str(suffix);
+        Ok(text)
+    }
+
+    /// Transcodes the next message while it is sent, between a prefix and a suffix.
+    async fn send_in_steps(
+        &mut self,
+        mut left: usize,
+        [prefix, suffix]: [&str; 2],
+        out: &Outbox,
+    ) -> Result<(), Status> {
+        let mut renderer = Renderer::new(Arc::clone(&self.schema), self.message);
+        let mut text = String::from(prefix);
+        while left > 0 {
+            if self.buffer.is_empty() && !self.receive().await {
+                return Err(self.truncated());
             }
-            let mut text = String::new();
-            renderer.finish(&mut text).map_err(|_| malformed())?;
-            out.send(text.into()).await;
-            Ok(())
-        });
-        with_grpc_metadata(streamed(body))
+            let step = self.buffer.len().min(left).min(STEP_BYTES);
+            left -= step;
+            let pushed = renderer.push(&self.buffer.split_to(step), &mut text);
+            pushed.map_err(|_| malformed())?;
+            (self.charge).set(self.buffer.len() + renderer.buffered_bytes());
+            if !text.is_empty() {
+                out.send(std::mem::take(&mut text).into()).await;
+            }
+        }
+        self.charge.set(0);
+        renderer.finish(&mut text).map_err(|_| malformed())?;
+        out.send((text + suffix).into()).await;
+        Ok(())
     }
 
     /// Transcodes a stream to one line per message. Returns once the first message or the final
     /// status has arrived.
     pub async fn stream(mut self) -> Reply {
-        let Some(first) = self.line().await else {
+        let Some(first) = self.next_length().await else {
             return self.empty_stream();
         };
         let body = ResponseBody::text_stream(|out| async move {
-            out.send(first).await;
-            while let Some(line) = self.line().await {
-                out.send(line).await;
-            }
-            let status = self.final_status();
+            let status = self.send_lines(first, &out).await;
             if status.code() != Code::Ok {
                 out.send(self.style.stream_line(&status).into()).await;
             }
             Ok(())
         });
         with_grpc_metadata(streamed(body))
+    }
+
+    /// Sends all messages, of which the first has `length` bytes. Returns the final status.
+    async fn send_lines(&mut self, mut length: usize, out: &Outbox) -> Status {
+        loop {
+            if self.is_large(length) {
+                // Boxed, to keep idle streams small.
+                if let Err(status) = Box::pin(self.send_in_steps(length, LINE, out)).await {
+                    // The error needs a line of its own.
+                    out.send(Bytes::from_static(b"\n")).await;
+                    return status;
+                }
+            } else {
+                match self.whole(length, LINE).await {
+                    Ok(line) => out.send(line.into()).await,
+                    Err(status) => return status,
+                }
+            }
+            match self.next_length().await {
+                Some(next) => length = next,
+                None => return self.final_status(),
+            }
+        }
     }
 
     fn empty_stream(self) -> Reply {
@@ -124,20 +173,6 @@ impl JsonResponse {
         reply
     }
 
-    /// Returns the next message as a line, or `None` after the last one.
-    async fn line(&mut self) -> Option<Bytes> {
-        let length = self.next_length().await?;
-        let message = self.take(length).await?;
-        let mut line = String::from("{\"result\":");
-        if let Err(Malformed) = Renderer::whole(&self.schema, self.message, &message, &mut line) {
-            self.status = Some(malformed());
-            self.body = ResponseBody::default();
-            return None;
-        }
-        line.push_str("}\n");
-        Some(line.into())
-    }
-
     /// Reads the next frame header and returns the message length, or `None` at the end.
     async fn next_length(&mut self) -> Option<usize> {
         while self.buffer.len() < FRAME_HEADER {
@@ -149,17 +184,21 @@ impl JsonResponse {
         Some(self.buffer.get_u32() as usize)
     }
 
-    async fn take(&mut self, length: usize) -> Option<Bytes> {
+    async fn take(&mut self, length: usize) -> Result<Bytes, Status> {
         while self.buffer.len() < length {
             if !self.receive().await {
-                return None;
+                return Err(self.truncated());
             }
         }
-        Some(self.buffer.split_to(length).freeze())
+        Ok(self.buffer.split_to(length).freeze())
     }
 
     /// Receives more data. Returns `false` at the end of the body.
     async fn receive(&mut self) -> bool {
+        if self.buffer.is_empty() {
+            // An idle stream must not keep the allocation of its last message.
+            self.buffer = BytesMut::new();
+        }
         // The body's error type is `Infallible`.
         while let Some(Ok(frame)) = self.body.frame().await {
             match frame.into_data() {
@@ -179,6 +218,13 @@ impl JsonResponse {
             }
         }
         false
+    }
+
+    /// Returns the error of a body that has ended inside a message.
+    fn truncated(&self) -> Status {
+        let status = self.status.clone();
+        let error = status.filter(|status| status.code() != Code::Ok);
+        error.unwrap_or_else(malformed)
     }
 
     /// Returns the final status.

@@ -1,37 +1,37 @@
 //! WebSocket transport. Each client message is JSON input for the route, and each line of the
 //! response is sent as one message.
 
+use std::io;
 use std::sync::Arc;
 
 use ::json_gateway::Route;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures_util::stream::{SplitSink, SplitStream};
-use futures_util::{SinkExt, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
+use http_body::Body as _;
 use http_body_util::BodyExt;
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use net::Incoming;
 use service::Frontend;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::mpsc;
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{Error, Message};
+use tungstenite::handshake::derive_accept_key;
+use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
 use super::super::reply::{self, Reply};
 use super::Gateway;
 use super::bodies::RequestBody;
 use super::errors::ErrorStyle;
+use super::frames::{self, Reader, Received};
 
 /// The only headers that are forwarded. A browser may attach others without the page's intent.
 const FORWARDED_HEADERS: [HeaderName; 2] = [header::ORIGIN, header::REFERER];
 /// The cookie that holds a token.
 const TOKEN_COOKIE: &str = "token";
-
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+/// Size of a socket's read buffer. It fits a typical request, and larger reads bypass it.
+const READ_BUFFER_BYTES: usize = 512;
 
 /// Returns whether a request asks for a WebSocket upgrade.
 pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
@@ -166,23 +166,16 @@ async fn serve<F: Frontend>(
         Ok(upgraded) => upgraded,
         Err(error) => return tracing::debug!(%error, "a client left before it had its WebSocket"),
     };
-    let limit = Some(gateway.services.max_receive_bytes() * 2);
-    let config = WebSocketConfig::default()
-        .max_message_size(limit)
-        .max_frame_size(limit);
-    let io = TokioIo::new(upgraded);
-    let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
-    let (sink, stream) = socket.split();
+    let (input, mut output) = tokio::io::split(TokioIo::new(upgraded));
+    let input = Reader::new(BufReader::with_capacity(READ_BUFFER_BYTES, input));
     let (requests, body) = mpsc::channel(1);
-    let reading = read(stream, requests);
-    let writing = async {
-        let body = RequestBody::Socket(body);
-        let reply = gateway.respond(route, &Method::POST, (&headers, remote), body, style);
-        write(sink, reply.await).await
-    };
+    let (controls, replies) = mpsc::channel(1);
+    let body = RequestBody::Socket(body);
+    // Boxed, so that its memory is freed once the response has started.
+    let reply = Box::pin(gateway.respond(route, &Method::POST, (&headers, remote), body, style));
     let result = tokio::select! {
-        () = reading => Ok(()),
-        result = writing => result,
+        Err(error) = read(input, requests, controls) => Err(error),
+        result = write(&mut output, reply, replies) => result,
     };
     if let Err(error) = result {
         // Clients may disconnect at any time, so this is not a warning.
@@ -190,50 +183,78 @@ async fn serve<F: Frontend>(
     }
 }
 
-/// Forwards the client's messages until it closes the socket.
-async fn read(mut stream: SplitStream<Socket>, requests: mpsc::Sender<Bytes>) {
-    let mut is_open = true;
-    while let Some(Ok(message)) = stream.next().await {
-        let text = match message {
-            Message::Text(_) | Message::Binary(_) => message.into_data(),
-            Message::Close(_) => break,
-            Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
-        };
-        // The newline terminates a trailing number. The call may finish before all input is
-        // consumed, so a closed channel is not an error.
-        for part in [text, Bytes::from_static(b"\n")] {
-            is_open = is_open && requests.send(part).await.is_ok();
+/// Forwards the client's messages to `requests`, and the replies to its control frames to
+/// `replies`, until it closes the socket.
+async fn read(
+    mut input: Reader<impl AsyncRead + Unpin>,
+    requests: mpsc::Sender<Bytes>,
+    replies: mpsc::Sender<(Control, Bytes)>,
+) -> io::Result<()> {
+    loop {
+        // The call may finish before all input is consumed, so a closed channel is not an error.
+        match input.next().await? {
+            Received::Chunk(chunk) => drop(requests.send(chunk).await),
+            // The newline terminates a trailing number.
+            Received::EndOfMessage => drop(requests.send(Bytes::from_static(b"\n")).await),
+            Received::Control(Control::Ping, data) => {
+                drop(replies.send((Control::Pong, data)).await)
+            }
+            Received::Control(Control::Close, data) => {
+                drop(replies.send((Control::Close, data)).await);
+                return Ok(());
+            }
+            Received::Control(..) => {}
         }
     }
-    // Poll once more, so that tungstenite sends its pending Close frame.
-    let _ = stream.next().await;
 }
 
-/// Sends each line of a response as a message, then closes the socket.
-async fn write(mut sink: SplitSink<Socket, Message>, reply: Reply) -> Result<(), Error> {
-    let mut body = reply.into_body();
-    let mut line = Vec::new();
-    // The body's error type is `Infallible`.
-    while let Some(Ok(frame)) = body.frame().await {
-        let Ok(data) = frame.into_data() else {
-            continue;
+/// Sends each line of a response as a message, then closes the socket. A line that is produced in
+/// chunks is sent as fragments.
+async fn write(
+    output: &mut (impl AsyncWrite + Unpin),
+    reply: impl Future<Output = Reply>,
+    mut replies: mpsc::Receiver<(Control, Bytes)>,
+) -> io::Result<()> {
+    let Some(reply) = replying(output, &mut replies, reply).await? else {
+        return Ok(());
+    };
+    let (mut body, mut kind) = (reply.into_body(), Data::Text);
+    loop {
+        let data = match replying(output, &mut replies, body.frame()).await? {
+            Some(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+            Some(None) => break,
+            None => return Ok(()),
         };
-        line.extend_from_slice(&data);
-        if line.last() == Some(&b'\n') {
-            line.pop();
-            send(&mut sink, std::mem::take(&mut line)).await?;
+        let line = data.strip_suffix(b"\n");
+        let is_final = line.is_some() || body.is_end_stream();
+        frames::write(output, OpCode::Data(kind), is_final, line.unwrap_or(&data)).await?;
+        kind = if is_final { Data::Text } else { Data::Continue };
+    }
+    if kind == Data::Continue {
+        frames::write(output, OpCode::Data(kind), true, &[]).await?;
+    }
+    frames::write(output, OpCode::Control(Control::Close), true, &[]).await
+}
+
+/// Sends the replies to control frames until `work` completes. Returns `None` after the reply to a
+/// Close frame.
+async fn replying<T>(
+    output: &mut (impl AsyncWrite + Unpin),
+    replies: &mut mpsc::Receiver<(Control, Bytes)>,
+    work: impl Future<Output = T>,
+) -> io::Result<Option<T>> {
+    let mut work = std::pin::pin!(work);
+    loop {
+        let (kind, data) = tokio::select! {
+            biased;
+            Some(reply) = replies.recv() => reply,
+            result = &mut work => return Ok(Some(result)),
+        };
+        frames::write(output, OpCode::Control(kind), true, &data).await?;
+        if kind == Control::Close {
+            return Ok(None);
         }
     }
-    if !line.is_empty() {
-        send(&mut sink, line).await?;
-    }
-    sink.close().await
-}
-
-async fn send(sink: &mut SplitSink<Socket, Message>, line: Vec<u8>) -> Result<(), Error> {
-    // The line was produced as a string, so the conversion is lossless.
-    let line = String::from_utf8_lossy(&line).into_owned();
-    sink.send(Message::text(line)).await
 }
 
 #[cfg(test)]

@@ -1,0 +1,177 @@
+//! Tests of what a connection holds for clients that do not read, with the smallest memory budget.
+
+#![allow(missing_docs)]
+
+use std::convert::Infallible;
+use std::future::{Future, Ready, ready};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::{ResponseFuture, SendRequest};
+use http::{Request, Response};
+use http_body::Frame;
+use http2::{Body, Call, Content, Options, Service, StaticHeaders, Trace};
+use in_flight::InFlight;
+use tokio_util::sync::CancellationToken;
+
+const MIB: usize = 1 << 20;
+/// Size of a response that is too small to be sent in chunks.
+const RESPONSE_BYTES: usize = 60_000;
+
+struct Reply {
+    data: Option<Bytes>,
+    /// A request that is never read.
+    _request: Body,
+}
+
+impl http_body::Body for Reply {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        Poll::Ready(self.data.take().map(|data| Ok(Frame::data(data))))
+    }
+}
+
+impl Content for Reply {
+    fn stall_trailers(&self) -> Option<StaticHeaders> {
+        Some(&[("grpc-status", "14")])
+    }
+}
+
+/// Responds with [`RESPONSE_BYTES`]. `/urgent` gets no data, and `/expect` expects a large request.
+struct Responder;
+
+impl Service for Responder {
+    type Body = Reply;
+    type ResponseFuture = Ready<Response<Reply>>;
+    type Head = String;
+
+    fn read(&mut self, headers: Request<()>) -> String {
+        headers.uri().path().to_owned()
+    }
+
+    fn is_urgent(path: &String) -> bool {
+        path == "/urgent"
+    }
+
+    fn call(&mut self, call: Call<String>) -> Self::ResponseFuture {
+        if call.head == "/expect" {
+            call.body.expect(MIB);
+        }
+        ready(Response::new(Reply {
+            data: (call.head != "/urgent").then(|| vec![7; RESPONSE_BYTES].into()),
+            _request: call.body,
+        }))
+    }
+}
+
+fn run(test: impl Future<Output = ()>) {
+    let group = threads::Group::new(tracing::Span::none(), drop);
+    let _entered = group.enter();
+    in_flight::set_budget(64 * MIB as u64);
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().build().unwrap();
+    let limited = async { tokio::time::timeout(Duration::from_mins(2), test).await };
+    let result = runtime.block_on(tokio::task::LocalSet::new().run_until(limited));
+    result.expect("the test hangs");
+}
+
+/// Connects a client whose streams have this receive window.
+async fn connect(window: u32) -> SendRequest<Bytes> {
+    let (client, server) = tokio::io::duplex(1 << 16);
+    tokio::task::spawn_local(async move {
+        let (options, stop) = (Options::default(), CancellationToken::new());
+        let _ = http2::serve(server, b"", Responder, &options, Trace::default(), stop).await;
+    });
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(window);
+    builder.initial_connection_window_size(1 << 30);
+    let (client, connection) = builder.handshake(client).await.unwrap();
+    tokio::task::spawn_local(connection);
+    client
+}
+
+async fn get(client: &SendRequest<Bytes>, path: &str) -> ResponseFuture {
+    let request = Request::get(format!("http://localhost{path}")).body(());
+    let mut client = client.clone().ready().await.unwrap();
+    client.send_request(request.unwrap(), true).unwrap().0
+}
+
+/// Starts 2,000 calls, whose responses take 120 MB. Returns once the server has seen them all.
+async fn flood(client: &SendRequest<Bytes>) -> Vec<ResponseFuture> {
+    let mut calls = Vec::new();
+    for _ in 0..2000 {
+        calls.push(get(client, "/").await);
+    }
+    get(client, "/urgent").await.await.unwrap();
+    calls
+}
+
+/// Reads a response, and returns the length of its data and its trailers.
+async fn read(call: ResponseFuture) -> (usize, Option<http::HeaderMap>) {
+    let (mut body, mut length) = (call.await.unwrap().into_body(), 0);
+    while let Some(data) = body.data().await {
+        let count = data.unwrap().len();
+        body.flow_control().release_capacity(count).unwrap();
+        length += count;
+    }
+    (length, body.trailers().await.unwrap())
+}
+
+#[test]
+fn unread_small_responses_stay_within_the_pool_and_all_arrive() {
+    run(async {
+        let client = connect(16_384).await;
+        let calls = flood(&client).await;
+        let usage = InFlight::responses().usage();
+        assert!((usage.limit / 2..usage.limit + 3 * MIB).contains(&usage.used));
+        let others = read(get(&connect(16_384).await, "/").await).await;
+        assert_eq!(others, (RESPONSE_BYTES, None));
+        let responses = futures_util::future::join_all(calls.into_iter().map(read)).await;
+        // A machine that pauses for seconds makes the client look stalled.
+        let evictions = InFlight::responses().take_evictions() as usize;
+        let complete = responses.iter().filter(|it| it.0 == RESPONSE_BYTES);
+        assert_eq!(complete.count() + evictions, 2000);
+    });
+}
+
+#[test]
+fn stalled_response_ends_only_while_others_need_its_memory() {
+    run(async {
+        let client = connect(0).await;
+        let mut call = std::pin::pin!(read(get(&client, "/").await));
+        let patience = in_flight::READER_STALL_TIMEOUT + Duration::from_secs(2);
+        assert!(tokio::time::timeout(patience, &mut call).await.is_err());
+        let _others = InFlight::responses().charge(64 * MIB);
+        assert_eq!(call.await.1.unwrap()["grpc-status"], "14");
+    });
+}
+
+#[test]
+fn stream_window_grows_only_by_what_the_reader_expects() {
+    run(async {
+        let client = connect(0).await;
+        for (path, window) in [("/", 65_536), ("/expect", 65_536 + MIB)] {
+            let request = Request::post(format!("http://localhost{path}")).body(());
+            let mut ready = client.clone().ready().await.unwrap();
+            let (response, mut body) = ready.send_request(request.unwrap(), false).unwrap();
+            let _response = response.await.unwrap();
+            body.send_data(vec![0; window - 1].into(), false).unwrap();
+            let counted = (window - 1) / 16_384 * 16_384;
+            while InFlight::requests().usage().used < counted {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            body.reserve_capacity(MIB);
+            get(&client, "/urgent").await.await.unwrap();
+            assert_eq!(body.capacity(), 1, "{path}");
+            body.send_reset(h2::Reason::CANCEL);
+            get(&client, "/urgent").await.await.unwrap();
+        }
+    });
+}
