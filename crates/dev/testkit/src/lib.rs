@@ -29,6 +29,7 @@ pub mod mocks;
 pub mod old;
 pub mod own;
 pub mod ports;
+pub mod pressure;
 pub mod proxy;
 pub mod raw;
 pub mod s3;

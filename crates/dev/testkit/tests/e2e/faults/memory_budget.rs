@@ -1,0 +1,98 @@
+//! Careless clients at the smallest memory budget. The heap must stay within the index plus twice
+//! the budget, and a modest client must see no error.
+//!
+//! `bench --only memory` runs the same loads and prints the figures.
+
+use testkit::pressure::{self, Ending, Load, Outcome};
+use testkit::{Server, own};
+
+const BUDGET_BYTES: u64 = 64 << 20;
+
+fn run_within_budget(load: Load) -> Outcome {
+    let builder = Server::builder(own::etcd());
+    let outcome = pressure::measure(builder, Some(BUDGET_BYTES), &[load]).unwrap();
+    let violations = outcome.violations();
+    assert!(
+        violations.is_empty(),
+        "{violations:#?}\n{:?}",
+        outcome.endings
+    );
+    outcome
+}
+
+/// Returns how many of the load's requests were served.
+fn served_within_budget(load: Load) -> usize {
+    run_within_budget(load).count(&Ending::Served)
+}
+
+#[test]
+fn slow_lists() {
+    // The member may end a list that stalls, but not all of them.
+    assert!(served_within_budget(Load::SlowLists) > 0);
+}
+
+#[test]
+fn transaction_with_a_large_response() {
+    assert_eq!(served_within_budget(Load::LargeTransaction), 1);
+}
+
+#[test]
+fn prefix_deleted_under_many_watchers() {
+    assert_eq!(served_within_budget(Load::PrefixDelete), 30);
+}
+
+#[test]
+fn watchers_that_lag_from_different_revisions() {
+    assert_eq!(served_within_budget(Load::LaggingWatchers), 1000);
+}
+
+#[test]
+fn compressed_transaction_with_a_million_operations() {
+    assert_eq!(served_within_budget(Load::MillionOperations), 4);
+}
+
+#[test]
+fn burst_of_large_puts() {
+    // On a slow disk, some puts may time out.
+    assert!(served_within_budget(Load::PutBurst) > 0);
+}
+
+#[test]
+fn incomplete_web_socket_messages() {
+    run_within_budget(Load::IncompleteWebSocketMessages);
+}
+
+#[test]
+fn idle_web_sockets() {
+    assert_eq!(served_within_budget(Load::IdleWebSockets), 2000);
+}
+
+#[test]
+fn queued_logins_with_huge_passwords() {
+    run_within_budget(Load::HugePasswords);
+}
+
+#[test]
+fn stalled_snapshots() {
+    run_within_budget(Load::StalledSnapshots);
+}
+
+#[test]
+fn frozen_client_with_unfinished_puts() {
+    run_within_budget(Load::UnfinishedPuts);
+}
+
+#[test]
+fn unfinished_json_puts() {
+    run_within_budget(Load::UnfinishedJsonPuts);
+}
+
+#[test]
+fn abandoned_logins() {
+    run_within_budget(Load::AbandonedLogins);
+}
+
+#[test]
+fn unread_small_responses_on_many_streams() {
+    run_within_budget(Load::UnreadSmallResponses);
+}
