@@ -1,12 +1,10 @@
-// The open loop of writes, the watchers, and the result of a measured period.
+// The open loop of writes, and the result of a measured period.
 
 package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	mathrand "math/rand/v2"
 	"slices"
 	"sync"
@@ -19,6 +17,10 @@ import (
 const (
 	// Writes in flight. Further writes wait, which counts towards their latency.
 	writers = 512
+	// The history is written up to this many times faster than real time, with few writes in flight, so that a server
+	// that cannot keep up does not build a backlog.
+	historySpeed   = 10
+	historyWriters = 32
 	// How long responses and events may arrive after the end of a period.
 	drainTimeout = time.Minute
 	podsPerPage  = 500
@@ -33,6 +35,19 @@ type result struct {
 	P999     float64 `json:"p999"`
 	EventP50 float64 `json:"event_p50"`
 	EventP99 float64 `json:"event_p99"`
+	ReadP50  float64 `json:"read_p50,omitzero"`
+	ReadP99  float64 `json:"read_p99,omitzero"`
+}
+
+// period describes a phase of the load.
+type period struct {
+	// duration is the time that the writes take at the real rate; speed is the factor on that rate.
+	duration time.Duration
+	speed    float64
+	writers  int
+	// reads is the number of consistent reads per second.
+	reads         float64
+	list, compact bool
 }
 
 type latencies struct {
@@ -78,8 +93,11 @@ type write struct {
 type load struct {
 	kinds []*kind
 	// cursors holds the position of each kind in its cycle through the objects.
-	cursors        []int
-	writes, events latencies
+	cursors               []int
+	caches                []*watchCache
+	writes, events, reads latencies
+	// retained is the number of revisions that a compaction keeps.
+	retained int64
 	// revision is that of a recent write.
 	revision atomic.Int64
 	failure  atomic.Pointer[error]
@@ -99,51 +117,24 @@ func (l *load) check(err error) {
 	}
 }
 
-// watch starts the watchers and waits until they exist.
-func (l *load) watch(ctx context.Context) error {
-	for _, k := range l.kinds {
-		for _, client := range k.clients {
-			// A linearizable read brings the member up to date, so that no earlier write arrives as an event.
-			if _, err := client.Get(ctx, k.prefix); err != nil {
-				return err
-			}
-			responses := client.Watch(ctx, k.prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
-			if created := <-responses; !created.Created {
-				return fmt.Errorf("cannot watch %s: %w", k.prefix, created.Err())
-			}
-			go l.receive(responses)
-		}
-	}
-	return nil
-}
-
-func (l *load) receive(responses clientv3.WatchChan) {
-	for response := range responses {
-		l.check(response.Err())
-		now := time.Now()
-		for _, event := range response.Events {
-			if event.PrevKv == nil {
-				l.check(fmt.Errorf("the event for %s has no prev_kv", event.Kv.Key))
-			}
-			l.events.add(now.Sub(time.Unix(0, int64(binary.BigEndian.Uint64(event.Kv.Value)))))
-		}
-	}
-}
-
-// measure writes for the given time, and waits for all responses and events.
-func (l *load) measure(ctx context.Context, duration time.Duration, list, compact bool) (result, error) {
-	ctx, cancel := context.WithTimeout(ctx, duration+drainTimeout)
+// measure sends the requests of a period, and waits for all responses and events.
+func (l *load) measure(ctx context.Context, p period) (result, error) {
+	ctx, cancel := context.WithTimeout(ctx, p.duration+drainTimeout)
 	defer cancel()
-	var running sync.WaitGroup
+	var writing, running sync.WaitGroup
 	queue := make(chan write)
-	for range writers {
-		running.Go(func() { l.send(ctx, queue) })
+	for range p.writers {
+		writing.Go(func() { l.send(ctx, queue) })
 	}
-	running.Go(func() { l.maintain(ctx, duration, list, compact) })
+	if p.list || p.compact {
+		running.Go(func() { l.maintain(ctx, p) })
+	}
 	start := time.Now()
-	l.schedule(queue, start, duration)
-	running.Wait()
+	running.Go(func() { l.readAtRate(ctx, start, p) })
+	l.schedule(queue, start, p)
+	writing.Wait()
 	elapsed := time.Since(start)
+	running.Wait()
 	for l.events.count() < apiServers*l.writes.count() && l.failure.Load() == nil {
 		if ctx.Err() != nil {
 			l.check(errors.New("a watcher has missed events"))
@@ -153,23 +144,24 @@ func (l *load) measure(ctx context.Context, duration time.Duration, list, compac
 	if failure := l.failure.Load(); failure != nil {
 		return result{}, *failure
 	}
-	writes, events := l.writes.take(), l.events.take()
+	writes, events, reads := l.writes.take(), l.events.take(), l.reads.take()
 	return result{
 		Writes: len(writes), Seconds: elapsed.Seconds(),
 		P50: quantile(writes, 0.5), P99: quantile(writes, 0.99), P999: quantile(writes, 0.999),
 		EventP50: quantile(events, 0.5), EventP99: quantile(events, 0.99),
+		ReadP50: quantile(reads, 0.5), ReadP99: quantile(reads, 0.99),
 	}, nil
 }
 
 // schedule queues evenly spaced writes, and chooses each one's kind in proportion to the rates.
-func (l *load) schedule(queue chan<- write, start time.Time, duration time.Duration) {
+func (l *load) schedule(queue chan<- write, start time.Time, p period) {
 	defer close(queue)
 	rates, credits, total := make([]float64, len(l.kinds)), make([]float64, len(l.kinds)), 0.0
 	for i, k := range l.kinds {
 		rates[i] = float64(len(k.revisions)) / k.period.Seconds()
 		total += rates[i]
 	}
-	for n := range int(total * duration.Seconds()) {
+	for n := range int(total * p.duration.Seconds()) {
 		for i, rate := range rates {
 			credits[i] += rate
 		}
@@ -177,7 +169,7 @@ func (l *load) schedule(queue chan<- write, start time.Time, duration time.Durat
 		credits[i] -= total
 		// A prime stride visits every object once per period, in an order unrelated to the keys.
 		l.cursors[i] = (l.cursors[i] + 7919) % len(l.kinds[i].revisions)
-		due := start.Add(time.Duration(float64(n) / total * float64(time.Second)))
+		due := start.Add(time.Duration(float64(n) / total / p.speed * float64(time.Second)))
 		time.Sleep(time.Until(due))
 		queue <- write{l.kinds[i], mathrand.IntN(apiServers), l.cursors[i], due}
 	}
@@ -194,18 +186,19 @@ func (l *load) send(ctx context.Context, queue <-chan write) {
 	}
 }
 
-// maintain lists the pods after a third of the period, and after two thirds compacts what preceded the list.
-func (l *load) maintain(ctx context.Context, duration time.Duration, list, compact bool) {
+// maintain lists the pods after a third of the period, and after two thirds compacts what preceded the list,
+// except for the retained revisions. The compaction thus removes as much with a history as without one.
+func (l *load) maintain(ctx context.Context, p period) {
 	start := time.Now()
-	time.Sleep(duration / 3)
-	revision := l.revision.Load()
+	time.Sleep(p.duration / 3)
+	revision := l.revision.Load() - l.retained
 	for _, k := range l.kinds {
-		if list && k.name == "pods" {
+		if p.list && k.name == "pods" {
 			l.check(k.list(ctx, podsPerPage, func(*clientv3.GetResponse) {}))
 		}
 	}
-	time.Sleep(time.Until(start.Add(2 * duration / 3)))
-	if compact {
+	time.Sleep(time.Until(start.Add(2 * p.duration / 3)))
+	if p.compact {
 		_, err := l.kinds[0].clients[0].Compact(ctx, revision, clientv3.WithCompactPhysical())
 		l.check(err)
 	}

@@ -2,7 +2,8 @@
 //
 // It acts as three API servers. Each has one connection per kind of object and watches that kind with prev_kv.
 // Every write is a compare-and-put transaction. During a run, the pods are listed in pages once and the history is
-// compacted once.
+// compacted once. With --prev-kv=false and --reads it acts as Kubernetes 1.38, which watches without prev_kv and serves
+// consistent reads from its watch cache.
 //
 // The program prints the line "start" when the measured period begins, and the result as one line of JSON when it
 // ends. It fails if a watcher misses an event.
@@ -26,6 +27,9 @@ type options struct {
 	tls       transport.TLSInfo
 	nodes     int
 	kinds     []string
+	prevKV    bool
+	reads     float64
+	history   time.Duration
 	warmup    time.Duration
 	duration  time.Duration
 	list      bool
@@ -40,6 +44,9 @@ func parseOptions() options {
 	flag.StringVar(&o.tls.CertFile, "cert", "", "client certificate")
 	flag.StringVar(&o.tls.KeyFile, "key", "", "key of the client certificate")
 	flag.IntVar(&o.nodes, "nodes", 5000, "number of nodes")
+	flag.BoolVar(&o.prevKV, "prev-kv", true, "watch with prev_kv")
+	flag.Float64Var(&o.reads, "reads", 0, "consistent reads per second")
+	flag.DurationVar(&o.history, "history", 0, "writes of this much time come first, at a higher rate; the compaction keeps as many")
 	flag.DurationVar(&o.warmup, "warmup", 2*time.Second, "time under load before the measured period")
 	flag.DurationVar(&o.duration, "duration", 30*time.Second, "length of the measured period")
 	flag.BoolVar(&o.list, "list", true, "list the pods once")
@@ -69,14 +76,21 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	l := newLoad(kinds)
-	if err := l.watch(ctx); err != nil {
+	if err := l.watch(ctx, o.prevKV); err != nil {
 		return err
 	}
-	if _, err := l.measure(ctx, o.warmup, false, false); err != nil {
+	history, err := l.measure(ctx, period{duration: o.history, speed: historySpeed, writers: historyWriters})
+	if err != nil {
+		return fmt.Errorf("writing the history: %w", err)
+	}
+	l.retained = int64(history.Writes)
+	p := period{duration: o.warmup, speed: 1, writers: writers, reads: o.reads}
+	if _, err := l.measure(ctx, p); err != nil {
 		return err
 	}
 	fmt.Println("start")
-	result, err := l.measure(ctx, o.duration, o.list, o.compact)
+	p.duration, p.list, p.compact = o.duration, o.list, o.compact
+	result, err := l.measure(ctx, p)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-use crate::pair::Side;
+use crate::pair::{Side, order};
 
 /// Benchmarks Stele and etcd side by side.
 #[derive(Clone, Debug, Parser)]
@@ -44,6 +44,9 @@ pub struct Args {
     /// Database size in the restore section, in MiB.
     #[arg(long, default_value_t = 2048)]
     pub backup_mib: usize,
+    /// Seconds of writes that precede a run of the kubernetes section, at ten times their rate.
+    #[arg(long)]
+    pub history: Option<u64>,
     /// Puts per second in the tails section.
     #[arg(long, default_value_t = 3000)]
     pub rate: u32,
@@ -65,14 +68,14 @@ pub struct Args {
     /// Keep the members' logs of the degraded section in this directory.
     #[arg(long)]
     pub keep_logs: Option<PathBuf>,
-    /// Do not measure etcd in the fairness, growth and scale sections.
+    /// Do not measure etcd in the kubernetes, idle, memory, fairness, growth and scale sections.
     #[arg(long)]
     pub ours_only: bool,
     /// Sections to run. `scale` needs about 60 GB of disk space and runs only on request.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kubernetes", "throughput", "light", "security", "tails", "fairness", "restart", "memory", "cluster", "follower", "tools", "growth"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kubernetes", "throughput", "light", "security", "tails", "fairness", "restart", "memory", "idle", "cluster", "follower", "tools", "growth"])]
     pub only: Vec<Section>,
-    /// Run only workloads whose name contains this string; separate alternatives with `|`. In the
-    /// cluster section, cluster names match too.
+    /// Run only workloads whose name contains this string; separate alternatives with `|`. A final
+    /// `$` matches the end of the name. In the cluster section, cluster names match too.
     #[arg(long, default_value = "")]
     pub filter: String,
     /// Write all measurements to this file as JSON.
@@ -95,8 +98,10 @@ pub enum Section {
     Fairness,
     /// Startup time with many keys.
     Restart,
-    /// Memory use when idle.
+    /// Memory use under the loads of careless clients, and at rest.
     Memory,
+    /// CPU time, wake-ups and heap of a member without requests.
+    Idle,
     /// Closed loop with authentication and TLS.
     Security,
     /// Closed loop on three-member clusters: Stele, etcd and mixed.
@@ -124,16 +129,33 @@ impl Args {
 
     /// Returns whether `name` matches `--filter`.
     pub fn matches_filter(&self, name: &str) -> bool {
-        self.filter.split('|').any(|part| name.contains(part))
+        self.filter
+            .split('|')
+            .any(|part| match part.strip_suffix('$') {
+                Some(end) => name.ends_with(end),
+                None => name.contains(part),
+            })
     }
 
-    /// Returns the sides that the fairness, growth and scale sections measure.
+    /// Returns the sides to measure in the sections that obey `--ours-only`.
     pub fn sides(&self) -> &'static [Side] {
         if self.ours_only {
             &[Side::Ours]
         } else {
             &[Side::Ours, Side::Go]
         }
+    }
+
+    /// Returns [`Args::sides`] in the order for a repetition.
+    pub fn sides_in_order(&self, repetition: usize) -> impl Iterator<Item = Side> {
+        let sides = order(repetition).into_iter();
+        sides.filter(|side| self.sides().contains(side))
+    }
+
+    /// Returns how much history precedes a run of the kubernetes section. An API server compacts
+    /// what is older than five minutes.
+    pub fn history(&self) -> Duration {
+        Duration::from_secs(self.history.unwrap_or(if self.quick { 0 } else { 300 }))
     }
 
     /// Returns the target duration of a closed-loop run.
@@ -152,12 +174,13 @@ impl Args {
     }
 
     /// Returns how long servers idle before their memory is measured. Go runs a garbage collection
-    /// at least every two minutes.
+    /// at least every two minutes, whereas Stele returns memory within seconds.
     pub fn idle_time(&self) -> Duration {
-        Duration::from_secs_f64(
-            self.seconds
-                .unwrap_or(if self.quick { 10.0 } else { 150.0 }),
-        )
+        Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick || self.ours_only {
+            10.0
+        } else {
+            150.0
+        }))
     }
 
     /// Returns the snapshot size of the tools section, in MiB.
@@ -168,5 +191,18 @@ impl Args {
     /// Returns the number of keys in the restart and memory sections.
     pub fn restart_keys(&self) -> usize {
         self.restart_keys.unwrap_or(300_000)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filter_matches_substrings_and_ends() {
+        let args = Args::parse_from(["bench", "--filter", "one member$|slow"]);
+        assert!(args.matches_filter("5,000 nodes, one member"));
+        assert!(!args.matches_filter("5,000 nodes, one member, mutual TLS"));
+        assert!(args.matches_filter("slow lists, 64 MiB"));
     }
 }

@@ -4,13 +4,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
+use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use client::Client;
 use futures_util::future::join_all;
 use prost::Message as _;
 use testkit::Server;
 
 use crate::args::Args;
-use crate::pair::{Binaries, order};
+use crate::pair::Binaries;
 use crate::report::{Column, Table};
 use crate::{Error, database, load};
 
@@ -39,15 +40,29 @@ const WARM_UP: Duration = Duration::from_millis(300);
 enum Flood {
     /// Lists of this many keys.
     Lists(i64),
+    /// Lists that sort all keys by value and return the first: much work for a small response.
+    SortedLists,
     /// Puts of this many bytes.
     Puts(usize),
 }
 
-const FLOODS: [(&str, Flood); 4] = [
-    ("lists of 20,000 keys", Flood::Lists(0)),
-    ("pages of 500 keys", Flood::Lists(500)),
-    ("puts of 100 KiB", Flood::Puts(100 << 10)),
-    ("puts of 1 MiB", Flood::Puts(1 << 20)),
+/// What the modest client sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Modest {
+    /// Gets and puts on its own connection.
+    Separate,
+    /// Scans of an empty prefix on the flood's connection, as behind a proxy or an API server.
+    Shared,
+}
+
+#[rustfmt::skip]
+const CASES: [(&str, Flood, Modest); 6] = [
+    ("lists of 20,000 keys", Flood::Lists(0), Modest::Separate),
+    ("pages of 500 keys", Flood::Lists(500), Modest::Separate),
+    ("puts of 100 KiB", Flood::Puts(100 << 10), Modest::Separate),
+    ("puts of 1 MiB", Flood::Puts(1 << 20), Modest::Separate),
+    ("empty prefix, same connection as large lists", Flood::Lists(0), Modest::Shared),
+    ("empty prefix, same connection as sorted lists", Flood::SortedLists, Modest::Shared),
 ];
 
 /// What the flood has achieved.
@@ -61,17 +76,17 @@ struct Progress {
 pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = format!(
         "One client alternates gets and puts of 256 bytes at {MODEST_RATE} requests/s in an open loop. Another \
-         keeps {FLOOD_CONCURRENCY} requests in flight on one connection. `p99 / idle` compares with the same \
+         keeps {FLOOD_CONCURRENCY} requests in flight on one connection. In the `empty prefix` rows, the first \
+         client instead scans a prefix without keys, on that connection. `p99 / idle` compares with the same \
          server just before the flood."
     );
     let mut table = Table::new("Fairness", note, &COLUMNS);
-    let floods = FLOODS.iter().filter(|(name, _)| args.matches_filter(name));
-    for &(name, flood) in floods {
+    let cases = CASES.iter().filter(|(name, ..)| args.matches_filter(name));
+    for &(name, flood, modest) in cases {
         for repetition in 0..args.rounds() {
-            let sides = order(repetition).into_iter();
-            for side in sides.filter(|side| args.sides().contains(side)) {
+            for side in args.sides_in_order(repetition) {
                 let server = binaries.start(side)?;
-                let row = measure(args, &server, flood);
+                let row = measure(args, &server, flood, modest);
                 table.add(name, side.label(), repetition, row);
             }
         }
@@ -79,30 +94,41 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     Ok(vec![table])
 }
 
-fn measure(args: &Args, server: &Server, flood: Flood) -> Result<Vec<Option<f64>>, Error> {
+fn measure(
+    args: &Args,
+    server: &Server,
+    flood: Flood,
+    modest: Modest,
+) -> Result<Vec<Option<f64>>, Error> {
     let endpoint = server.endpoint();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
-        // The flooding client stands for another machine, so it must not take the server's CPU.
-        .on_thread_start(|| {
-            let _ = rustix::process::setpriority_process(None, 19);
+        // The flooding client stands for another machine, so it must not take the server's CPU. A
+        // shared connection keeps its priority, because it also carries the measured requests.
+        .on_thread_start(move || {
+            if modest == Modest::Separate {
+                let _ = rustix::process::setpriority_process(None, 19);
+            }
         })
         .enable_all()
         .build()?;
     runtime.block_on(database::fill(&endpoint, PREFIX, KEY_COUNT, VALUE_BYTES))?;
     let client = runtime.block_on(database::connect(&endpoint))?;
-    let modest = || load::reads_and_writes(&endpoint, MODEST_RATE, args.run_time());
-    let idle = modest()?;
+    let run_modest = || match modest {
+        Modest::Separate => load::reads_and_writes(&endpoint, MODEST_RATE, args.run_time()),
+        Modest::Shared => load::empty_scans(&client, MODEST_RATE, args.run_time()),
+    };
+    let idle = run_modest()?;
 
     let progress = std::sync::Arc::new(Progress::default());
-    let shared = std::sync::Arc::clone(&progress);
+    let (shared, flooder) = (std::sync::Arc::clone(&progress), client.clone());
     runtime.spawn(async move {
-        join_all((0..FLOOD_CONCURRENCY).map(|number| flood.run(&client, number, &shared))).await
+        join_all((0..FLOOD_CONCURRENCY).map(|number| flood.run(&flooder, number, &shared))).await
     });
     std::thread::sleep(WARM_UP);
     progress.bytes.store(0, Ordering::Relaxed);
     let start = Instant::now();
-    let flooded = modest()?;
+    let flooded = run_modest()?;
     let mebibytes = progress.bytes.load(Ordering::Relaxed) as f64 / f64::from(1 << 20);
     Ok(vec![
         Some(flooded.millis(50.0)),
@@ -123,6 +149,15 @@ impl Flood {
                     range_end: database::key(PREFIX, KEY_COUNT).into(),
                     limit,
                     ..client::get(PREFIX)
+                };
+                ("/etcdserverpb.KV/Range", list.encode_to_vec())
+            }
+            Self::SortedLists => {
+                let list = RangeRequest {
+                    limit: 1,
+                    sort_order: SortOrder::Descend as i32,
+                    sort_target: SortTarget::Value as i32,
+                    ..client::get_prefix(PREFIX)
                 };
                 ("/etcdserverpb.KV/Range", list.encode_to_vec())
             }

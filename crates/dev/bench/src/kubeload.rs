@@ -19,12 +19,18 @@ pub struct Outcome {
     pub p99: f64,
     pub p999: f64,
     pub event_p99: f64,
+    /// Latencies of consistent reads, if the run had any.
+    pub read_p50: Option<f64>,
+    pub read_p99: Option<f64>,
     /// CPU time of all servers.
     #[serde(skip)]
     pub cpu: Duration,
-    /// Anonymous memory of all servers at the end, in bytes.
+    /// The median of the servers' total anonymous memory, in bytes.
     #[serde(skip)]
-    pub heap: u64,
+    pub steady_heap: u64,
+    /// The maximum of the servers' total anonymous memory, in bytes.
+    #[serde(skip)]
+    pub peak_heap: u64,
 }
 
 /// Runs the load against the members of one cluster.
@@ -46,7 +52,7 @@ pub fn run(servers: &[Server], time: Duration, flags: &[String]) -> Result<Outco
     outcome
 }
 
-/// Samples the servers at the two lines that enclose the measured period.
+/// Samples the servers between the two lines that enclose the measured period.
 fn observe(child: &mut Child, servers: &[Server]) -> Result<Outcome, Error> {
     let failed = |problem: String| Error::Tool {
         args: "kubeload".to_owned(),
@@ -61,20 +67,26 @@ fn observe(child: &mut Child, servers: &[Server]) -> Result<Outcome, Error> {
         let line = lines
             .next()
             .ok_or_else(|| failed("it exited without a result".to_owned()))??;
-        let (mut cpu, mut heap) = (Duration::ZERO, 0);
+        let mut cpu = Duration::ZERO;
         for server in servers {
-            let sample = process::sample(server.pid())?;
-            (cpu, heap) = (cpu + sample.cpu, heap + sample.anonymous);
+            cpu += process::sample(server.pid())?.cpu;
         }
-        Ok::<_, Error>((line, cpu, heap))
+        Ok::<_, Error>((line, cpu))
     };
-    let (_, before, _) = next()?;
-    let (json, after, heap) = next()?;
+    let pids: Vec<_> = servers.iter().map(Server::pid).collect();
+    let heap = || {
+        let samples = pids.iter().filter_map(|pid| process::sample(*pid).ok());
+        samples.map(|sample| sample.anonymous).sum()
+    };
+    let (_, before) = next()?;
+    let (end, mut heaps) = process::with_samples(heap, next);
+    let (json, after) = end?;
     let outcome = serde_json::from_str(&json).map_err(|error| failed(error.to_string()))?;
-    let cpu = after.saturating_sub(before);
+    heaps.sort_unstable();
     Ok(Outcome {
-        cpu,
-        heap,
+        cpu: after.saturating_sub(before),
+        steady_heap: heaps.get(heaps.len() / 2).copied().unwrap_or(0),
+        peak_heap: heaps.last().copied().unwrap_or(0),
         ..outcome
     })
 }

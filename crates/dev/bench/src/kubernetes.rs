@@ -1,57 +1,91 @@
 //! Kubernetes section: the requests of a cluster of nodes at their real rate.
 
 use std::path::Path;
+use std::time::Duration;
 
 use testkit::certs::Ca;
+use testkit::inject::slow_disk;
 use testkit::{Builder, Cluster};
 
 use crate::args::Args;
-use crate::pair::{Binaries, Side, order};
-use crate::report::{Column, Table};
+use crate::pair::{Binaries, Side};
+use crate::report::{Column, Table, mib};
 use crate::{Error, kubeload};
 
-const COLUMNS: [Column; 7] = [
+const COLUMNS: [Column; 10] = [
     Column::new("writes/s", 0),
     Column::new("CPU µs/write", 0),
     Column::new("p50 ms", 2),
     Column::new("p99 ms", 2),
     Column::new("p99.9 ms", 2),
     Column::new("event p99 ms", 2),
-    Column::new("heap MiB", 0),
+    Column::new("read p50 ms", 2),
+    Column::new("read p99 ms", 2),
+    Column::new("steady heap MiB", 0),
+    Column::new("peak heap MiB", 0),
 ];
 
 const NOTE: &str = "For N nodes: N keys of 480 B rewritten every 10 s; N of 7 KB, 10 N of 4.5 KB and 10 N of 700 B, \
     each rewritten every 5 minutes. Every write is a compare-and-put transaction at a fixed rate. Three clients watch \
-    each prefix with `prev_kv`. Each run has one paged list of the pods and one compaction. CPU and heap are the sums \
-    for all members. Latency counts from when a write was due.";
+    each prefix with `prev_kv`. In the rows for Kubernetes 1.38 they watch without it, and serve 500 consistent reads \
+    per second: a linearizable read, a progress request, and the wait until the watch has reached that revision. Each \
+    run has one paged list of the pods and one compaction. CPU and heap are the sums for all members; the steady heap \
+    is the median of the run. Latency counts from when a request was due.";
+
+/// What [`Variant::SlowSyncs`] adds to each sync: about the time that a cloud volume takes.
+const SYNC_DELAY: Duration = Duration::from_millis(2);
+/// Time at the real rate between the history and the measured period, in which the servers release
+/// what they needed for the higher rate.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
+
+const UNTIL_1_37: &[&str] = &["--nodes=5000"];
+const SINCE_1_38: &[&str] = &["--nodes=5000", "--prev-kv=false", "--reads=500"];
+const HEARTBEATS: &[&str] = &["--nodes=100000", "--kinds=leases,events"];
 
 /// A cluster and its load.
 struct Setup {
     name: &'static str,
     members: usize,
-    /// Whether clients and peers use TLS with client certificates.
-    has_tls: bool,
+    variant: Variant,
     load: &'static [&'static str],
 }
 
-const SETUPS: [Setup; 5] = [
-    Setup::new("5,000 nodes, one member", 1, false),
-    Setup::new("5,000 nodes, one member, mutual TLS", 1, true),
-    Setup::new("5,000 nodes, three members", 3, false),
-    Setup::new("5,000 nodes, three members, mutual TLS", 3, true),
-    Setup {
-        load: &["--nodes=100000", "--kinds=leases,events"],
-        ..Setup::new("100,000 nodes, heartbeats and events", 1, false)
-    },
+/// How the members run.
+#[derive(Clone, Copy)]
+enum Variant {
+    Plain,
+    /// Clients and peers use TLS with client certificates.
+    MutualTls,
+    /// Every sync takes [`SYNC_DELAY`] longer.
+    SlowSyncs,
+}
+
+#[rustfmt::skip]
+const SETUPS: [Setup; 11] = [
+    Setup::new("5,000 nodes, one member", 1, Variant::Plain, UNTIL_1_37),
+    Setup::new("5,000 nodes, one member, mutual TLS", 1, Variant::MutualTls, UNTIL_1_37),
+    Setup::new("5,000 nodes, one member, 2 ms syncs", 1, Variant::SlowSyncs, UNTIL_1_37),
+    Setup::new("5,000 nodes, three members", 3, Variant::Plain, UNTIL_1_37),
+    Setup::new("5,000 nodes, three members, mutual TLS", 3, Variant::MutualTls, UNTIL_1_37),
+    Setup::new("5,000 nodes, three members, 2 ms syncs", 3, Variant::SlowSyncs, UNTIL_1_37),
+    Setup::new("1.38, one member", 1, Variant::Plain, SINCE_1_38),
+    Setup::new("1.38, one member, 2 ms syncs", 1, Variant::SlowSyncs, SINCE_1_38),
+    Setup::new("1.38, three members", 3, Variant::Plain, SINCE_1_38),
+    Setup::new("1.38, three members, 2 ms syncs", 3, Variant::SlowSyncs, SINCE_1_38),
+    Setup::new("100,000 nodes, heartbeats and events", 1, Variant::Plain, HEARTBEATS),
 ];
 
 impl Setup {
-    const fn new(name: &'static str, members: usize, has_tls: bool) -> Self {
-        let load = &["--nodes=5000"];
+    const fn new(
+        name: &'static str,
+        members: usize,
+        variant: Variant,
+        load: &'static [&'static str],
+    ) -> Self {
         Self {
             name,
             members,
-            has_tls,
+            variant,
             load,
         }
     }
@@ -85,7 +119,11 @@ impl TlsFlags {
 
 /// Runs each setup on a new cluster of each side in turn.
 pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
-    let mut table = Table::new("Kubernetes", NOTE.to_owned(), &COLUMNS);
+    let note = format!(
+        "{NOTE} With 5,000 nodes, {:?} of history precede the run.",
+        args.history()
+    );
+    let mut table = Table::new("Kubernetes", note, &COLUMNS);
     let dir = tempfile::tempdir()?;
     let tls = TlsFlags::issue(dir.path());
     for setup in SETUPS
@@ -93,7 +131,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         .filter(|setup| args.matches_filter(setup.name))
     {
         for repetition in 0..args.rounds() {
-            for side in order(repetition) {
+            for side in args.sides_in_order(repetition) {
                 let result = measure(args, binaries, side, setup, &tls);
                 table.add(setup.name, side.label(), repetition, result);
             }
@@ -112,23 +150,34 @@ fn measure(
     let paths = vec![binaries.of(side); setup.members];
     let mut flags = binaries.flags(side);
     let mut load: Vec<String> = setup.load.iter().map(ToString::to_string).collect();
-    let cluster = if setup.has_tls {
-        flags.extend(tls.server.iter().map(String::as_str));
-        load.extend_from_slice(&tls.client);
-        Cluster::start_secure_with(&paths, &flags, Builder::secure_clients)
-    } else {
-        Cluster::start(&paths, &flags)
+    // The heartbeats saturate etcd at their real rate, so they cannot be written faster.
+    if setup.load != HEARTBEATS && !args.history().is_zero() {
+        load.push(format!("--history={}s", args.history().as_secs()));
+        load.push(format!("--warmup={}s", SETTLE_TIME.as_secs()));
+    }
+    let cluster = match setup.variant {
+        Variant::Plain => Cluster::start(&paths, &flags),
+        Variant::MutualTls => {
+            flags.extend(tls.server.iter().map(String::as_str));
+            load.extend_from_slice(&tls.client);
+            Cluster::start_secure_with(&paths, &flags, Builder::secure_clients)
+        }
+        Variant::SlowSyncs => {
+            Cluster::start_with(&paths, &flags, |member| slow_disk::wrap(member, SYNC_DELAY))
+        }
     };
     let outcome = kubeload::run(&cluster.servers, args.tail_time(), &load)?;
     let writes = outcome.writes as f64;
-    let values = [
-        writes / outcome.seconds,
-        outcome.cpu.as_secs_f64() * 1e6 / writes,
-        outcome.p50,
-        outcome.p99,
-        outcome.p999,
-        outcome.event_p99,
-        outcome.heap as f64 / f64::from(1 << 20),
-    ];
-    Ok(values.map(Some).to_vec())
+    Ok(vec![
+        Some(writes / outcome.seconds),
+        Some(outcome.cpu.as_secs_f64() * 1e6 / writes),
+        Some(outcome.p50),
+        Some(outcome.p99),
+        Some(outcome.p999),
+        Some(outcome.event_p99),
+        outcome.read_p50,
+        outcome.read_p99,
+        Some(mib(outcome.steady_heap)),
+        Some(mib(outcome.peak_heap)),
+    ])
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::PutRequest;
 use client::Client;
 use hdrhistogram::Histogram;
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use crate::Error;
@@ -34,6 +35,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 enum Mix {
     Puts,
     GetsAndPuts,
+    /// Scans of a prefix that has no keys.
+    EmptyScans,
 }
 
 /// The results of an open-loop run.
@@ -66,6 +69,19 @@ pub fn reads_and_writes(endpoint: &str, rate: u32, time: Duration) -> Result<Out
     run_while(&endpoints, rate, Mix::GetsAndPuts, move |sent| sent < total)
 }
 
+/// Like [`run`], but scans an empty prefix on an existing connection.
+pub fn empty_scans(client: &Client, rate: u32, time: Duration) -> Result<Outcome, Error> {
+    let total = (f64::from(rate) * time.as_secs_f64()) as u64;
+    let connections = vec![client.clone()];
+    run_on(
+        &new_runtime()?,
+        connections,
+        rate,
+        Mix::EmptyScans,
+        move |sent| sent < total,
+    )
+}
+
 /// Like [`run`], but for as long as `work` runs on the calling thread.
 pub fn during<T>(
     endpoints: &[String],
@@ -93,10 +109,7 @@ fn run_while(
     mix: Mix,
     continues: impl Fn(u64) -> bool + Send + 'static,
 ) -> Result<Outcome, Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let (due, queue) = mpsc::channel(MAX_BACKLOG);
+    let runtime = new_runtime()?;
     let connections = runtime.block_on(async {
         let mut all = Vec::new();
         for endpoint in
@@ -109,6 +122,24 @@ fn run_while(
         }
         Ok::<_, Error>(all)
     })?;
+    run_on(&runtime, connections, rate, mix, continues)
+}
+
+fn new_runtime() -> std::io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+}
+
+/// Like [`run_while`], but on existing connections.
+fn run_on(
+    runtime: &Runtime,
+    connections: Vec<Client>,
+    rate: u32,
+    mix: Mix,
+    continues: impl Fn(u64) -> bool + Send + 'static,
+) -> Result<Outcome, Error> {
+    let (due, queue) = mpsc::channel(MAX_BACKLOG);
     let pacer = std::thread::Builder::new()
         .name("pacer".into())
         .spawn(move || {
@@ -124,7 +155,7 @@ fn run_while(
             dropped
         })?;
     let local = tokio::task::LocalSet::new();
-    let mut outcome = local.block_on(&runtime, drive(connections, mix, queue))?;
+    let mut outcome = local.block_on(runtime, drive(connections, mix, queue))?;
     outcome.failed += pacer.join().map_err(|_| Error::ServerExited)?;
     Ok(outcome)
 }
@@ -152,7 +183,12 @@ async fn drive(
                 value,
                 ..Default::default()
             };
-            let result = if mix == Mix::GetsAndPuts && next.is_multiple_of(2) {
+            let result = if mix == Mix::EmptyScans {
+                connection
+                    .range(client::get_prefix("empty/"))
+                    .await
+                    .map(drop)
+            } else if mix == Mix::GetsAndPuts && next.is_multiple_of(2) {
                 connection.range(client::get(put.key)).await.map(drop)
             } else {
                 connection.put(put).await.map(drop)

@@ -13,7 +13,8 @@
 //!   during heavy background work;
 //! * `fairness`: a modest client while another one floods the member;
 //! * `restart`: startup time and memory with many keys;
-//! * `memory`: memory use of idle servers;
+//! * `memory`: memory use under the loads of careless clients, and at rest;
+//! * `idle`: CPU time, wake-ups and heap of a member without requests;
 //! * `security`: closed loops with authentication and TLS;
 //! * `cluster`: closed loops on three members: Stele, etcd, and mixed with either as the leader;
 //! * `follower`: puts in an open loop while a follower stops, restarts and catches up;
@@ -39,6 +40,7 @@ mod degraded;
 mod fairness;
 mod follower;
 mod growth;
+mod idle;
 mod kubeload;
 mod kubernetes;
 mod light;
@@ -46,6 +48,7 @@ mod load;
 mod loops;
 mod memory;
 mod pair;
+mod pressure;
 mod process;
 mod report;
 mod restart;
@@ -126,6 +129,7 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Fairness => fairness::run(args, &binaries)?,
             Section::Restart => restart::run(args, &binaries)?,
             Section::Memory => memory::run(args, &binaries)?,
+            Section::Idle => idle::run(args, &binaries),
             Section::Security => security::run(args, &binaries)?,
             Section::Cluster => cluster::run(args, &binaries)?,
             Section::Follower => follower::run(args, &binaries)?,

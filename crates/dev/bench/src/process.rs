@@ -45,6 +45,19 @@ pub fn sample(pid: Option<u32>) -> Result<Sample, Error> {
     })
 }
 
+/// Returns how often the current threads of a process have gone to sleep, which is how often they
+/// were woken.
+pub fn wake_ups(pid: u32) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    threads
+        .filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok())
+        .filter_map(|status| field(&status, "voluntary_ctxt_switches:"))
+        .sum()
+}
+
 /// Returns whether a process holds deleted files open, whose space has yet to be freed.
 pub fn holds_removed_files(pid: u32) -> bool {
     let open = std::fs::read_dir(format!("/proc/{pid}/fd"))
@@ -76,24 +89,32 @@ fn cpu_time(pid: u32) -> Option<Duration> {
 /// Runs `work`, and returns its result and the largest anonymous memory of any of the processes
 /// meanwhile, in bytes. `pids` can gain processes while `work` runs.
 pub fn with_peak_heap<T>(pids: &Mutex<Vec<u32>>, work: impl FnOnce() -> T) -> (T, u64) {
-    const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
     let heap = || {
         let pids = pids.lock().unwrap_or_else(PoisonError::into_inner);
         let samples = pids.iter().filter_map(|pid| sample(Some(*pid)).ok());
         samples.map(|sample| sample.anonymous).max().unwrap_or(0)
     };
+    let (result, heaps) = with_samples(heap, work);
+    (result, heaps.into_iter().max().unwrap_or(0))
+}
+
+/// Runs `work`, and returns its result and the values of `probe`: one for every 50 ms, and one at
+/// the end.
+pub fn with_samples<T>(probe: impl Fn() -> u64 + Send, work: impl FnOnce() -> T) -> (T, Vec<u64>) {
+    const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
     let (running, finished) = std::sync::mpsc::channel::<()>();
     std::thread::scope(|scope| {
         let sampler = scope.spawn(move || {
-            let mut peak = 0;
+            let mut samples = Vec::new();
             while finished.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                peak = heap().max(peak);
+                samples.push(probe());
             }
-            heap().max(peak)
+            samples.push(probe());
+            samples
         });
         let result = work();
         drop(running);
-        (result, sampler.join().unwrap_or(0))
+        (result, sampler.join().unwrap_or_default())
     })
 }
 

@@ -53,6 +53,8 @@ pub struct Table {
     pub failures: Vec<String>,
     /// Workloads in which Stele is behind the baseline, and why. Only the degraded section judges.
     pub behind: Vec<(String, String)>,
+    /// The promises that Stele broke. Only the memory section checks any.
+    pub violations: Vec<String>,
 }
 
 impl Table {
@@ -61,7 +63,7 @@ impl Table {
         Self::with_subjects(title, note, columns, &[OURS, BASE])
     }
 
-    /// Creates an empty table for several servers or clusters, one of which must be [`BASE`].
+    /// Creates an empty table for several servers or clusters, with ratios to [`BASE`] if it is one.
     pub fn with_subjects(title: &str, note: String, columns: &[Column], subjects: &[&str]) -> Self {
         Self {
             title: title.to_owned(),
@@ -71,6 +73,7 @@ impl Table {
             runs: Vec::new(),
             failures: Vec::new(),
             behind: Vec::new(),
+            violations: Vec::new(),
         }
     }
 
@@ -169,6 +172,12 @@ impl Table {
                 let _ = writeln!(out, "* {workload}: {reasons}");
             }
         }
+        if !self.violations.is_empty() {
+            let _ = writeln!(out, "\nViolations:\n");
+            for violation in &self.violations {
+                let _ = writeln!(out, "* {violation}");
+            }
+        }
         if !self.failures.is_empty() {
             let _ = writeln!(out, "\nNot measured:\n");
             for failure in &self.failures {
@@ -210,6 +219,11 @@ impl Table {
             let _ = writeln!(out, "| {name} | {subject} | {cells} |");
         }
     }
+}
+
+/// Converts bytes to MiB.
+pub fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
 }
 
 /// The name of Stele in tables.

@@ -1,5 +1,5 @@
-//! Work that belongs to one dimension. Most of it covers all keys, revisions, leases, watchers or
-//! users.
+//! Work that belongs to one dimension. Most of it covers all keys, revisions, leases, watchers,
+//! users or lock waiters.
 
 use std::time::Duration;
 
@@ -8,8 +8,7 @@ use client::{Txn, get_prefix, put};
 use pb::range_request::{SortOrder, SortTarget};
 
 use super::population::{self, Dimension, LEASE, PREFIX, Population, USER};
-use super::requests::lock_once;
-use super::{Probe, probe};
+use super::{Probe, locks, probe};
 use crate::{Error, database};
 
 const PAGE_KEYS: i64 = 500;
@@ -26,6 +25,7 @@ pub(super) fn of(dimension: Dimension) -> &'static [Probe] {
         Dimension::Leases => LEASES,
         Dimension::Watchers => WATCHERS,
         Dimension::Users => USERS,
+        Dimension::LockWaiters => LOCK_WAITERS,
     }
 }
 
@@ -94,10 +94,6 @@ static WATCHERS: &[Probe] = &[
         database::put_all(&p.client, p.size, 0, |i| put(database::key(PREFIX, i), "")).await?;
     }),
     probe!(job "all: delete the watched keys", |p| p.client.delete_range(client::delete_prefix(PREFIX)).await?),
-    probe!(job "all: a hundredth wait for one lock", |p| {
-        let waiters = p.size / 100;
-        database::concurrently(waiters, waiters.max(1), |_| lock_once(&p.client)).await?;
-    }),
 ];
 
 static USERS: &[Probe] = &[
@@ -113,6 +109,11 @@ static USERS: &[Probe] = &[
         p.admin.role_delete(pb::AuthRoleDeleteRequest { role: "new".into() }).await?;
         p.admin.user_delete(pb::AuthUserDeleteRequest { name: "new".into() }).await?
     }),
+];
+
+static LOCK_WAITERS: &[Probe] = &[
+    probe!(job "all: wait in the client's recipe", |p| locks::serve_queue(p, locks::with_recipe).await?),
+    probe!(job "all: wait in the Lock service", |p| locks::serve_queue(p, locks::with_service).await?),
 ];
 
 fn last_key() -> pb::RangeRequest {

@@ -1,7 +1,8 @@
 //! Growth section: the cost of every request type and background job at N and 10 N keys, revisions,
-//! leases, watchers and users.
+//! leases, watchers, users and lock waiters.
 
 mod jobs;
+mod locks;
 mod population;
 mod requests;
 
@@ -83,7 +84,11 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
             dimension.name()
         );
         let mut table = Table::new(&format!("Growth: {}", dimension.name()), note, &COLUMNS);
-        let probes: Vec<&Probe> = requests::ALL.iter().chain(jobs::of(dimension)).collect();
+        // Lock waiters exist only while their job runs, so they cannot affect other requests.
+        let requests = requests::ALL
+            .iter()
+            .filter(|_| dimension != Dimension::LockWaiters);
+        let probes: Vec<&Probe> = requests.chain(jobs::of(dimension)).collect();
         for side in args.sides() {
             let costs = |size| {
                 let server = binaries.builder(*side).arg("--bcrypt-cost=4").start()?;

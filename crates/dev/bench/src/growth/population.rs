@@ -31,15 +31,17 @@ pub enum Dimension {
     Leases,
     Watchers,
     Users,
+    LockWaiters,
 }
 
 impl Dimension {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Keys,
         Self::Revisions,
         Self::Leases,
         Self::Watchers,
         Self::Users,
+        Self::LockWaiters,
     ];
 
     pub fn name(self) -> &'static str {
@@ -49,15 +51,17 @@ impl Dimension {
             Self::Leases => "leases",
             Self::Watchers => "watchers",
             Self::Users => "users",
+            Self::LockWaiters => "lock waiters",
         }
     }
 
-    /// Returns N for a number of keys. Clusters have fewer watchers, and far fewer users.
+    /// Returns N for a number of keys. Clusters have fewer watchers, and far fewer users and
+    /// lock waiters.
     pub fn size(self, keys: usize) -> usize {
         match self {
             Self::Keys | Self::Revisions | Self::Leases => keys,
             Self::Watchers => keys / 5,
-            Self::Users => keys / 100,
+            Self::Users | Self::LockWaiters => keys / 100,
         }
     }
 }
@@ -110,7 +114,7 @@ impl Population {
                     watches.push(watcher.watch(watch_request(i)).await?);
                 }
             }
-            Dimension::Users => {}
+            Dimension::Users | Dimension::LockWaiters => {}
         }
         let revision = database::revision_of(&client).await?;
         if dimension == Dimension::Keys {

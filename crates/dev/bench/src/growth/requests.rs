@@ -56,7 +56,7 @@ pub(super) static ALL: &[Probe] = &[
 ];
 
 /// Takes and releases a lock in a new session.
-pub(super) async fn lock_once(client: &Client) -> Result<(), client::Error> {
+async fn lock_once(client: &Client) -> Result<(), client::Error> {
     let session = Session::new(client, population::LEASE_TTL_SECONDS).await?;
     session.lock("lock").await?.unlock().await?;
     session.close().await
