@@ -188,3 +188,21 @@ impl Raw {
         Ok((count > 0).then_some(byte[0]))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Data in the kernel's queue cannot be overtaken by a lease renewal.
+    #[tokio::test]
+    async fn kernel_queues_little_for_an_accepted_connection() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let listener = AsyncListener::start(Listener::Tcp(listener)).unwrap();
+        let DetachedStream::Tcp(stream) = listener.accept().await.unwrap() else {
+            panic!("not a TCP connection");
+        };
+        let limit = SockRef::from(&stream).tcp_notsent_lowat();
+        assert_eq!(limit.unwrap(), MAX_UNSENT_BYTES);
+    }
+}

@@ -140,3 +140,10 @@ fn leader_sends_a_snapshot_before_it_has_replayed_its_log() {
         0 try-wipe 1 47 1",
     );
 }
+
+/// Two databases arrive while apply is stalled. The purge must not delete the older one, which apply
+/// installs first.
+#[test]
+fn purge_keeps_a_database_that_waits_for_a_stalled_apply() {
+    assert_passes(&sim::generate::degraded(8_001_735).to_string());
+}

@@ -283,3 +283,38 @@ pub(crate) async fn collect(mut body: Incoming, max: usize) -> Result<Bytes, Cli
     }
     Ok(bytes.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BoxFuture;
+
+    /// Connects to nothing, and keeps the other ends open.
+    #[derive(Default)]
+    struct Pipes(Mutex<Vec<tokio::io::DuplexStream>>);
+
+    impl Dialer for Pipes {
+        fn dial<'a>(&'a self, _: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
+            let (near, far) = tokio::io::duplex(1024);
+            self.0.lock().unwrap().push(far);
+            Box::pin(async { Ok(Box::new(near) as BoxIo) })
+        }
+    }
+
+    /// A keep-alive stream forwards 32 renewals at a time to an etcd leader.
+    #[tokio::test]
+    async fn pool_keeps_the_connections_of_a_round_of_renewals() {
+        let pool = HttpPool::new(Arc::new(Pipes::default()), Duration::from_mins(1));
+        let url = PeerUrl::parse("http://127.0.0.1:2380").unwrap();
+        let mut opened = Vec::new();
+        for _ in 0..40 {
+            let connection = open(pool.dialer.as_ref(), &url, pool.dial_timeout, None, None);
+            opened.push(connection.await.unwrap());
+        }
+        let (senders, _drivers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
+        for sender in senders {
+            pool.put_idle(&url, sender);
+        }
+        assert_eq!(pool.idle.lock().unwrap()[url.as_str()].len(), 32);
+    }
+}

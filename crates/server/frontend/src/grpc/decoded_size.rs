@@ -74,6 +74,9 @@ impl Operations {
         let longest = lengths.into_iter().max().unwrap_or_default();
         self.count += lengths.iter().sum::<usize>();
         self.exceeds_limit |= longest > max_ops;
+        if self.exceeds_limit && self.count > MAX_UNCHECKED_OPERATIONS {
+            return;
+        }
         for (_, op) in lists().filter(|(tag, _)| *tag != COMPARE_FIELD) {
             for (_, nested) in fields(op).filter(|(tag, _)| *tag == NESTED_TXN_FIELD) {
                 self.add(nested, max_ops.saturating_sub(longest), levels);

@@ -8,7 +8,7 @@ use api::etcdserverpb::{LeaseKeepAliveRequest, RangeRequest};
 use client::{Client, Config};
 use prost::Message as _;
 use testkit::grpc::Clients;
-use testkit::inject::links::Impairment;
+use testkit::inject::links::{Impairment, Shape};
 use testkit::raw::{self, RawConnection, kind};
 use testkit::{Cluster, Server, Version, interop, need, own, scrape, wait};
 
@@ -89,6 +89,25 @@ async fn renewals_of_one_stream_share_round_trips() {
         connection.renew(1, 4000).await;
         wait_for_renewals(server, before + 4000).await;
     }
+}
+
+/// A batch takes more than a quarter of the election timeout here. If it timed out, the follower
+/// would forward the renewals individually, for minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn batch_of_renewals_outlasts_long_round_trips() {
+    let binaries = [own::etcd(), own::etcd()];
+    let cluster = Cluster::start_linked(&binaries, &["--election-timeout=5000"]).await;
+    let leader = cluster.leader().await;
+    let mut clients = Clients::new(&cluster.servers[leader].url());
+    clients.grant(1, 1000).await.unwrap();
+    cluster.links().set_shape(Shape {
+        bytes_per_second: 0,
+        round_trip: Duration::from_millis(700),
+    });
+    let mut connection = Unread::open(&cluster.servers[1 - leader].endpoint()).await;
+    let before = renewed(&cluster.servers[leader]);
+    connection.renew(1, 4000).await;
+    wait_for_renewals(&cluster.servers[leader], before + 4000).await;
 }
 
 /// An HTTP/2 connection with large windows that never reads.
