@@ -5,7 +5,6 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use frontend::http::reply::{self, Reply};
 use http::StatusCode;
-use http_body_util::{BodyExt as _, Limited};
 use net::Incoming;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
@@ -88,11 +87,13 @@ pub(crate) async fn read<T: DeserializeOwned>(
     body: &mut Incoming,
     limit: usize,
 ) -> Result<T, Failure> {
-    let Ok(collected) = Limited::new(body, limit).collect().await else {
+    let collected = frontend::http::collect(body, limit).await;
+    let collected = collected
+        .map_err(|status| Failure::new(StatusCode::SERVICE_UNAVAILABLE, status.message()))?;
+    let Some(text) = collected else {
         let message = format!("the request is incomplete or larger than {limit} bytes");
         return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, message));
     };
-    let text = collected.to_bytes();
     serde_json::from_slice(if text.is_empty() { b"{}" } else { &text })
         .map_err(|error| Failure::new(StatusCode::BAD_REQUEST, format!("invalid request: {error}")))
 }

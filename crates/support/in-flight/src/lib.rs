@@ -12,9 +12,6 @@
 //!
 //! Architecture invariant: Raft, apply, lease renewals and health checks never wait for a pool.
 
-// The order of waiters needs the real clock.
-#![allow(clippy::disallowed_methods)]
-
 mod charge;
 mod queue;
 mod reservation;
@@ -26,7 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub use charge::Charge;
-pub use reservation::{Rejected, Reservation};
+pub use reservation::{Demand, Rejected, Reservation};
 
 /// The time for which a client may read nothing of a response while [`InFlight::responses`] is
 /// contended.
@@ -43,9 +40,10 @@ pub struct InFlight(Arc<Pool>);
 struct Pool {
     limit: AtomicUsize,
     charged: AtomicUsize,
-    /// Changes only while `queue` is locked, as does `waiting`.
+    /// Changes only while `queue` is locked, as do `waiting` and `deferred`.
     reserved: AtomicUsize,
     waiting: AtomicUsize,
+    deferred: AtomicUsize,
     evictions: AtomicU64,
     queue: Mutex<queue::Queue>,
 }
@@ -162,7 +160,7 @@ impl InFlight {
         Usage {
             limit: self.0.limit.load(Relaxed),
             used: self.0.used(),
-            waiting: self.0.waiting.load(Relaxed),
+            waiting: self.0.waiting.load(Relaxed) + self.0.deferred.load(Relaxed),
         }
     }
 }
@@ -174,12 +172,15 @@ impl Pool {
 
     /// Returns whether a reservation of `bytes` can be granted. Half of the pool is available
     /// whatever the charges are, because they include the buffered data of the waiters themselves.
-    /// The other half is not available to a heavy client.
-    fn has_room(&self, bytes: usize, is_heavy: bool) -> bool {
-        let (limit, reserved) = (self.limit.load(Relaxed), self.reserved.load(Relaxed));
+    fn has_room(&self, bytes: usize) -> bool {
+        let reserved = self.reserved.load(Relaxed);
         reserved == 0
-            || reserved + bytes <= limit / 2
-            || (!is_heavy && self.used() + bytes <= limit)
+            || reserved + bytes <= self.half()
+            || self.used() + bytes <= self.limit.load(Relaxed)
+    }
+
+    fn half(&self) -> usize {
+        self.limit.load(Relaxed) / 2
     }
 }
 

@@ -1,104 +1,186 @@
 //! The queue of reservations that wait for room.
 //!
-//! A waiter's rank is its arrival time plus a delay for the bytes that its client holds and waits
-//! for. A client with many large requests therefore waits behind the others, but not forever.
+//! A client has at most half of the pool granted or in line. Its further requests are deferred, and
+//! join the line as earlier ones end. They therefore delay no other client.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
-use std::time::{Duration, Instant};
 
 use crate::Pool;
 
-/// The delay of a rank for each byte of its client: about a second per MiB.
-const MICROS_PER_BYTE: u64 = 1;
+/// Requests up to this size go first. They are a client of their own, because a proxy or an API
+/// server mixes them with the large requests of others.
+const MAX_MODEST_BYTES: usize = 128 * 1024;
 
-/// The position of a waiter: its rank, and a number that grows with each arrival.
-pub(crate) type Ticket = (Instant, u64);
+/// A client's address, and whether its requests are large.
+pub(crate) type Client = (Option<SocketAddr>, bool);
+
+/// The number of a reservation. It grows with each arrival.
+pub(crate) type Ticket = u64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    Deferred,
+    /// In line, at this position.
+    Waiting(u64),
+    Granted,
+    Rejected,
+}
 
 #[derive(Debug)]
-pub(crate) struct Waiter {
+pub(crate) struct Entry {
+    client: Client,
     bytes: usize,
     may_be_rejected: bool,
-    /// Whether its client wanted more than half of the pool when it arrived.
-    is_heavy: bool,
+    pub state: State,
     pub waker: Option<Waker>,
 }
 
 #[derive(Debug, Default)]
+struct Account {
+    /// The bytes that are granted or in line.
+    admitted: usize,
+    deferred: BTreeSet<Ticket>,
+}
+
+#[derive(Debug, Default)]
 pub(crate) struct Queue {
-    pub waiters: BTreeMap<Ticket, Waiter>,
-    /// Tickets that were rejected, until their owners drop them.
-    pub rejected: HashSet<Ticket>,
-    /// The bytes that each client has reserved or waits for.
-    clients: HashMap<Option<SocketAddr>, usize>,
-    arrivals: u64,
+    pub entries: HashMap<Ticket, Entry>,
+    /// The waiting reservations by size class and position.
+    line: BTreeMap<(bool, u64), Ticket>,
+    accounts: HashMap<Client, Account>,
+    deferred: usize,
+    /// The last ticket or position that was handed out.
+    counter: u64,
     /// Whether the newest waiter is next. Clients tend to stall together, so after a holder has been
     /// evicted, the older waiters are likely to stall too.
-    pub prefers_newest: bool,
+    prefers_newest: bool,
     woken: Vec<Waker>,
 }
 
 impl Queue {
-    /// Adds a waiter for `bytes` to the queue of a pool of `limit` bytes, and returns its ticket.
+    /// Adds a reservation, and returns its ticket. `share` is the most that a client may have admitted.
     pub fn push(
         &mut self,
-        client: Option<SocketAddr>,
+        address: Option<SocketAddr>,
         bytes: usize,
         may_be_rejected: bool,
-        limit: usize,
+        share: usize,
     ) -> Ticket {
-        let total = self.clients.entry(client).or_default();
-        let waiter = Waiter {
+        self.counter += 1;
+        let (ticket, client) = (self.counter, (address, bytes > MAX_MODEST_BYTES));
+        let entry = Entry {
+            client,
             bytes,
             may_be_rejected,
-            is_heavy: *total > 0 && *total + bytes > limit / 2,
+            state: State::Deferred,
             waker: None,
         };
-        *total += bytes;
-        self.arrivals += 1;
-        let delay = Duration::from_micros((*total as u64).saturating_mul(MICROS_PER_BYTE));
-        let ticket = (Instant::now() + delay, self.arrivals);
-        self.waiters.insert(ticket, waiter);
+        self.entries.insert(ticket, entry);
+        let account = self.accounts.entry(client).or_default();
+        account.deferred.insert(ticket);
+        self.deferred += 1;
+        self.admit(client, share, false);
         ticket
     }
 
-    /// Takes `bytes` off the total of `client`.
-    pub fn credit(&mut self, client: Option<SocketAddr>, bytes: usize) {
-        if let Some(total) = self.clients.get_mut(&client) {
-            *total -= bytes;
-            if *total == 0 {
-                self.clients.remove(&client);
+    /// Removes a reservation, and returns whether it had been granted.
+    pub fn remove(&mut self, ticket: Ticket, has_stalled: bool, share: usize) -> bool {
+        self.withdraw(ticket);
+        let Some(entry) = self.entries.remove(&ticket) else {
+            return false;
+        };
+        let was_granted = entry.state == State::Granted;
+        self.prefers_newest |= was_granted && has_stalled;
+        self.admit(entry.client, share, was_granted && has_stalled);
+        was_granted
+    }
+
+    /// Takes a reservation out of the line and out of its client's account.
+    fn withdraw(&mut self, ticket: Ticket) {
+        let Some(entry) = self.entries.get(&ticket) else {
+            return;
+        };
+        let account = self.accounts.entry(entry.client).or_default();
+        match entry.state {
+            State::Deferred => self.deferred -= usize::from(account.deferred.remove(&ticket)),
+            State::Waiting(position) => {
+                self.line.remove(&(entry.client.1, position));
+                account.admitted -= entry.bytes;
             }
+            State::Granted => account.admitted -= entry.bytes,
+            State::Rejected => {}
         }
     }
 
-    /// Rejects the last waiter, unless it is the only one.
+    /// Moves the deferred reservations of a client into the line, as far as its share allows.
+    fn admit(&mut self, client: Client, share: usize, mut prefers_newest: bool) {
+        let account = self.accounts.entry(client).or_default();
+        loop {
+            let next = if std::mem::take(&mut prefers_newest) {
+                account.deferred.last()
+            } else {
+                account.deferred.first()
+            };
+            let Some(&ticket) = next else { break };
+            let fits = |entry: &&mut Entry| {
+                account.admitted == 0 || account.admitted + entry.bytes <= share
+            };
+            let Some(entry) = self.entries.get_mut(&ticket).filter(fits) else {
+                break;
+            };
+            account.deferred.remove(&ticket);
+            account.admitted += entry.bytes;
+            (self.deferred, self.counter) = (self.deferred - 1, self.counter + 1);
+            entry.state = State::Waiting(self.counter);
+            self.line.insert((client.1, self.counter), ticket);
+        }
+        if account.admitted == 0 && account.deferred.is_empty() {
+            self.accounts.remove(&client);
+        }
+    }
+
+    /// Returns whether the client of a reservation has deferred ones.
+    pub fn has_deferred(&self, ticket: Ticket) -> bool {
+        let entry = self.entries.get(&ticket);
+        let account = entry.and_then(|entry| self.accounts.get(&entry.client));
+        account.is_some_and(|account| !account.deferred.is_empty())
+    }
+
+    /// Rejects the last reservation of the client that has deferred the most, or else the last in
+    /// line unless it is the only one. Returns whether there was one.
     pub fn reject_last(&mut self) -> bool {
-        let mut waiters = self.waiters.iter().skip(1).rev();
-        let Some((&ticket, _)) = waiters.find(|(_, waiter)| waiter.may_be_rejected) else {
+        let busiest = self.accounts.values().max_by_key(|it| it.deferred.len());
+        let deferred = busiest.and_then(|account| account.deferred.last());
+        let last = deferred.or_else(|| self.line.values().skip(1).next_back());
+        let Some(&ticket) = last.filter(|ticket| self.entries[ticket].may_be_rejected) else {
             return false;
         };
-        self.rejected.insert(ticket);
-        self.remove_and_wake(ticket);
+        self.withdraw(ticket);
+        self.settle(ticket, State::Rejected);
         true
     }
 
-    fn remove_and_wake(&mut self, ticket: Ticket) {
-        let waker = self.waiters.remove(&ticket).and_then(|waiter| waiter.waker);
-        self.woken.extend(waker);
+    fn settle(&mut self, ticket: Ticket, state: State) {
+        if let Some(entry) = self.entries.get_mut(&ticket) {
+            entry.state = state;
+            self.woken.extend(entry.waker.take());
+        }
     }
 
-    /// Returns the waiter that is next.
-    fn next(&self) -> Option<(&Ticket, &Waiter)> {
-        let mut waiters = self.waiters.iter();
-        if self.prefers_newest {
-            waiters.max_by_key(|((_, arrival), _)| *arrival)
+    /// Returns the key in the line and the ticket of the waiter that is next.
+    fn next(&self) -> Option<((bool, u64), Ticket)> {
+        let first = self.line.first_key_value();
+        let is_large = first.is_some_and(|((is_large, _), _)| *is_large);
+        let next = if self.prefers_newest && is_large {
+            self.line.iter().max_by_key(|(_, ticket)| **ticket)
         } else {
-            waiters.next()
-        }
+            first
+        };
+        next.map(|(key, ticket)| (*key, *ticket))
     }
 }
 
@@ -107,15 +189,18 @@ impl Pool {
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut queue);
-        while let Some((&ticket, waiter)) = queue.next()
-            && self.has_room(waiter.bytes, waiter.is_heavy)
+        while let Some((key, ticket)) = queue.next()
+            && let bytes = queue.entries[&ticket].bytes
+            && self.has_room(bytes)
         {
-            self.reserved.fetch_add(waiter.bytes, Relaxed);
-            queue.remove_and_wake(ticket);
-            queue.prefers_newest = false;
+            self.reserved.fetch_add(bytes, Relaxed);
+            queue.line.remove(&key);
+            queue.settle(ticket, State::Granted);
+            queue.prefers_newest &= !key.0;
         }
-        queue.prefers_newest &= !queue.waiters.is_empty();
-        self.waiting.store(queue.waiters.len(), Relaxed);
+        queue.prefers_newest &= !queue.line.is_empty();
+        self.waiting.store(queue.line.len(), Relaxed);
+        self.deferred.store(queue.deferred, Relaxed);
         let woken = std::mem::take(&mut queue.woken);
         drop(queue);
         woken.into_iter().for_each(Waker::wake);

@@ -5,20 +5,28 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use crate::InFlight;
-use crate::queue::{Queue, Ticket};
+use crate::queue::{Queue, State, Ticket};
 
 /// The waiters buffer too much data, and this one was the last in line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejected;
 
+/// The callers that wait for the room of a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Demand {
+    /// No caller waits.
+    None,
+    /// Only further requests of its own client wait.
+    OwnClient,
+    /// The pool has no room for the next in line.
+    Others,
+}
+
 /// Room in a pool, or a place in its queue. Dropping it releases either.
 #[derive(Debug)]
 pub struct Reservation {
     pool: InFlight,
-    client: Option<SocketAddr>,
     ticket: Ticket,
-    /// The bytes that were requested.
-    requested: usize,
     bytes: usize,
     is_granted: bool,
     depends_on_client: bool,
@@ -31,17 +39,14 @@ impl Reservation {
         bytes: usize,
         may_be_rejected: bool,
     ) -> Self {
-        let limit = pool.0.limit.load(Relaxed);
-        let push = |queue: &mut Queue| queue.push(client, bytes, may_be_rejected, limit);
+        let push = |queue: &mut Queue| queue.push(client, bytes, may_be_rejected, pool.0.half());
         let ticket = pool.0.update(push);
         if may_be_rejected && pool.is_overdrawn() && pool.0.update(Queue::reject_last) {
             pool.record_eviction();
         }
         Self {
             pool,
-            client,
             ticket,
-            requested: bytes,
             bytes,
             is_granted: false,
             depends_on_client: false,
@@ -57,12 +62,15 @@ impl Reservation {
             return Poll::Ready(Ok(()));
         }
         let result = self.pool.0.update(|queue| {
-            match queue.waiters.get_mut(&self.ticket) {
-                Some(waiter) => waiter.waker = Some(cx.waker().clone()),
-                None if queue.rejected.contains(&self.ticket) => return Poll::Ready(Err(Rejected)),
-                None => return Poll::Ready(Ok(())),
+            let entry = queue.entries.get_mut(&self.ticket).ok_or(Rejected)?;
+            match entry.state {
+                State::Granted => Poll::Ready(Ok(())),
+                State::Rejected => Poll::Ready(Err(Rejected)),
+                State::Deferred | State::Waiting(_) => {
+                    entry.waker = Some(cx.waker().clone());
+                    Poll::Pending
+                }
             }
-            Poll::Pending
         });
         self.is_granted = result == Poll::Ready(Ok(()));
         result
@@ -71,6 +79,17 @@ impl Reservation {
     /// Returns the size of this reservation.
     pub const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns which callers wait for the room of this reservation.
+    pub fn demand(&self) -> Demand {
+        if self.pool.0.waiting.load(Relaxed) > 0 {
+            Demand::Others
+        } else if self.pool.0.update(|queue| queue.has_deferred(self.ticket)) {
+            Demand::OwnClient
+        } else {
+            Demand::None
+        }
     }
 
     /// Changes the size of a granted reservation without waiting. Later reservations wait instead.
@@ -93,12 +112,8 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         let pool = &self.pool.0;
         pool.update(|queue| {
-            queue.credit(self.client, self.requested);
-            let was_granted = queue.waiters.remove(&self.ticket).is_none()
-                && !queue.rejected.remove(&self.ticket);
-            if was_granted {
+            if queue.remove(self.ticket, self.depends_on_client, pool.half()) {
                 pool.reserved.fetch_sub(self.bytes, Relaxed);
-                queue.prefers_newest |= self.depends_on_client;
             }
         });
     }

@@ -51,9 +51,22 @@ fn client_with_many_requests_waits_behind_others() {
 #[test]
 fn one_client_leaves_half_of_the_pool_to_others() {
     let pool = InFlight::new(10 * MIB);
-    let _flood: Vec<_> = (0..20).map(|_| enqueue(&pool, 1, 1)).collect();
+    let flood: Vec<_> = (0..20).map(|_| enqueue(&pool, 1, 1)).collect();
     assert_eq!(pool.usage().used, 5 * MIB);
-    assert!(is_granted(&mut enqueue(&pool, 2, 1)));
+    assert!(!pool.is_contended());
+    assert_eq!(flood[0].demand(), Demand::OwnClient);
+    let mut other = enqueue(&pool, 2, 1);
+    assert!(is_granted(&mut other));
+    assert_eq!(other.demand(), Demand::None);
+}
+
+#[test]
+fn modest_request_passes_the_large_ones_of_its_connection() {
+    let pool = InFlight::new(10 * MIB);
+    let mut flood: Vec<_> = (0..200).map(|port| enqueue(&pool, port % 3, 1)).collect();
+    let mut modest = pool.enqueue(Some(([10, 0, 0, 1], 0).into()), 20_000);
+    flood.remove(0);
+    assert!(is_granted(&mut modest));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Accounting of request bytes that were received and not yet read.
+//! Accounting of request bytes that a connection holds: unread ones, and those of running calls.
 //!
 //! The connection window is returned on receipt, so that a stalled stream cannot block the others.
 //! The number of streams is unlimited, so their windows do not bound memory either.
@@ -7,13 +7,17 @@ use in_flight::{Charge, InFlight};
 
 use crate::unsent::counted;
 
-/// Unread bytes that a connection may always hold.
+/// Unread bytes that a connection may always hold, and likewise for its running calls.
 const GUARANTEED_BYTES: usize = 1 << 20;
+/// Memory that a running call is assumed to use apart from its request.
+const CALL_OVERHEAD_BYTES: usize = 2048;
 
-/// The unread bytes of one connection.
+/// The request bytes of one connection.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     bytes: usize,
+    /// The memory of the calls that got their whole request when they started.
+    running: usize,
     charge: Charge,
 }
 
@@ -21,6 +25,7 @@ impl Backlog {
     pub fn new() -> Self {
         Self {
             bytes: 0,
+            running: 0,
             charge: InFlight::requests().charge(0),
         }
     }
@@ -41,12 +46,30 @@ impl Backlog {
         self.bytes > GUARANTEED_BYTES && self.pool().is_overdrawn()
     }
 
+    /// Counts a call with a request of `length` bytes, and returns the amount for [`Self::finish`].
+    pub fn start(&mut self, length: usize) -> usize {
+        self.running += length + CALL_OVERHEAD_BYTES;
+        self.set(self.bytes);
+        length + CALL_OVERHEAD_BYTES
+    }
+
+    /// Stops counting a call.
+    pub fn finish(&mut self, running: &mut usize) {
+        self.running -= std::mem::take(running);
+        self.set(self.bytes);
+    }
+
+    /// Returns whether new calls must be refused until running ones have finished.
+    pub fn has_too_many_calls(&self) -> bool {
+        self.running > GUARANTEED_BYTES && self.pool().is_overdrawn()
+    }
+
     pub const fn pool(&self) -> &InFlight {
         self.charge.pool()
     }
 
     fn set(&mut self, bytes: usize) {
         self.bytes = bytes;
-        self.charge.set(counted(bytes));
+        self.charge.set(counted(bytes + self.running));
     }
 }

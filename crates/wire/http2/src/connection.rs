@@ -248,6 +248,7 @@ impl<S: Service> Connection<S> {
         self.state = State::Failed;
         for stream in &mut self.streams {
             self.sender.unsent.release(&mut stream.held);
+            self.backlog.finish(&mut stream.running);
             self.backlog.remove(stream.close());
         }
         self.slots.clear();
@@ -376,6 +377,7 @@ impl<S: Service> Connection<S> {
         }
         let stream = &mut self.streams[slot];
         stream.unread += length;
+        stream.received = stream.received.saturating_add(length);
         self.backlog.add(length);
         stream.receive_window -= length as i64;
         if !stream.remote_open {
@@ -534,11 +536,18 @@ impl<S: Service> Connection<S> {
             Rejection::TooLarge => Reason::FrameSize,
             Rejection::OutOfMemory => Reason::EnhanceYourCalm,
         })?;
-        if self.sender.unsent.is_over_limit() && !S::is_urgent(&opening.head) {
-            self.sender.unsent.pool().record_eviction();
-            return Err(Reason::RefusedStream);
+        let exhausted = if self.backlog.has_too_many_calls() {
+            self.backlog.pool()
+        } else if self.sender.unsent.is_over_limit() {
+            self.sender.unsent.pool()
+        } else {
+            return Ok(opening);
+        };
+        if S::is_urgent(&opening.head) {
+            return Ok(opening);
         }
-        Ok(opening)
+        exhausted.record_eviction();
+        Err(Reason::RefusedStream)
     }
 
     /// Parses a header block, or reuses the cached result of an equivalent one.
@@ -636,6 +645,7 @@ impl<S: Service> Connection<S> {
         let stream = &mut self.streams[slot];
         self.slots.remove(&stream.id);
         self.sender.unsent.release(&mut stream.held);
+        self.backlog.finish(&mut stream.running);
         let unread = stream.close();
         self.free_slots.push(slot);
         self.calls_changed = true;

@@ -113,7 +113,11 @@ impl Sender {
 
     /// Returns whether a call may run until it has produced a frame. Otherwise parks it.
     pub fn admit<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) -> bool {
-        if stream.is_urgent || (self.unsent.parked.is_empty() && self.has_memory()) {
+        // A call with a large request holds memory that others may wait for, until it has responded.
+        let is_uploading =
+            stream.received > MAX_PAYLOAD_BYTES && matches!(stream.phase, Phase::Handling(_));
+        if stream.is_urgent || is_uploading || (self.unsent.parked.is_empty() && self.has_memory())
+        {
             return true;
         }
         if !std::mem::replace(&mut stream.is_parked, true) {

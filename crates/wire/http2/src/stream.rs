@@ -51,6 +51,10 @@ pub(crate) struct Stream<S: Service> {
     pub is_urgent: bool,
     /// The memory that is counted for the call's unsent frame.
     pub held: usize,
+    /// The memory that is counted for a call that got its whole request when it started.
+    pub running: usize,
+    /// Number of request bytes received so far.
+    pub received: usize,
     /// Number of checks for stalls since the call last sent data.
     pub idle_checks: u8,
 }
@@ -115,6 +119,8 @@ impl<S: Service> Stream<S> {
             is_parked: false,
             is_urgent: false,
             held: 0,
+            running: 0,
+            received: 0,
             idle_checks: 0,
         }
     }
@@ -125,7 +131,7 @@ impl<S: Service> Stream<S> {
         self.head_only = opening.head_only;
         self.reservation = opening.reservation;
         self.is_urgent = S::is_urgent(&opening.head);
-        self.idle_checks = 0;
+        (self.idle_checks, self.received) = (0, 0);
         self.phase = Phase::New(opening.head, opening.varying);
         self.remote_open = true;
         self.receive_window = i64::from(receive_window);

@@ -14,6 +14,8 @@ const CALL_OVERHEAD_BYTES: usize = 1024;
 /// Memory that the calls of a connection may hold while the pool is full. A few streams that the
 /// client does not read must not stop the others.
 const ALLOWANCE_BYTES: usize = 256 * 1024;
+/// The most that one call counts toward [`ALLOWANCE_BYTES`].
+const MAX_WEIGHT_BYTES: usize = ALLOWANCE_BYTES / 2;
 /// Number of parked calls that a connection may always have.
 const GUARANTEED_PARKED_CALLS: usize = 1024;
 
@@ -27,6 +29,8 @@ pub(crate) const fn counted(bytes: usize) -> usize {
 pub(crate) struct Unsent {
     /// The memory of the frames that calls have taken from their bodies.
     frames: usize,
+    /// The same, with at most [`MAX_WEIGHT_BYTES`] for each.
+    weight: usize,
     /// The slots of the parked calls, in the order of their turns.
     pub parked: VecDeque<usize>,
     charge: Charge,
@@ -36,6 +40,7 @@ impl Unsent {
     pub fn new() -> Self {
         Self {
             frames: 0,
+            weight: 0,
             parked: VecDeque::new(),
             charge: InFlight::responses().charge(0),
         }
@@ -56,7 +61,7 @@ impl Unsent {
     }
 
     pub const fn is_within_allowance(&self) -> bool {
-        self.frames < ALLOWANCE_BYTES
+        self.weight < ALLOWANCE_BYTES
     }
 
     /// Returns whether new calls must be refused, because even parking them takes too much memory.
@@ -65,13 +70,16 @@ impl Unsent {
     }
 
     /// Counts a frame of `length` bytes, and returns the amount to pass to [`Self::release`].
-    pub const fn hold(&mut self, length: usize) -> usize {
-        self.frames += length + CALL_OVERHEAD_BYTES;
-        length + CALL_OVERHEAD_BYTES
+    pub fn hold(&mut self, length: usize) -> usize {
+        let held = length + CALL_OVERHEAD_BYTES;
+        self.frames += held;
+        self.weight += held.min(MAX_WEIGHT_BYTES);
+        held
     }
 
     /// Stops counting a call's frame.
     pub fn release(&mut self, held: &mut usize) {
+        self.weight -= MAX_WEIGHT_BYTES.min(*held);
         self.frames -= std::mem::take(held);
     }
 

@@ -230,7 +230,10 @@ impl Messages {
                 boundary.store(false, Ordering::Relaxed);
             }
             if let Some(length) = self.declared_length()? {
-                let is_new = ready!(self.upload.poll_room(cx, length, self.buffer.len()))?;
+                // The decompressed size is unknown, and a holder must not have to wait for more.
+                let is_compressed = self.buffer[0] == 1 && length > SMALL_BYTES;
+                let needed = if is_compressed { self.max } else { length };
+                let is_new = ready!(self.upload.poll_room(cx, needed, self.uncounted_bytes()))?;
                 match (HEADER_BYTES + length).saturating_sub(self.buffer.len()) {
                     0 => return Poll::Ready(Ok(Some(length))),
                     missing if is_new => self.expect(missing),
@@ -253,6 +256,14 @@ impl Messages {
                 None => "unexpected EOF",
             };
             return Poll::Ready(Err(Status::new(Code::Unknown, reason)));
+        }
+    }
+
+    /// Returns the buffered bytes, unless HTTP/2 still counts them as unread.
+    fn uncounted_bytes(&self) -> usize {
+        match self.source {
+            Source::Wire(Incoming::Http2(_)) => 0,
+            _ => self.buffer.len(),
         }
     }
 
@@ -310,7 +321,7 @@ impl Messages {
         if let Some(plain) = decompress(wire, SMALL_BYTES)? {
             return Poll::Ready(Ok(plain));
         }
-        ready!(self.upload.poll_room(cx, self.max, self.buffer.len()))?;
+        ready!(self.upload.poll_room(cx, self.max, self.uncounted_bytes()))?;
         Poll::Ready(decompress(wire, self.max)?.ok_or_else(|| {
             let text = format!(
                 "grpc: received message after decompression larger than max {}",

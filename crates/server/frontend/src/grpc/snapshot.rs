@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 use api::Error;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use in_flight::{InFlight, Reservation};
+use in_flight::{Demand, InFlight, READER_STALL_TIMEOUT, Reservation};
 use prost::encoding::{WireType, encode_key, encode_varint, string, uint64};
 use service::{Frontend, Requirement, Snapshot};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::call::Call;
@@ -36,7 +37,7 @@ const MAX_QUEUED_MESSAGES: usize = 16;
 /// Memory of one download: its queue and its threads.
 const DOWNLOAD_BYTES: usize = 1 << 20;
 /// The client for which all downloads reserve memory. Together they then get at most half of the
-/// pool, and wait behind other responses.
+/// pool.
 const ALL_DOWNLOADS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Maximum pause in the stream while the checksums are still being verified, which can take much
@@ -61,7 +62,7 @@ impl<F: Frontend> Services<F> {
         self.member
             .authorize(&call.caller(), Requirement::Root)
             .await?;
-        let mut memory = reserve_download().await?;
+        let memory = reserve_download().await?;
         let started = Instant::now();
         let deadline = call.deadline(out.tally.started());
         let snapshot = self.member.snapshot(deadline).await?;
@@ -73,13 +74,18 @@ impl<F: Frontend> Services<F> {
             "storage-version" = version,
             "sending database snapshot to client"
         );
-        let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
+        let (messages, encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
         threads::spawn("snapshot", move || encode(&snapshot, &messages))
             .map_err(|error| spawn_error(&error))?;
-        while let Some(message) = encoded.recv().await {
+        let (sink, mut forwarded) = mpsc::channel(1);
+        let forwarding = tokio::spawn(threads::task(forward(encoded, sink, memory)));
+        while let Some(message) = forwarded.recv().await {
             out.send_encoded(message?).await;
         }
-        memory.set_depends_on_client(false);
+        if !matches!(forwarding.await, Ok(true)) {
+            let text = "etcdserver: response stalled while the member is short of memory";
+            return Err(Status::unavailable(text));
+        }
         self.record_stream(&call, &out.tally);
         self.metrics
             .disk
@@ -103,6 +109,31 @@ async fn reserve_download() -> Result<Reservation, Error> {
     granted.map_err(|_| Error::TooManyRequests)?;
     memory.set_depends_on_client(true);
     Ok(memory)
+}
+
+/// Passes messages on, and returns whether it has passed on all. It gives up a stalled download whose
+/// memory others wait for, which needs a task because a call is not polled while its client stalls.
+async fn forward(
+    mut encoded: mpsc::Receiver<Result<Bytes, Status>>,
+    sink: Messages,
+    mut memory: Reservation,
+) -> bool {
+    loop {
+        let slot = match timeout(READER_STALL_TIMEOUT, sink.reserve()).await {
+            Ok(Ok(slot)) => slot,
+            Ok(Err(_)) => return false,
+            Err(_) if memory.demand() == Demand::None => continue,
+            Err(_) => {
+                InFlight::responses().record_eviction();
+                return false;
+            }
+        };
+        let Some(message) = encoded.recv().await else {
+            memory.set_depends_on_client(false);
+            return true;
+        };
+        slot.send(message);
+    }
 }
 
 /// Converts a failure to spawn a thread into a status.

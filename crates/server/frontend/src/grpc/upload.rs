@@ -10,14 +10,19 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use api::Error;
-use in_flight::{Charge, InFlight, Reservation};
+use in_flight::{Charge, Demand, InFlight, Reservation};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
 /// Messages up to this size never wait. It is one HTTP/2 frame.
 pub(crate) const SMALL_BYTES: usize = 16 * 1024;
-/// A client has stalled if it sends less than [`SMALL_BYTES`] of an incomplete message in this time.
-const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval at which an incomplete message is checked for [`SMALL_BYTES`] of progress.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of checks without progress after which a client is evicted for others. After a single
+/// one, its data may be in the socket because this thread has paused.
+const MAX_IDLE_CHECKS: u32 = 2;
+/// Like [`MAX_IDLE_CHECKS`], if only its own requests wait. They may be sharing a thin link.
+const MAX_IDLE_CHECKS_ALONE: u32 = 6;
 
 /// One call's share of the pool for requests. It is empty while messages are small and complete.
 #[derive(Debug, Default)]
@@ -32,8 +37,15 @@ struct Held {
     charge: Charge,
     reservation: Option<Reservation>,
     is_granted: bool,
-    /// The next check for a stall, and the bytes that were buffered at the previous one.
-    stall_check: Option<(Pin<Box<Sleep>>, usize)>,
+    stall_check: Option<StallCheck>,
+}
+
+#[derive(Debug)]
+struct StallCheck {
+    timer: Pin<Box<Sleep>>,
+    /// The bytes that were buffered when the client last made progress, and the checks since then.
+    buffered: usize,
+    idle_checks: u32,
 }
 
 impl Upload {
@@ -53,8 +65,8 @@ impl Upload {
         })
     }
 
-    /// Polls for room for `needed` bytes, of which `buffered` are in memory already. Returns whether
-    /// this call has obtained the room, as opposed to an earlier one.
+    /// Polls for room for `needed` bytes, and counts `buffered` bytes meanwhile. Returns whether this
+    /// call has obtained the room, as opposed to an earlier one.
     pub fn poll_room(
         &mut self,
         cx: &Context<'_>,
@@ -92,20 +104,31 @@ impl Upload {
             Some(room) => room.set_depends_on_client(true),
             None => held.charge.set(buffered),
         }
+        let check = held.stall_check.get_or_insert_with(|| StallCheck {
+            timer: Box::pin(sleep(CHECK_INTERVAL)),
+            buffered,
+            idle_checks: 0,
+        });
         loop {
-            let start = || (Box::pin(sleep(STALL_TIMEOUT)), buffered);
-            let (timer, before) = held.stall_check.get_or_insert_with(start);
-            ready!(timer.as_mut().poll(cx));
-            let pool = held.charge.pool();
-            let is_needed = (held.is_granted && pool.usage().waiting > 0) || pool.is_overdrawn();
-            if is_needed && buffered < *before + SMALL_BYTES {
-                pool.record_eviction();
+            ready!(check.timer.as_mut().poll(cx));
+            check.timer.set(sleep(CHECK_INTERVAL));
+            check.idle_checks = check.idle_checks.saturating_add(1);
+            if buffered >= check.buffered + SMALL_BYTES {
+                (check.buffered, check.idle_checks) = (buffered, 0);
+            }
+            let limit = match held.reservation.as_ref().map(Reservation::demand) {
+                _ if held.charge.pool().is_overdrawn() => MAX_IDLE_CHECKS,
+                Some(Demand::Others) => MAX_IDLE_CHECKS,
+                Some(Demand::OwnClient) => MAX_IDLE_CHECKS_ALONE,
+                Some(Demand::None) | None => continue,
+            };
+            if check.idle_checks >= limit {
+                held.charge.pool().record_eviction();
                 self.release();
                 return Poll::Ready(Status::unavailable(
                     "etcdserver: request stalled while the member is short of memory",
                 ));
             }
-            held.stall_check = None;
         }
     }
 

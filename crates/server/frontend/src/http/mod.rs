@@ -5,6 +5,7 @@
 //! `docs/reference/grpc-api.md` lists the paths and responses.
 
 mod checks;
+mod collect;
 mod debug;
 mod drain;
 mod filter;
@@ -20,6 +21,7 @@ mod routes;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use collect::collect;
 pub use debug::{DebugOptions, PPROF, serve_profile};
 pub use drain::drain;
 pub use filter::Filter;

@@ -14,8 +14,10 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// Total delay after which a proposal is rejected. It is below the request timeout, and below the
 /// five seconds for which `etcdctl` waits, so that clients learn that nothing was written.
 const MAX_DELAY: Duration = Duration::from_secs(3);
-/// Memory that a delayed call uses apart from its request.
-const CALL_OVERHEAD_BYTES: usize = 16 << 10;
+/// Memory that the delay of a call takes.
+const CALL_OVERHEAD_BYTES: usize = 1 << 10;
+/// Size above which the frontend has reserved memory for a proposal's copy of its request.
+const MAX_UNRESERVED_BYTES: usize = 16 << 10;
 
 /// Repeats `attempt`, for a proposal of `bytes`, while it fails with `TooManyRequests`. Rejects the
 /// proposal at once if there is no memory to delay it.
@@ -24,7 +26,7 @@ pub(crate) async fn retry(
     bytes: usize,
     mut attempt: impl FnMut() -> Result<(), api::Error>,
 ) -> Result<(), api::Error> {
-    let charge = InFlight::requests().charge(bytes + CALL_OVERHEAD_BYTES);
+    let charge = InFlight::requests().charge(bytes.min(MAX_UNRESERVED_BYTES) + CALL_OVERHEAD_BYTES);
     let has_room = !charge.pool().is_overdrawn();
     let (deadline, mut pause) = (runtime.now() + MAX_DELAY, FIRST_PAUSE);
     while has_room && runtime.now() < deadline {
@@ -101,6 +103,7 @@ mod tests {
     fn proposal_is_rejected_at_once_when_too_many_are_delayed() {
         let group = threads::Group::new(tracing::Span::none(), drop);
         let _entered = group.enter();
-        assert_eq!(propose(1 << 30, FIRST_PAUSE), (false, Duration::ZERO));
+        let _others = InFlight::requests().charge(1 << 30);
+        assert_eq!(propose(100, FIRST_PAUSE), (false, Duration::ZERO));
     }
 }

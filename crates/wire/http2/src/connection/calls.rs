@@ -175,6 +175,7 @@ impl<S: Service> Connection<S> {
             stream.inbox = Some(Arc::clone(&inbox));
             (Body::streaming(inbox), 0)
         } else {
+            stream.running = self.backlog.start(early.len());
             (Body::whole(early), stream.unread)
         };
         let call = Call {

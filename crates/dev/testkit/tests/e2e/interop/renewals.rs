@@ -104,10 +104,10 @@ async fn batch_of_renewals_outlasts_long_round_trips() {
         bytes_per_second: 0,
         round_trip: Duration::from_millis(700),
     });
-    let mut connection = Unread::open(&cluster.servers[1 - leader].endpoint()).await;
-    let before = renewed(&cluster.servers[leader]);
+    let follower = &cluster.servers[1 - leader];
+    let mut connection = Unread::open(&follower.endpoint()).await;
     connection.renew(1, 4000).await;
-    wait_for_renewals(&cluster.servers[leader], before + 4000).await;
+    wait_for_renewals(follower, 4000).await;
 }
 
 /// An HTTP/2 connection with large windows that never reads.

@@ -174,7 +174,7 @@ impl<F: Frontend> Gateway<F> {
         let (request, response) = (message(route.request)?, message(route.response)?);
         let max = self.services.max_receive_bytes();
         let frames = JsonFrames::new(body, remote, Arc::clone(&self.schema), request, max);
-        let (requests, upload): (crate::grpc::LocalMessages, _) =
+        let (requests, mut upload): (crate::grpc::LocalMessages, _) =
             if method.info().kind == Kind::BidiStream {
                 (Box::pin(frames), Upload::default())
             } else {
@@ -184,6 +184,10 @@ impl<F: Frontend> Gateway<F> {
         let permit = match &self.call_limit {
             None => None,
             Some(call_limit) => {
+                if call_limit.available_permits() == 0 {
+                    // Watches can hold all permits for hours.
+                    upload.keep_indefinitely()?;
+                }
                 let acquire = Arc::clone(call_limit).acquire_owned();
                 let permit = deadline.run(async { Ok(acquire.await) }).await?;
                 Some(permit.map_err(|_| api::Error::Stopped)?)
