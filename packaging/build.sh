@@ -96,7 +96,7 @@ deb() {
   esac
   tree "$dynamic" "$folder/data"
   install -d "$folder/control"
-  install -m 755 "$here"/debian/{postinst,prerm,postrm} "$folder/control"
+  install -m 755 "$here"/debian/{preinst,postinst,prerm,postrm} "$folder/control"
   cat >"$folder/control/control" <<END
 Package: stele
 Version: $version

@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use testkit::interop::{self, Version};
 use testkit::ports::Port;
-use testkit::{Server, cache, own, wait};
+use testkit::{Etcdctl, Server, Skip, cache, need, own, skip, wait};
 
 /// Packages the binaries of this build into `out`.
 fn package(out: &Path) {
@@ -245,6 +246,50 @@ fn check_container(image: &Path, layer: &Path) {
     println!("{} has built and started the image", container.tool);
 }
 
+/// Returns the first `sh` block after a heading of the installation page.
+fn documented(heading: &str) -> String {
+    let page = std::fs::read_to_string(cache::workspace().join("docs/operating/install.md"));
+    let page = page.expect("the page exists");
+    let (_, section) = page.split_once(heading).expect("the heading exists");
+    let (_, block) = section.split_once("```sh\n").expect("a block follows");
+    block.split("```").next().unwrap_or_default().to_owned()
+}
+
+/// Replaces a package of etcd 3.4 with `apt` and `dpkg`, purges it, and rolls back. `debian.sh` has
+/// the scenario.
+fn check_replacement(packages: &Path, scratch: &Path) {
+    let old = need!(interop::etcd(Version::V34));
+    std::fs::create_dir(scratch).expect("a new folder");
+    let ports = [Port::reserve(), Port::reserve()];
+    let [client, peer] = [0, 1].map(|at| format!("http://127.0.0.1:{}", ports[at].number()));
+    let variables = [
+        (
+            "PACKAGE",
+            path_str(&find_by_suffix(packages, ".deb")).into(),
+        ),
+        ("OLD_ETCD", path_str(&old).into()),
+        (
+            "OLD_ETCDCTL",
+            path_str(&old.with_file_name("etcdctl")).into(),
+        ),
+        ("SCRATCH", path_str(scratch).into()),
+        ("CLIENT_URL", client),
+        ("PEER_URL", peer),
+        ("INSTALL", documented("### Debian package")),
+        ("ROLL_BACK", documented("### Roll back the package")),
+    ];
+    let mut unshare = Etcdctl::offline("unshare");
+    unshare.env = variables.map(|(name, value)| (name.into(), value)).into();
+    let script = cache::workspace().join("crates/dev/testkit/tests/e2e/tooling/debian.sh");
+    let private = ["--mount", "--pid", "--fork", "--kill-child", "bash"];
+    let is_possible = |probe: std::process::Output| probe.status.success();
+    let mut probe = unshare.command([&private[..], &[path_str(&script), "probe"]].concat());
+    if !probe.output().is_ok_and(is_possible) {
+        return skip::report(&Skip::new("needs root, namespaces, overlayfs and apt"));
+    }
+    unshare.ok(&[&private[..], &[path_str(&script)]].concat());
+}
+
 #[test]
 fn installed_packages_work_outside_the_checkout() {
     let dir = tempfile::tempdir().unwrap();
@@ -255,6 +300,7 @@ fn installed_packages_work_outside_the_checkout() {
     }
     package(&packages);
     check_debian_package(&packages, &installed);
+    check_replacement(&packages, &dir.path().join("system"));
     image(&packages.join("image"), &unpacked);
     check_container(&packages.join("image"), &dir.path().join("libraries"));
 }

@@ -1,0 +1,202 @@
+#!/usr/bin/env bash
+# The Debian package on a machine that runs etcd 3.4 from another package. `package.rs` runs this in
+# private mount and PID namespaces. The machine is an in-memory overlay of this one, with the real
+# apt and dpkg, and a stand-in for systemd.
+set -euo pipefail
+export PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C DEBIAN_FRONTEND=noninteractive TMPDIR=/tmp
+
+enter_overlay() {
+  [ "$$" = 1 ] && [ "$(id -u)" = 0 ] || exit 1
+  hash apt dpkg-deb useradd setsid
+  local root=$SCRATCH/root
+  mount -t tmpfs none "$SCRATCH"
+  mkdir "$SCRATCH"/{upper,work,root}
+  mount -t overlay overlay -o "lowerdir=/,upperdir=$SCRATCH/upper,workdir=$SCRATCH/work" "$root"
+  mount --rbind /dev "$root/dev"
+  mount -t proc proc "$root/proc"
+  # An etcd that is installed on this machine would change the scenario.
+  [ ! -e "$root/var/lib/etcd" ] && [ ! -e "$root/usr/bin/etcd" ] && [ ! -e "$root/etc/default/etcd" ] || exit 1
+  if [ "${1:-}" = probe ]; then
+    rm -rf "$root"/var/lib/apt/lists/*
+    exec chroot "$root" apt-get check
+  fi
+  mkdir -p "$root/test/dist"
+  cp "$PACKAGE" "$root/test/dist/"
+  cp "$OLD_ETCD" "$OLD_ETCDCTL" "$0" "$root/test/"
+  exec chroot "$root" bash /test/debian.sh inside
+}
+
+install_systemctl() {
+  mkdir -p /run/systemd/system /etc/systemd/system
+  cat >/usr/bin/systemctl <<'END'
+#!/bin/bash
+is_running() { [ -e /test/pid ] && grep -qs '^State:\s*[^Z[:space:]]' "/proc/$(cat /test/pid)/status"; }
+stop() {
+  ! is_running || kill "$(cat /test/pid)"
+  while is_running; do sleep 0.05; done
+  rm -f /test/pid
+}
+start() {
+  ! is_running || return 0
+  [ -f /lib/systemd/system/etcd.service ] || [ -f /usr/lib/systemd/system/etcd.service ] || exit 5
+  install -d -o etcd -g etcd -m 700 /var/lib/etcd
+  set -a
+  ETCD_DATA_DIR=/var/lib/etcd/default ETCD_HEARTBEAT_INTERVAL=10 ETCD_ELECTION_TIMEOUT=100
+  ETCD_LISTEN_CLIENT_URLS=$CLIENT_URL ETCD_ADVERTISE_CLIENT_URLS=$CLIENT_URL ETCD_LISTEN_PEER_URLS=$PEER_URL
+  [ ! -e /etc/default/etcd ] || . /etc/default/etcd
+  setsid chroot --userspec=etcd:etcd / /usr/bin/etcd $DAEMON_ARGS </dev/null >>/test/etcd.log 2>&1 &
+  echo $! >/test/pid
+}
+case " $* " in
+  *" is-enabled "*) [ -e /test/enabled ] && echo enabled ;;
+  *" is-active "*) is_running ;;
+  *" enable "*) touch /test/enabled; [[ $* != *--now* ]] || start ;;
+  *" disable "*) rm -f /test/enabled; [[ $* != *--now* ]] || stop ;;
+  *" try-restart "*) if is_running; then stop; start; fi ;;
+  *" restart "*) stop; start ;;
+  *" start "*) start ;;
+  *" stop "*) stop ;;
+esac
+END
+  chmod +x /usr/bin/systemctl
+}
+
+# Builds a package with one binary, and the files that are already in its directory.
+publish() {
+  local name=$1 binary=$2
+  install -D "$binary" "$name/usr/bin/$binary"
+  mkdir -p "$name/DEBIAN"
+  printf '%s\n' "Package: $name" 'Version: 3.4.16' 'Architecture: all' 'Maintainer: test <test@example.com>' \
+    'Description: stand-in' >"$name/DEBIAN/control"
+  dpkg-deb -Znone --build "$name" "repository/$name.deb"
+}
+
+# The server's package does what Debian's does when it is installed, removed and purged.
+publish_old_packages() {
+  mkdir -p repository etcd-server/{DEBIAN,etc/default,lib/systemd/system}
+  echo '# Settings' >etcd-server/etc/default/etcd
+  echo '[Service]' >etcd-server/lib/systemd/system/etcd.service
+  echo /etc/default/etcd >etcd-server/DEBIAN/conffiles
+  script() { printf '#!/bin/sh\n%s\n' "$2" >"etcd-server/DEBIAN/$1" && chmod 755 "etcd-server/DEBIAN/$1"; }
+  script postinst 'id etcd || useradd --system --user-group etcd'
+  script prerm 'systemctl stop etcd'
+  script postrm 'if [ "$1" = purge ]; then rm -rf /var/lib/etcd /test/enabled; userdel --force etcd; fi'
+  publish etcd-server etcd
+  publish etcd-client etcdctl
+  for deb in repository/*.deb; do
+    dpkg-deb --field "$deb"
+    printf '%s\n' "Filename: ${deb#*/}" "Size: $(stat -c %s "$deb")" "SHA256: $(sha256sum <"$deb" | cut -c -64)" ''
+  done >repository/Packages
+  rm -rf /etc/apt/sources.list.d/* /etc/apt/apt.conf.d/* /var/lib/apt/lists/* /var/lib/man-db/auto-update /usr/sbin/policy-rc.d
+  echo 'deb [trusted=yes] file:/test/repository ./' >/etc/apt/sources.list
+  echo 'APT::Get::Assume-Yes "true"; APT::Sandbox::User "root"; Dpkg::Use-Pty "false";
+    Dpkg::Options { "--force-confold"; };' >/etc/apt/apt.conf
+  apt-get update
+}
+
+ctl() { ETCDCTL_API=3 /test/etcdctl --endpoints "$CLIENT_URL" "$@"; }
+
+retry() {
+  for _ in $(seq 600); do
+    if "$@"; then return; fi
+    sleep 0.1
+  done
+  false
+}
+
+# Checks that the service is enabled, runs the binary of a package, and has the data.
+expect_member() {
+  systemctl is-enabled etcd
+  retry ctl put probe "$1"
+  [ "$(ctl get key --print-value-only)" = value ]
+  [ "$(dpkg-query --search /usr/bin/etcd)" = "$1: /usr/bin/etcd" ]
+  grep -q '^ETCD_NAME=mine$' /etc/default/etcd
+  id etcd
+}
+
+expect_setting() { [ "$(grep -c ACT_AS /etc/default/etcd)" = "$1" ]; }
+
+replace_purge_and_roll_back() {
+  apt-get install etcd-server etcd-client
+  # The file does not end with a line break.
+  printf 'ETCD_DATA_DIR="/var/lib/etcd/my data"\nETCD_NAME=mine' >>/etc/default/etcd
+  systemctl enable etcd
+  systemctl restart etcd
+  retry ctl put key value
+  retry grep -q 'capabilities for version 3.4' etcd.log
+
+  bash -ec "$INSTALL"
+  expect_member stele
+  grep -x ETCD_ACT_AS_RELEASE=3.4 /etc/default/etcd
+  bash -ec "$ROLL_BACK"
+  expect_member etcd-server
+  expect_setting 0
+
+  # dpkg removes the old package after it has unpacked the new one.
+  dpkg --install dist/*.deb
+  dpkg --purge etcd-server
+  systemctl restart etcd
+  expect_member stele
+  expect_setting 1
+  bash -ec "$ROLL_BACK"
+  expect_member etcd-server
+  [ -z "$(dpkg-divert --list stele)" ]
+
+  apt-get install --purge ./dist/*.deb
+  expect_member stele
+}
+
+# Runs the package's script as for a first installation, without a service.
+reconfigure() {
+  touch /var/lib/misc/stele.installing
+  "$(dpkg-query --control-path stele postinst)" configure
+}
+
+find_the_data_through_all_settings() {
+  systemctl stop etcd
+  rm -r /run/systemd/system
+  mkdir -p /srv
+  mv '/var/lib/etcd/my data' /srv/data
+  mv /srv/data/member/wal /srv/wal
+
+  echo 'DAEMON_ARGS=--data-dir /srv/data --wal-dir=/srv/wal' >/etc/default/etcd
+  "$(dpkg-query --control-path stele postinst)" configure 0.0.1
+  expect_setting 0
+  reconfigure
+  reconfigure
+  expect_setting 1
+
+  rm /etc/default/etcd
+  mkdir /etc/systemd/system/etcd.service.d
+  echo 'Environment="ETCD_DATA_DIR=/srv/data" ETCD_WAL_DIR=/srv/wal' >/etc/systemd/system/etcd.service.d/mine.conf
+  reconfigure
+  expect_setting 1
+
+  echo 'DAEMON_ARGS="--config-file /test/config"' >/etc/default/etcd
+  printf '%s\n' '# Mine' --- "data-dir: '/srv/data'" 'wal-dir: /srv/wal # fast' >config
+  reconfigure
+  [ "$(sed -n 3p config)" = 'act-as-release: "3.4"' ]
+  echo '{"data-dir": "/srv/data", "wal-dir": "/srv/wal"}' >config
+  reconfigure
+  grep '^{"act-as-release": "3.4","data-dir"' config
+  expect_setting 0
+
+  : >/etc/default/etcd
+  mkdir /run/systemd/system
+  echo garbage >/srv/data/member/snap/db
+  reconfigure 2>&1 | grep 'was not started'
+  [ ! -e /test/pid ] && [ ! -e /test/enabled ] || exit 1
+  dpkg --purge stele
+  [ -d /srv/data/member ]
+}
+
+[ "${1:-}" = inside ] || enter_overlay "$@"
+# Everything below changes the system that it runs on.
+[ "$$" = 1 ] && [ "$0" = /test/debian.sh ] || exit 1
+cd /test
+trap 'tail -n 15 etcd.log' EXIT
+set -x
+install_systemctl
+publish_old_packages
+replace_purge_and_roll_back
+find_the_data_through_all_settings
