@@ -127,7 +127,10 @@ fn kind(difference: &Difference) -> &'static str {
 fn to_command(difference: &Difference) -> Option<String> {
     let before = difference.before.as_ref()?;
     let (key, value) = (quote_bytes(&before.key), quote_bytes(&before.value));
-    let lease = (before.lease != 0).then(|| format!("--lease={:x} ", before.lease));
+    // `etcdctl` rejects the two's complement that `{:x}` prints for a negative ID.
+    let sign = if before.lease < 0 { "-" } else { "" };
+    let id = before.lease.unsigned_abs();
+    let lease = (id != 0).then(|| format!("--lease={sign}{id:x} "));
     Some(format!(
         "etcdctl txn <<'END'\nmod({key}) = \"{}\"\n\nput {}-- {key} {value}\n\n\nEND\n",
         difference.revision_after,
