@@ -66,6 +66,14 @@ pub enum Error {
         /// The checksum computed from the content.
         got: [u8; 32],
     },
+    /// An error whose cause is evident from the file.
+    #[error("{source}: {defect}")]
+    Explained {
+        /// The error.
+        source: Box<Error>,
+        /// What is wrong with the file.
+        defect: String,
+    },
     /// The destination data directory is not empty.
     #[error("data-dir {} not empty or could not be read", quote(&.0.display().to_string()))]
     DataDirInUse(PathBuf),

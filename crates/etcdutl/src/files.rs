@@ -9,7 +9,7 @@ use backend::{Bucket, Source, SourceError};
 use bytes::Bytes;
 use disk::{Fs, RealFs};
 
-use crate::{Error, Interrupt};
+use crate::{Error, Interrupt, snapshot_file};
 
 /// Returns the real file system.
 pub fn real() -> Arc<dyn Fs> {
@@ -39,6 +39,15 @@ impl Layout {
             snap: member.join("snap"),
             wal: wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf),
         }
+    }
+
+    /// Returns the data directories directly below the root, one of which the user may have meant.
+    pub(crate) fn nested_data_dirs(&self) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(&self.root).into_iter().flatten();
+        let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        dirs.retain(|dir| Self::new(dir, None).snap.is_dir());
+        dirs.sort_unstable();
+        dirs
     }
 
     /// Returns the path of the database file.
@@ -142,7 +151,10 @@ impl Database {
             cancel_lock_wait: Some(interrupt.flag()),
             ..bbolt::Options::default()
         };
-        let db = bbolt::Db::open(fs, path, options)?;
+        let db = bbolt::Db::open(fs, path, options).map_err(|error| match error {
+            bbolt::Error::Timeout | bbolt::Error::Io { .. } => error.into(),
+            _ => snapshot_file::explain(&RealFs, path, error.into()),
+        })?;
         let tx = db.read()?;
         Ok(Self { tx, db })
     }
@@ -198,10 +210,10 @@ impl Source for Database {
 pub fn cannot_open(path: &Path) -> impl FnOnce(backend::Error) -> Error + use<'_> {
     move |error| match &error {
         backend::Error::File(cause) if matches!(**cause, bbolt::Error::Timeout) => locked(path),
-        _ => Error::Other(format!(
-            "failed to open database {}: {error}",
-            path.display()
-        )),
+        _ => {
+            let message = format!("failed to open database {}: {error}", path.display());
+            snapshot_file::explain(&RealFs, path, Error::Other(message))
+        }
     }
 }
 

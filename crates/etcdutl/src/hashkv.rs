@@ -9,7 +9,7 @@ use backend::Bucket;
 use mvcc::{FINISHED_COMPACTION, HashKv, Revision, SCHEDULED_COMPACTION};
 
 use crate::files::{self, Database};
-use crate::{Error, Interrupt, Progress};
+use crate::{Error, Interrupt, Progress, snapshot_file};
 
 /// Interval, in bytes read, at which mapped memory is released.
 const RELEASE_INTERVAL_BYTES: u64 = 16 << 20;
@@ -39,6 +39,11 @@ pub fn hash_kv(
             )),
         },
     )?;
+    // The hash of a damaged snapshot still shows whether its keys are affected.
+    if let Err(error) = snapshot_file::verify(&disk::RealFs, path, interrupt) {
+        interrupt.check()?;
+        tracing::error!(%error, "the snapshot is damaged");
+    }
     Records {
         database: &database,
         interrupt,

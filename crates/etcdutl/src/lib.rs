@@ -17,10 +17,14 @@ pub mod files;
 mod hashkv;
 mod interrupt;
 pub mod legacy;
+pub mod lineage;
 mod live_keys;
 mod migrate;
+pub mod prune;
 pub mod recover;
 mod restore;
+pub mod restrictions;
+mod snapshot_file;
 mod status;
 
 pub use commands::program;

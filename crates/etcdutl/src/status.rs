@@ -4,12 +4,13 @@ use std::path::Path;
 use std::thread;
 
 use backend::Bucket;
+use disk::RealFs;
 use membership::Version;
 use mvcc::Revision;
 
 use crate::files::{self, Database};
 use crate::live_keys::LiveKeys;
-use crate::{Error, Interrupt, Progress};
+use crate::{Error, Interrupt, Progress, restrictions, snapshot_file};
 
 /// Interval, in bytes read, at which mapped memory is released.
 const RELEASE_INTERVAL_BYTES: u64 = 16 << 20;
@@ -29,23 +30,36 @@ pub struct Status {
     pub version: String,
 }
 
-/// Checks a snapshot or a database and summarizes it. Memory use grows with the number of keys, not
-/// with the file size.
+/// Checks the pages and the checksum of a snapshot or a database, and summarizes it. Memory use
+/// grows with the number of keys, not with the file size.
 pub fn status(path: &Path, interrupt: &Interrupt) -> Result<Status, Error> {
     files::must_exist(path)?;
     let database = Database::open_until(files::real(), path, None, interrupt)?;
-    thread::scope(|scope| {
+    let (errors, summary, verified) = thread::scope(|scope| {
         let reading = scope.spawn(|| summary(&database, interrupt));
-        let errors = check_pages(&database, false, interrupt)?;
-        let summary = reading
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        if errors.is_empty() {
-            summary
-        } else {
-            Err(Error::Integrity(errors))
-        }
-    })
+        let hashing = scope.spawn(|| snapshot_file::verify(&RealFs, path, interrupt));
+        let errors = check_pages(&database, false, interrupt);
+        (errors, join(reading), join(hashing))
+    });
+    let errors = errors?;
+    if !errors.is_empty() {
+        return Err(Error::Integrity(errors));
+    }
+    let (summary, has_checksum) = (summary?, verified?);
+    // A member's own database never has one.
+    if !has_checksum && !path.ends_with("db") {
+        tracing::warn!(
+            "the file has no checksum, so only its structure was checked; a restore needs --skip-hash-check"
+        );
+    }
+    restrictions::warn_of_alarms(&database);
+    Ok(summary)
+}
+
+fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Runs bbolt's page consistency check and returns its findings. `strict` also reports

@@ -104,6 +104,9 @@ impl Backups<'_> {
         partial.path = None;
         let dir = disk::parent(path);
         disk::sync_dir_if_supported(fs.as_ref(), &dir).map_err(Error::file("sync", &dir))?;
+        // The lock on the file would keep the reader out.
+        drop(file);
+        crate::restrictions::warn_of_restored_alarms(path);
         Ok(outcome)
     }
 

@@ -6,6 +6,7 @@ use mvcc::{FINISHED_COMPACTION, Revision, SCHEDULED_COMPACTION};
 
 use crate::files::Database;
 use crate::live_keys::LiveKeys;
+use crate::restrictions::{Login, Restrictions};
 use crate::{Error, Interrupt};
 
 /// Interval, in records, at which mapped memory is released and interrupts are checked.
@@ -27,8 +28,7 @@ pub(super) struct Content {
     scheduled: Option<i64>,
     leases: u64,
     users: u64,
-    auth: bool,
-    alarms: u64,
+    pub restrictions: Restrictions,
 }
 
 impl Content {
@@ -73,8 +73,7 @@ impl Content {
             scheduled: compaction_revision(SCHEDULED_COMPACTION)?,
             leases: count(Bucket::Lease)?,
             users: count(Bucket::AuthUsers)?,
-            auth: database.value(Bucket::Auth, b"authEnabled")? == Some(&[1]),
-            alarms: count(Bucket::Alarm)?,
+            restrictions: Restrictions::read(database)?,
         })
     }
 
@@ -127,13 +126,9 @@ impl Content {
             .map(|at| {
                 format!("the compaction at revision {at} was interrupted and resumes at startup")
             });
-        let alarms = (self.alarms > 0).then(|| {
-            format!(
-                "{} alarms are active (etcdctl alarm list); writes may be rejected until they are disarmed",
-                self.alarms
-            )
-        });
-        let auth = self.auth.then(|| "authentication is enabled".to_owned());
+        let alarms = self.restrictions.alarms().map(str::to_owned);
+        let auth = (self.restrictions.login != Login::None)
+            .then(|| "authentication is enabled".to_owned());
         compaction.into_iter().chain(alarms).chain(auth)
     }
 }

@@ -85,7 +85,53 @@ pub fn check(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<Report, Error> {
+    require_member(&Layout::new(data_dir, wal_dir))?;
     inspect(data_dir, wal_dir, timeout, interrupt).map(|(report, _)| report)
+}
+
+/// Fails unless there is a database or a WAL to check.
+fn require_member(layout: &Layout) -> Result<(), Error> {
+    let root = &layout.root;
+    require_directory(root)?;
+    if has_database(layout) || wal::exists(files::real().as_ref(), &layout.wal) {
+        return Ok(());
+    }
+    let mut entries = std::fs::read_dir(root).map_err(Error::file("open", root))?;
+    let reason = match layout.nested_data_dirs().first() {
+        Some(nested) => format!("did you mean {}?", nested.display()),
+        None if entries.next().is_none() => "it is empty".to_owned(),
+        None => format!(
+            "there is no database in {} and no WAL in {}",
+            layout.snap.display(),
+            layout.wal.display()
+        ),
+    };
+    Err(Error::Other(format!(
+        "{} is not a data directory: {reason}",
+        root.display()
+    )))
+}
+
+/// Fails if `data_dir` is a file, or lies inside a data directory.
+fn require_directory(data_dir: &Path) -> Result<(), Error> {
+    files::must_exist(data_dir)?;
+    let is_inside = data_dir.join("snap").is_dir() || data_dir.join("wal").is_dir();
+    if !data_dir.is_dir() || is_inside && !data_dir.join("member").exists() {
+        return Err(Error::NoDataDir(data_dir.to_path_buf()));
+    }
+    // Otherwise unreadable files would look like missing ones.
+    let db = Layout::new(data_dir, None).db();
+    match std::fs::metadata(&db) {
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            Err(Error::file("stat", &db)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// etcd 2.3 has an empty database file, and so does an interrupted first start.
+fn has_database(layout: &Layout) -> bool {
+    std::fs::metadata(layout.db()).is_ok_and(|file| file.len() > 0)
 }
 
 /// Runs [`check`] and applies the lossless repairs. Returns a description of each repair and the
@@ -110,6 +156,7 @@ pub fn repair_on(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<(Vec<String>, Report), Error> {
+    require_member(&Layout::new(data_dir, wal_dir))?;
     let (report, findings) = inspect(data_dir, wal_dir, timeout, interrupt)?;
     let mut done = Vec::new();
     let Some(findings) = findings else {
@@ -133,21 +180,11 @@ fn inspect(
     interrupt: &Interrupt,
 ) -> Result<(Report, Option<Findings>), Error> {
     let fs = files::real();
-    files::must_exist(data_dir)?;
+    require_directory(data_dir)?;
     let layout = Layout::new(data_dir, wal_dir);
-    let is_inside = data_dir.join("snap").is_dir() || data_dir.join("wal").is_dir();
-    if !data_dir.is_dir() || is_inside && !data_dir.join("member").exists() {
-        return Err(Error::NoDataDir(data_dir.to_path_buf()));
-    }
-    // etcd 2.3 has an empty database file, and so does an interrupted first start.
-    let has_db = std::fs::metadata(layout.db()).is_ok_and(|file| file.len() > 0);
-    let has_log = wal::exists(fs.as_ref(), &layout.wal);
+    let (has_db, has_log) = (has_database(&layout), wal::exists(fs.as_ref(), &layout.wal));
     let mut report = Report::default();
     if !has_db && !has_log {
-        report
-            .facts
-            .push(("Content", "no member has ever run here".to_owned()));
-        report.start = "bootstraps or joins a cluster, depending on the flags".into();
         return Ok((report, None));
     }
     let log = if has_log {
@@ -290,6 +327,11 @@ impl Report {
                 0 => "creates an empty database, since there are no keys to migrate".to_owned(),
                 keys => v2_rejection(&layout.root, keys),
             };
+        } else if log.corruption.is_none() && log.member_id == 0 {
+            self.problems.push(Problem::new(format!(
+                "There is no database, and the WAL in {} is empty. Restore a snapshot, or remove this member and re-add it.",
+                layout.wal.display()
+            )));
         } else if log.corruption.is_none() && log.snapshot().index > 0 {
             self.problems.push(Problem::new(format!(
                 "The database {} is missing, and the WAL starts after entry {}, so the earlier entries are lost. Restore a \

@@ -41,7 +41,7 @@ const APPLY: Flag<bool> = Flag::switch(
 
 pub(super) fn command() -> Command {
     Command::new(
-        "recover <data-dir>... [options]",
+        "recover [data-dir]... [options]",
         "Finds the copy that holds the most after a lost quorum, and prints the commands to a working cluster",
     )
     .flag(&BACKUP)
@@ -56,9 +56,11 @@ pub(super) fn command() -> Command {
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
     let (dirs, wal_dirs) = (call.string_args(), call.flags.get(&WAL_DIR));
-    if dirs.is_empty() {
+    let backup =
+        Some(source(call, &call.flags.get(&BACKUP))).filter(|source| !source.url.is_empty());
+    if dirs.is_empty() && backup.is_none() {
         return Err(Failure::arguments(
-            "recover requires at least one data directory",
+            "recover requires at least one data directory, or --backup",
         ));
     }
     if !wal_dirs.is_empty() && wal_dirs.len() != dirs.len() {
@@ -68,8 +70,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     }
     let (is_json, timeout, wants_apply) =
         (is_json(call)?, lock_timeout(call), call.flags.get(&APPLY));
-    let backup =
-        Some(source(call, &call.flags.get(&BACKUP))).filter(|source| !source.url.is_empty());
+    // Among several directories, a missing one is more likely a mistake than the place to restore.
+    let may_be_missing = backup.is_some() && dirs.len() == 1;
     let identity = Identity {
         name: call.flags.get(&NAME),
         peer_urls: call.flags.get(&PEER_URLS),
@@ -77,7 +79,11 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     let (recovery, applied) = interruptible(|interrupt| {
         let survivors = dirs.iter().enumerate().map(|(at, dir)| {
             let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
-            Survivor::read(Path::new(dir), wal_dir.map(Path::new), timeout, interrupt)
+            let (dir, wal_dir) = (Path::new(dir), wal_dir.map(Path::new));
+            if may_be_missing && matches!(dir.try_exists(), Ok(false)) {
+                return Ok(Survivor::missing(dir, wal_dir));
+            }
+            Survivor::read(dir, wal_dir, timeout, interrupt)
         });
         let survivors = survivors.collect::<Result<Vec<_>, Error>>()?;
         let backup = backup.map(|source| BackupEnd::find(source, &survivors, interrupt));
@@ -143,7 +149,12 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
             ),
         )
     }));
+    let problem = recovery.backup.as_ref().and_then(|end| end.problem.clone());
+    facts.extend(problem.map(|problem| ("PROBLEM", problem)));
+    let newer = recovery.newer().iter();
+    facts.extend(newer.map(|newer| ("NEWER", newer.to_string())));
     facts.extend([("Best", recovery.choice()), ("Lost", recovery.loss())]);
+    facts.extend(recovery.notes().into_iter().map(|note| ("Note", note)));
     let home = recovery.survivors[recovery.home()].dir.display();
     facts.push((
         "Changed",
@@ -173,9 +184,13 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
             "problems": survivor.problems,
         })
     };
-    let backup = recovery.backup.as_ref().map(|BackupEnd { manifest, .. }| {
+    let backup = recovery.backup.as_ref().map(|BackupEnd { manifest, problem, .. }| {
         let (end, time) = (manifest.end, format_time(manifest.time));
-        json!({ "history": manifest.history, "revision": end.revision, "index": end.index, "time": time })
+        json!({ "history": manifest.history, "revision": end.revision, "index": end.index, "time": time, "problem": problem })
+    });
+    let newer = recovery.newer().iter().map(|newer| {
+        let (id, last) = (newer.history.id, newer.history.last);
+        json!({ "history": id, "revision": last.revision, "time": format_time(last.time), "descendant": newer.is_descendant })
     });
     let steps = recovery.steps(applied.is_some());
     let steps = steps
@@ -184,6 +199,7 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
     json!({
         "directories": recovery.survivors.iter().map(directory).collect::<Vec<_>>(),
         "backup": backup,
+        "newer_histories": newer.collect::<Vec<_>>(),
         "method": match recovery.method {
             Method::Restart => "restart",
             Method::Force(_) => "force-new-cluster",
@@ -193,6 +209,7 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
         "data_dir": recovery.survivors[recovery.home()].dir.to_string_lossy(),
         "discarded_entries": recovery.discarded_entries(),
         "lost": recovery.loss(),
+        "notes": recovery.notes(),
         "applied": applied.is_some(),
         "kept": applied.and_then(|applied| applied.kept.as_ref()).map(|kept| kept.to_string_lossy()),
         "steps": steps.collect::<Vec<_>>(),

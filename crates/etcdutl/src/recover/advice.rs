@@ -1,18 +1,26 @@
-//! The texts of a recovery: what is lost, and the commands that lead to a working cluster.
+//! The commands that lead to a working cluster.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use backup::format_time;
 use go_compat::{Url, join_host_port, shell_word};
 use membership::Member;
 
 use super::identity::named;
-use super::keep::{self, path_word};
-use super::{Method, Recovery};
+use super::keep::{self, Staging, path_word};
+use super::{BackupEnd, Method, Recovery};
 use crate::check::Survivor;
+use crate::restrictions::Login;
 
 /// The bump of a restored database, which etcd's documentation advises.
 pub(super) const DATABASE_BUMP: u64 = 1_000_000_000;
+/// Number of times that a printed `etcdctl` command is tried, a second apart.
+const MAX_ATTEMPTS: u32 = 30;
+/// A cluster rejects a membership change until its members have been connected for this long.
+const STABLE_CONNECTION_SECONDS: u32 = 5;
+/// Where a member serves clients unless a flag says otherwise.
+const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 
 /// One step of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,75 +39,59 @@ fn step(text: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
 }
 
 impl Recovery {
-    /// Returns which copy holds the most.
-    pub fn choice(&self) -> String {
-        let dir = |at: usize| self.survivors[at].dir.display();
-        let (index, revision) = self.kept_by(self.method);
-        match self.method {
-            Method::Restart => "the directories form a quorum; start their members".to_owned(),
-            Method::Force(at) => format!(
-                "{} holds the most: entries up to {index}, revision {revision} or later",
-                dir(at)
-            ),
-            Method::Database(at) => {
-                format!(
-                    "the database in {} holds the most: entries up to {index}, revision {revision}",
-                    dir(at)
-                )
-            }
-            Method::Backup => {
-                format!("the backup holds the most: entries up to {index}, revision {revision}")
-            }
-        }
-    }
-
-    /// Returns what the recovery loses.
-    pub fn loss(&self) -> String {
-        if self.method == Method::Restart {
-            return "nothing".to_owned();
-        }
-        let (index, _) = self.kept_by(self.method);
-        let mut parts = Vec::new();
-        if let count @ 1.. = self.discarded_entries() {
-            parts.push(format!(
-                "entries {} to {}, which may have been acknowledged but are uncommitted or unreadable here",
-                index + 1,
-                index + count
-            ));
-        }
-        let lacks_wal =
-            |survivor: &&Survivor| !survivor.has_wal && survivor.dir.join("member").exists();
-        parts.extend(self.survivors.iter().filter(lacks_wal).map(|survivor| {
-            format!(
-                "any later entries in the WAL of {}, which was not found (if it is elsewhere, pass --wal-dir)",
-                survivor.dir.display()
-            )
-        }));
-        let later = format!("any writes that the lost members took after entry {index}");
-        if parts.is_empty() {
-            return format!("nothing that these copies have, but {later}");
-        }
-        format!("{}, and {later}", parts.join(", "))
-    }
-
     /// Returns the steps that remain. `is_applied` means that the first member's directory is
     /// ready.
     pub fn steps(&self, is_applied: bool) -> Vec<Step> {
+        let choices = self.newer().iter().map(|newer| {
+            let id = newer.history.id;
+            let text = format!(
+                "If history {id} is your cluster's and not a drill's, stop here and run recover again with --history {id}."
+            );
+            step(text, [])
+        });
+        let mut steps: Vec<Step> = choices.collect();
         if self.method == Method::Restart {
             let members = self
                 .intact()
                 .filter_map(|(survivor, _)| Some(start(survivor, &self.member_of(survivor)?)));
-            return vec![step(
+            steps.push(step(
                 "Start these members, each on its host and with its other usual flags.",
                 members,
-            )];
+            ));
+        } else if let Some(first) = self.first_member() {
+            steps.extend(self.first_steps(&first, is_applied));
+            steps.extend(self.later_steps(&first));
+        } else {
+            steps.push(self.identification());
+            let placeholder = Member {
+                name: "NAME".to_owned(),
+                peer_urls: vec!["PEER_URL".to_owned()],
+                ..Member::default()
+            };
+            steps.extend(self.first_steps(&placeholder, is_applied));
         }
-        let (home, known) = (&self.survivors[self.home()], self.first_member());
-        let first = known.clone().unwrap_or_else(|| Member {
-            name: "NAME".to_owned(),
-            peer_urls: vec!["PEER_URL".to_owned()],
-            ..Member::default()
-        });
+        steps
+    }
+
+    fn identification(&self) -> Step {
+        let names: Vec<String> = self.old_members().iter().map(|m| named(m).name).collect();
+        let flags = match names[..] {
+            [] if self.restored().is_some_and(BackupEnd::lacks_key) => {
+                "--identity, or with --name and --initial-advertise-peer-urls,".to_owned()
+            }
+            [] => "--name and --initial-advertise-peer-urls".to_owned(),
+            _ => format!("--name (one of {})", names.join(", ")),
+        };
+        let text = format!(
+            "The files do not say which member this is. Run recover again with {flags} to fill in NAME and PEER_URL, \
+             and to get the commands for the other members."
+        );
+        step(text, [])
+    }
+
+    /// Returns the steps to a single-member cluster.
+    fn first_steps(&self, first: &Member, is_applied: bool) -> Vec<Step> {
+        let (home, name) = (&self.survivors[self.home()], &first.name);
         let mut steps = vec![step(
             "Make sure that no other member of the old cluster can start again.",
             [],
@@ -108,73 +100,80 @@ impl Recovery {
         if matches!(self.method, Method::Force(_)) && !is_applied {
             steps.push(step("Keep a copy.", keep::copy(home)));
             steps.push(step(
-                format!("Start {} as a single-member cluster, {usual}. Remove --force-new-cluster before its next start.", first.name),
-                [format!("{} --force-new-cluster", start(home, &first))],
+                format!("Start {name} as a single-member cluster, {usual}. Remove --force-new-cluster before its next start."),
+                [format!("{} --force-new-cluster", start(home, first))],
             ));
-        } else {
-            if !is_applied {
-                steps.push(step(
-                    "Move the old data aside, and restore.",
-                    self.restore_commands(home, &first),
-                ));
-            }
-            steps.push(step(
-                format!("Start {}, {usual}.", first.name),
-                [start(home, &first)],
-            ));
+            return steps;
         }
-        if known.is_some() {
-            steps.extend(self.additions(&first));
-        } else {
-            let text = "The files do not say which member this is. Run recover again with --name and \
-                        --initial-advertise-peer-urls to fill in NAME and PEER_URL, and to get the commands for the other members.";
-            steps.insert(0, step(text, []));
+        if !is_applied {
+            let aside = keep::move_aside(home);
+            let text = match aside {
+                Some(_) => "Move the old data aside, and restore.".to_owned(),
+                None => format!("Restore on the host of {name}; --name selects another member."),
+            };
+            let restore = self.restore_command(home, first);
+            steps.push(step(text, aside.into_iter().chain([restore])));
         }
+        let text = format!("Start {name}, {usual}.");
+        steps.push(step(text, [start(home, first)]));
         steps
     }
 
-    fn restore_commands(&self, home: &Survivor, first: &Member) -> Vec<String> {
-        let mut commands: Vec<String> = keep::move_aside(home).into_iter().collect();
-        let restore = match self
-            .backup
-            .as_ref()
-            .filter(|_| self.method == Method::Backup)
-        {
-            Some(backup) => {
-                let source = &backup.source;
-                let mut keys: Vec<String> = source
-                    .identities
-                    .iter()
-                    .map(|path| shell_word(path))
-                    .collect();
-                if keys.is_empty() && backup.manifest.encrypted {
-                    keys.push("KEY_FILE".to_owned());
-                }
-                let keys: String = keys.iter().flat_map(|key| [" --identity ", key]).collect();
-                let (url, time) = (shell_word(&source.url), format_time(backup.manifest.time));
-                format!(
-                    "etcdutl backup restore {url} --history {} --to-time {time}{keys}",
-                    shell_word(&source.history)
-                )
-            }
+    fn restore_command(&self, home: &Survivor, first: &Member) -> String {
+        let restore = match self.restored() {
+            Some(backup) => restore_backup(backup, home),
             None => format!(
                 "etcdutl snapshot restore {}/member/snap/db --skip-hash-check --bump-revision {DATABASE_BUMP} \
                  --mark-compacted",
                 path_word(&keep::place(home))
             ),
         };
-        commands.push(format!(
-            "{restore} {} --initial-cluster {} --initial-cluster-token {}",
-            identity_flags(home, first),
-            shell_word(&initial_cluster([first])),
-            self.token()
-        ));
-        commands
+        let into = |place: &Survivor| {
+            format!(
+                "{restore} {} --initial-cluster {} --initial-cluster-token {}",
+                identity_flags(place, first),
+                shell_word(&initial_cluster([first])),
+                self.token()
+            )
+        };
+        match Staging::new(home) {
+            Some(staging) => [staging.create, into(&staging.place), staging.finish].join(" && "),
+            None => into(home),
+        }
     }
 
     /// Returns a cluster token that differs from the old one, so that old members are rejected.
     pub(super) fn token(&self) -> String {
         format!("recovered-at-{}", self.kept_by(self.method).0)
+    }
+
+    /// Returns the steps that need the first member to run.
+    fn later_steps(&self, first: &Member) -> Vec<Step> {
+        let restrictions = self.restrictions();
+        let mut steps = Vec::new();
+        // The command disarms all alarms, and a CORRUPT alarm needs the operator's judgment.
+        if restrictions.no_space && !restrictions.corrupt {
+            steps.push(step(
+                "Disarm the NOSPACE alarm. It returns if the database still exceeds its quota.",
+                [self.etcdctl(first, "alarm disarm")],
+            ));
+        }
+        steps.extend(self.additions(first));
+        let mut needs = Vec::new();
+        let uses_tls = first.client_urls.iter().any(|url| url.starts_with("https"));
+        needs.extend(uses_tls.then_some(
+            "ETCDCTL_CACERT, and ETCDCTL_CERT and ETCDCTL_KEY if the members require a client certificate",
+        ));
+        needs.extend(match restrictions.login {
+            Login::None => None,
+            Login::Password => Some("root's password as ETCDCTL_PASSWORD, or type it when asked"),
+            Login::Certificate => Some("root's certificate as ETCDCTL_CERT and ETCDCTL_KEY"),
+        });
+        if !steps.is_empty() && !needs.is_empty() {
+            let text = format!("For etcdctl, export {}.", needs.join("; and "));
+            steps.insert(0, step(text, []));
+        }
+        steps
     }
 
     /// Returns one step for each other member.
@@ -188,37 +187,91 @@ impl Recovery {
                     .iter()
                     .any(|url| first.peer_urls.contains(url))
         };
-        let others = self.old_members().iter().filter(|member| !is_first(member));
-        let endpoints = match &first.client_urls[..] {
-            [] => "CLIENT_URL".to_owned(),
+        let mut others: Vec<&Member> = self.old_members().iter().collect();
+        others.retain(|member| !is_first(member));
+        others.sort_by_key(|member| (member.name.is_empty(), member.is_learner, &member.name));
+        let mut cluster = vec![first.clone()];
+        let add = |member: &Member| {
+            cluster.push(named(member));
+            self.addition(member, &cluster)
+        };
+        others.into_iter().map(add).collect()
+    }
+
+    /// Returns the step that adds `old`, the last member of `cluster`.
+    fn addition(&self, old: &Member, cluster: &[Member]) -> Step {
+        let (first, member) = (&cluster[0], named(old));
+        // The addition of a voter that never starts may be what has cost the quorum.
+        let has_started = !old.name.is_empty();
+        let is_learner = member.is_learner || !has_started;
+        let add = format!(
+            "member add {} --peer-urls {}{}",
+            shell_word(&member.name),
+            shell_word(&member.peer_urls.join(",")),
+            if is_learner { " --learner" } else { "" }
+        );
+        let mut commands = Vec::new();
+        if cluster.len() > 2 {
+            commands.push(format!("sleep {STABLE_CONNECTION_SECONDS}"));
+        }
+        commands.push(self.etcdctl(first, &add));
+        commands.push(format!(
+            "{} --initial-cluster {} --initial-cluster-state existing",
+            start(&self.new_directory(&member.name), &member),
+            shell_word(&initial_cluster(cluster))
+        ));
+        // The list is a linearizable read, which works also while an alarm fails a health check.
+        if !is_learner && !member.client_urls.is_empty() {
+            commands.push(self.etcdctl(&member, "member list"));
+        }
+        let name = &member.name;
+        let text = if has_started {
+            format!(
+                "Add {name}, start it on its host with an empty data directory and its other usual flags, and wait until it has caught up."
+            )
+        } else {
+            format!(
+                "Skip this step unless you need {name}, which never started. Add it as a learner, start it, and promote it once it has caught up."
+            )
+        };
+        step(text, commands)
+    }
+
+    /// Returns a command that sends `args` to `member`, and retries while the cluster is not ready.
+    fn etcdctl(&self, member: &Member, args: &str) -> String {
+        let endpoints = match &member.client_urls[..] {
+            [] => DEFAULT_CLIENT_URL.to_owned(),
             urls => shell_word(&urls.join(",")),
         };
-        let (mut cluster, mut steps) = (vec![first.clone()], Vec::new());
-        for member in others.map(named) {
-            cluster.push(member.clone());
-            let add = format!(
-                "etcdctl --endpoints {endpoints} member add {} --peer-urls {}{}",
-                shell_word(&member.name),
-                shell_word(&member.peer_urls.join(",")),
-                if member.is_learner { " --learner" } else { "" }
-            );
-            let place = Survivor {
-                dir: format!("{}.recovered.etcd", member.name).into(),
-                ..Survivor::default()
-            };
-            let cluster = shell_word(&initial_cluster(&cluster));
-            let join = format!(
-                "{} --initial-cluster {cluster} --initial-cluster-state existing",
-                start(&place, &member)
-            );
-            let text = format!(
-                "Add {}, start it on an empty data directory, and wait until it is healthy.",
-                member.name
-            );
-            steps.push(step(text, [add, join]));
-        }
-        steps
+        // `etcdctl` fails if a flag is also set as a variable.
+        let (variable, user) = match self.restrictions().login {
+            Login::Password => (" ETCDCTL_USER", " --user root"),
+            Login::None | Login::Certificate => ("", ""),
+        };
+        format!(
+            "(unset ETCDCTL_ENDPOINTS{variable}; for try in $(seq {MAX_ATTEMPTS}); do \
+             etcdctl --endpoints {endpoints}{user} {args} && exit; sleep 1; done; exit 1)"
+        )
     }
+}
+
+/// Returns the command that restores `backup` after the data of `home` has been moved aside.
+fn restore_backup(backup: &BackupEnd, home: &Survivor) -> String {
+    let source = &backup.source;
+    let key = |path: &String| {
+        let moved = keep::moved(home, Path::new(path));
+        moved.map_or_else(|| shell_word(path), |path| path_word(&path))
+    };
+    let mut keys: Vec<String> = source.identities.iter().map(key).collect();
+    keys.extend(backup.lacks_key().then(|| "KEY_FILE".to_owned()));
+    let keys: String = keys.iter().flat_map(|key| [" --identity ", key]).collect();
+    let moved = source.directory().and_then(|dir| keep::moved(home, &dir));
+    format!(
+        "etcdutl backup restore {} --history {} --to-time {}{keys}",
+        moved.map_or_else(|| shell_word(&source.url), |dir| path_word(&dir)),
+        shell_word(&source.history),
+        format_time(backup.manifest.time)
+    )
 }
 
 pub(super) fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {

@@ -10,18 +10,17 @@ use api::raftpb::{Entry, EntryType, HardState};
 use backup::read::Leases;
 use backup::write::{MARKER_FILE, Marker};
 use disk::{Fs, OpenOptions};
-use membership::{Change, Member, Membership, Replay, Settings};
+use membership::{Change, Member};
 use prost::Message as _;
 
 use super::advice::{DATABASE_BUMP, initial_cluster};
+use super::keep::STAGING_DIR;
 use super::{Method, Recovery, keep, own_history};
 use crate::backups::{Backups, Bump};
 use crate::check::Data;
 use crate::files::{self, Layout};
 use crate::{Error, Interrupt, Progress, Restore};
 
-/// The data directory in which the new `member` directory is built, inside the real one.
-const STAGING_DIR: &str = "recovering";
 /// The name of the finished `member` directory before the swap.
 const FINISHED_DIR: &str = "member.recovered";
 /// Buffer size for copying.
@@ -177,7 +176,7 @@ fn copy_files(fs: &dyn Fs, from: &Path, to: &Path, interrupt: &Interrupt) -> Res
 /// Does to the WAL what a start with `--force-new-cluster` does: replaces the uncommitted entries
 /// by committed ones that remove all other members.
 fn stand_alone(fs: &Arc<dyn Fs>, layout: &Layout, data: &Data) -> Result<(), Error> {
-    let (applied, stored) = (data.applied, &data.membership);
+    let applied = data.applied;
     let start = wal::valid_snapshots(fs.as_ref(), &layout.wal)?
         .pop()
         .unwrap_or_default();
@@ -190,18 +189,7 @@ fn stand_alone(fs: &Arc<dyn Fs>, layout: &Layout, data: &Data) -> Result<(), Err
         ..wal::Options::for_tools()
     };
     let (mut wal, log) = wal::Wal::open(Arc::clone(fs), &layout.wal, &start, options)?;
-    // A start repairs the stored membership before it replays the log, so this does too.
-    let settings = Settings {
-        max_learners: usize::MAX,
-        ..stored.settings()
-    };
-    let repaired = Membership::of(
-        settings,
-        stored.members().cloned(),
-        stored.removed(),
-        stored.version(),
-    );
-    let mut replay = Replay::after(&repaired);
+    let mut replay = data.start_replay();
     let commit = log.hard_state.commit.max(applied);
     let committed = log.entries.iter().filter(|entry| entry.index <= commit);
     committed

@@ -1,8 +1,10 @@
 //! The first member of the recovered cluster: its directory, its name and its URLs.
 
+use std::path::Path;
+
 use membership::Member;
 
-use super::{Method, Recovery};
+use super::{Method, Recovery, keep};
 use crate::Error;
 use crate::check::Survivor;
 
@@ -16,14 +18,13 @@ pub struct Identity {
 }
 
 impl Recovery {
-    /// Returns the members according to the newest database.
+    /// Returns the members according to the newest copy that lists them.
     pub(super) fn old_members(&self) -> &[Member] {
-        let data = self
-            .survivors
-            .iter()
-            .filter_map(|survivor| survivor.data.as_ref());
-        data.max_by_key(|data| data.applied)
-            .map_or(&[], |data| &data.members)
+        match (self.restored(), self.newest_data()) {
+            (Some(end), _) if !end.members.is_empty() => &end.members,
+            (_, Some(data)) => &data.members,
+            _ => &[],
+        }
     }
 
     /// Returns the member that a directory belongs to, if the files show that.
@@ -63,8 +64,7 @@ impl Recovery {
         let Identity { name, peer_urls } = &self.identity;
         let is_meant = |member: &Member| member.name == *name || member.peer_urls == *peer_urls;
         let old = self.old_members().iter().map(named).find(is_meant);
-        let own = self.member_of(&self.survivors[self.home()]);
-        let mut member = old.or(own).unwrap_or_default();
+        let mut member = old.or_else(|| self.default_member()).unwrap_or_default();
         if !name.is_empty() {
             member.name.clone_from(name);
         }
@@ -72,6 +72,47 @@ impl Recovery {
             member.peer_urls.clone_from(peer_urls);
         }
         (!member.name.is_empty() && !member.peer_urls.is_empty()).then_some(member)
+    }
+
+    /// Returns the member that the home directory belongs to. A backup can start as any of its
+    /// members, so without a directory or a flag that names one, its writer does.
+    fn default_member(&self) -> Option<Member> {
+        let home = self.survivors.get(self.home());
+        let own = home.and_then(|home| self.member_of(home));
+        let Some(end) = self.restored() else {
+            return own;
+        };
+        let find = |is_it: &dyn Fn(&Member) -> bool| end.members.iter().find(|m| is_it(m));
+        if let Some(own) = own {
+            // Its URLs may have changed since the directory was last used.
+            return Some(find(&|member| member.name == own.name).map_or(own, named));
+        }
+        let is_described = !self.identity.name.is_empty() || !self.identity.peer_urls.is_empty();
+        if is_described && end.members.len() > 1 {
+            return None;
+        }
+        let dir_name = home.and_then(|home| home.dir.file_stem()?.to_str());
+        find(&|member| Some(member.name.as_str()) == dir_name)
+            .or_else(|| find(&|member| member.id == end.manifest.member.0))
+            .or_else(|| find(&Member::is_started))
+            .map(named)
+    }
+
+    /// Adds the directory that the backup is restored into when none was given.
+    pub(super) fn add_new_directory(&mut self) {
+        let name = self.first_member().map(|first| first.name);
+        let place = self.new_directory(name.as_deref().unwrap_or("default"));
+        self.survivors.push(place);
+    }
+
+    /// Returns a directory for a member that starts empty. The token makes it differ from what an
+    /// earlier recovery has left on the member's host.
+    pub(super) fn new_directory(&self, name: &str) -> Survivor {
+        let stem = format!("{}.{}", name.replace('/', "_"), self.token());
+        Survivor {
+            dir: keep::unused(Path::new(&stem), ".etcd"),
+            ..Survivor::default()
+        }
     }
 
     /// Fails if the flags contradict a directory that keeps its member.

@@ -3,6 +3,7 @@
 //! They copy or move the contents, never the directory itself, which may be a symbolic link, a
 //! mount point or the working directory.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use go_compat::shell_word;
@@ -12,11 +13,19 @@ use crate::check::Survivor;
 /// The suffix of the directory that keeps the data from before a recovery.
 const KEPT_SUFFIX: &str = ".before-recovery";
 
+/// The data directory, inside the real one, in which a new `member` directory is built.
+pub(super) const STAGING_DIR: &str = "recovering";
+
 /// Returns the first name next to `path` for its old data that is not in use.
 pub(super) fn unused_name(path: &Path) -> PathBuf {
+    unused(path, KEPT_SUFFIX)
+}
+
+/// Returns `path` with `suffix`, and with a number after it if that name is in use.
+pub(super) fn unused(path: &Path, suffix: &str) -> PathBuf {
     let name = |number: u32| {
         let mut name = path.as_os_str().to_owned();
-        name.push(KEPT_SUFFIX);
+        name.push(suffix);
         if number > 1 {
             name.push(format!(".{number}"));
         }
@@ -31,7 +40,11 @@ pub(super) fn unused_name(path: &Path) -> PathBuf {
 /// Returns a path as one argument of a command.
 pub(super) fn path_word(path: &Path) -> String {
     let path: PathBuf = path.components().collect();
-    shell_word(&path.to_string_lossy())
+    let text = path.to_string_lossy();
+    if text.starts_with('-') {
+        return shell_word(&format!("./{text}"));
+    }
+    shell_word(&text)
 }
 
 /// Returns an unused directory outside a survivor's own.
@@ -49,24 +62,66 @@ pub(super) fn copy(survivor: &Survivor) -> Option<String> {
     command(survivor, "cp -aL", &[survivor.dir.join("member")])
 }
 
-/// Returns the command that moves a survivor's data to its [`place`], if it has any.
+/// Returns the command that moves a survivor's data to its [`place`], if it has any. Everything
+/// else stays where it is: backups, keys and certificates are often kept in a data directory.
 pub(super) fn move_aside(survivor: &Survivor) -> Option<String> {
-    // A restore needs an empty directory.
-    let entries = std::fs::read_dir(&survivor.dir)
-        .into_iter()
-        .flatten()
-        .flatten();
-    let (member, wal_dir) = (survivor.dir.join("member"), survivor.wal_dir.as_ref());
-    let stays = |path: &PathBuf| {
-        path.ends_with("lost+found")
-            || *path != member && wal_dir.is_some_and(|dir| dir.starts_with(path))
-    };
-    let mut paths: Vec<PathBuf> = entries
-        .map(|entry| entry.path())
-        .filter(|path| !stays(path))
-        .collect();
-    paths.sort_unstable();
-    command(survivor, "mv", &paths)
+    let member = Some(survivor.dir.join("member"));
+    let member = member.filter(|path| path.symlink_metadata().is_ok());
+    command(survivor, "mv", member.as_slice())
+}
+
+/// Returns where `path` is after [`move_aside`], if that moves it.
+pub(super) fn moved(survivor: &Survivor, path: &Path) -> Option<PathBuf> {
+    let member = survivor.dir.join("member").canonicalize().ok()?;
+    let path = path.canonicalize().ok()?;
+    let rest = path.strip_prefix(member).ok()?;
+    Some(place(survivor).join("member").join(rest))
+}
+
+/// An empty directory inside a survivor's own, for a restore that cannot write to that directly.
+pub(super) struct Staging {
+    /// The directories to restore into.
+    pub place: Survivor,
+    /// The command that creates it.
+    pub create: String,
+    /// The command that moves the result into the survivor's directory.
+    pub finish: String,
+}
+
+impl Staging {
+    /// Returns `None` if the directory is empty after [`move_aside`], and gives restored files the
+    /// right owner.
+    pub fn new(survivor: &Survivor) -> Option<Self> {
+        let (dir, wal_dir) = (&survivor.dir, survivor.wal_dir.as_ref());
+        let member = dir.join("member");
+        let is_foreign = |path: PathBuf| {
+            path != member && !path.ends_with("lost+found") && Some(&path) != wal_dir
+        };
+        let mut entries = std::fs::read_dir(dir).ok()?.flatten();
+        let owner = |path: &Path| path.metadata().ok().map(|file| (file.uid(), file.gid()));
+        let (uid, gid) = owner(&member).or_else(|| owner(dir))?;
+        let needs_chown = uid != 0 && rustix::process::geteuid().is_root();
+        let loses_owner = needs_chown && owner(dir) != Some((uid, gid));
+        if !loses_owner && !entries.any(|entry| is_foreign(entry.path())) {
+            return None;
+        }
+        let staging = unused(&dir.join(STAGING_DIR), "");
+        let word = path_word(&staging);
+        let chown = needs_chown.then(|| format!(" && chown {uid}:{gid} {word}"));
+        let staged_wal_dir = |wal_dir: &PathBuf| match wal_dir.strip_prefix(&member) {
+            Ok(rest) => staging.join("member").join(rest),
+            Err(_) => wal_dir.clone(),
+        };
+        Some(Self {
+            create: format!("mkdir -m 700 {word}{}", chown.unwrap_or_default()),
+            finish: format!("mv {word}/member {}/ && rmdir {word}", path_word(dir)),
+            place: Survivor {
+                wal_dir: wal_dir.map(staged_wal_dir),
+                dir: staging,
+                ..Survivor::default()
+            },
+        })
+    }
 }
 
 /// If the place exists by the time that the command runs, `mkdir` fails and nothing else happens.

@@ -2,18 +2,19 @@
 
 mod advice;
 mod apply;
+mod backup_end;
 mod identity;
 mod keep;
+mod loss;
 mod origin;
 
-use backup::{Id, Manifest, Target};
-
 pub use self::advice::Step;
+pub use self::backup_end::{BackupEnd, Newer};
 pub use self::identity::Identity;
 use self::origin::own_history;
 use crate::Error;
-use crate::backups::{Backups, Source};
 use crate::check::{Data, Survivor};
+use crate::restrictions::Restrictions;
 
 /// Where the data of the recovered cluster comes from. Numbers are positions among the survivors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,17 +27,6 @@ pub enum Method {
     Database(usize),
     /// The backup is restored.
     Backup,
-}
-
-/// The newest moment of a backup.
-#[derive(Clone, Debug)]
-pub struct BackupEnd {
-    /// How to read it, with its history chosen.
-    pub source: Source,
-    /// The manifest that ends there.
-    pub manifest: Manifest,
-    /// The target that selects it.
-    pub target: Target,
 }
 
 /// An assessment of what is left of a cluster.
@@ -52,64 +42,16 @@ pub struct Recovery {
     pub method: Method,
 }
 
-impl BackupEnd {
-    /// Finds the newest restorable moment in the history that `survivors` wrote to.
-    pub fn find(
-        mut source: Source,
-        survivors: &[Survivor],
-        interrupt: &crate::Interrupt,
-    ) -> Result<Self, Error> {
-        let mut backups = Backups::open(&source, interrupt)?;
-        // Raft indexes can be compared only within one history.
-        let own: Vec<Id> = survivors.iter().filter_map(own_history).collect();
-        if source.history.is_empty() && !own.is_empty() {
-            backups
-                .histories
-                .retain(|history| own.contains(&history.id));
-            if backups.histories.is_empty() {
-                return Err(Error::Other(format!(
-                    "{} does not have history {}, which the data directories belong to",
-                    source.url, own[0]
-                )));
-            }
-        }
-        let history = &backups.histories[backups.select(&[Target::Latest])?];
-        let has_data = survivors.iter().any(|survivor| survivor.data.is_some());
-        if has_data && !own.contains(&history.id) {
-            tracing::warn!(
-                history = %history.id,
-                "no directory names this history as its own; the comparison is wrong if the cluster was restored since"
-            );
-        }
-        let line = backups.line(history)?;
-        let end = match line.spans().last() {
-            Some(span) => span.last,
-            None => {
-                return Err(Error::Other(format!(
-                    "history {} has no complete full copy",
-                    history.id
-                )));
-            }
-        };
-        if source.history.is_empty() {
-            source.history = history.id.to_string();
-        }
-        Ok(Self {
-            manifest: Manifest::read(backups.reader.store.as_ref(), &end)?,
-            target: Target::Time(end.time),
-            source,
-        })
-    }
-}
-
 impl Recovery {
-    /// Chooses the method that keeps the most entries.
+    /// Chooses the method that keeps the most entries. Without `survivors`, the backup is restored
+    /// into a new directory.
     pub fn assess(
         survivors: Vec<Survivor>,
         backup: Option<BackupEnd>,
         identity: Identity,
     ) -> Result<Self, Error> {
-        origin::check_comparable(&survivors, backup.as_ref())?;
+        let compared = backup.as_ref().filter(|end| !end.supersedes_directories);
+        origin::check_comparable(&survivors, compared)?;
         let mut recovery = Self {
             survivors,
             backup,
@@ -129,8 +71,43 @@ impl Recovery {
                 "no directory has usable data; pass --backup, or restore a snapshot:{problems}"
             ))
         })?;
+        if let Some(problem) = recovery.restored().and_then(|end| end.problem.as_ref()) {
+            return Err(Error::Other(format!(
+                "the backup holds the most, but cannot be restored: {problem}"
+            )));
+        }
+        if recovery.survivors.is_empty() {
+            recovery.add_new_directory();
+        }
         recovery.check_identity()?;
         Ok(recovery)
+    }
+
+    /// Returns the backup if the method restores it.
+    fn restored(&self) -> Option<&BackupEnd> {
+        let backup = self.backup.as_ref();
+        backup.filter(|_| self.method == Method::Backup)
+    }
+
+    /// Returns whether the directories belong to an earlier history than the backup.
+    fn is_superseded(&self) -> bool {
+        let backup = self.backup.as_ref();
+        backup.is_some_and(|end| end.supersedes_directories)
+    }
+
+    /// Returns the authentication and the alarms of the recovered cluster.
+    fn restrictions(&self) -> Restrictions {
+        let data = match (self.method, self.restored()) {
+            (_, Some(end)) if !end.lacks_key() => return end.restrictions,
+            (Method::Force(at) | Method::Database(at), _) => self.survivors[at].data.as_ref(),
+            _ => self.newest_data(),
+        };
+        data.map(|data| data.restrictions).unwrap_or_default()
+    }
+
+    fn newest_data(&self) -> Option<&Data> {
+        let data = self.survivors.iter().filter_map(|s| s.data.as_ref());
+        data.max_by_key(|data| data.committed)
     }
 
     /// Returns the directories on which a member can start.
@@ -143,6 +120,9 @@ impl Recovery {
     }
 
     fn best_method(&self) -> Option<Method> {
+        if self.is_superseded() {
+            return Some(Method::Backup);
+        }
         let directories = self
             .survivors
             .iter()
@@ -175,7 +155,7 @@ impl Recovery {
     }
 
     fn has_quorum(&self) -> bool {
-        let Some((_, newest)) = self.intact().max_by_key(|(_, data)| data.applied) else {
+        let Some((_, newest)) = self.intact().max_by_key(|(_, data)| data.committed) else {
             return false;
         };
         let voters = newest.members.iter().filter(|member| !member.is_learner);
@@ -206,8 +186,13 @@ impl Recovery {
 
     /// Returns the number of entries that some directory has, and the method does not keep.
     pub fn discarded_entries(&self) -> u64 {
-        let last = self.survivors.iter().map(|survivor| survivor.last).max();
-        last.unwrap_or(0)
-            .saturating_sub(self.kept_by(self.method).0)
+        self.count_after_kept(|survivor| survivor.last)
+    }
+
+    /// Returns by how much the highest `index` of a directory exceeds the entries that are kept.
+    fn count_after_kept(&self, index: impl Fn(&Survivor) -> u64) -> u64 {
+        let comparable = self.survivors.iter().filter(|_| !self.is_superseded());
+        let last = comparable.map(index).max().unwrap_or(0);
+        last.saturating_sub(self.kept_by(self.method).0)
     }
 }

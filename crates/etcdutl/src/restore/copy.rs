@@ -7,12 +7,9 @@ use std::thread;
 use disk::{File, Fs, OpenOptions, WriteBehind};
 use sha2::{Digest as _, Sha256};
 
+use crate::snapshot_file::{self, DIGEST_BYTES};
 use crate::{Error, Interrupt, Progress};
 
-/// Length of the SHA-256 checksum at the end of a saved snapshot.
-const DIGEST_BYTES: u64 = 32;
-/// The size of a database is a multiple of this.
-const SECTOR_BYTES: u64 = 512;
 /// Buffer size for copying. On some file systems, large writes cost half as much as small ones.
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -37,19 +34,19 @@ pub(super) fn copy(
         .open(from, OpenOptions::read())
         .map_err(Error::file("open", from))?;
     let len = source.len().map_err(Error::file("stat", from))?;
-    if len < DIGEST_BYTES {
-        return Err(Error::Other(format!(
-            "seek {}: invalid argument",
-            from.display()
-        )));
+    let explained = |error| snapshot_file::explain(fs, from, error);
+    // A checksum alone would restore an empty cluster.
+    if len <= DIGEST_BYTES {
+        let message = format!("seek {}: invalid argument", from.display());
+        return Err(explained(Error::Other(message)));
     }
     // A directory can be opened and has a length, but fails on read.
     source
         .read_exact_at(&mut [0], 0)
         .map_err(Error::file("read", from))?;
-    let has_digest = len % SECTOR_BYTES == DIGEST_BYTES;
+    let has_digest = snapshot_file::has_digest(len);
     if !has_digest && !skip_check {
-        return Err(Error::NoDigest);
+        return Err(explained(Error::NoDigest));
     }
     let body = if has_digest { len - DIGEST_BYTES } else { len };
     let target = fs
@@ -76,7 +73,7 @@ pub(super) fn copy(
     if got == expected {
         Ok(Digest::Verified)
     } else {
-        Err(Error::Digest { expected, got })
+        Err(explained(Error::Digest { expected, got }))
     }
 }
 

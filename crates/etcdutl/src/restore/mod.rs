@@ -130,6 +130,7 @@ impl Restore {
         interrupt.check()?;
         stage.finish()?;
         self.log("restored snapshot");
+        crate::restrictions::warn_of_restored_alarms(&Layout::new(&self.data_dir, None).db());
         Ok(result)
     }
 

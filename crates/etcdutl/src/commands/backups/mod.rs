@@ -3,6 +3,7 @@
 mod diff;
 mod history;
 mod list;
+mod prune;
 mod restore;
 mod verify;
 
@@ -34,6 +35,7 @@ pub(super) fn add_to(backup: Command) -> Command {
         restore::command(),
         history::command(),
         diff::command(),
+        prune::command(),
     ];
     let all = all
         .into_iter()

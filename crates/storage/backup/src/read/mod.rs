@@ -1,5 +1,6 @@
 //! The reading side: restore, verification and searches. All of them stream, piece by piece.
 
+mod buckets;
 mod fork;
 mod moment;
 mod newest;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use api::mvccpb::KeyValue;
 use prost::Message as _;
 
+pub use self::buckets::Buckets;
 pub use self::moment::Moment;
 pub use self::restore::{Leases, Restored};
 pub use self::search::{Difference, Event};

@@ -1,8 +1,11 @@
 //! Continuous backups and recovery, with real binaries and real stores.
 
+mod bad_files;
 mod histories;
 mod load;
+mod prune;
 mod recover;
+mod recover_steps;
 mod secrets;
 mod tools;
 

@@ -1,0 +1,257 @@
+//! The commands that `etcdutl recover` prints work when they are run one after the other.
+
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use serde_json::Value;
+use testkit::{Cluster, Etcdctl, Server, files, guard, own, wait};
+
+use super::{Backup, back_up, ctl, value};
+
+/// The members that the printed commands have started. They are killed on drop.
+struct Started(Vec<Child>);
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        for child in &mut self.0 {
+            let _ = child.kill();
+            let _ = child.wait();
+            guard::release(child.id());
+        }
+    }
+}
+
+fn plan(backup: &Backup, args: &[&str]) -> Value {
+    let args = [&["recover", "-w=json"], args].concat();
+    serde_json::from_str(&backup.etcdutl().ok(&args)).unwrap()
+}
+
+/// Runs every command of `plan` without a pause, in the shell of an operator who has exported the
+/// variables of `etcdctl`.
+fn follow(backup: &Backup, plan: &Value) -> Started {
+    let dirs = [own::etcd(), own::etcdctl(), own::etcdutl()];
+    let dirs = dirs.map(|binary| binary.parent().unwrap().display().to_string());
+    let path = format!("{}:{}", dirs.join(":"), std::env::var("PATH").unwrap());
+    let mut sh = Etcdctl::offline("sh");
+    sh.dir = Some(backup.path(""));
+    sh.env = vec![
+        ("PATH".into(), path),
+        ("ETCDCTL_ENDPOINTS".into(), "unused.invalid:1".into()),
+        ("ETCDCTL_PASSWORD".into(), "secret".into()),
+    ];
+    let steps = plan["steps"].as_array().unwrap().iter();
+    let mut started = Started(Vec::new());
+    for command in steps.flat_map(|step| step["commands"].as_array().unwrap()) {
+        let command = command.as_str().unwrap();
+        println!("$ {command}");
+        if command.starts_with("etcd ") {
+            let mut server = sh.command(["-c", &format!("exec {command}")]);
+            let server = server.stdout(Stdio::null()).stderr(Stdio::null());
+            started.0.push(server.spawn().unwrap());
+            guard::watch(started.0.last().unwrap());
+        } else {
+            sh.ok(&["-c", command]);
+        }
+    }
+    started
+}
+
+/// Runs `etcdctl` until it succeeds, and returns its output.
+fn eventually(server: &Server, args: &[&str]) -> String {
+    let run = || Some(ctl(server).run(args.iter().copied())).filter(|output| output.code == 0);
+    wait::until(wait::TIMEOUT, run).unwrap().out()
+}
+
+/// Starts members that advertise their real ports and write to `url`, and puts a key.
+fn cluster(members: usize, url: &str) -> Cluster {
+    let flags = [&format!("--backup-url={url}"), "--backup-interval=200ms"];
+    let cluster = Cluster::start(&vec![own::etcd(); members], &flags);
+    eventually(&cluster.servers[0], &["put", "k", "v"]);
+    cluster
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+#[test]
+fn a_survivor_with_authentication_grows_back_to_three_members() {
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--bcrypt-cost=4"]);
+    let first = &cluster.servers[0];
+    eventually(first, &["put", "k", "v"]);
+    ctl(first).ok(&["user", "add", "root:secret"]);
+    ctl(first).ok(&["auth", "enable"]);
+    // The next entry records in the WAL that the last one is committed.
+    eventually(first, &["--user=root:secret", "put", "k", "last"]);
+    cluster.servers.iter_mut().for_each(Server::kill);
+
+    let plan = plan(&backup, &[text(cluster.servers[0].data_dir())]);
+    assert_eq!(plan["method"], "force-new-cluster");
+    let _started = follow(&backup, &plan);
+    for server in &cluster.servers {
+        let members = eventually(server, &["--user=root:secret", "member", "list"]);
+        assert_eq!(members.matches(", false").count(), 3, "{members}");
+        eventually(server, &["--user=root:secret", "put", "k", "recovered"]);
+    }
+}
+
+#[test]
+fn a_backup_alone_gives_the_members_the_login_and_the_alarms() {
+    let backup = Backup::directory();
+    let url = format!("--backup-url={}", backup.url);
+    let flags = [&url, "--quota-backend-bytes=500000", "--bcrypt-cost=4"];
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &flags);
+    let first = &cluster.servers[0];
+    eventually(first, &["put", "k", "v"]);
+    ctl(first).ok(&["user", "add", "root:secret"]);
+    ctl(first).ok(&["auth", "enable"]);
+    let large = ctl(first).run_with_input(["--user=root:secret", "put", "x"], &vec![b'x'; 600_000]);
+    assert!(large.err().contains("space exceeded"), "{}", large.err());
+    let alarms = || ctl(first).ok(&["--user=root:secret", "alarm", "list"]);
+    wait::until(wait::TIMEOUT, || alarms().contains("NOSPACE").then_some(())).unwrap();
+    back_up(first, &["--user=root:secret"]);
+    cluster.servers.iter_mut().for_each(Server::kill);
+
+    let restored = backup.run("restore", &["--output=out.db"]);
+    let status = backup.etcdutl().run(["snapshot", "status", "out.db"]);
+    let again = backup.etcdutl().run(["snapshot", "restore", "out.db"]);
+    let named = backup.etcdutl().run(["check", "default.etcd"]);
+    for said in [restored.err(), status.err(), again.err(), named.out()] {
+        assert!(said.contains("a NOSPACE alarm is active"), "{said}");
+    }
+    let by_directory = plan(&backup, &["m2.etcd", "--backup", &backup.url]).to_string();
+    assert!(
+        by_directory.contains("--name m2 --data-dir m2.etcd "),
+        "{by_directory}"
+    );
+
+    let _started = follow(&backup, &plan(&backup, &["--backup", &backup.url]));
+    for server in &cluster.servers {
+        let read = eventually(server, &["--user=root:secret", "get", "k"]);
+        assert_eq!(read, "k\nv\n");
+        eventually(server, &["--user=root:secret", "put", "other", "v"]);
+    }
+}
+
+#[test]
+fn backups_inside_the_data_directory_are_found_after_it_is_moved_aside() {
+    for inside in ["backups", "member/backups"] {
+        let backup = Backup::directory();
+        let mut cluster = cluster(1, &backup.url);
+        let server = &mut cluster.servers[0];
+        back_up(server, &[]);
+        server.kill();
+        let dir = server.data_dir();
+        files::copy_dir(&backup.path("backups"), &dir.join(inside));
+        std::fs::write(dir.join("member/snap/db"), "garbage").unwrap();
+        std::fs::write(dir.join("server.crt"), "stays").unwrap();
+
+        let url = format!("file://{}", dir.join(inside).display());
+        let _started = follow(&backup, &plan(&backup, &[text(dir), "--backup", &url]));
+        assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
+        assert!(dir.join("server.crt").exists() && !dir.join("recovering").exists());
+        assert_eq!(dir.join(inside).exists(), inside == "backups");
+    }
+}
+
+#[test]
+fn a_database_without_its_wal_is_restored_in_place() {
+    let backup = Backup::directory();
+    let mut cluster = cluster(1, &backup.url);
+    let server = &mut cluster.servers[0];
+    server.stop();
+    std::fs::remove_dir_all(server.data_dir().join("member/wal")).unwrap();
+    let plan = plan(&backup, &[text(server.data_dir())]);
+    assert_eq!(plan["method"], "restore-database");
+    let _started = follow(&backup, &plan);
+    assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn a_newer_history_counts_as_lost_and_can_be_chosen() {
+    let backup = Backup::directory();
+    let mut cluster = cluster(1, &backup.url);
+    let server = &mut cluster.servers[0];
+    back_up(server, &[]);
+    server.stop();
+    let old = text(server.data_dir()).to_owned();
+    let alone = plan(&backup, &[&old, "--backup", &backup.url]);
+    assert_eq!([&alone["method"], &alone["lost"]], ["restart", "nothing"]);
+    assert!(
+        plan(&backup, &[&old])["notes"]
+            .to_string()
+            .contains("--backup")
+    );
+
+    // Each copy of the directory starts a history that descends from the last.
+    let (mut from, mut newest) = (server.data_dir().to_path_buf(), String::new());
+    for name in ["child", "grandchild"] {
+        files::copy_dir(&from, &backup.path(name));
+        from = backup.path(name);
+        server.add_arg(&format!("--data-dir={}", from.display()));
+        server.restart().unwrap();
+        eventually(server, &["put", "k", name]);
+        newest = back_up(server, &[])["history"].as_str().unwrap().to_owned();
+        server.stop();
+    }
+    let advice = plan(&backup, &[&old, "--backup", &backup.url]);
+    assert_eq!(advice["newer_histories"][1]["descendant"], true);
+    let lost = advice["lost"].as_str().unwrap();
+    assert!(
+        lost.contains(&format!("{newest} up to revision ")),
+        "{lost}"
+    );
+
+    let chosen = plan(
+        &backup,
+        &[&old, "--backup", &backup.url, "--history", &newest],
+    );
+    assert_eq!(chosen["newer_histories"], serde_json::json!([]));
+    let _started = follow(&backup, &chosen);
+    eventually(server, &["get", "k"]);
+    assert_eq!(value(server, "k"), "grandchild");
+}
+
+#[test]
+fn the_damaged_end_of_a_backup_counts_as_lost() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    eventually(&server, &["put", "k", "v"]);
+    back_up(&server, &[]);
+    server.kill();
+    // The first full copy has the sequence number 1.
+    let mut increments = backup.files(".zst");
+    increments.retain(|path| !text(path).contains("/000000000001-"));
+    for piece in increments {
+        std::fs::remove_file(piece).unwrap();
+    }
+    let lost = plan(&backup, &["--backup", &backup.url])["lost"].to_string();
+    assert!(lost.contains("revisions 2 to 2, which are in a"), "{lost}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emitted_puts_keep_a_negative_lease() {
+    let backup = Backup::directory();
+    let server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    let mut clients = testkit::grpc::Clients::new(&server.url());
+    for (key, id) in [("a", -255), ("b", i64::MIN)] {
+        let grant = api::etcdserverpb::LeaseGrantRequest { ttl: 600, id };
+        clients.lease.lease_grant(grant).await.unwrap();
+        let mut put = client::put(key, "v");
+        put.lease = id;
+        clients.kv.put(put).await.unwrap();
+    }
+    ctl(&server).ok(&["del", "", "--prefix"]);
+    back_up(&server, &[]);
+    let script = backup.run("diff", &["--from=3", "--emit-puts"]).ok();
+    super::shell(&script, &server);
+    let keys = ctl(&server).ok(&["get", "", "--prefix", "-w=json"]);
+    let keys: Value = serde_json::from_str(&keys).unwrap();
+    assert_eq!(
+        [&keys["kvs"][0]["lease"], &keys["kvs"][1]["lease"]],
+        [-255, i64::MIN]
+    );
+}

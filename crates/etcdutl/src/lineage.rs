@@ -1,0 +1,90 @@
+//! Lineage of the histories at a backup URL: which one descends from which.
+
+use std::path::PathBuf;
+
+use backup::{History, Id, Manifest, Name};
+
+use crate::Error;
+use crate::backups::{Backups, Source, ends};
+
+/// Where a history comes from, and where it ends.
+#[derive(Clone, Copy, Debug)]
+pub struct Outline {
+    /// Its ID.
+    pub id: Id,
+    /// The history that its data came from, if that is known.
+    pub parent: Option<Id>,
+    /// Its first manifest.
+    pub first: Name,
+    /// The last manifest of its main line.
+    pub last: Name,
+}
+
+/// The outlines of all histories, in the order of [`Backups::histories`].
+#[derive(Debug, Default)]
+pub(crate) struct Lineage(pub Vec<Outline>);
+
+impl Lineage {
+    pub fn read(backups: &Backups<'_>) -> Result<Self, Error> {
+        let outline = |history: &History| {
+            let (first, last) = ends(history);
+            let mut parent = None;
+            for name in [last, first] {
+                match Manifest::read(backups.reader.store.as_ref(), &name) {
+                    Ok(manifest) => {
+                        parent = manifest.parent;
+                        break;
+                    }
+                    Err(error) if error.damaged_object().is_some() => {}
+                    Err(error) => return Err(Error::from(error)),
+                }
+            }
+            Ok(Outline {
+                id: history.id,
+                parent,
+                first,
+                last,
+            })
+        };
+        let outlines = backups.histories.iter().map(outline);
+        outlines.collect::<Result<_, _>>().map(Self)
+    }
+
+    pub fn get(&self, id: Id) -> Option<&Outline> {
+        self.0.iter().find(|outline| outline.id == id)
+    }
+
+    /// Returns whether the data of `history` came from `ancestor`, directly or through others.
+    pub fn descends(&self, history: &Outline, ancestor: Id) -> bool {
+        let ancestors = std::iter::successors(history.parent, |id| self.get(*id)?.parent);
+        // Forged manifests can form a cycle.
+        let mut ancestors = ancestors.take(self.0.len());
+        history.id != ancestor && ancestors.any(|id| id == ancestor)
+    }
+
+    /// Returns whether `history` may have writes from after the end of `other`.
+    pub fn may_follow(&self, history: &Outline, other: Id) -> bool {
+        // A restore from a snapshot file records no parent.
+        let ends_later = |other: &Outline| history.last.time > other.last.time;
+        self.descends(history, other) || self.get(other).is_none_or(ends_later)
+    }
+}
+
+impl Source {
+    /// Returns the same backups without a choice of history.
+    pub(crate) fn with_all_histories(&self) -> Self {
+        Self {
+            history: String::new(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the directory of the backups, unless they are in a bucket.
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
+        if !self.url.contains("://") && !self.url.starts_with("file:") {
+            return Some(PathBuf::from(&self.url));
+        }
+        let url = go_compat::Url::parse(&self.url).ok()?;
+        (url.scheme == "file").then(|| url.decoded_path().into())
+    }
+}

@@ -1,0 +1,176 @@
+//! What a continuous backup offers to a recovery.
+
+use backend::{Bucket, Source as _};
+use backup::{Id, Manifest, Target};
+use membership::Member;
+
+use super::origin::own_history;
+use crate::backups::{Backups, Source, ends};
+use crate::check::Survivor;
+use crate::lineage::{Lineage, Outline};
+use crate::restrictions::Restrictions;
+use crate::{Error, Interrupt};
+
+/// The newest restorable moment of a history.
+#[derive(Clone, Debug)]
+pub struct BackupEnd {
+    /// How to read it, with its history chosen.
+    pub source: Source,
+    /// The manifest that ends there.
+    pub manifest: Manifest,
+    /// The target that selects it.
+    pub target: Target,
+    /// The last revision that the history records. It is higher than the manifest's if the end of
+    /// the history is damaged.
+    pub last_revision: i64,
+    /// The members at that moment. Empty if they cannot be read, as without the key.
+    pub members: Vec<Member>,
+    /// The authentication and the alarms at that moment.
+    pub restrictions: Restrictions,
+    /// Why a restore would fail, if that is known.
+    pub problem: Option<String>,
+    /// The other histories that may have later writes.
+    pub newer: Vec<Newer>,
+    /// Whether the operator has chosen a history that follows that of the directories.
+    pub supersedes_directories: bool,
+}
+
+/// A history that may have writes from after the chosen one.
+#[derive(Clone, Copy, Debug)]
+pub struct Newer {
+    /// The history.
+    pub history: Outline,
+    /// Whether its data came from the chosen one.
+    pub is_descendant: bool,
+}
+
+impl BackupEnd {
+    /// Finds the newest restorable moment in the chosen history, or in the one that `survivors`
+    /// wrote to.
+    pub fn find(
+        mut source: Source,
+        survivors: &[Survivor],
+        interrupt: &Interrupt,
+    ) -> Result<Self, Error> {
+        let mut backups = Backups::open(&source, interrupt)?;
+        // Raft indexes can be compared only within one history.
+        let own: Vec<Id> = survivors.iter().filter_map(own_history).collect();
+        let lineage = if source.history.is_empty() {
+            let lineage = Lineage::read(&backups)?;
+            narrow(&mut backups, &own, &lineage, &source)?;
+            lineage
+        } else {
+            read_other_histories(&source, interrupt)?
+        };
+        let at = backups.select(&[Target::Latest])?;
+        let (history, id) = (&backups.histories[at], backups.histories[at].id);
+        if own.is_empty() && survivors.iter().any(|survivor| survivor.data.is_some()) {
+            tracing::warn!(
+                history = %id,
+                "no directory names this history as its own; the comparison is wrong if the cluster was restored since"
+            );
+        }
+        let line = backups.line(history)?;
+        let Some(end) = line.spans().last().map(|span| span.last) else {
+            return Err(Error::Other(format!(
+                "history {id} has no complete full copy"
+            )));
+        };
+        if source.history.is_empty() {
+            source.history = id.to_string();
+        }
+        let follows = |own: &Id| {
+            let chosen = lineage.get(id);
+            *own != id && chosen.is_some_and(|chosen| lineage.may_follow(chosen, *own))
+        };
+        let mut found = Self {
+            manifest: Manifest::read(backups.reader.store.as_ref(), &end)?,
+            target: Target::Time(end.time),
+            last_revision: line.names().last().unwrap_or(&ends(history).1).revision,
+            members: Vec::new(),
+            restrictions: Restrictions::default(),
+            problem: None,
+            newer: newer_than(id, &lineage),
+            supersedes_directories: !own.is_empty() && own.iter().all(follows),
+            source,
+        };
+        if !found.lacks_key()
+            && let Err(error) = found.read_cluster(&mut backups, at)
+        {
+            interrupt.check()?;
+            found.problem = Some(error.to_string());
+        }
+        Ok(found)
+    }
+
+    /// Returns whether the backup is encrypted, and no key was given.
+    pub fn lacks_key(&self) -> bool {
+        self.manifest.encrypted && self.source.identities.is_empty()
+    }
+
+    fn read_cluster(&mut self, backups: &mut Backups<'_>, at: usize) -> Result<(), Error> {
+        let mut moment = backups.moment(at, self.target)?;
+        let buckets = loop {
+            let read = backups.track("reading members", 0, |progress| {
+                backups.reader.buckets(&moment, progress)
+            });
+            match read {
+                Ok(buckets) => break buckets,
+                Err(error) => moment = backups.avoid(at, self.target, error)?,
+            }
+        };
+        let mut add = |_: &[u8], json: &[u8]| self.members.extend(Member::from_json(json));
+        let listed = buckets.for_each(Bucket::Members, &mut add);
+        listed.map_err(|error| Error::Other(error.to_string()))?;
+        self.restrictions = Restrictions::read(&buckets)?;
+        Ok(())
+    }
+}
+
+/// Keeps only the histories that the directories name as their `own`, if they name any.
+fn narrow(
+    backups: &mut Backups<'_>,
+    own: &[Id],
+    lineage: &Lineage,
+    source: &Source,
+) -> Result<(), Error> {
+    let Some(first) = own.first() else {
+        return Ok(());
+    };
+    backups
+        .histories
+        .retain(|history| own.contains(&history.id));
+    if !backups.histories.is_empty() {
+        return Ok(());
+    }
+    let choices = lineage.0.iter().map(
+        |&Outline {
+             id, first, last, ..
+         }| { format!("\n  --history {id}   {}", backup::Span { first, last }) },
+    );
+    Err(Error::Other(format!(
+        "{} does not have history {first}, which the data directories belong to; to recover from another one instead, choose it:{}",
+        source.url,
+        choices.collect::<String>()
+    )))
+}
+
+/// A history that cannot be listed must not prevent the recovery from the chosen one.
+fn read_other_histories(source: &Source, interrupt: &Interrupt) -> Result<Lineage, Error> {
+    let all = Backups::open(&source.with_all_histories(), interrupt);
+    all.and_then(|all| Lineage::read(&all)).or_else(|error| {
+        interrupt.check()?;
+        tracing::warn!(%error, "failed to list the other histories, which may have later writes");
+        Ok(Lineage::default())
+    })
+}
+
+fn newer_than(chosen: Id, lineage: &Lineage) -> Vec<Newer> {
+    let others = lineage.0.iter().filter(|history| history.id != chosen);
+    let newer = others.filter(|history| lineage.may_follow(history, chosen));
+    let newer = newer.map(|history| Newer {
+        history: *history,
+        is_descendant: lineage.descends(history, chosen),
+    });
+    newer.collect()
+}
