@@ -14,6 +14,7 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::cache::{Cache, Span};
+use super::deep_txn;
 use super::leasing::Leasing;
 use super::namespace::Namespace;
 use crate::upstream::Upstream;
@@ -168,9 +169,25 @@ impl Kv {
             self.namespace.txn(&mut txn)?;
             txn.encode_to_vec().into()
         };
-        let response = self.forward_ordered(info, request).await?;
+        let response = if spans.is_empty() {
+            self.forward_ordered(info, request).await?
+        } else {
+            // A write must not be repeated, and the log has ordered it already.
+            let response = self.forward(info, request).await?;
+            if let Some(order) = &self.order {
+                order
+                    .0
+                    .fetch_max(OnlyHeader::revision(&response), Ordering::Relaxed);
+            }
+            response
+        };
         guard.done(&response);
-        self.strip_namespace(response, Namespace::strip_txn)
+        if self.namespace.is_empty() {
+            return Ok(response);
+        }
+        let mut response = deep_txn::decode_response(&response)?;
+        self.namespace.strip_txn(&mut response);
+        Ok(response.encode_to_vec().into())
     }
 
     /// Builds the response to a write that was executed inside a leasing transaction.

@@ -28,6 +28,7 @@ use tonic::{Code, Status};
 
 use super::cache::Span;
 use super::calls::{self, SingleWatch};
+use super::deep_txn;
 use super::namespace::Namespace;
 use crate::upstream::Upstream;
 
@@ -300,7 +301,9 @@ impl Leasing {
         headers: &HeaderMap,
         txn: &pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
-        calls::call(&self.upstream, Method::Txn, headers, txn).await
+        let request = txn.encode_to_vec().into();
+        let response = self.upstream.unary(Method::Txn, headers, None, request);
+        deep_txn::decode_response(&response.await?)
     }
 
     /// Maintains a session for as long as the proxy runs.

@@ -2,6 +2,7 @@
 
 mod cache;
 mod calls;
+mod deep_txn;
 mod flags;
 mod http;
 mod kv;

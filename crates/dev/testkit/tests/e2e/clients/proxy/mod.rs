@@ -18,6 +18,7 @@ use testkit::interop::{self, Version};
 use testkit::mocks::dns::{DnsServer, Zone};
 use testkit::ports::Port;
 use testkit::proxy::{Kind, Proxy};
+use testkit::raw::call::{RawCall, message};
 use testkit::scrape::scrape;
 use testkit::server::Server;
 use testkit::{need, own, wait};
@@ -387,6 +388,46 @@ async fn namespace_looks_like_a_whole_store() {
         nothing.unwrap_err().message(),
         "etcdserver: key is not provided"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deep_transactions_succeed_with_every_option() {
+    use pb::request_op::Request;
+    let op = |request| pb::RequestOp {
+        request: Some(request),
+    };
+    let txn = |request| pb::TxnRequest {
+        success: vec![op(request)],
+        ..Default::default()
+    };
+    let server = Server::fresh(own::etcd());
+    let options: [&[&str]; 3] = [
+        &["--namespace", "app/"],
+        &["--experimental-leasing-prefix", "owners/"],
+        &["--namespace", "ns/", "--experimental-serializable-ordering"],
+    ];
+    for args in options {
+        let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], args);
+        let mut clients = proxy.clients();
+        clients.put("key", "previous-value").await.unwrap();
+        let put = txn(Request::RequestPut(pb::PutRequest {
+            key: "key".into(),
+            prev_kv: true,
+            ..Default::default()
+        }));
+        let deep = (1..120).fold(put, |inner, _| txn(Request::RequestTxn(inner)));
+        // The generated client cannot decode such a response either.
+        let request = message(0, &prost::Message::encode_to_vec(&deep));
+        let call = RawCall::new("/etcdserverpb.KV/Txn", request);
+        let response = call.send(&proxy.endpoint()).await;
+        assert!(response.contains("status 0:"), "{args:?}: {response}");
+        let key = pb::RangeRequest {
+            key: "key".into(),
+            ..Default::default()
+        };
+        let found = clients.kv.range(key).await.unwrap().into_inner();
+        assert_eq!(found.kvs[0].version(), 2);
+    }
 }
 
 /// Stele's and etcd's proxies share one leasing prefix and release keys to each other.
