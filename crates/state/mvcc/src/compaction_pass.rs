@@ -46,6 +46,7 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         failpoint::pass!(compactAfterCommitScheduledCompact);
     }
     store.pins.wait_below(job.revision);
+    store.keep_retained(job.previous..=job.revision - 1);
     tracing::info!(revision = job.revision, "compact tree index");
     let began = now();
     let keep = compact_index(store, job.revision);

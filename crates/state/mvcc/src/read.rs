@@ -141,7 +141,8 @@ impl Store {
             start: start.as_deref().unwrap_or(span.start),
             end: span.end,
         };
-        let leaves = index.leaves_at(span, at, FIRST_STEP_LEAVES);
+        let few = self.leaves_by_create((&index, epoch), span, at, Shortlist::new(options, || 0));
+        let leaves = few.unwrap_or_else(|| index.leaves_at(span, at, FIRST_STEP_LEAVES));
         drop(index);
         let mut scan = RangeScan {
             span,
@@ -297,8 +298,12 @@ impl Store {
                 start: &start,
                 end: span.end,
             };
-            let index = self.read().tree.clone();
-            let leaves = index.leaves_at(span, at, max);
+            let state = self.read();
+            let (index, epoch) = (state.tree.clone(), state.epoch);
+            drop(state);
+            let by_create = || self.leaves_by_create((&index, epoch), span, at, shortlist);
+            let few = (max == FIRST_STEP_LEAVES).then(by_create).flatten();
+            let leaves = few.unwrap_or_else(|| index.leaves_at(span, at, max));
             drop(index);
             max = next_step_leaves(max);
             shortlist.visit(

@@ -9,9 +9,11 @@ use backend::Backend;
 use crate::compaction::Compaction;
 use crate::corrupt::Registry;
 use crate::count_cache::CountCache;
+use crate::create_order::CreateOrders;
 use crate::hash::{CompactionHash, Hashes};
 use crate::index::KeyMeta;
 use crate::pins::Pins;
+use crate::retention::Retentions;
 use crate::state::State;
 use crate::{CorruptList, Error, EventSink, Observer};
 
@@ -71,6 +73,8 @@ pub struct Store {
     current: AtomicI64,
     pub(crate) pins: Pins,
     pub(crate) counts: CountCache,
+    pub(crate) orders: CreateOrders,
+    pub(crate) retentions: Retentions,
     pub(crate) hashes: Hashes,
     pub(crate) compaction: Compaction,
     sink: OnceLock<Arc<dyn EventSink>>,
@@ -93,6 +97,8 @@ impl Store {
             state: RwLock::new(state),
             pins: Pins::default(),
             counts: CountCache::default(),
+            orders: CreateOrders::default(),
+            retentions: Retentions::default(),
             hashes: Hashes::default(),
             compaction: Compaction::default(),
             sink: OnceLock::new(),

@@ -224,3 +224,42 @@ fn a_list_that_continues_after_a_restore_counts_the_new_keys() {
     next_page(&old, &new_model, &mut list, b"\0");
     assert_eq!(list.revision, 2, "the list is still in progress");
 }
+
+/// Waiters join and leave a lock's queue in random key order, with compactions in between.
+#[test]
+fn lock_queries_agree_with_the_model() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut member, mut model) = (Member::open(dir.path()), Model::default());
+    let range = (&b"k"[..], &b"l"[..]);
+    let query = |sort_order, max_create_revision| RangeOptions {
+        limit: 1,
+        sort_order,
+        sort_target: SortTarget::Create,
+        max_create_revision,
+        ..RangeOptions::default()
+    };
+    let oldest = query(SortOrder::Ascend, 0);
+    for step in 0..1200 {
+        let write = Write {
+            first: step * step % 1009,
+            len: if step % 97 == 0 { 30 } else { 1 },
+            stride: 1,
+            is_put: step % 3 != 2,
+        };
+        let mut txn = member.writer.begin(&mut member.log);
+        apply(&mut txn, &mut model, &write);
+        check(&model, range, &oldest, txn.range(range.0, range.1, &oldest));
+        txn.finish();
+        member.end_entry();
+        let predecessor = query(SortOrder::Descend, model.current - step as i64 % 150);
+        let found = member.store.range(range.0, range.1, &predecessor);
+        check(&model, range, &predecessor, found);
+        if step % 250 == 100 {
+            member.put("other", "");
+            model.current += 1;
+            member.compact(model.current).unwrap();
+            model.compacted = model.current;
+        }
+    }
+    assert!(member.store.has_create_order(range.0, range.1, &oldest));
+}

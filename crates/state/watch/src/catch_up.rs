@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::budget::{Budget, MIN_ALLOWANCE_BYTES};
 use crate::command::StreamId;
-use crate::history::{History, HistoryError};
+use crate::history::{History, HistoryChunk, HistoryError};
 use crate::index::Index;
 use crate::item::{Filters, Part};
-use crate::log::Revision;
 use crate::range::KeyRange;
+use crate::revision::Revision;
 use crate::watcher::Handle;
 
 /// Maximum number of unsynced watchers served together.
@@ -66,6 +67,7 @@ pub(crate) struct CatchUp {
     /// The last revision to deliver. It is the dispatcher's position, which no watcher may pass.
     pub upto: i64,
     pub history: Arc<dyn History>,
+    pub budget: Arc<Budget>,
     pub max_bytes: usize,
 }
 
@@ -92,6 +94,17 @@ pub(crate) enum Outcome {
     Deferred,
 }
 
+/// Ends a watcher's part of a batch before the first `refused` revision that it needs. It retries
+/// that one in its next turn.
+fn cut(mut parts: Parts, mut next: i64, refused: &[i64]) -> Outcome {
+    let is_refused = |part: &Part| refused.contains(&part.entry.revision);
+    if let Some(position) = parts.iter().position(is_refused) {
+        next = parts[position].entry.revision;
+        parts.truncate(position);
+    }
+    Outcome::Parts(parts, next)
+}
+
 impl CatchUp {
     /// Reads one batch of history, starting at the oldest cursor from `start` on.
     pub(crate) fn run(mut self) -> CatchUpResult {
@@ -106,9 +119,7 @@ impl CatchUp {
                 failed: false,
             };
         };
-        let read = self
-            .history
-            .events_since(from, MAX_BATCH_REVISIONS, self.max_bytes);
+        let read = self.read(from);
         // Check again, because a concurrent compaction may have removed any part of the batch below
         // its revision. From that revision on, the batch is complete.
         self.remove_compacted(&mut outcomes);
@@ -129,28 +140,54 @@ impl CatchUp {
         let next = next.min(self.upto + 1);
         // Back off if the read made no progress.
         let stuck = next <= from && self.cursors.iter().any(|cursor| cursor.next <= from);
+        let bytes = revisions.iter().map(|entry| entry.bytes).sum();
+        let refused = self.share_large(&mut revisions);
         revisions.retain(|entry| entry.revision < next);
         let (now, later): (Vec<_>, Vec<_>) = self
             .cursors
             .into_iter()
             .partition(|cursor| cursor.next < next);
-        let bytes = revisions.iter().map(|entry| entry.bytes).sum();
         let parts = matching(&now, &revisions);
-        outcomes.extend(
-            now.iter()
-                .zip(parts)
-                .map(|(cursor, parts)| (cursor.watcher, Outcome::Parts(parts, next))),
-        );
+        let outcome = |(cursor, parts): (&Cursor, _)| (cursor.watcher, cut(parts, next, &refused));
+        outcomes.extend(now.iter().zip(parts).map(outcome));
         outcomes.extend(
             later
                 .iter()
                 .map(|cursor| (cursor.watcher, Outcome::Deferred)),
         );
+        for entry in revisions {
+            self.budget.release(entry);
+        }
         CatchUpResult {
             outcomes,
             bytes,
             failed: failed || stuck,
         }
+    }
+
+    fn read(&self, from: i64) -> Result<HistoryChunk, HistoryError> {
+        match self.budget.find(from) {
+            Some(entry) if entry.bytes >= self.max_bytes => Ok(HistoryChunk {
+                revisions: vec![entry],
+                next: from + 1,
+            }),
+            _ => (self.history).events_since(from, MAX_BATCH_REVISIONS, self.max_bytes),
+        }
+    }
+
+    /// Replaces large revisions with the copies that streams already retain. Returns those for which
+    /// there is neither a copy nor room.
+    fn share_large(&self, revisions: &mut [Revision]) -> Vec<i64> {
+        let (is_exhausted, mut refused) = (self.budget.is_exhausted(), Vec::new());
+        let is_large = |entry: &&mut Revision| entry.bytes > MIN_ALLOWANCE_BYTES;
+        for entry in revisions.iter_mut().filter(is_large) {
+            match self.budget.find(entry.revision) {
+                Some(retained) => *entry = retained,
+                None if is_exhausted => refused.push(entry.revision),
+                None => {}
+            }
+        }
+        refused
     }
 
     /// Removes the cursors that need the corrupt revision `from`.

@@ -1,11 +1,13 @@
 //! Access to the store's history, for revisions that are no longer in the event log.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use api::RawKv;
 use bytes::Bytes;
+use mvcc::{Location, Retention};
 
-use crate::log::Revision;
+use crate::revision::Revision;
 
 /// Failure of [`History::events_since`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -55,6 +57,21 @@ pub trait History: Send + Sync {
         Ok(self.kv_at(key, revision))
     }
 
+    /// Returns where the pair of [`History::try_kv_at`] is. A store does not read the disk for this.
+    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
+        Ok(self.try_kv_at(key, revision)?.as_ref().map(Location::of))
+    }
+
+    /// Asks that the pairs at these revisions outlive a compaction for a while.
+    fn retain(&self, _revisions: RangeInclusive<i64>) -> Option<Retention> {
+        None
+    }
+
+    /// Returns a compacted pair that [`History::retain`] has preserved.
+    fn retained_kv(&self, _location: Location) -> Option<RawKv> {
+        None
+    }
+
     /// Returns whether the store is small enough to stay in the page cache.
     fn fits_in_memory(&self) -> bool {
         false
@@ -101,6 +118,23 @@ impl History for mvcc::Store {
             None => Ok(Self::kv_at(self, key, revision)),
             found => Ok(found),
         }
+    }
+
+    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
+        use mvcc::Error::{Compacted, CorruptRecord, FutureRev};
+        match self.unless_repairing(|| Self::locate(self, key, revision)) {
+            Some(Ok(location)) => Ok(location),
+            Some(Err(Compacted | FutureRev | CorruptRecord(_))) => Ok(None),
+            Some(Err(_)) | None => Err(HistoryError::Repairing),
+        }
+    }
+
+    fn retain(&self, revisions: RangeInclusive<i64>) -> Option<Retention> {
+        Some(Self::retain(self, revisions))
+    }
+
+    fn retained_kv(&self, location: Location) -> Option<RawKv> {
+        Self::retained_kv(self, location)
     }
 
     fn fits_in_memory(&self) -> bool {

@@ -15,8 +15,9 @@ use crate::command::Command;
 use crate::dispatcher::Dispatcher;
 use crate::history::History;
 use crate::hub_state::{HubState, lock};
-use crate::log::{LogLimits, Revision};
+use crate::log::LogLimits;
 use crate::queue::{Queue, StreamConfig};
+use crate::revision::Revision;
 use crate::stats::StatsSnapshot;
 use crate::stream::{StreamControl, StreamReceiver};
 
@@ -29,7 +30,7 @@ pub struct Config {
     /// Bounds of the event log.
     pub log: LogLimits,
     /// Maximum bytes of events in one response to an unsynced watcher. A single revision is sent
-    /// whatever its size.
+    /// whatever its size. Responses are smaller while streams retain much memory.
     pub batch_bytes: usize,
 }
 
@@ -232,7 +233,7 @@ pub(crate) fn open_stream(
     id: u64,
     config: StreamConfig,
 ) -> (StreamControl, StreamReceiver) {
-    let queue = Arc::new(Queue::new(config));
+    let queue = Arc::new(Queue::new(config, &shared.budget));
     shared.send(Command::Open(id, Arc::clone(&queue)));
     if shared.is_stopping() {
         // The dispatcher may already have drained its commands for the last time.

@@ -5,9 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 
+use in_flight::InFlight;
+
+use crate::budget::Budget;
 use crate::command::Command;
 use crate::history::History;
-use crate::log::{EventLog, LogLimits, Revision};
+use crate::log::{EventLog, LogLimits};
+use crate::revision::Revision;
 use crate::stats::Stats;
 
 /// Size of the published events that wakes the dispatcher before the next flush, so that a batch of
@@ -30,6 +34,7 @@ pub(crate) struct HubState {
     is_asleep: AtomicBool,
     dispatcher: OnceLock<Thread>,
     stopping: AtomicBool,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) stats: Stats,
 }
 
@@ -57,6 +62,7 @@ impl HubState {
             is_asleep: AtomicBool::new(false),
             dispatcher: OnceLock::new(),
             stopping: AtomicBool::new(false),
+            budget: Budget::new(InFlight::responses()),
             stats: Stats::default(),
         }
     }
@@ -73,6 +79,7 @@ impl HubState {
     pub(crate) fn publish(&self, entry: Revision) {
         let (bytes, mut removed) = (entry.bytes, Vec::new());
         self.log().push(entry, &mut removed);
+        self.release(removed);
         let before = self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes >= MAX_UNFLUSHED_BYTES && self.take_unflushed() {
             self.wake();
@@ -91,7 +98,14 @@ impl HubState {
         self.set_compacted(self.history.compact_revision());
         self.log()
             .restart(self.history.current_revision(), &mut removed);
+        self.release(removed);
         self.wake();
+    }
+
+    fn release(&self, evicted: Vec<Revision>) {
+        for entry in evicted {
+            self.budget.release(entry);
+        }
     }
 
     pub(crate) fn set_compacted(&self, revision: i64) {

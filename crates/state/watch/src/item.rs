@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::log::Revision;
+use crate::revision::Revision;
 use crate::{Event, EventKind};
 
 /// One response on a watch stream.
@@ -72,17 +72,26 @@ impl Events {
         self.parts.iter().map(Part::len).sum()
     }
 
+    /// Returns the bytes of the list of parts and of the selections that only these events use.
+    pub(crate) fn own_bytes(&self) -> usize {
+        let selections = self.parts.iter().filter_map(|part| part.selected.as_ref());
+        let own = selections.filter(|selected| Arc::strong_count(selected) == 1);
+        self.list_bytes() + own.map(|own| size_of_val(&**own)).sum::<usize>()
+    }
+
+    fn list_bytes(&self) -> usize {
+        usize::from(self.parts.spilled()) * self.parts.capacity() * size_of::<Part>()
+    }
+
     /// If `other` retains all revisions of these events, returns the bytes that they allocate in
     /// addition: the list of parts, and the selections that are not shared.
     pub(crate) fn bytes_beyond(&self, other: &Self) -> Option<usize> {
-        let mut bytes = 0;
-        if self.parts.spilled() {
-            bytes = self.parts.capacity() * size_of::<Part>();
-        }
+        let mut bytes = self.list_bytes();
         for part in &self.parts {
-            let found = (other.parts).binary_search_by_key(&part.revision, |it| it.revision);
+            let revision = |part: &Part| part.entry.revision;
+            let found = other.parts.binary_search_by_key(&revision(part), revision);
             let retained = &other.parts[found.ok()?];
-            if !Arc::ptr_eq(&retained.events, &part.events) {
+            if !retained.entry.is_same(&part.entry) {
                 return None;
             }
             bytes += match (&part.selected, &retained.selected) {
@@ -102,10 +111,7 @@ impl Events {
 /// A selection of one revision's events, which are shared with the event log.
 #[derive(Debug, Clone)]
 pub(crate) struct Part {
-    pub revision: i64,
-    pub events: Arc<[Event]>,
-    /// The bytes of memory that `events` retains.
-    pub bytes: usize,
+    pub entry: Revision,
     pub selected: Selection,
 }
 
@@ -116,18 +122,24 @@ impl Part {
     pub(crate) fn len(&self) -> usize {
         self.selected
             .as_ref()
-            .map_or(self.events.len(), |selected| selected.len())
+            .map_or(self.entry.events.len(), |selected| selected.len())
+    }
+
+    /// Returns the index in the revision of the selected event with this number.
+    pub(crate) fn index(&self, number: usize) -> usize {
+        let selected = self.selected.as_ref();
+        selected.map_or(number, |selected| selected[number] as usize)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
         let all = if self.selected.is_none() {
-            &self.events[..]
+            &self.entry.events[..]
         } else {
             &[]
         };
         let some = self.selected.as_deref().unwrap_or_default();
         all.iter()
-            .chain(some.iter().map(|&index| &self.events[index as usize]))
+            .chain(some.iter().map(|&index| &self.entry.events[index as usize]))
     }
 }
 
@@ -151,12 +163,7 @@ impl Filters {
 
     /// Returns the events of `indexes` that pass the filters, or `None` if there are none.
     pub(crate) fn part(self, entry: &Revision, indexes: Selection) -> Option<Part> {
-        let Revision {
-            revision,
-            events,
-            bytes,
-            ..
-        } = entry;
+        let events = &entry.events;
         let selected = if self == Self::default() {
             indexes
         } else {
@@ -171,9 +178,7 @@ impl Filters {
             (selected.len() < events.len()).then_some(selected)
         };
         Some(Part {
-            revision: *revision,
-            events: Arc::clone(events),
-            bytes: *bytes,
+            entry: entry.clone(),
             selected,
         })
     }

@@ -1,8 +1,10 @@
 //! Watch: delivers the store's events to watchers. The rules are in `docs/internals/watch.md`.
 
+mod budget;
 mod catch_up;
 mod command;
 mod dispatcher;
+mod encoder;
 mod history;
 mod hub;
 mod hub_state;
@@ -10,9 +12,11 @@ mod index;
 mod item;
 mod listing;
 mod log;
+mod previous;
 mod queue;
 mod range;
 mod response;
+mod revision;
 mod sorted_runs;
 mod spec;
 mod stats;
@@ -24,15 +28,17 @@ mod turns;
 mod unsynced;
 mod watcher;
 
+pub use encoder::{CHUNK_BYTES, Encoder, Message};
 pub use history::{History, HistoryChunk, HistoryError};
 pub use hub::{Config, Hub, ManualDriver};
 pub use item::{Body, Events, Filters, WatchItem};
 pub use listing::Origin;
-pub use log::{LogLimits, Revision};
-pub use mvcc::{Event, EventKind};
+pub use log::LogLimits;
+pub use mvcc::{Event, EventKind, Location};
+pub use previous::Previous;
 pub use queue::StreamConfig;
 pub use range::KeyRange;
-pub use response::Previous;
+pub use revision::{Revision, RevisionData};
 pub use spec::WatchSpec;
 pub use stats::StatsSnapshot;
 pub use stream::{Busy, StreamControl, StreamReceiver};

@@ -1,42 +1,8 @@
 //! The event log, a bounded buffer of recent revisions between the apply thread and the dispatcher.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use crate::Event;
-use crate::sorted_runs::SortedRuns;
-
-/// All events of one revision.
-#[derive(Debug, Clone)]
-pub struct Revision {
-    /// Main revision.
-    pub revision: i64,
-    /// The events, in execution order.
-    pub events: Arc<[Event]>,
-    /// The approximate bytes of memory that the events retain.
-    pub(crate) bytes: usize,
-    /// Present if the revision is large and can be searched by key.
-    pub(crate) runs: Option<SortedRuns>,
-}
-
-impl Revision {
-    /// Wraps the events of a revision and computes their size.
-    pub fn new(revision: i64, events: Arc<[Event]>) -> Self {
-        let bytes = events.iter().map(event_bytes).sum();
-        Self {
-            revision,
-            runs: SortedRuns::of(&events),
-            events,
-            bytes,
-        }
-    }
-}
-
-/// Returns the approximate memory that an event retains. Its key shares the pair's allocation.
-fn event_bytes(event: &Event) -> usize {
-    let prev = event.prev.as_ref().map_or(0, |prev| prev.encoded().len());
-    size_of::<Event>() + event.kv.encoded().len() + prev
-}
+use crate::Revision;
 
 /// Bounds of the event log. The latest revision is always kept, whatever its size.
 #[derive(Debug, Clone, Copy)]
@@ -156,12 +122,7 @@ mod tests {
     use super::*;
 
     fn entry(revision: i64, bytes: usize) -> Revision {
-        Revision {
-            revision,
-            events: Arc::new([]),
-            runs: None,
-            bytes,
-        }
+        Revision::with_size(revision, std::sync::Arc::new([]), bytes)
     }
 
     fn read(log: &EventLog, from: i64, to: i64, max: (usize, usize)) -> Vec<i64> {

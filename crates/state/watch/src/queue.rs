@@ -1,18 +1,26 @@
 //! The bounded queue between the dispatcher and one stream's receiver.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use crate::Origin;
-use crate::item::{Body, WatchItem};
+use crate::budget::{Budget, MIN_ALLOWANCE_BYTES, Retained};
+use crate::item::{Body, Events, WatchItem};
+
+/// A smaller backlog is neither charged nor tracked once the receiver has taken it, which keeps
+/// shared counters and an extra poll off the path of small events.
+const MIN_TRACKED_BYTES: usize = 8 << 10;
+/// Number of items for which a queue keeps its capacity after a burst.
+const MIN_KEPT_CAPACITY: usize = 128;
 
 /// Bounds of a stream's queue.
 ///
 /// If the client stops reading, a stream holds at most twice `items` event responses and twice
 /// `bytes` of events: one half in the queue and one half already taken by the receiver. It also
 /// holds up to `requests` responses to requests and one progress notification per watcher. A
-/// response larger than `bytes` is admitted only if no other events are queued.
+/// response larger than `bytes` is admitted only if the stream has no backlog. While
+/// the hub's streams retain much memory, a lower limit takes the place of `bytes`.
 ///
 /// A response that only refers to the revisions of the previous one retains no further events. The
 /// memory of such responses themselves has a separate limit of `bytes`, and `items` does not apply.
@@ -53,21 +61,31 @@ pub(crate) enum Taken {
         drained: bool,
         /// The task that is waiting to send a request.
         requester: Option<Waker>,
-        /// Whether the queue is closed and these are its last items. No further wake-up will
-        /// follow.
-        are_last: bool,
+        /// Whether the receiver must call again after these items without waiting for a wake-up:
+        /// the queue is closed, or it admits less until then.
+        must_return: bool,
     },
-    Empty,
+    Empty {
+        /// Whether a push failed while the receiver was busy with earlier items.
+        drained: bool,
+    },
     Closed,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inner {
     items: VecDeque<WatchItem>,
     event_items: usize,
     event_bytes: usize,
     /// The memory of the responses that share their revisions with the previous one.
     reference_bytes: usize,
+    /// Whether the receiver has taken a large backlog and has not come back for more.
+    is_receiver_busy: bool,
+    /// The memory of the event responses themselves, without their revisions: those that are
+    /// queued, and those that the busy receiver has taken.
+    queued_overhead: usize,
+    taken_overhead: usize,
+    overhead: Retained,
     request_responses: usize,
     ticks: usize,
     /// Whether a response did not fit since the receiver last drained the queue.
@@ -80,26 +98,77 @@ struct Inner {
 }
 
 impl Inner {
+    fn new(budget: &Arc<Budget>) -> Self {
+        Self {
+            items: VecDeque::new(),
+            event_items: 0,
+            event_bytes: 0,
+            reference_bytes: 0,
+            is_receiver_busy: false,
+            queued_overhead: 0,
+            taken_overhead: 0,
+            overhead: budget.charge(0),
+            request_responses: 0,
+            ticks: 0,
+            blocked: false,
+            closed: false,
+            receiver: None,
+            requests: 0,
+            requester: None,
+        }
+    }
+
+    /// Returns whether `bytes` are within the stream's limit.
+    fn allows(&self, config: StreamConfig, bytes: usize) -> bool {
+        bytes <= config.bytes
+            && (bytes <= MIN_ALLOWANCE_BYTES || bytes <= self.overhead.budget().allowance())
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.event_items > 0 || self.is_receiver_busy
+    }
+
     /// Counts a response with `bytes` of events towards the limits. Returns `false`, without
     /// counting it, if it does not fit.
     fn charge(&mut self, config: StreamConfig, item: &WatchItem, bytes: usize) -> bool {
-        if let Body::Events(events) = &item.body
-            && let Some(Body::Events(last)) = self.items.back().map(|last| &last.body)
-            && let Some(added) = events.bytes_beyond(last)
-        {
-            let total = self.reference_bytes + size_of::<WatchItem>() + added;
-            if total <= config.bytes {
-                self.reference_bytes = total;
-                return true;
+        let events = item.events();
+        let last = self.items.back().and_then(WatchItem::events);
+        let shared = events
+            .zip(last)
+            .and_then(|(new, last)| new.bytes_beyond(last));
+        let overhead =
+            size_of::<WatchItem>() + shared.unwrap_or_else(|| events.map_or(0, Events::own_bytes));
+        if shared.is_some() {
+            if !self.allows(config, self.reference_bytes + overhead) {
+                return false;
             }
-            return false;
+            self.reference_bytes += overhead;
+        } else {
+            let total = self.event_bytes.saturating_add(bytes);
+            let fits = || self.event_items < config.items.max(1) && self.allows(config, total);
+            if self.has_backlog() && !fits() {
+                return false;
+            }
+            self.event_bytes = total;
         }
-        let total = self.event_bytes.saturating_add(bytes);
-        if self.event_items > 0 && (self.event_items >= config.items || total > config.bytes) {
-            return false;
-        }
-        self.event_bytes = total;
+        self.queued_overhead += overhead;
+        self.update_overhead();
         true
+    }
+
+    fn update_overhead(&mut self) {
+        let bytes = self.queued_overhead + self.taken_overhead;
+        self.overhead.set(bytes - bytes % MIN_TRACKED_BYTES);
+    }
+
+    /// Resets the limits when the receiver takes all items, which may be none.
+    fn hand_over(&mut self, config: StreamConfig) {
+        let taken = self.event_bytes + self.queued_overhead;
+        self.is_receiver_busy = taken > MIN_TRACKED_BYTES.min(config.bytes);
+        self.taken_overhead = std::mem::take(&mut self.queued_overhead);
+        self.update_overhead();
+        (self.event_items, self.event_bytes) = (0, 0);
+        (self.reference_bytes, self.ticks) = (0, 0);
     }
 }
 
@@ -113,10 +182,10 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub(crate) fn new(config: StreamConfig) -> Self {
+    pub(crate) fn new(config: StreamConfig, budget: &Arc<Budget>) -> Self {
         Self {
             config,
-            inner: Mutex::default(),
+            inner: Mutex::new(Inner::new(budget)),
             origin: OnceLock::new(),
         }
     }
@@ -133,6 +202,17 @@ impl Queue {
     /// Returns whether a response did not fit since the receiver last drained the queue.
     pub(crate) fn is_blocked(&self) -> bool {
         self.lock().blocked
+    }
+
+    /// Returns whether a batch from the store would probably not fit, so that reading it would be
+    /// wasted. The receiver then notifies the dispatcher once it has drained the queue.
+    pub(crate) fn block_if_backlogged(&self) -> bool {
+        let mut inner = self.lock();
+        let is_tight = || inner.overhead.budget().allowance() == MIN_ALLOWANCE_BYTES;
+        let is_full = !inner.allows(self.config, inner.event_bytes.saturating_mul(2));
+        let is_backlogged = inner.has_backlog() && (is_full || is_tight());
+        inner.blocked |= is_backlogged;
+        inner.blocked
     }
 
     /// Queues an event response if there is room.
@@ -190,18 +270,22 @@ impl Queue {
                 none => *none = Some(cx.waker().clone()),
             }
         }
+        inner.hand_over(self.config);
+        let drained = std::mem::take(&mut inner.blocked);
         if inner.items.is_empty() {
-            return Taken::Empty;
+            return Taken::Empty { drained };
+        }
+        let needed = inner.items.len().max(MIN_KEPT_CAPACITY);
+        if into.capacity() > 4 * needed {
+            into.shrink_to(needed);
         }
         std::mem::swap(&mut inner.items, into);
-        (inner.event_items, inner.event_bytes) = (0, 0);
-        (inner.reference_bytes, inner.ticks) = (0, 0);
         inner.requests = inner.requests.saturating_sub(inner.request_responses);
         inner.request_responses = 0;
         Taken::Items {
-            drained: std::mem::take(&mut inner.blocked),
+            drained,
             requester: inner.requester.take(),
-            are_last: inner.closed,
+            must_return: inner.closed || inner.is_receiver_busy,
         }
     }
 
@@ -261,6 +345,13 @@ impl WatchItem {
             watch_id,
             revision,
             body,
+        }
+    }
+
+    fn events(&self) -> Option<&Events> {
+        match &self.body {
+            Body::Events(events) => Some(events),
+            _ => None,
         }
     }
 }

@@ -125,19 +125,26 @@ impl StreamReceiver {
                 Taken::Items {
                     drained,
                     requester,
-                    are_last,
+                    must_return,
                 } => {
-                    self.waker_registered &= !are_last;
-                    if drained {
-                        self.shared.send(Command::Drained(self.id));
-                    }
+                    self.waker_registered &= !must_return;
+                    self.report(drained);
                     requester.into_iter().for_each(Waker::wake);
                 }
-                Taken::Empty => return Poll::Pending,
+                Taken::Empty { drained } => {
+                    self.report(drained);
+                    return Poll::Pending;
+                }
                 Taken::Closed => return Poll::Ready(None),
             }
         }
         Poll::Ready(self.items.pop_front())
+    }
+
+    fn report(&self, drained: bool) {
+        if drained {
+            self.shared.send(Command::Drained(self.id));
+        }
     }
 }
 

@@ -6,6 +6,8 @@
 //! the revision after the dispatcher's position. If its next revision is compacted and no longer in
 //! the log, it receives the compaction response; events are never skipped.
 
+use std::sync::Arc;
+
 use crate::catch_up::{
     CatchUp, CatchUpResult, Cursor, MAX_BATCH_REVISIONS, MAX_GROUP_WATCHERS, Outcome, Parts,
     matching,
@@ -35,7 +37,7 @@ impl Dispatcher {
                 break;
             };
             let mut batch = Vec::new();
-            let bounds = (MAX_BATCH_REVISIONS, self.batch_bytes);
+            let bounds = (MAX_BATCH_REVISIONS, self.next_batch_bytes());
             let read = self
                 .shared
                 .log()
@@ -92,7 +94,7 @@ impl Dispatcher {
         };
         if !parts.is_empty() {
             let count: usize = parts.iter().map(Part::len).sum();
-            let bytes = parts.iter().map(|part| part.bytes).sum();
+            let bytes = parts.iter().map(|part| part.entry.bytes).sum();
             let body = Body::Events(watcher.events(parts));
             let item = WatchItem::new(watcher.id, self.position, body);
             match watcher.queue.push_events(item, bytes) {
@@ -127,13 +129,19 @@ impl Dispatcher {
             let Some(handle) = self.needs_history.pop_front() else {
                 break;
             };
-            if let Some(watcher) = self.watchers.get_mut(handle)
-                && watcher.state == State::Waiting
-            {
+            let watcher = self.watchers.get_mut(handle);
+            let Some(watcher) = watcher.filter(|watcher| watcher.state == State::Waiting) else {
+                continue;
+            };
+            if watcher.queue.block_if_backlogged() {
+                self.park(handle);
+            } else {
                 watcher.state = State::ReadingHistory;
                 cursors.push(watcher.cursor(handle));
             }
         }
+        // In this order, the responses of a stream tend to share the revisions of its first one.
+        cursors.sort_by_key(|cursor| cursor.next);
         let start = self.history_turns.next_start(&cursors)?;
         self.history_read_in_flight = true;
         Some(CatchUp {
@@ -141,8 +149,13 @@ impl Dispatcher {
             start,
             upto: self.position,
             history: self.shared.history(),
-            max_bytes: self.batch_bytes,
+            budget: Arc::clone(&self.shared.budget),
+            max_bytes: self.next_batch_bytes(),
         })
+    }
+
+    fn next_batch_bytes(&self) -> usize {
+        self.shared.budget.batch_bytes(self.batch_bytes)
     }
 
     /// Processes the result of a history read.

@@ -382,3 +382,68 @@ fn counts_watchers_with_prev_kv() {
     }
     assert_eq!(member.hub.stats().with_prev_kv, 0);
 }
+
+/// Begins the response to a deletion whose previous pairs are only in the store, and compacts them
+/// after its first chunk.
+fn compact_during_a_response() -> (Member, watch::Encoder, Vec<u8>) {
+    let mut member = Member::start(Config {
+        log: SHORT_LOG,
+        ..Config::default()
+    });
+    let mut txn = member.writer.begin(&mut member.db);
+    for number in 0..1000 {
+        txn.put(format!("k{number}"), [7; 1000], 0);
+    }
+    txn.finish();
+    member.end_entry();
+    let mut txn = member.writer.begin(&mut member.db);
+    txn.delete_range(b"k", b"l");
+    let deletion = txn.finish().revision;
+    member.end_entry();
+    member.put("a");
+    let last = member.put("a");
+    let (control, mut receiver) = member.hub.stream(StreamConfig::default());
+    let spec = WatchSpec {
+        key: key("k"),
+        end: key("l"),
+        start_revision: deletion,
+        prev_kv: true,
+        ..WatchSpec::default()
+    };
+    control.create(spec).unwrap();
+    next(&mut receiver);
+    let Body::Events(events) = next(&mut receiver).body else {
+        panic!("no events");
+    };
+    let head = (api::etcdserverpb::ResponseHeader::default(), 0);
+    let mut encoder = watch::Encoder::new(head, events, member.hub.history(), usize::MAX).unwrap();
+    encoder.begin_message(|_, _| ()).unwrap();
+    let first = encoder.next_chunk().unwrap().to_vec();
+    member.compact(last);
+    (member, encoder, first)
+}
+
+#[test]
+fn a_response_keeps_its_previous_pairs_across_a_compaction() {
+    let (member, mut encoder, mut bytes) = compact_during_a_response();
+    while encoder.is_in_message() {
+        member.store.expire_retained();
+        bytes.extend_from_slice(&encoder.next_chunk().unwrap());
+    }
+    let response: api::etcdserverpb::WatchResponse = prost::Message::decode(&bytes[..]).unwrap();
+    assert_eq!(response.events.len(), 1000);
+    for event in response.events {
+        let (pair, previous) = (event.kv.unwrap(), event.prev_kv.unwrap());
+        assert_eq!(pair.key(), previous.key());
+        assert_eq!(previous.value_slice(), [7; 1000]);
+    }
+}
+
+#[test]
+fn a_response_that_stalls_after_a_compaction_releases_the_database_and_fails() {
+    let (member, mut encoder, _) = compact_during_a_response();
+    for _ in 0..20 {
+        member.store.expire_retained();
+    }
+    assert_eq!(encoder.next_chunk(), Err(watch::HistoryError::Compacted));
+}

@@ -174,6 +174,9 @@ pub(super) trait Feed: Send {
 
     /// Returns whether the feed has no further message until it wakes the waker of the last poll.
     fn is_idle(&self) -> bool;
+
+    /// Returns whether the last result was a part of a message that is not complete yet.
+    fn is_in_message(&self) -> bool;
 }
 
 /// A stream whose messages come from a [`Feed`].
@@ -191,8 +194,11 @@ impl std::fmt::Debug for FeedStream {
 impl FeedStream {
     /// Polls for the next message, or for the stream's final status.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        // Poll the work first: a client that cancels the stream wants no further messages.
-        if let Poll::Ready(result) = Pin::new(&mut self.work).poll(cx) {
+        // Poll the work first: a client that cancels the stream wants no further messages. A status
+        // in the middle of a message would reach the client as a protocol error.
+        if !self.feed.is_in_message()
+            && let Poll::Ready(result) = Pin::new(&mut self.work).poll(cx)
+        {
             return Poll::Ready(Err(result.err().unwrap_or_else(|| Status::ok(""))));
         }
         self.feed.poll_next(cx)

@@ -1,6 +1,5 @@
 //! Encoding of watch responses.
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +14,10 @@ use prost::Message as _;
 use service::Frontend;
 use threads::InlinePhase;
 use tonic::Status;
-use watch::{Body, EventKind, Events, Origin, Previous, StreamReceiver, WatchItem};
+use watch::{
+    Body, CHUNK_BYTES, Encoder, EventKind, Events, HistoryError, Origin, Previous, StreamReceiver,
+    WatchItem,
+};
 
 use super::body::Feed;
 use super::frame;
@@ -31,14 +33,23 @@ const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of previous values that an inline poll reads from the store for one response.
 const MAX_INLINE_STORE_READS: usize = 4;
 
-/// A framed response and its classification for the metrics.
-type EncodedResponse = (WatchResponseKind, Bytes);
+/// The error for a response whose previous pairs were compacted long before the client read them.
+const TOO_SLOW: &str = "etcdserver: watch response was not read in time";
 
-/// An item that could not be encoded yet.
-struct HeldItem {
-    item: WatchItem,
-    /// The time of the next attempt, if the item waits for the repair of a record.
-    retry: Option<Pin<Box<tokio::time::Sleep>>>,
+/// An item that takes more than one poll.
+enum Current {
+    /// An inline poll has left it to the stream's own thread, or it waits for a repair.
+    Postponed(Box<WatchItem>),
+    Chunked(Box<Chunked>),
+}
+
+/// The state of an item that is encoded in chunks.
+struct Chunked {
+    encoder: Encoder,
+    /// Whether an inline poll may encode it.
+    is_cheap: bool,
+    /// Whether the thread's other clients run before the next chunk.
+    must_yield: bool,
 }
 
 /// The encoded responses for all watchers of one stream.
@@ -47,15 +58,19 @@ pub(super) struct WatchResponses<F> {
     tally: Arc<Tally>,
     receiver: StreamReceiver,
     origin: Origin,
-    /// The next message to send. If an item produces several, the others are in `rest`.
-    next: Option<EncodedResponse>,
-    rest: VecDeque<EncodedResponse>,
+    /// The next chunk to send.
+    next: Option<Bytes>,
+    /// The item that is being encoded in chunks, or that was postponed.
+    current: Option<Current>,
+    /// The time of its next attempt, if a previous pair is being repaired.
+    retry: Option<Pin<Box<tokio::time::Sleep>>>,
     /// The classification and encoding start time of the last message, until the transport has
-    /// taken it.
+    /// taken all of it.
     sending: Option<(WatchResponseKind, Instant)>,
     /// Whether the last poll drained the receiver.
     idle: bool,
-    held: Option<Box<HeldItem>>,
+    /// Whether only a part of the last message has been encoded.
+    is_in_message: bool,
     /// Delays the next message in builds with failpoints.
     failpoint: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -73,57 +88,114 @@ impl<F: Frontend> WatchResponses<F> {
             receiver,
             origin,
             next: None,
-            rest: VecDeque::new(),
+            current: None,
+            retry: None,
             sending: None,
             idle: false,
-            held: None,
+            is_in_message: false,
             failpoint: None,
         }
     }
 
-    /// Encodes an item's responses. Returns the first and queues the others.
-    fn encode_item(&mut self, item: WatchItem, started: Instant) -> Option<EncodedResponse> {
-        if let Body::Events(events) = &item.body
-            && let Some(message) = self.encode_directly(&item, events)
-        {
-            self.services
-                .record_events(&self.origin, events, started, message.len());
-            return Some((WatchResponseKind::Events(events.len()), message));
-        }
-        let history = self.services.member.watch_hub().history();
-        // Raft waits for an inline poll, so that poll must not wait for the disk.
-        if InlinePhase::current() == InlinePhase::Polling
-            && let Body::Events(events) = &item.body
-            && (events.len() > MAX_INLINE_STORE_READS || !history.fits_in_memory())
-        {
-            self.held = Some(Box::new(HeldItem { item, retry: None }));
-            return None;
-        }
-        let limit = self.services.settings.max_receive_bytes();
-        let header = self.services.member.header();
-        let Ok(responses) = item.responses(header, &*history, limit) else {
-            let retry = Some(Box::pin(tokio::time::sleep(REPAIR_RETRY_INTERVAL)));
-            self.held = Some(Box::new(HeldItem { item, retry }));
+    /// Returns an item's only chunk, or makes it the current item.
+    fn begin_item(&mut self, item: WatchItem) -> Option<Bytes> {
+        let started = Instant::now();
+        let Body::Events(events) = &item.body else {
+            let response = item.without_events(self.services.member.header());
+            let message = frame::encode(&response);
+            let kind = match item.body {
+                Body::Progress => WatchResponseKind::Progress,
+                _ => WatchResponseKind::Control,
+            };
+            self.begin_message(kind, started, message.len() - frame::HEADER_BYTES);
+            return Some(message);
+        };
+        let Some(message) = self.encode_directly(&item, events) else {
+            self.begin_chunks(item);
             return None;
         };
-        let responses = responses.into_iter();
-        let mut messages =
-            responses.map(|response| (classify(&response), frame::encode(&response)));
-        let first = messages.next();
-        self.rest.extend(messages);
-        if let Body::Events(events) = &item.body {
-            let bytes = first
-                .iter()
-                .chain(&self.rest)
-                .map(|(_, message)| message.len());
-            self.services
-                .record_events(&self.origin, events, started, bytes.sum());
-        }
-        first
+        self.services
+            .record_events(&self.origin, events, started, message.len());
+        let kind = WatchResponseKind::Events(events.len());
+        self.begin_message(kind, started, message.len() - frame::HEADER_BYTES);
+        Some(message)
     }
 
-    /// Encodes events without building messages first. Returns `None` if a previous pair must be
-    /// read from the store, or if the response may need to be fragmented.
+    fn begin_message(&mut self, kind: WatchResponseKind, started: Instant, length: usize) {
+        self.tally.sent(length);
+        self.sending = Some((kind, started));
+    }
+
+    fn begin_chunks(&mut self, item: WatchItem) {
+        let history = self.services.member.watch_hub().history();
+        // Raft waits for an inline poll, so that poll must not wait for the disk.
+        let is_cheap = history.fits_in_memory()
+            && matches!(&item.body, Body::Events(events) if events.len() <= MAX_INLINE_STORE_READS);
+        if !is_cheap && InlinePhase::current() == InlinePhase::Polling {
+            self.current = Some(Current::Postponed(Box::new(item)));
+        } else if let Body::Events(events) = &item.body {
+            let header = pb::ResponseHeader {
+                revision: item.revision,
+                ..self.services.member.header()
+            };
+            let limit = self.services.settings.max_receive_bytes();
+            let encoder = Encoder::new((header, item.watch_id), events.clone(), history, limit);
+            self.current = Some(if let Ok(encoder) = encoder {
+                Current::Chunked(Box::new(Chunked {
+                    encoder,
+                    is_cheap,
+                    must_yield: false,
+                }))
+            } else {
+                self.retry_later();
+                Current::Postponed(Box::new(item))
+            });
+        }
+    }
+
+    fn retry_later(&mut self) {
+        self.retry = Some(Box::pin(tokio::time::sleep(REPAIR_RETRY_INTERVAL)));
+    }
+
+    /// Polls for the next chunk of an item.
+    fn poll_chunk(
+        &mut self,
+        item: &mut Chunked,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>> {
+        if std::mem::take(&mut item.must_yield)
+            || (!item.is_cheap && InlinePhase::current() == InlinePhase::Polling)
+        {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let (encoder, started) = (&mut item.encoder, Instant::now());
+        if !encoder.is_in_message()
+            && let Some(message) =
+                encoder.begin_message(|length, out| frame::put_header(out, length))
+        {
+            let (origin, sent) = (&self.origin, frame::HEADER_BYTES + message.length);
+            (self.services).record_events(origin, encoder.events(), started, sent);
+            let kind = WatchResponseKind::Events(message.events);
+            self.begin_message(kind, started, message.length);
+        }
+        match encoder.next_chunk() {
+            Ok(chunk) => {
+                item.must_yield = true;
+                self.is_in_message = encoder.is_in_message();
+                Poll::Ready(Ok(chunk))
+            }
+            Err(HistoryError::Repairing) => {
+                self.retry_later();
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+            Err(_) => Poll::Ready(Err(Status::unavailable(TOO_SLOW))),
+        }
+    }
+
+    /// Encodes a small response at once. Returns `None` if a previous pair must be read from the
+    /// store, or if the response may exceed one chunk. It is never large enough to be fragmented.
     fn encode_directly(&self, item: &WatchItem, events: &Events) -> Option<Bytes> {
         let mut capacity = OVERHEAD_BYTES;
         for (event, previous) in events.with_previous() {
@@ -133,9 +205,9 @@ impl<F: Frontend> WatchResponses<F> {
                 Previous::Known(prev) => prev.encoded().len(),
                 Previous::Stored(_) => return None,
             };
-        }
-        if events.fragment && capacity >= self.services.settings.max_receive_bytes() {
-            return None;
+            if capacity > CHUNK_BYTES {
+                return None;
+            }
         }
         let term = self.services.member.header().raft_term;
         let mut message = Vec::with_capacity(capacity);
@@ -157,22 +229,40 @@ impl<F: Frontend> WatchResponses<F> {
         Some(message.into())
     }
 
-    /// Polls for the next item. An item that was held back precedes those of the receiver.
-    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchItem>> {
-        if let Some(held) = &mut self.held {
-            if let Some(retry) = &mut held.retry {
-                ready!(retry.as_mut().poll(cx));
-            }
-            return Poll::Ready(self.held.take().map(|held| held.item));
+    /// Polls for the next chunk of the current item, or else of the receiver's next one.
+    fn poll_encode(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        if let Some(retry) = &mut self.retry {
+            ready!(retry.as_mut().poll(cx));
+            self.retry = None;
         }
-        let item = ready!(self.receiver.poll_recv(cx));
-        self.idle = self.receiver.is_quiet();
-        Poll::Ready(item)
+        match self.current.take() {
+            None => {
+                let item = ready!(self.receiver.poll_recv(cx)).ok_or(Error::Stopped)?;
+                self.idle = self.receiver.is_quiet();
+                if let Some(message) = self.begin_item(item) {
+                    return Poll::Ready(Ok(message));
+                }
+            }
+            Some(Current::Postponed(item)) => self.begin_chunks(*item),
+            chunked => self.current = chunked,
+        }
+        let is_chunked = |current: &mut Current| matches!(current, Current::Chunked(_));
+        let Some(Current::Chunked(mut item)) = self.current.take_if(is_chunked) else {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        };
+        let chunk = self.poll_chunk(&mut item, cx);
+        if !item.encoder.is_finished() {
+            self.current = Some(Current::Chunked(item));
+        }
+        chunk
     }
 
     /// Records the send metrics for the message that the transport has taken.
     fn record_sent(&mut self) {
-        if let Some((kind, started)) = self.sending.take() {
+        if !self.is_in_message
+            && let Some((kind, started)) = self.sending.take()
+        {
             self.services.metrics.watch.sent(kind, started.elapsed());
         }
     }
@@ -193,49 +283,29 @@ impl<F: Frontend> WatchResponses<F> {
 
 impl<F: Frontend> Feed for WatchResponses<F> {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        self.record_sent();
         self.idle = false;
-        let mut started = None;
         if self.next.is_none() {
-            self.next = self.rest.pop_front();
+            self.record_sent();
+            let chunk = ready!(self.poll_encode(cx));
+            self.next = Some(chunk.inspect_err(|status| self.tally.end(Some(status)))?);
         }
-        if self.next.is_none() {
-            let Some(item) = ready!(self.poll_item(cx)) else {
-                let status = Status::from(Error::Stopped);
-                self.tally.end(Some(&status));
-                return Poll::Ready(Err(status));
-            };
-            self.next = self.encode_item(item, *started.insert(Instant::now()));
+        if !self.is_in_message {
+            ready!(self.pass_failpoint(cx));
         }
-        ready!(self.pass_failpoint(cx));
-        let Some((kind, message)) = self.next.take() else {
-            // The item is held back, or has no message.
-            self.idle = false;
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        };
-        self.tally.sent(message.len() - frame::HEADER_BYTES);
-        self.sending = Some((kind, started.unwrap_or_else(Instant::now)));
+        let chunk = self.next.take().unwrap_or_default();
         // If more messages follow, the measurement runs until the next poll, so that it includes
         // the time spent waiting for a slow client.
         if self.is_idle() {
             self.record_sent();
         }
-        Poll::Ready(Ok(message))
+        Poll::Ready(Ok(chunk))
     }
 
     fn is_idle(&self) -> bool {
-        self.idle && self.rest.is_empty()
+        self.idle && self.current.is_none() && self.next.is_none()
     }
-}
 
-/// Classifies a response for the metrics.
-fn classify(response: &pb::WatchResponse) -> WatchResponseKind {
-    if response.created || response.canceled {
-        WatchResponseKind::Control
-    } else if response.events.is_empty() {
-        WatchResponseKind::Progress
-    } else {
-        WatchResponseKind::Events(response.events.len())
+    fn is_in_message(&self) -> bool {
+        self.is_in_message
     }
 }

@@ -235,6 +235,10 @@ impl Member {
         if plain && (1..=MAX_INLINE_RANGE_KEYS).contains(&request.limit) {
             return request.limit;
         }
+        let options = apply::range_options(request);
+        if (self.store).has_create_order(&request.key, &request.range_end, &options) {
+            return request.limit;
+        }
         if is_past {
             // The keys may have been deleted since.
             let records = self.store.count_records(&request.key, &request.range_end);

@@ -103,11 +103,12 @@ async fn expire_requests(member: Arc<Member>) {
     }
 }
 
-/// Removes expired tokens.
+/// Removes expired tokens, and the compacted pairs that were kept for watch responses.
 async fn sweep_tokens(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(TOKEN_SWEEP_INTERVAL).await;
         member.auth.provider().sweep(member.now());
+        member.store.expire_retained();
     }
 }
 

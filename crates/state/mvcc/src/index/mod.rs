@@ -1,6 +1,7 @@
 //! The in-memory index of every key's changes.
 
 mod bulk;
+mod changed;
 mod count;
 mod entry;
 mod leaves;

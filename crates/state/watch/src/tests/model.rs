@@ -3,6 +3,7 @@
 //! notification that covers them.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
@@ -108,7 +109,7 @@ struct Client {
 }
 
 impl Client {
-    fn take(&mut self, store: &Store, item: WatchItem) {
+    fn take(&mut self, store: &Arc<Store>, item: WatchItem) {
         let WatchItem {
             watch_id,
             revision,
@@ -190,7 +191,7 @@ impl Client {
         assert_eq!(view.missing(store, revision), []);
     }
 
-    fn events(&mut self, store: &Store, id: i64, header: i64, events: &Events) {
+    fn events(&mut self, store: &Arc<Store>, id: i64, header: i64, events: &Events) {
         let view = self.views.get_mut(&id).unwrap();
         assert!(!view.terminated && !events.is_empty());
         let got: Vec<_> = events
@@ -209,7 +210,7 @@ impl Client {
             body: Body::Events(events.clone()),
         };
         let response = item
-            .responses(ResponseHeader::default(), store, usize::MAX)
+            .responses(ResponseHeader::default(), store.clone(), usize::MAX)
             .unwrap()
             .remove(0);
         for (event, message) in events.iter().zip(&response.events) {
@@ -355,7 +356,9 @@ impl World {
 
     /// Drains all receivers and checks that nothing is missing.
     fn finish(&mut self) {
-        loop {
+        // Even a poll without responses may resume watchers, so one idle round is not enough.
+        let mut idle_rounds = 0;
+        while idle_rounds < 2 {
             self.sim.settle();
             let mut got = false;
             for client in self.clients.iter_mut().flatten() {
@@ -364,9 +367,7 @@ impl World {
                     got = true;
                 }
             }
-            if !got {
-                break;
-            }
+            idle_rounds = if got { 0 } else { idle_rounds + 1 };
         }
         let current = self.sim.store.current_revision();
         for client in self.clients.iter_mut().flatten() {

@@ -13,3 +13,4 @@ mod leadership;
 mod request_ids;
 mod sigkill;
 mod upstream_bugs;
+mod watch_memory;
