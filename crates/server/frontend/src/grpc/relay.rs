@@ -90,12 +90,31 @@ pub struct Responses {
 
 impl Responses {
     /// Sends a message, waiting while the client applies backpressure.
-    pub async fn send(&self, message: &[u8]) {
-        self.outbox.send(framed(message)).await;
-        self.tally.sent(message.len());
-        if message.len() > LARGE_MESSAGE_BYTES {
-            // The outbox counts messages, not bytes. A stream that yields is polled again only
-            // after the outbox is empty.
+    pub async fn send(&self, message: &Bytes) {
+        self.send_parts(&[], message).await;
+    }
+
+    /// Sends a message that consists of a short `head` and a `body`. A large body is not copied, so
+    /// many streams can share it.
+    pub async fn send_parts(&self, head: &[u8], body: &Bytes) {
+        let length = head.len() + body.len();
+        let (copied, shared) = body.split_at(if length > LARGE_MESSAGE_BYTES {
+            0
+        } else {
+            body.len()
+        });
+        let mut first = BytesMut::with_capacity(frame::HEADER_BYTES + head.len() + copied.len());
+        frame::put_header(&mut first, length);
+        first.extend_from_slice(head);
+        first.extend_from_slice(copied);
+        self.outbox.send(first.freeze()).await;
+        for slice in shared.chunks(LARGE_MESSAGE_BYTES) {
+            self.outbox.send(body.slice_ref(slice)).await;
+        }
+        self.tally.sent(length);
+        if !shared.is_empty() {
+            // Each slice keeps the whole body alive. A stream that yields is polled again only after
+            // the outbox is empty.
             tokio::task::yield_now().await;
         }
     }

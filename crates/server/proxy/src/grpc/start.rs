@@ -65,6 +65,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) fn run(mut config: Config) -> Result<(), String> {
     let max_connections = process::raise_limit().map_err(|error| error.to_string())?;
     config.connections.max_connections = max_connections;
+    in_flight::set_budget(process::MemoryBudget::new(0).bytes());
     let security = clients_security(&mut config)?;
     let listener = crate::listen(&config.listen)?;
     let address = &config.listen;

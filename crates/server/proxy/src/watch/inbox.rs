@@ -10,6 +10,8 @@ use super::batch::Batch;
 
 /// Queued bytes at which an inbox rejects further events.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
+/// The same while the proxy is short of memory for responses.
+const MAX_QUEUED_BYTES_WHEN_FULL: usize = 64 << 10;
 /// The accounted size of a queue entry, excluding its events.
 const ENTRY_BYTES: usize = size_of::<Entry>();
 
@@ -59,7 +61,11 @@ impl Inbox {
             (Update::Events(batch), _) => (batch.size(), false),
             (update, _) => (0, matches!(update, Update::Unsubscribed(_))),
         };
-        if queue.bytes >= MAX_QUEUED_BYTES && !always_fits {
+        let limit = match &update {
+            Update::Events(batch) if batch.is_pool_full() => MAX_QUEUED_BYTES_WHEN_FULL,
+            _ => MAX_QUEUED_BYTES,
+        };
+        if queue.bytes >= limit && !always_fits {
             return false;
         }
         let bytes = bytes + ENTRY_BYTES;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use tokio::time::Instant;
 
-use super::batch::Batch;
+use super::batch::{Batch, Output};
 
 /// Delay before sources that have not reached the barrier are asked again. It doubles with each retry.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
@@ -29,7 +29,7 @@ pub(super) struct Round {
     /// The header of the response, once a source has reported.
     pub barrier: Option<pb::ResponseHeader>,
     /// Responses with events after the barrier.
-    pub held: Vec<Vec<u8>>,
+    pub held: Vec<Output>,
     held_bytes: usize,
     pub retry_at: Instant,
     retry_delay: Duration,
@@ -71,14 +71,14 @@ impl Round {
         }
     }
 
-    pub fn hold(&mut self, responses: Vec<Vec<u8>>) {
+    pub fn hold(&mut self, responses: Vec<Output>) {
         self.deadline = self.deadline.min(Instant::now() + HOLD_TIMEOUT);
-        self.held_bytes += responses.iter().map(Vec::len).sum::<usize>();
+        self.held_bytes += responses.iter().map(Output::size).sum::<usize>();
         self.held.extend(responses);
     }
 
     /// Gives up the barrier and returns the held responses. The next report sets a new one.
-    pub fn release(&mut self) -> Vec<Vec<u8>> {
+    pub fn release(&mut self) -> Vec<Output> {
         (self.barrier, self.held_bytes) = (None, 0);
         std::mem::take(&mut self.held)
     }

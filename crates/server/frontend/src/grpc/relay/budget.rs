@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use in_flight::InFlight;
 use prost::Message as _;
 use service::method::Method;
 use tokio::sync::{Semaphore, watch};
@@ -16,8 +17,8 @@ use super::LARGE_MESSAGE_BYTES;
 
 /// Lists of one connection that are fetched concurrently. Their size is not known until they have arrived.
 const MAX_CONCURRENT_LISTS: usize = 8;
-/// Unsent bytes of lists at which a connection's next list waits.
-const MAX_UNSENT_BYTES: usize = 64 << 20;
+/// A connection's next list waits while its unsent ones take this fraction of the pool for responses.
+const POOL_DIVISOR: usize = 4;
 /// Maximum number of keys that a Range may return without waiting for earlier lists to be read.
 const MAX_PROBE_KEYS: i64 = 64;
 
@@ -28,6 +29,8 @@ pub struct ListBudget {
     /// Held by the first list that waits for the client to read.
     waiting: Semaphore,
     unsent_bytes: watch::Sender<usize>,
+    /// The transport charges the unsent lists of all connections to it.
+    pool: InFlight,
 }
 
 impl Default for ListBudget {
@@ -36,6 +39,7 @@ impl Default for ListBudget {
             fetching: Semaphore::new(MAX_CONCURRENT_LISTS),
             waiting: Semaphore::new(1),
             unsent_bytes: watch::Sender::new(0),
+            pool: InFlight::responses(),
         }
     }
 }
@@ -66,7 +70,9 @@ impl ListBudget {
         let _permit = loop {
             let mut unsent = self.unsent_bytes.subscribe();
             // This cannot fail, because `self` owns the sender.
-            let _ = unsent.wait_for(|bytes| *bytes < MAX_UNSENT_BYTES).await;
+            let _ = unsent
+                .wait_for(|bytes| *bytes < self.max_unsent_bytes())
+                .await;
             let permit = self.fetching.acquire().await;
             if self.has_room() {
                 break permit;
@@ -100,7 +106,15 @@ impl ListBudget {
     }
 
     fn has_room(&self) -> bool {
-        *self.unsent_bytes.borrow() < MAX_UNSENT_BYTES
+        *self.unsent_bytes.borrow() < self.max_unsent_bytes()
+    }
+
+    fn max_unsent_bytes(&self) -> usize {
+        if self.pool.is_full() {
+            LARGE_MESSAGE_BYTES
+        } else {
+            self.pool.usage().limit / POOL_DIVISOR
+        }
     }
 
     /// Counts a response until the transport drops it.
@@ -166,7 +180,7 @@ mod tests {
             ..Default::default()
         };
         let budget = Arc::new(ListBudget::default());
-        let unread = budget.charge(vec![0; MAX_UNSENT_BYTES].into());
+        let unread = budget.charge(vec![0; budget.max_unsent_bytes()].into());
         let mut fetch = pin!(budget.fetch(method, request.encode_to_vec().into(), member));
         let early = fetch.as_mut().now_or_never();
         let has_waited = early.is_none();
@@ -191,6 +205,21 @@ mod tests {
             (true, vec![64, 500])
         );
         assert_eq!(congested(Method::Txn, 0, 1, 10), (true, vec![0]));
+    }
+
+    #[test]
+    fn a_full_pool_makes_only_the_connections_with_unread_lists_wait() {
+        let pool = InFlight::new(1 << 20);
+        let budget = Arc::new(ListBudget {
+            pool: pool.clone(),
+            ..ListBudget::default()
+        });
+        let unread = budget.charge(vec![0; LARGE_MESSAGE_BYTES].into());
+        assert!(budget.has_room());
+        let _others = pool.charge(2 << 20);
+        assert!(!budget.has_room());
+        drop(unread);
+        assert!(budget.has_room());
     }
 
     #[test]

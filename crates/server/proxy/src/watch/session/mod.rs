@@ -11,11 +11,11 @@ use api::etcdserverpb as pb;
 use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
 use pb::watch_request::RequestUnion;
-use prost::Message as _;
 use service::method::Method;
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Code, Status};
 
+use super::batch::Output;
 use super::empty_response;
 use super::hub::WatchService;
 use super::inbox::Inbox;
@@ -58,7 +58,7 @@ pub(super) struct Session {
     /// The newest header from any source.
     header: pb::ResponseHeader,
     /// Encoded responses that are sent before the session takes its next input.
-    output: Vec<Vec<u8>>,
+    output: Vec<Output>,
 }
 
 impl Session {
@@ -120,7 +120,7 @@ impl Session {
                 self.execute(request)?;
             }
             for response in std::mem::take(&mut self.output) {
-                responses.send(&response).await;
+                responses.send_parts(&response.head, &response.events).await;
             }
         }
     }
@@ -174,7 +174,7 @@ impl Session {
     /// Queues a response without events. It must not overtake events that are held back.
     fn respond(&mut self, response: &pb::WatchResponse) {
         self.release_barrier();
-        self.output.push(response.encode_to_vec());
+        self.output.push(Output::new(response));
     }
 }
 

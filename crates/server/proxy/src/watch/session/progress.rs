@@ -1,10 +1,9 @@
 //! Progress request handling of a session. [`crate::watch::progress`] explains the barrier.
 
 use api::etcdserverpb as pb;
-use prost::Message as _;
 
 use super::Session;
-use crate::watch::batch::Batch;
+use crate::watch::batch::{Batch, Output};
 use crate::watch::progress::{Round, Verdict};
 use crate::watch::watcher::{Source, Watcher};
 use crate::watch::{NO_WATCHER, empty_response, progress_request};
@@ -99,7 +98,7 @@ impl Session {
         let mut watchers = self.watchers.values().rev();
         if watchers.all(|watcher| watcher.confirmed >= header.revision) {
             if !self.is_silent() {
-                let response = empty_response(header, NO_WATCHER).encode_to_vec();
+                let response = Output::new(&empty_response(header, NO_WATCHER));
                 self.output.extend(std::iter::repeat_n(response, requests));
             }
             self.end_round();
@@ -107,7 +106,7 @@ impl Session {
     }
 
     /// Queues responses with the events of `batch`, or holds them back if they are beyond the barrier.
-    pub(super) fn send_events(&mut self, batch: &Batch, responses: Vec<Vec<u8>>) {
+    pub(super) fn send_events(&mut self, batch: &Batch, responses: Vec<Output>) {
         if let Some(round) = &mut self.round {
             match round.judge(batch) {
                 Verdict::Send => {}
