@@ -95,7 +95,7 @@ impl Outcome {
         if let Some(first) = self.errors.first() {
             let count = self.errors.len();
             found.push(format!(
-                "{count} errors of the modest client, first {first}"
+                "the modest client had {count} error(s), first in {first}"
             ));
         }
         for (ending, count) in &self.endings {
@@ -111,7 +111,7 @@ impl Outcome {
 /// etcd has no such flag.
 ///
 /// # Panics
-/// If the idle member rejects the data or the user that the loads need.
+/// If the idle member rejects the data or the users that the loads need.
 pub fn measure(
     mut builder: Builder,
     budget: Option<u64>,

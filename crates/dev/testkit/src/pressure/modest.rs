@@ -93,7 +93,12 @@ impl Session {
         );
         // The loads' clients have left, so a login must not wait for their password checks.
         if self.target.token.is_some() {
-            let login = async { Ok(setup::log_in(&mut clients.clone()).await.map(drop)?) };
+            let mut clients = clients.clone();
+            let login = async {
+                Ok(setup::log_in(&mut clients, setup::NEW_USER)
+                    .await
+                    .map(drop)?)
+            };
             self.record("login", login).await;
         }
     }

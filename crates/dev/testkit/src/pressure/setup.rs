@@ -1,4 +1,4 @@
-//! The data and the user that the loads need.
+//! The data and the users that the loads need.
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
@@ -17,8 +17,10 @@ pub(super) const DELETED_KEYS: usize = 2000;
 pub(super) const VALUE_BYTES: usize = 10_000;
 /// Number of keys that one revision creates. Those under [`DATA_PREFIX`] come first.
 pub(super) const KEYS_PER_REVISION: usize = 8;
-/// The name and password of the only user.
+/// The name and password of the user that sends all requests.
 pub(super) const ROOT: &str = "root";
+/// The name and password of a user that has not logged in, so that no cache knows the password.
+pub(super) const NEW_USER: &str = "new";
 /// Number of transactions in flight while the keys are stored.
 const FILL_CONCURRENCY: usize = 16;
 
@@ -37,7 +39,7 @@ pub(super) async fn prepare(endpoint: String, loads: &[Load]) -> Result<(Target,
     }
     if loads.iter().any(|load| load.needs_auth()) {
         enable_auth(&mut clients).await?;
-        target.token = Some(log_in(&mut clients).await?);
+        target.token = Some(log_in(&mut clients, ROOT).await?);
     }
     Ok((target, keys))
 }
@@ -75,8 +77,8 @@ pub(super) fn put(key: &'static str, bytes: usize) -> pb::PutRequest {
     }
 }
 
-pub(super) async fn log_in(clients: &mut Clients) -> Result<String, Status> {
-    let (name, password) = (ROOT.into(), ROOT.into());
+pub(super) async fn log_in(clients: &mut Clients, user: &str) -> Result<String, Status> {
+    let (name, password) = (user.into(), user.into());
     let request = pb::AuthenticateRequest { name, password };
     Ok(clients.auth.authenticate(request).await?.into_inner().token)
 }
@@ -107,12 +109,14 @@ async fn fill(clients: &Clients, prefix: &str, count: usize) -> Result<(), Statu
 }
 
 async fn enable_auth(clients: &mut Clients) -> Result<(), Status> {
-    let user = pb::AuthUserAddRequest {
-        name: ROOT.into(),
-        password: ROOT.into(),
-        ..Default::default()
-    };
-    clients.auth.user_add(user).await?;
+    for name in [ROOT, NEW_USER] {
+        let user = pb::AuthUserAddRequest {
+            name: name.into(),
+            password: name.into(),
+            ..Default::default()
+        };
+        clients.auth.user_add(user).await?;
+    }
     let (user, role) = (ROOT.into(), ROOT.into());
     let grant = pb::AuthUserGrantRoleRequest { user, role };
     clients.auth.user_grant_role(grant).await?;
