@@ -78,6 +78,8 @@ pub(crate) fn environment(store: &Arc<Memory>, random: [u64; 3]) -> BackupEnviro
             piece_bytes: 200,
             hold: ms(400),
             audit_interval: ms(700),
+            grace: ms(300),
+            stall_timeout: ms(400),
             ..Settings::new(ms(150), ms(retention), ms(3000))
         },
         seed,
@@ -99,6 +101,7 @@ impl World {
     /// Executes a step that concerns backups.
     pub(crate) fn backup_step(&mut self, member: usize, step: Step) {
         let fault = match step.action {
+            Action::Outage if step.a % 2 == 1 => Fault::Silent,
             Action::Outage => Fault::Unreachable,
             Action::LateUploads => Fault::LatePuts,
             _ => return self.request_backup(member, step.b == 1),

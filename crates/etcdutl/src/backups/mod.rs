@@ -91,12 +91,20 @@ impl<'i> Backups<'i> {
         if self.histories.len() == 1 {
             return Ok(0);
         }
+        // The history that had the time may have pruned it, and the end of an older one is no
+        // substitute.
+        let may_be_pruned = |time| {
+            let mut pruned = self.histories.iter().filter(|history| history.is_pruned());
+            pruned.any(|history| time < ends(history).0.time)
+        };
         let may_have = |history: &History| {
             let (first, last) = ends(history);
             targets.iter().all(|target| match *target {
                 Target::Latest => true,
                 Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
-                Target::Time(time) => first.time <= time,
+                Target::Time(time) => {
+                    first.time <= time && (time <= last.time || !may_be_pruned(time))
+                }
             })
         };
         let mut candidates = (0..self.histories.len()).filter(|at| may_have(&self.histories[*at]));
@@ -206,6 +214,12 @@ fn parse_choice(text: &str) -> Result<(Option<Id>, Option<Id>), Error> {
     }
 }
 
+/// Formats the error of a clock, which is in microseconds.
+pub fn format_error(micros: i64) -> go_compat::GoDuration {
+    let millis = micros.unsigned_abs().saturating_add(500) / 1000;
+    go_compat::GoDuration(std::time::Duration::from_millis(millis))
+}
+
 fn warn_if_inexact(moment: &Moment) {
     if let Some(last) = moment.may_lack_until {
         tracing::warn!(
@@ -215,6 +229,14 @@ fn warn_if_inexact(moment: &Moment) {
             "undated-until-time" = format_time(moment.manifest().time),
             "the state at the requested time is unknown, so an earlier one is used: the writing member was down or behind, \
              and did not record when the following revisions were created. Select one of them by its number"
+        );
+    }
+    if moment.clock_error > 0 {
+        tracing::warn!(
+            revision = moment.revision,
+            "clock-error" = %format_error(moment.clock_error),
+            "the state at the requested time is uncertain: the clock that dated it was changed afterwards, so it may be \
+             that of an earlier or later time. Find the revision with 'backup history', and select it by its number"
         );
     }
     if moment.is_approximate {

@@ -7,8 +7,24 @@ use process::StartError;
 use prost::Message as _;
 use wal::{Recovered, Wal};
 
+use super::{DataDir, Marker};
+
 /// The peer URL that etcd assigns to a member that is missing from its own membership.
 const FALLBACK_PEER_URL: &str = "http://localhost:2380";
+
+/// Keeps the new cluster from continuing the backup history of the old one, whose lost writes its
+/// retention would delete. This start need not have a backup URL, and may be cut short.
+pub(super) fn end_backup_history(fs: &dyn disk::Fs, dirs: &DataDir) -> Result<(), StartError> {
+    let content = dirs.read_marker(fs, Marker::BackupHistory).ok().flatten();
+    let marker = content.and_then(|content| backup::write::Marker::decode(&content));
+    let detached = marker.map(|marker| marker.detached().encode());
+    if detached.is_some_and(|new| dirs.write_marker(fs, Marker::BackupHistory, &new).is_ok()) {
+        return Ok(());
+    }
+    // This also works on a full disk, and loses only the name of the parent.
+    let removed = dirs.remove_marker(fs, Marker::BackupHistory);
+    removed.map_err(|error| StartError::Failed(format!("cannot end the backup history: {error}")))
+}
 
 /// Discards the uncommitted entries and appends committed conf changes that remove all other
 /// members. `consistent` is the database's consistent index, which may exceed the WAL's commit

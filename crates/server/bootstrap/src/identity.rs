@@ -192,6 +192,7 @@ impl Files<'_> {
         let must_start = config.force_new_cluster || config.integrity_report_only;
         let membership = members::repair(backend, database, &sources, must_start)?;
         if config.force_new_cluster {
+            force_new_cluster::end_backup_history(self.bootstrap.fs.as_ref(), &self.dirs)?;
             force_new_cluster::force_new_cluster(&mut wal, &mut recovered, &membership, index)?;
         } else {
             tracing::info!(

@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use go_compat::format_nanos;
+use serde_json::{Map, Value as Json};
 
 use crate::Settings;
 
+/// The option for which an empty value differs from none: it is what a failed command substitution
+/// or template leaves, and must not turn encryption off.
+pub(crate) const RECIPIENT: &str = "backup-encryption-recipient";
 /// The shortest `--backup-interval`, in nanoseconds. Each increment costs several requests.
 const MIN_INTERVAL_NANOS: i64 = 10_000_000;
 
@@ -22,12 +26,14 @@ pub struct BackupConfig {
     pub retention: Duration,
     /// `--backup-encryption-recipient`
     pub recipients: Vec<String>,
+    /// Whether that flag is set, if only to an empty value.
+    pub is_recipient_set: bool,
 }
 
 impl BackupConfig {
     pub(crate) fn from_settings(s: &Settings) -> Self {
         let duration = |name| Duration::from_nanos(s.nanos(name).max(0) as u64);
-        let recipients = s.texts("backup-encryption-recipient");
+        let recipients = s.texts(RECIPIENT);
         let recipients = recipients.iter().map(|value| value.trim().to_owned());
         Self {
             url: s.text("backup-url"),
@@ -35,6 +41,27 @@ impl BackupConfig {
             full_interval: duration("backup-full-interval"),
             retention: duration("backup-retention"),
             recipients: recipients.filter(|value| !value.is_empty()).collect(),
+            is_recipient_set: s.is_set(RECIPIENT),
+        }
+    }
+}
+
+/// Lets a configuration file give the backup options as the flags take them. A duration can
+/// otherwise only be a number of nanoseconds, and a null counts as absent.
+pub(crate) fn normalize_file(root: &mut Map<String, Json>) {
+    for (key, value) in root {
+        match (key.to_ascii_lowercase().as_str(), &*value) {
+            (RECIPIENT, Json::Null) => *value = Json::Array(Vec::new()),
+            (RECIPIENT, Json::String(text)) => *value = text.split(',').collect(),
+            (
+                "backup-interval" | "backup-full-interval" | "backup-retention",
+                Json::String(text),
+            ) => {
+                if let Ok(nanos) = go_compat::parse_duration(text) {
+                    *value = nanos.into();
+                }
+            }
+            _ => {}
         }
     }
 }
@@ -54,4 +81,21 @@ pub(crate) fn validate(s: &Settings) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_file_takes_units_and_a_blank_recipient_counts_as_set() {
+        for (recipient, list) in [(json!(null), json!([])), (json!("a,b"), json!(["a", "b"]))] {
+            let mut file = json!({ "backup-retention": "2s", RECIPIENT: recipient });
+            normalize_file(file.as_object_mut().unwrap());
+            let expected = json!({ "backup-retention": 2_000_000_000, RECIPIENT: list });
+            assert_eq!(file, expected);
+        }
+    }
 }

@@ -84,6 +84,7 @@ pub(crate) fn apply(
         }
     }
     quote_integer_retention(&mut root);
+    crate::backup::normalize_file(&mut root);
     let removed = find_removed(&root);
     let mut found = find_values(&root);
     found.retain(|(flag, ..)| removed.iter().all(|one| one.option.name != flag.name));

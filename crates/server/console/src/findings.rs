@@ -26,7 +26,7 @@ pub(crate) struct Facts {
     pub members: Vec<MemberStatus>,
     pub alarms: Vec<AlarmMember>,
     pub growth: Option<GrowthWarning>,
-    /// Why the last backup failed; empty if it did not.
+    /// What is wrong with the backups; empty if nothing is.
     pub backup_error: String,
 }
 
@@ -225,9 +225,9 @@ impl Facts {
         }
         if !self.backup_error.is_empty() {
             all.push(Severity::Warning.finding(
-                "Backups are failing",
+                "Backups need attention",
                 format!(
-                    "The last attempt ended with: {}. Remove the cause, then back up again.",
+                    "The backup status reports: {}. Remove the cause, then back up again.",
                     self.backup_error
                 ),
                 etcdctl("backup now"),

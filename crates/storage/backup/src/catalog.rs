@@ -14,7 +14,8 @@ const MAX_UNKNOWN_CHECKED: usize = 4;
 pub struct Entry {
     /// Its name.
     pub name: Name,
-    /// Whether all its pieces are listed with their full size, and none is known to be corrupt.
+    /// Whether all its pieces are listed with their full size, and neither it nor one of them is
+    /// known to be corrupt.
     pub is_complete: bool,
 }
 
@@ -27,7 +28,7 @@ pub struct History {
     pub entries: Vec<Entry>,
     /// The other files among the manifests.
     pub(crate) strays: Vec<String>,
-    /// All files among the pieces, including those of unfinished uploads.
+    /// Its pieces, including those of unfinished uploads and temporary files.
     pub(crate) pieces: Vec<Object>,
 }
 
@@ -60,10 +61,11 @@ impl History {
     pub fn list(store: &dyn Store, id: Id) -> Result<Self, Error> {
         // Manifests first: they are written last, so all their pieces are in the second listing.
         let manifests = list_groups(store, &format::manifest_dir(id))?;
-        let pieces = list_groups(store, &format::data_dir(id))?;
+        let mut pieces = list_groups(store, &format::data_dir(id))?;
+        pieces.retain(|piece| format::own_sequence(id, &piece.name).is_some());
         let mut uploaded: HashMap<Id, u64> = HashMap::new();
         for piece in &pieces {
-            if let Some(upload) = format::parse_piece(&piece.name) {
+            if let Some(upload) = format::parse_piece(id, &piece.name) {
                 let sum = uploaded.entry(upload).or_default();
                 *sum = sum.saturating_add(piece.bytes);
             }
@@ -73,7 +75,8 @@ impl History {
             match Name::parse(id, &object.name) {
                 Some(name) => entries.push(Entry {
                     name,
-                    is_complete: uploaded.get(&name.upload).copied().unwrap_or(0) == name.bytes,
+                    is_complete: object.bytes > 0
+                        && uploaded.get(&name.upload).copied().unwrap_or(0) == name.bytes,
                 }),
                 None => strays.push(object.name),
             }
@@ -128,13 +131,40 @@ impl History {
     /// which an earlier one can stand in.
     pub fn exclude_full_copy(&mut self, object: &str) -> bool {
         let upload = Name::parse(self.id, object).map(|name| name.upload);
-        let upload = upload.or_else(|| format::parse_piece(object));
+        let upload = upload.or_else(|| format::parse_piece(self.id, object));
         let mut copies = self
             .entries
             .iter_mut()
             .filter(|entry| entry.name.kind == Kind::Full);
         let copy = copies.find(|entry| Some(entry.name.upload) == upload);
         copy.is_some_and(|copy| std::mem::replace(&mut copy.is_complete, false))
+    }
+
+    /// Records that the manifests with these IDs, or pieces of them, are missing or corrupt.
+    pub fn exclude(&mut self, is_damaged: impl Fn(Digest) -> bool) {
+        for entry in &mut self.entries {
+            entry.is_complete &= !is_damaged(entry.name.id);
+        }
+    }
+
+    /// Returns whether retention has deleted the beginning.
+    pub fn is_pruned(&self) -> bool {
+        (self.entries.first()).is_some_and(|entry| entry.name.sequence > 1)
+    }
+
+    /// Returns whether the end is encrypted, or `None` if the history is empty. If the last
+    /// manifest is unreadable, any encrypted piece counts.
+    pub(crate) fn is_encrypted(&self, store: &dyn Store) -> Result<Option<bool>, Error> {
+        let Some(tip) = self.tips().first().copied() else {
+            return Ok(None);
+        };
+        match Manifest::read(store, &tip) {
+            Err(error) if error.damaged_object().is_some() => {
+                let is_encrypted = |piece: &Object| piece.name.strip_suffix(".age").is_some();
+                Ok(Some(self.pieces.iter().any(is_encrypted)))
+            }
+            manifest => Ok(Some(manifest?.encrypted)),
+        }
     }
 }
 
@@ -148,10 +178,10 @@ fn history_ids(store: &dyn Store) -> Result<Vec<Id>, Error> {
 fn list_groups(store: &dyn Store, dir: &str) -> Result<Vec<Object>, Error> {
     let mut objects = Vec::new();
     for Child { name, is_dir } in store.children(dir)? {
-        if is_dir {
-            objects.extend(store.list(&name, "")?);
-        } else {
+        if !is_dir {
             objects.push(Object { name, bytes: 0 });
+        } else if format::is_group(&name) {
+            objects.extend(store.list(&name, "")?);
         }
     }
     Ok(objects)
@@ -160,13 +190,8 @@ fn list_groups(store: &dyn Store, dir: &str) -> Result<Vec<Object>, Error> {
 /// A later format may name its manifests differently. Ignoring them would restore an old state as
 /// the latest.
 fn reject_newer_format(store: &dyn Store, strays: &[String]) -> Result<(), Error> {
-    let is_json = |name: &&String| name.strip_suffix(".json").is_some();
-    for name in strays
-        .iter()
-        .rev()
-        .filter(is_json)
-        .take(MAX_UNKNOWN_CHECKED)
-    {
+    let unknown = strays.iter().filter(|name| format::may_be_manifest(name));
+    for name in unknown.rev().take(MAX_UNKNOWN_CHECKED) {
         match store.get(name, MAX_MANIFEST_BYTES) {
             Ok(json) => Manifest::check_format(name, &json)?,
             Err(error) if error.damaged_object().is_some() => {}

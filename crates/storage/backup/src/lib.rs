@@ -28,5 +28,7 @@ pub mod write;
 pub use catalog::{Entry, History};
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
-pub use format::{Digest, FORMAT, Id, Kind, Manifest, Name, Point, format_time};
+pub use format::{
+    ClockReading, Dating, Digest, FORMAT, Id, Kind, Manifest, Name, Point, format_time,
+};
 pub use line::{Gap, Line, Plan, Span, Target};

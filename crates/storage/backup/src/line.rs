@@ -4,6 +4,9 @@ use std::collections::HashMap;
 
 use crate::{Digest, Entry, Error, History, Kind, Name, format_time};
 
+/// Number of manifests at the end of a line among which a readable one is searched.
+const MAX_ENDS: usize = 8;
+
 /// The moment to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
@@ -43,6 +46,11 @@ pub struct Plan {
     pub steps: Vec<Name>,
     /// Where to stop inside the last increment.
     pub(crate) until: Target,
+    /// For a time inside an increment, the last manifests of the line, newest first. The first
+    /// readable one has the clock setting that is taken to be right.
+    pub(crate) ends: Vec<Name>,
+    /// Whether the requested time is after the last manifest.
+    pub(crate) is_after_end: bool,
 }
 
 /// A start or an increment on a line.
@@ -147,7 +155,9 @@ impl Line {
         let node = &self.0[after.map_or(0, |at| at + 1)];
         let object = node.entry.name.object();
         let damage = if !node.entry.is_complete {
-            Some(format!("a piece of {object} is missing or truncated"))
+            Some(format!(
+                "{object} is corrupt, or has a missing or truncated piece"
+            ))
         } else if !node.is_linked {
             Some(format!("the manifest before {object} is missing"))
         } else {
@@ -164,6 +174,15 @@ impl Line {
     fn steps(&self, base: usize, last: usize) -> Vec<Name> {
         let increments = (base + 1..=last).map(|at| self.name(at));
         self.0[base].copy.into_iter().chain(increments).collect()
+    }
+
+    /// Returns a full copy and the increments that are restored from it.
+    pub(crate) fn chain_of(&self, copy: &Name) -> Vec<Name> {
+        let Some(base) = self.0.iter().position(|node| node.copy == Some(*copy)) else {
+            return Vec::new();
+        };
+        let last = self.0.iter().rposition(|node| node.inside == Some(base));
+        self.steps(base, last.unwrap_or(base))
     }
 
     /// Returns, for each span, the manifests that contain all its changes.
@@ -186,10 +205,16 @@ impl Line {
             Target::Time(time) => {
                 let before = self.0.iter().rposition(|node| node.entry.name.time <= time);
                 before.and_then(|at| {
-                    if Some(at) == last || self.name(at).time == time {
-                        self.plan_end(at)
+                    let is_after_end = Some(at) == last && self.name(at).time < time;
+                    if is_after_end || self.name(at).time == time {
+                        let plan = self.plan_end(at)?;
+                        Some(Plan {
+                            is_after_end,
+                            ..plan
+                        })
                     } else {
-                        self.plan_inside(at + 1, target)
+                        let (plan, ends) = (self.plan_inside(at + 1, target)?, self.ends());
+                        Some(Plan { ends, ..plan })
                     }
                 })
             }
@@ -201,12 +226,24 @@ impl Line {
         Some(Plan {
             steps: self.steps(self.0[at].at_end?, at),
             until: Target::Latest,
+            ends: Vec::new(),
+            is_after_end: false,
         })
     }
 
     fn plan_inside(&self, at: usize, until: Target) -> Option<Plan> {
         let steps = self.steps(self.0[at].inside?, at);
-        Some(Plan { steps, until })
+        Some(Plan {
+            steps,
+            until,
+            ends: Vec::new(),
+            is_after_end: false,
+        })
+    }
+
+    /// Returns the last few manifests, newest first.
+    pub(crate) fn ends(&self) -> Vec<Name> {
+        self.names().rev().take(MAX_ENDS).copied().collect()
     }
 
     fn not_restorable(&self, target: Target) -> Error {

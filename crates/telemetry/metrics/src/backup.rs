@@ -23,13 +23,31 @@ pub struct BackupMetrics {
     pub fulls: IntCounter,
     /// Bytes written to the store.
     pub uploaded_bytes: IntCounter,
+    /// 1 while the backup is older than it may be.
+    pub overdue: IntGauge,
+    /// 1 while the member writes, and its last attempt has failed.
+    pub failing: IntGauge,
+    /// 1 while the member does not write, because that would drop encryption.
+    pub unencrypted: IntGauge,
+    /// 1 if the retention is ignored, because it is shorter than the interval.
+    pub short_retention: IntGauge,
 }
 
 impl BackupMetrics {
     pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let gauge = |name: &str, help| factory.gauge(&format!("stele_backup_{name}"), help);
         let counter = |name: &str, help| factory.counter(&format!("stele_backup_{name}"), help);
+        let problems = factory.gauge_vec(
+            "stele_backup_problem",
+            "Whether this member sees this problem with the backups. 1 if it does, 0 otherwise.",
+            &["reason"],
+        );
+        let problem = |reason| problems.with_label_values(&[reason]);
         Self {
+            overdue: problem("overdue"),
+            failing: problem("failing"),
+            unencrypted: problem("encryption"),
+            short_retention: problem("retention"),
             enabled: gauge("enabled", "Whether this member has a backup URL. 1 if it has, 0 otherwise."),
             writer: gauge("writer", "Whether this member writes the backups. 1 if it does, 0 otherwise."),
             age: factory.float_gauge(

@@ -15,13 +15,13 @@ use crate::backups::Backups;
 const FROM: Flag<String> = Flag::text(
     "from",
     "",
-    "The first moment: a revision, or a time in RFC 3339",
+    "The first moment: a revision, a time in RFC 3339, or a relative time such as -15m",
 )
 .required();
 const TO: Flag<String> = Flag::text(
     "to",
     "latest",
-    "The second moment: a revision, a time in RFC 3339, or 'latest'",
+    "The second moment: a revision, a time in RFC 3339, a relative time such as -15m, or 'latest'",
 );
 const PREFIX: Flag<Vec<u8>> = Flag::bytes("prefix", "", "Compare only the keys with this prefix");
 const EMIT_PUTS: Flag<bool> = Flag::switch(

@@ -86,18 +86,31 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
 
 impl Summary {
     fn new(backups: &Backups<'_>, history: &History) -> Result<Self, Error> {
-        let line = backups.line(history)?;
-        let last = match Manifest::read(backups.reader.store.as_ref(), &ends(history).1) {
-            Err(error) if error.damaged_object().is_some() => {
-                tracing::warn!(%error, "the last manifest cannot be read");
-                None
-            }
-            manifest => Some(manifest?),
-        };
+        let (mut history, end) = (history.clone(), ends(history).1);
+        // Names do not show a corrupt manifest, so read the few on which the most depends.
+        let copies = history.entries.iter().map(|entry| entry.name);
+        let copies = copies.filter(|name| name.kind != Kind::Increment && *name != end);
+        let (mut last, mut damaged) = (None, Vec::new());
+        for name in copies.chain([end]) {
+            last = match Manifest::read(backups.reader.store.as_ref(), &name) {
+                Err(error) if error.damaged_object().is_some() => {
+                    if name == end {
+                        tracing::warn!(%error, "the last manifest cannot be read");
+                    } else {
+                        tracing::warn!(%error, "the manifest of a full copy cannot be read");
+                    }
+                    damaged.push(name.id);
+                    None
+                }
+                manifest => Some(manifest?),
+            };
+        }
+        history.exclude(|id| damaged.contains(&id));
+        let line = backups.line(&history)?;
         let mut branches = history.tips();
         branches.retain(|tip| !line.names().any(|name| name == tip));
         Ok(Self {
-            history: history.clone(),
+            history,
             last,
             spans: line.spans(),
             gaps: line.gaps(),

@@ -73,15 +73,21 @@ pub(super) fn print_json(call: &mut Invocation, value: &serde_json::Value) -> Re
     Ok(writeln!(call.out, "{value}")?)
 }
 
-/// Parses the RFC 3339 time of a flag.
+/// Parses the time of a flag: in RFC 3339, or a negative duration that counts from now.
 fn parse_time(flag: &str, text: &str) -> Result<Target, Failure> {
     let invalid = || {
         let text = go_compat::quote(text);
         Failure::arguments(format!(
-            "--{flag}: {text} is not a time such as 2026-01-31T12:00:00Z"
+            "--{flag}: {text} is not a time such as 2026-01-31T12:00:00Z or -15m"
         ))
     };
-    let nanos = go_compat::parse_rfc3339(text).ok_or_else(invalid)?;
+    let nanos = if text.starts_with('-') {
+        let offset = go_compat::parse_duration(text).ok();
+        offset.map(|offset| crate::clock::now().saturating_add(offset))
+    } else {
+        go_compat::parse_rfc3339(text)
+    };
+    let nanos = nanos.ok_or_else(invalid)?;
     Ok(Target::Time(nanos.div_euclid(1000)))
 }
 

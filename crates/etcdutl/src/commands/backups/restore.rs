@@ -12,15 +12,18 @@ use serde_json::json;
 use super::super::interruptible;
 use super::super::restore::{self as snapshot, BUMP, DATA_DIR, MARK_COMPACTED};
 use super::{HISTORY, first_source, is_json, parse_time, print_json};
-use crate::backups::{Backups, Bump, Outcome};
+use crate::backups::{Backups, Bump, Outcome, format_error};
 
 const TO_REVISION: Flag<i64> = Flag::int(
     "to-revision",
     0,
     "Restore the moment at which this revision was created",
 );
-const TO_TIME: Flag<String> =
-    Flag::text("to-time", "", "Restore the state at this time, in RFC 3339");
+const TO_TIME: Flag<String> = Flag::text(
+    "to-time",
+    "",
+    "Restore the state at this time, in RFC 3339 or relative to now, such as -15m",
+);
 const OUTPUT: Flag<String> =
     Flag::text("output", "", "Path of the snapshot file to write").short('o');
 const DROP_LEASES: Flag<bool> = Flag::switch(
@@ -207,6 +210,11 @@ impl Report {
             );
             lines.push(("Left out", text));
         }
+        if moment.clock_error > 0 {
+            let error = format_error(moment.clock_error);
+            let text = format!("that time may be wrong by {error}, because a clock was changed");
+            lines.push(("Uncertain", text));
+        }
         if restored.dropped_keys > 0 {
             let (keys, revision) = (restored.dropped_keys, restored.revision);
             lines.push((
@@ -251,7 +259,8 @@ impl Report {
             "time": format_time(moment.time),
             "time_is_upper_bound": moment.is_time_upper_bound,
             "may_lack_until_revision": moment.may_lack_until,
-            "approximate": moment.is_approximate || moment.may_lack_until.is_some(),
+            "clock_error_seconds": moment.clock_error as f64 / 1e6,
+            "approximate": !moment.is_exact(),
             "path": self.path,
             "bytes": restored.bytes,
             "leases": restored.leases,

@@ -33,7 +33,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "backup-encryption-recipient",
         Kind::TextList,
         "",
-        "Comma-separated age public keys, or files that list them, to which backups are encrypted.",
+        "Comma-separated age public keys, or files that list them, to which backups are encrypted. 'none' turns encryption off.",
     ),
     extension(
         "backup-full-interval",
@@ -51,7 +51,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "backup-retention",
         Kind::Duration,
         "168h",
-        "How far back every moment stays restorable. 0 keeps all backups.",
+        "How far back every moment stays restorable. 0, or less than the interval, keeps all backups.",
     ),
     extension(
         "backup-url",

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::write::{Lineage, Marker, Report, elect};
+use backup::Id;
+use backup::write::{Lineage, Report, elect};
 
-use super::Backups;
+use super::marker::{self, url_id};
 use super::requests::{REPORT, ask};
+use super::{Backups, Shared};
 use crate::Member;
 
 /// Until there is a history and a writer, reports are exchanged this many times per election
@@ -37,31 +39,6 @@ impl Poll {
     }
 }
 
-/// Reads the marker file. A copied directory, or one that `--force-new-cluster` has split off, may
-/// run next to the original, so it does not continue the history.
-pub(super) fn load_lineage(member: &Member, backups: &Backups, is_forced: bool) {
-    let content = member
-        .dirs
-        .read_marker(member.fs.as_ref(), bootstrap::Marker::BackupHistory);
-    let Some(marker) = content
-        .ok()
-        .flatten()
-        .and_then(|content| Marker::decode(&content))
-    else {
-        return;
-    };
-    let mut shared = backups.shared();
-    if !is_forced && directory(member) == Some(marker.directory) {
-        (shared.lineage, shared.stored) = (Some(marker.lineage), Some(marker.lineage));
-    } else {
-        shared.ancestor = Some(marker.lineage);
-    }
-}
-
-fn directory(member: &Member) -> Option<u64> {
-    member.fs.id(&member.dirs.member).ok().map(|id| id.inode)
-}
-
 /// Exchanges reports until the member stops.
 pub(super) async fn run(member: Arc<Member>, backups: Arc<Backups>) {
     let (usual, mut pause) = (backups.settings.poll_interval, Duration::ZERO);
@@ -70,10 +47,15 @@ pub(super) async fn run(member: Arc<Member>, backups: Arc<Backups>) {
         let is_current = backups.confirm_current(&member).await;
         let started = member.now();
         let poll = Poll::take(&member).await;
+        let known = backups.shared().lineage;
+        learn(&backups, &poll, member.now().saturating_sub(started));
         let is_settled = decide(&member, &backups, &poll, is_current, started);
-        store_lineage(&member, &backups).await;
+        marker::store(&member, &backups).await;
         backups.wake.notify_one();
         // Poll quickly after a change, and more slowly the longer it stays unresolved.
+        if known != backups.shared().lineage {
+            pause = Duration::ZERO;
+        }
         pause = if is_settled {
             Duration::ZERO
         } else {
@@ -86,8 +68,61 @@ pub(super) async fn run(member: Arc<Member>, backups: Arc<Backups>) {
     }
 }
 
+/// Waits until the peers with this member's URL know which history it has stored there, or should
+/// have polled for it.
+pub(super) async fn wait_for_peers(member: &Member, backups: &Backups) {
+    let own = backups.report(member);
+    let knows = |peer: &Report| {
+        peer.stored == own.stored || url_id(&peer.status.url) != url_id(&own.status.url)
+    };
+    let pause = member.limits.election_timeout / EAGER_POLLS_PER_ELECTION;
+    let wait = async {
+        while !Poll::take(member).await.reports.iter().all(knows) {
+            member.runtime.sleep(pause).await;
+        }
+    };
+    let limit = 2 * backups.settings.poll_interval;
+    member.runtime.timeout(limit, wait).await;
+}
+
+/// Adopts what the peers know about the history, from a poll that has taken `took`.
+fn learn(backups: &Backups, poll: &Poll, took: Duration) {
+    let mut shared = backups.shared();
+    let reports = || poll.reports.iter();
+    shared.does_peer_encrypt = reports().any(|r| r.is_eligible && r.status.is_encrypted);
+    // Until then, the peers may be those that `--force-new-cluster` has removed.
+    if shared.current_at.is_none() {
+        return;
+    }
+    let newest = reports().filter_map(|report| report.lineage).max();
+    if newest > shared.lineage {
+        (shared.lineage, shared.unannounced_since) = (newest, None);
+    }
+    let (Some(lineage), url) = (shared.lineage, url_id(&shared.status.url)) else {
+        return;
+    };
+    for report in reports().filter(|report| report.lineage == Some(lineage)) {
+        // Earlier releases report only the head.
+        let has_head = report.status.progress.head.is_some();
+        let stored = report.stored.or(has_head.then_some(lineage.history));
+        let is_news = |history: &Id| *history == lineage.history || shared.stored.is_none();
+        if let Some(history) = stored.filter(is_news)
+            && url_id(&report.status.url) == url
+        {
+            backups.note_stored(&mut shared, history);
+        }
+        if report.is_writer && !report.has_yielded && has_head && !shared.is_writer {
+            shared.was_encrypted = report.status.is_encrypted;
+            shared.yielded.take_if(|_| !report.status.is_encrypted);
+            if let Some(clock) = report.clock {
+                backups.journal.clocks().align_with_peer(clock, took);
+            }
+        }
+    }
+}
+
 /// Updates the member's history and role from a poll that began at `started`. Returns whether there
-/// is a writer with a history.
+/// is a writer that has stored a history.
 fn decide(
     member: &Member,
     backups: &Backups,
@@ -100,15 +135,6 @@ fn decide(
     let suspects = suspects(member, poll);
     let mut shared = backups.shared();
     shared.suspects.extend(suspects);
-    let newest = poll
-        .reports
-        .iter()
-        .filter_map(|report| report.lineage)
-        .max();
-    if newest > shared.lineage {
-        shared.lineage = newest;
-        shared.unannounced_since = None;
-    }
     // A member that has not responded may know the history.
     if shared.lineage.is_none() && is_writer && is_current && poll.is_complete {
         let ancestor = shared.ancestor;
@@ -140,8 +166,9 @@ fn decide(
             .max(age.and_then(|age| started.checked_sub(age)));
         saved = writer.status.progress.head;
     }
+    let has_stored = writer.is_some_and(|writer| writer.status.progress.head.is_some());
     let is_settled =
-        lineage.is_some() && shared.unannounced_since.is_none() && (is_writer || writer.is_some());
+        lineage.is_some() && shared.unannounced_since.is_none() && (is_writer || has_stored);
     drop(shared);
     if let Some((point, _)) = saved {
         member.metrics.backup.revision.set(point.revision);
@@ -166,7 +193,7 @@ fn suspects(member: &Member, poll: &Poll) -> Vec<u64> {
         .collect()
 }
 
-impl super::Shared {
+impl Shared {
     /// Starts a new history for data that belonged to `parent`.
     pub(super) fn start_history(
         &mut self,
@@ -183,31 +210,5 @@ impl super::Shared {
         );
         self.lineage = Some(lineage);
         self.unannounced_since = Some(member.now());
-    }
-}
-
-/// Writes the marker file if it is outdated. Without it, a restart costs only a new history.
-async fn store_lineage(member: &Arc<Member>, backups: &Backups) {
-    let unstored = {
-        let shared = backups.shared();
-        shared.lineage.filter(|_| shared.lineage != shared.stored)
-    };
-    let Some(lineage) = unstored else { return };
-    let this = Arc::clone(member);
-    let write = move || {
-        let directory = directory(&this).unwrap_or_default();
-        let content = Marker { directory, lineage }.encode();
-        this.dirs
-            .write_marker(this.fs.as_ref(), bootstrap::Marker::BackupHistory, &content)
-    };
-    match member.runtime.blocking("marker", write).await {
-        Ok(Ok(())) => backups.shared().stored = Some(lineage),
-        Ok(Err(error)) => {
-            if backups.shared().unstorable.replace(lineage) != Some(lineage) {
-                tracing::warn!(%error, "failed to record the backup history");
-            }
-        }
-        // No thread could be started, and the next poll tries again.
-        Err(_) => {}
     }
 }

@@ -5,11 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup::Recipients;
 use backup::store::{Cancel, Detached, Location, OpenOptions, Store};
-use backup::write::Settings;
+use backup::write::{Plaintext, Settings};
 use config::Config;
 use process::StartError;
 
 use crate::assembly::failed;
+
+/// The value of `--backup-encryption-recipient` that turns encryption off.
+const NO_RECIPIENT: &str = "none";
 
 /// What a member needs to write backups. The simulator supplies its own.
 pub struct BackupEnvironment {
@@ -34,7 +37,12 @@ impl BackupEnvironment {
             return Ok(None);
         }
         let location = Location::parse(&flags.url).map_err(failed)?;
-        Recipients::validate(&flags.recipients).map_err(failed)?;
+        let (recipients, plaintext) = match &flags.recipients[..] {
+            [only] if only == NO_RECIPIENT => (Vec::new(), Plaintext::Always),
+            [] if flags.is_recipient_set => (Vec::new(), Plaintext::ContinueOnly),
+            all => (all.to_vec(), Plaintext::UnlessEncrypted),
+        };
+        Recipients::validate(&recipients).map_err(failed)?;
         let cancelled = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&cancelled);
         let cancel: Cancel = Arc::new(move || flag.load(Ordering::Acquire));
@@ -49,7 +57,8 @@ impl BackupEnvironment {
             url: flags.url.clone(),
             store: Arc::new(Detached::new(store, cancel)),
             settings: Settings {
-                recipients: flags.recipients.clone(),
+                recipients,
+                plaintext,
                 ..Settings::new(flags.interval, flags.retention, flags.full_interval)
             },
             seed,

@@ -3,6 +3,8 @@
 //!
 //! * [`coordinate`] chooses the writer and the history together with the peers.
 //! * [`write`](mod@write) drives the writer, and limits the space that its views pin.
+//! * [`health`] reports problems, and detects a store that hangs.
+//! * [`marker`] keeps the history across restarts.
 //! * [`requests`] serves `etcdctl backup`.
 //!
 //! Architecture invariant: nothing here proposes an entry, stops the member or makes another thread
@@ -10,6 +12,8 @@
 
 mod coordinate;
 mod environment;
+mod health;
+mod marker;
 mod requests;
 mod write;
 
@@ -19,8 +23,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use apply::StateMachine;
+use backup::Id;
 use backup::store::Store;
-use backup::write::{Ids, Journal, Lineage, Report, Settings, Status};
+use backup::write::{Clocks, Ids, Journal, Lineage, Marker, Report, Settings, Status, Watchdog};
 use membership::Version;
 use tokio::sync::Notify;
 use transport::Condition;
@@ -31,6 +36,8 @@ use crate::{Member, Runtime};
 /// A member counts as up to date for this many exchanges of reports after a linearizable read, plus
 /// their timeouts. One election then does not change the writer.
 const CURRENT_FOR_POLLS: u32 = 3;
+/// The times that a member notes count as exact until its next linearizable read is this late.
+const READ_SLACK: Duration = Duration::from_millis(500);
 
 /// The backup state of a member with a backup URL.
 pub(crate) struct Backups {
@@ -43,10 +50,13 @@ pub(crate) struct Backups {
     wake: Arc<Notify>,
     /// A compaction has pinned records that are not uploaded.
     is_urgent: Arc<AtomicBool>,
+    /// What this process has last written to the marker file, without the directory.
+    marker: tokio::sync::Mutex<Option<Marker>>,
     shared: Mutex<Shared>,
 }
 
 /// State that the tasks share. Times are on the clock of [`Member::now`].
+#[allow(clippy::struct_excessive_bools)] // They are independent facts.
 struct Shared {
     ids: Ids,
     lineage: Option<Lineage>,
@@ -55,10 +65,21 @@ struct Shared {
     /// When this member created `lineage`, until its peers know it.
     unannounced_since: Option<Duration>,
     /// The history in the marker file.
-    stored: Option<Lineage>,
+    recorded: Option<Lineage>,
     /// The history that the marker file failed to take. It is written to all the same.
-    unstorable: Option<Lineage>,
+    unrecordable: Option<Lineage>,
+    /// The last history that is known to have been written to this member's URL.
+    stored: Option<Id>,
+    /// Whether the cluster's last known backup is encrypted.
+    was_encrypted: bool,
+    /// Whether a peer that can write has recipients.
+    does_peer_encrypt: bool,
+    /// Why the writer has refused to write, until a peer has written without encryption.
+    yielded: Option<&'static str>,
     is_writer: bool,
+    /// Whether the writing task is doing anything but waiting for its next round or its turn.
+    is_working: bool,
+    watchdog: Watchdog,
     /// The start of the last successful linearizable read.
     current_at: Option<Duration>,
     /// Until when other members are preferred as the writer.
@@ -82,18 +103,16 @@ impl Backups {
         store: &mvcc::Store,
     ) -> Self {
         let (wake, is_urgent) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
-        let (runtime, waker, flag) = (
-            Arc::clone(runtime),
-            Arc::clone(&wake),
-            Arc::clone(&is_urgent),
+        let (wall, monotonic, epoch) = (Arc::clone(runtime), Arc::clone(runtime), runtime.now());
+        let clocks = Clocks::new(
+            Box::new(move || wall.unix_time()),
+            Box::new(move || monotonic.since(epoch)),
         );
-        let journal = Arc::new(Journal::new(
-            Box::new(move || runtime.unix_time()),
-            move || {
-                flag.store(true, Ordering::Release);
-                waker.notify_one();
-            },
-        ));
+        let (waker, flag) = (Arc::clone(&wake), Arc::clone(&is_urgent));
+        let journal = Arc::new(Journal::new(clocks, move || {
+            flag.store(true, Ordering::Release);
+            waker.notify_one();
+        }));
         journal.restart(store);
         machine.db().set_tap(Arc::clone(&journal) as _);
         let shared = Shared {
@@ -101,9 +120,15 @@ impl Backups {
             lineage: None,
             ancestor: None,
             unannounced_since: None,
+            recorded: None,
+            unrecordable: None,
             stored: None,
-            unstorable: None,
+            was_encrypted: false,
+            does_peer_encrypt: false,
+            yielded: None,
             is_writer: false,
+            is_working: false,
+            watchdog: Watchdog::new(env.settings.stall_timeout),
             current_at: None,
             failing_until: Duration::ZERO,
             saved_at: None,
@@ -112,7 +137,7 @@ impl Backups {
             is_closing: false,
             status: Status {
                 url: env.url,
-                is_encrypted: !env.settings.recipients.is_empty(),
+                is_encrypted: env.settings.encrypts(),
                 ..Status::default()
             },
         };
@@ -123,6 +148,7 @@ impl Backups {
             cancelled: env.cancelled,
             wake,
             is_urgent,
+            marker: tokio::sync::Mutex::default(),
             shared: Mutex::new(shared),
         }
     }
@@ -145,10 +171,12 @@ impl Backups {
         let (now, condition) = (member.now(), member.condition());
         let poll = self.settings.poll_interval + 2 * member.intervals.peer_request;
         let shared = self.shared();
+        let has_yielded = shared.objection(&self.settings).is_some();
         Report {
             member: member.id,
             // A member with corrupt records can still save the others, and never uploads those.
-            is_eligible: !condition.is_quarantined() && !member.is_stopping(),
+            is_eligible: !condition.is_quarantined() && !member.is_stopping() && !has_yielded,
+            has_yielded,
             is_suspect: condition.is_quarantined() || condition == Condition::Degraded,
             is_current: shared
                 .current_at
@@ -157,10 +185,13 @@ impl Backups {
             is_writer: shared.is_writer,
             is_leader: member.node.leader() == member.id,
             lineage: shared.lineage,
+            stored: shared.stored,
+            clock: self.journal.clocks().aligned_reading(),
             status: Status {
                 age_micros: shared
                     .saved_at
                     .map(|at| now.saturating_sub(at).as_micros() as u64),
+                error: shared.problem(&self.settings, member),
                 ..shared.status.clone()
             },
         }
@@ -178,8 +209,10 @@ impl Backups {
         let is_current = matches!(read.await, Some(Ok(())));
         if is_current {
             self.shared().current_at = Some(started);
-            self.journal
-                .confirm_current(member.now().saturating_sub(started));
+            // The next read follows an exchange of reports, which can wait for a peer.
+            let next = started + self.settings.poll_interval + member.intervals.peer_request;
+            let validity = (next + READ_SLACK).saturating_sub(member.now());
+            self.journal.confirm_current(validity);
         }
         is_current
     }
@@ -200,7 +233,7 @@ async fn catch_up(member: &Member) -> Result<(), api::Error> {
 }
 
 /// Spawns the backup tasks, if the member has a backup URL.
-pub(crate) fn start(member: &Arc<Member>, config: &config::Config) {
+pub(crate) fn start(member: &Arc<Member>) {
     let Some(backups) = &member.backups else {
         return;
     };
@@ -209,13 +242,14 @@ pub(crate) fn start(member: &Arc<Member>, config: &config::Config) {
         url = backups.shared().status.url,
         interval = %go_compat::GoDuration(backups.settings.interval),
         retention = %go_compat::GoDuration(backups.settings.retention),
-        encrypted = !backups.settings.recipients.is_empty(),
+        encrypted = backups.settings.encrypts(),
         "enabled continuous backups"
     );
-    coordinate::load_lineage(member, backups, config.force_new_cluster);
+    health::warn_of_settings(&backups.settings);
+    marker::load(member, backups);
     // Replaying the log can already pin a view, which needs a first reading of the free space.
     write::limit_pins(member, backups);
     member.spawn(|member| coordinate::run(member, Arc::clone(backups)));
     member.spawn(|member| write::run(member, Arc::clone(backups)));
-    member.spawn(|member| write::watch_over(member, Arc::clone(backups)));
+    member.spawn(|member| health::watch_over(member, Arc::clone(backups)));
 }

@@ -61,19 +61,21 @@ impl Member {
             Some(peer) => ask(self, peer, body).await.ok()?,
             None => self.backup_request(body.as_bytes()),
         };
-        report.filter(|report| report.is_writer)
+        report.filter(|report| report.is_writer && !report.has_yielded)
     }
 
-    /// Returns the report of the member that writes, or is about to.
+    /// Returns the report of the member that writes, or is about to. If all have yielded, it is
+    /// the report of one of those.
     async fn find_writer(&self) -> Result<Report, Error> {
         let own = self.backup_request(REPORT.as_bytes());
         let mut reports = match &own {
-            Some(own) if own.is_writer => Vec::new(),
+            Some(own) if own.is_writer && !own.has_yielded => Vec::new(),
             _ => Poll::take(self).await.reports,
         };
         reports.extend(own);
         let id =
             elect(reports.iter().filter(|report| report.is_writer)).or_else(|| elect(&reports));
+        let id = id.or_else(|| Some(reports.iter().rfind(|report| report.has_yielded)?.member));
         let found = reports.into_iter().find(|report| Some(report.member) == id);
         let reason = "etcdserver: no reachable member writes backups; set --backup-url";
         found.ok_or_else(|| Error::other(Code::FailedPrecondition, reason))
@@ -99,9 +101,12 @@ impl Member {
             // Without a quorum, the writer could wait forever.
             super::catch_up(self).await?;
             let Some(first) = &asked else {
-                let id = self.find_writer().await?.member;
+                let writer = self.find_writer().await?;
+                if writer.has_yielded {
+                    return Err(failed(&writer.status.error));
+                }
                 asked = self
-                    .ask_writer(id, if full { FULL } else { INCREMENT })
+                    .ask_writer(writer.member, if full { FULL } else { INCREMENT })
                     .await;
                 self.runtime.sleep(PROGRESS_INTERVAL).await;
                 continue;
@@ -161,9 +166,16 @@ impl Member {
 
     fn status_response(&self, report: Report) -> BackupStatusResponse {
         let (status, progress) = (&report.status, report.status.progress);
+        let backups = self.backups.as_ref();
+        let own = backups.and_then(|own| own.shared().misconfiguration(&own.settings, self.id));
+        let error = match own {
+            Some(own) if status.error.is_empty() => own,
+            Some(own) if status.error != own => format!("{}; {own}", status.error),
+            _ => status.error.clone(),
+        };
         BackupStatusResponse {
             header: Some(self.header()),
-            writer: report.member,
+            writer: if report.has_yielded { 0 } else { report.member },
             encrypted: status.is_encrypted,
             history: report
                 .lineage
@@ -183,7 +195,7 @@ impl Member {
             failures: status.failures,
             gaps: progress.gaps,
             url: report.status.url,
-            error: report.status.error,
+            error,
         }
     }
 }

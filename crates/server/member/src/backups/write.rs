@@ -8,7 +8,7 @@ use std::time::Duration;
 use backup::Error;
 use backup::write::{Lineage, Outcome, Progress, Round, Settings, Writer, WriterParts};
 
-use super::Backups;
+use super::{Backups, coordinate, marker};
 use crate::Member;
 
 /// While clients write, a full copy is limited to this rate, as snapshots are.
@@ -19,8 +19,6 @@ const MAX_COPY_PAUSE: Duration = Duration::from_millis(250);
 const FAILURES_BEFORE_HANDOVER: u32 = 3;
 /// Minimum time between two warnings while backups keep failing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-/// How often pinned views are checked, which is as often as the database commits by default.
-const PIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Without a quota, pinned views are limited as if the database could grow by this many bytes.
 const ROOM_WITHOUT_QUOTA_BYTES: u64 = 2 << 30;
 
@@ -97,8 +95,10 @@ impl Driver {
     async fn turn(&mut self) {
         let (lineage, is_requested) = {
             let shared = self.backups.shared();
-            let is_recorded = [shared.stored, shared.unstorable].contains(&shared.lineage);
-            let may_write = shared.is_writer && is_recorded && shared.unannounced_since.is_none();
+            let is_recorded = [shared.recorded, shared.unrecordable].contains(&shared.lineage);
+            let is_announced = shared.unannounced_since.is_none();
+            let objection = shared.objection(&self.backups.settings);
+            let may_write = shared.is_writer && is_recorded && is_announced && objection.is_none();
             (
                 shared.lineage.filter(|_| may_write),
                 shared.status.requested > self.round_request,
@@ -117,11 +117,18 @@ impl Driver {
             self.step(lineage).await;
         } else {
             let wake = self.backups.wake.notified();
-            self.member
-                .runtime
-                .timeout(self.next_round.saturating_sub(now), wake)
-                .await;
+            let pause = self.next_round.saturating_sub(now);
+            self.rest(self.member.runtime.timeout(pause, wake)).await;
         }
+    }
+
+    /// Waits for `wake`. The watchdog does not count that time.
+    async fn rest<T>(&self, wake: impl Future<Output = T>) {
+        self.backups.shared().is_working = false;
+        wake.await;
+        let mut shared = self.backups.shared();
+        shared.watchdog.reset(self.member.now());
+        shared.is_working = true;
     }
 
     async fn stand_by(&mut self) {
@@ -135,7 +142,7 @@ impl Driver {
             (self.next_round, self.consecutive_failures) = (Duration::ZERO, 0);
             self.round_request = self.backups.shared().status.completed;
         }
-        self.backups.wake.notified().await;
+        self.rest(self.backups.wake.notified()).await;
     }
 
     async fn begin(&mut self, lineage: Lineage) {
@@ -166,7 +173,9 @@ impl Driver {
                 poll_interval.min(interval)
             };
         (self.round_started, self.round_request) = (is_current.then_some(now), request);
+        let was_encrypted = self.backups.shared().was_encrypted;
         let round = Round {
+            was_encrypted,
             lineage,
             is_current,
             is_forced: is_forced && is_current,
@@ -225,13 +234,21 @@ impl Driver {
             shared.suspects.clear();
         }
         shared.status.progress = after;
+        (shared.watchdog).call_ended(self.member.now(), outcome.is_ok());
         outcome
     }
 
     async fn conclude(&mut self, outcome: Result<Outcome, Error>, lineage: Lineage) {
         match outcome {
             Ok(Outcome::Working) => return,
-            Ok(Outcome::Saved) => return self.saved(),
+            Ok(Outcome::Saved) => return self.saved(lineage).await,
+            Ok(Outcome::Yielded(reason)) => {
+                self.member.metrics.backup.failures.inc();
+                let mut shared = self.backups.shared();
+                shared.yielded = Some(reason);
+                shared.status.failures += 1;
+                return;
+            }
             Ok(Outcome::Waiting) | Err(Error::Cancelled) => {}
             Ok(Outcome::Forked(reason)) => {
                 let mut shared = self.backups.shared();
@@ -248,7 +265,20 @@ impl Driver {
             .await;
     }
 
-    fn saved(&mut self) {
+    async fn saved(&mut self, lineage: Lineage) {
+        let is_news = {
+            let (mut shared, encrypts) = (self.backups.shared(), self.backups.settings.encrypts());
+            let is_news =
+                shared.stored != Some(lineage.history) || shared.was_encrypted != encrypts;
+            self.backups.note_stored(&mut shared, lineage.history);
+            shared.was_encrypted = encrypts;
+            is_news
+        };
+        // A restart or a takeover right after a completed request must already know both.
+        if is_news {
+            marker::store(&self.member, &self.backups).await;
+            coordinate::wait_for_peers(&self.member, &self.backups).await;
+        }
         if std::mem::take(&mut self.consecutive_failures) > 0 {
             tracing::info!("backups work again");
         }
@@ -278,20 +308,6 @@ impl Driver {
         if self.consecutive_failures >= FAILURES_BEFORE_HANDOVER {
             shared.failing_until = now + self.backups.settings.hold;
         }
-    }
-}
-
-/// Limits the pinned views and updates the age metric, also while the writer waits for its store.
-pub(super) async fn watch_over(member: Arc<Member>, backups: Arc<Backups>) {
-    while !member.is_stopping() {
-        member.runtime.sleep(PIN_CHECK_INTERVAL).await;
-        limit_pins(&member, &backups);
-        let saved_at = backups.shared().saved_at.unwrap_or_default();
-        member
-            .metrics
-            .backup
-            .age
-            .set(member.now().saturating_sub(saved_at).as_secs_f64());
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     }
     crate::integrity::start(member, config);
     crate::space::start(member);
-    crate::backups::start(member, config);
+    crate::backups::start(member);
     if config.auto_promote_learners {
         member.spawn(crate::tasks::promotion::run);
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Digest, Id, Kind, Name, data_dir, sequence_prefix};
+use super::{ClockReading, Dating, Digest, Id, Kind, Name, data_dir, sequence_prefix};
 use crate::Error;
 
 /// The format version that this release writes, and the newest that it reads.
@@ -50,9 +50,11 @@ pub struct Manifest {
     pub time: i64,
     /// In an increment, the leases and users of revisions below this one are approximate.
     pub exact_from: i64,
-    /// In an increment, the times of the revisions up to this one are only upper bounds.
-    #[serde(default)]
-    pub late_until: i64,
+    /// Absent in the manifests of earlier releases. Read it through [`Manifest::dating`].
+    pub(crate) dating: Option<Dating>,
+    /// The `undated_until` of earlier releases, which is only read.
+    #[serde(default, skip_serializing)]
+    pub(crate) late_until: i64,
     /// The database's `storageVersion`.
     pub storage_version: Option<String>,
     /// Keyed hashes of the first record of the last revisions, newest first.
@@ -91,6 +93,18 @@ pub(crate) struct Piece {
 }
 
 impl Manifest {
+    /// Returns how far its times can be trusted.
+    pub fn dating(&self) -> Dating {
+        self.dating.unwrap_or(Dating {
+            clock: ClockReading {
+                time: self.time,
+                shift: 0,
+            },
+            // A writer that lacked the changes of the small buckets lacked the times too.
+            undated_until: self.late_until.max(self.exact_from),
+        })
+    }
+
     /// Returns the object's name and content.
     pub(crate) fn encode(&self) -> (Name, Bytes) {
         // Numbers and strings always serialize.

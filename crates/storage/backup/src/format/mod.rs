@@ -1,16 +1,21 @@
 //! The backup format. It is released: every later version must read what this one writes.
 
+mod dating;
 mod id;
 mod manifest;
 mod name;
 pub(crate) mod piece;
 pub(crate) mod record;
 
+pub(crate) use dating::CLOCK_TOLERANCE_MICROS;
+pub use dating::{ClockReading, Dating};
 pub use id::{Digest, Id};
 pub(crate) use manifest::{Content, MAX_MANIFEST_BYTES, Piece};
 pub use manifest::{FORMAT, Manifest, Point};
 pub use name::{Kind, Name};
-pub(crate) use name::{data_dir, manifest_dir, parse_piece, sequence_of, sequence_prefix};
+pub(crate) use name::{
+    data_dir, is_group, manifest_dir, may_be_manifest, own_sequence, parse_piece, sequence_prefix,
+};
 
 /// Formats a time of the format, in microseconds since the Unix epoch, as RFC 3339.
 pub fn format_time(micros: i64) -> String {

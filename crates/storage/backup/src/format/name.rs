@@ -115,17 +115,42 @@ pub(crate) fn sequence_prefix(dir: &str, sequence: u64) -> String {
     format!("{dir}/{:09}/{sequence:012}", sequence / SEQUENCES_PER_DIR)
 }
 
-/// Returns the sequence number of a manifest, a piece, or a temporary file of either.
-pub(crate) fn sequence_of(object: &str) -> Option<u64> {
+/// Returns the sequence number with which the name of a file begins.
+fn sequence_of(object: &str) -> Option<u64> {
     let (number, _) = file_name(object).split_once('-')?;
     number.parse().ok().filter(|number| *number <= MAX_SEQUENCE)
 }
 
-/// Returns the upload that a piece belongs to.
-pub(crate) fn parse_piece(object: &str) -> Option<Id> {
-    let name = file_name(object);
-    let name = name.strip_suffix(".age").unwrap_or(name);
-    name.strip_suffix(".zst")?.split('-').nth(1)?.parse().ok()
+/// Returns the sequence number of a manifest or a piece of `history`, or of a temporary file of
+/// either. Returns `None` for a foreign object.
+pub(crate) fn own_sequence(history: Id, object: &str) -> Option<u64> {
+    let object = object.strip_suffix(".tmp").unwrap_or(object);
+    let is_own = Name::parse(history, object).is_some() || parse_piece(history, object).is_some();
+    sequence_of(object).filter(|_| is_own)
+}
+
+/// Returns the upload that a piece of `history` belongs to, or `None` for any other object.
+pub(crate) fn parse_piece(history: Id, object: &str) -> Option<Id> {
+    let start = sequence_prefix(&data_dir(history), sequence_of(object)?);
+    let rest = object.strip_prefix(&start)?.strip_prefix('-')?;
+    let rest = rest.strip_suffix(".age").unwrap_or(rest);
+    let (upload, number) = rest.strip_suffix(".zst")?.split_once('-')?;
+    upload.parse().ok().filter(|_| is_number(number, 6))
+}
+
+/// Returns whether a directory is one of the groups of manifests or pieces.
+pub(crate) fn is_group(dir: &str) -> bool {
+    is_number(file_name(dir), 9)
+}
+
+/// Returns whether an object may be a manifest of any format. Hidden files such as `._NAME`, which
+/// macOS adds to copies, are not.
+pub(crate) fn may_be_manifest(object: &str) -> bool {
+    object.strip_suffix(".json").is_some() && !file_name(object).starts_with('.')
+}
+
+fn is_number(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn file_name(object: &str) -> &str {

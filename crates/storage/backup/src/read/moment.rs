@@ -3,7 +3,7 @@
 use super::{PieceRef, Progress, Reader};
 use crate::format::Content;
 use crate::format::record::Stamp;
-use crate::{Error, Manifest, Plan, Target};
+use crate::{ClockReading, Error, Manifest, Name, Plan, Target};
 
 /// One state of a backed-up cluster.
 #[derive(Clone, Debug)]
@@ -22,6 +22,11 @@ pub struct Moment {
     /// For a moment that was selected by time: the later revisions up to this one were noted late,
     /// and so may have been created before the requested time.
     pub may_lack_until: Option<i64>,
+    /// For a moment that was selected by time: the clock that dated it was later changed by this
+    /// many microseconds, so the state may be that of an earlier or later time. Otherwise 0.
+    pub clock_error: i64,
+    /// Whether the requested time is after the end of the backup, which is then the moment.
+    pub is_after_end: bool,
     /// Whether no member noted the changes around it as they happened, as after a crash. Its keys
     /// are exact for its revision. Its leases are derived from them, and its users are those of the
     /// previous manifest.
@@ -29,6 +34,12 @@ pub struct Moment {
 }
 
 impl Moment {
+    /// Returns whether this is known to be the state at the requested revision or time.
+    pub fn is_exact(&self) -> bool {
+        let is_dated = self.may_lack_until.is_none() && self.clock_error == 0 && !self.is_after_end;
+        is_dated && !self.is_approximate
+    }
+
     /// Returns the manifest that contains the moment.
     pub fn manifest(&self) -> &Manifest {
         &self.manifests[self.manifests.len() - 1]
@@ -76,16 +87,18 @@ impl Reader {
         if self.identities.is_empty() && manifests.iter().any(|manifest| manifest.encrypted) {
             return Err(Error::NeedsIdentity);
         }
-        let late_until = manifests.last().map_or(0, |last| last.late_until);
+        let undated_until = manifests
+            .last()
+            .map_or(0, |last| last.dating().undated_until);
         let (revision, time) = match (&manifests[..], plan.until) {
             ([.., last], Target::Latest) => (last.end.revision, last.time),
             ([.., last], Target::Revision(revision)) => (revision, self.time_of(last, revision)?),
             ([.., previous, last], Target::Time(time)) => match self.revision_at(last, time)? {
-                Some(revision) if revision < late_until => {
+                Some(revision) if revision < undated_until => {
                     (revision, self.time_of(last, revision)?)
                 }
                 Some(revision) => (revision, time),
-                None if previous.end.revision < late_until => {
+                None if previous.end.revision < undated_until => {
                     (previous.end.revision, previous.time)
                 }
                 None => (previous.end.revision, time),
@@ -93,9 +106,20 @@ impl Reader {
             _ => return Err(Error::Target("the plan has no full copy".to_owned())),
         };
         let is_by_time = matches!(plan.until, Target::Time(_));
+        let clock_error = match (&manifests[..], self.last_clock(&plan.ends)?) {
+            ([.., previous, last], end) if is_by_time => {
+                let (from, to) = (previous.dating().clock, last.dating().clock);
+                let end = end.unwrap_or(to);
+                from.error(to).max(from.error(end)).max(to.error(end))
+            }
+            _ => 0,
+        };
         Ok(Moment {
-            is_time_upper_bound: plan.until == Target::Revision(revision) && revision <= late_until,
-            may_lack_until: (is_by_time && revision < late_until).then_some(late_until),
+            clock_error,
+            is_after_end: plan.is_after_end,
+            is_time_upper_bound: plan.until == Target::Revision(revision)
+                && revision <= undated_until,
+            may_lack_until: (is_by_time && revision < undated_until).then_some(undated_until),
             is_approximate: manifests
                 .last()
                 .is_some_and(|last| revision < last.exact_from),
@@ -104,6 +128,17 @@ impl Reader {
             revision,
             time,
         })
+    }
+
+    /// Returns the clock of the first readable manifest in `ends`.
+    pub(super) fn last_clock(&self, ends: &[Name]) -> Result<Option<ClockReading>, Error> {
+        for name in ends {
+            match Manifest::read(self.store.as_ref(), name) {
+                Err(error) if error.damaged_object().is_some() => {}
+                manifest => return Ok(Some(manifest?.dating().clock)),
+            }
+        }
+        Ok(None)
     }
 
     fn time_of(&self, increment: &Manifest, revision: i64) -> Result<i64, Error> {

@@ -19,6 +19,8 @@ pub struct Event {
     pub time: i64,
     /// Whether the change may be much older than `time`.
     pub is_time_upper_bound: bool,
+    /// By how many microseconds the clock that dated the change was changed later.
+    pub clock_error: i64,
     /// Whether the change is known only from a full copy, which has no times.
     pub is_from_full_copy: bool,
     /// Whether the key was deleted.
@@ -58,6 +60,7 @@ impl Reader {
     ) -> Result<(), Error> {
         // The full copy after a gap repeats old records.
         let mut seen = 0;
+        let end = self.last_clock(&line.ends())?;
         for steps in line.steps_of_spans() {
             let manifests = self.manifests(&steps, progress)?;
             let is_new = |piece: &PieceRef<'_>| piece.description().last_revision > seen;
@@ -65,6 +68,7 @@ impl Reader {
                 .filter(is_new)
                 .collect();
             self.each_piece(&pieces, progress, |piece, raw| {
+                let dating = piece.manifest.dating();
                 for (row, time) in piece.rows(raw)? {
                     let key = piece.parse(&row)?.key;
                     // The record that marks a revision bump has no key.
@@ -73,7 +77,8 @@ impl Reader {
                             revision: row.revision.main,
                             time: time.unwrap_or(piece.manifest.time),
                             is_time_upper_bound: time.is_none()
-                                || row.revision.main <= piece.manifest.late_until,
+                                || row.revision.main <= dating.undated_until,
+                            clock_error: end.map_or(0, |end| end.error(dating.clock)),
                             is_from_full_copy: time.is_none(),
                             is_deletion: row.is_tombstone,
                             kv: piece.decode(&row)?,

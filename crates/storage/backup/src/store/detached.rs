@@ -1,6 +1,7 @@
 //! A store whose calls can be abandoned. A file system can hang for good, as NFS does, and a member
 //! must still be able to stop.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
@@ -9,12 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Cancel, Child, Object, Store};
-use crate::Error;
+use crate::{Error, Id};
 
 /// How often a waiting call checks for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A call that takes this long fails. It exceeds the timeouts of S3, which have better messages.
-const CALL_TIMEOUT: Duration = Duration::from_mins(5);
+/// A call fails after this long without activity. It exceeds the timeouts of S3, which have better
+/// messages.
+const INACTIVITY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Runs each call of a store on a thread that the server does not wait for.
 pub struct Detached {
@@ -23,6 +25,8 @@ pub struct Detached {
     /// The thread of a call that timed out. While it hangs, further calls fail instead of piling
     /// up.
     abandoned: Mutex<Option<JoinHandle<()>>>,
+    /// The number of calls that have succeeded.
+    completed: AtomicU64,
 }
 
 impl std::fmt::Debug for Detached {
@@ -38,6 +42,7 @@ impl Detached {
             store,
             cancel,
             abandoned: Mutex::default(),
+            completed: AtomicU64::new(0),
         }
     }
 
@@ -66,15 +71,23 @@ impl Detached {
         let thread = thread.spawn(move || drop(done.send(call(store.as_ref()))));
         let thread =
             thread.map_err(|error| Error::Store(format!("cannot start a thread: {error}")))?;
-        for _ in 0..CALL_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
+        let (mut activity, mut quiet) = (self.store.activity(), Duration::ZERO);
+        while quiet < INACTIVITY_TIMEOUT {
             match result.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) if (self.cancel)() => return Err(Error::Cancelled),
-                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Timeout) if self.store.activity() == activity => {
+                    quiet += POLL_INTERVAL;
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    (activity, quiet) = (self.store.activity(), Duration::ZERO);
+                }
                 finished => {
                     // A panic shows as a missing result.
                     let _ = thread.join();
-                    return finished
-                        .map_err(|_| Error::Store("the store's client panicked".to_owned()))?;
+                    let panicked = |_| Error::Store("the store's client panicked".to_owned());
+                    let value = finished.map_err(panicked)??;
+                    self.completed.fetch_add(1, Ordering::Relaxed);
+                    return Ok(value);
                 }
             }
         }
@@ -107,5 +120,13 @@ impl Store for Detached {
     fn delete(&self, names: &[String]) -> Result<(), Error> {
         let names = names.to_vec();
         self.call(move |store| store.delete(&names))
+    }
+
+    fn activity(&self) -> u64 {
+        self.store.activity() + self.completed.load(Ordering::Relaxed)
+    }
+
+    fn expect_history(&self, history: Id) {
+        self.store.expect_history(history);
     }
 }

@@ -2,14 +2,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use disk::{DirEntry, Fs, OpenOptions};
+use disk::{DirEntry, FileId, Fs, OpenOptions};
 
 use super::{Child, Object, Store, check_size};
-use crate::Error;
+use crate::{Error, Id};
 
 /// Backups contain password hashes, so only their owner may read them.
 const DIR_MODE: u32 = 0o700;
@@ -31,9 +31,21 @@ pub struct Directory {
     data_dir: Option<PathBuf>,
     /// The separate WAL directory of that member.
     wal_dir: Option<PathBuf>,
-    /// Whether the root has ever been seen. If it vanishes later, its volume is probably unmounted,
-    /// and a new directory would fill the disk below.
-    has_existed: AtomicBool,
+    volume: Mutex<Volume>,
+    /// The number of files that were listed, and of chunks that were written.
+    activity: AtomicU64,
+}
+
+/// What is known about the root. After an unmount it is missing or, if it is the mount point,
+/// another directory. Backups there would be on the wrong disk, and hidden by the next mount.
+#[derive(Clone, Copy, Debug, Default)]
+struct Volume {
+    /// The history that the root must contain.
+    history: Option<Id>,
+    /// The directory that the root was at the last successful check.
+    root: Option<FileId>,
+    /// Whether the root was missing since. An operator who then creates it means it to be used.
+    was_missing: bool,
 }
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
@@ -43,16 +55,24 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Err
     }
 }
 
+fn unmounted(error: &Error, dir: &Path) -> Error {
+    Error::Store(format!(
+        "{error}; mount the backup volume, or create {} to continue without the earlier backups",
+        dir.display()
+    ))
+}
+
 impl Directory {
-    /// Returns the store at `root`. A writer passes its `data_dir`, and creates `root` if
-    /// necessary.
+    /// Returns the store at `root`. A writer passes its `data_dir`, and creates `root` on first use
+    /// unless it [expects a history](Store::expect_history) there.
     pub fn new(fs: Arc<dyn Fs>, root: &Path, data_dir: Option<&Path>) -> Self {
         Self {
             fs,
             root: root.to_path_buf(),
             data_dir: data_dir.map(Path::to_path_buf),
             wal_dir: None,
-            has_existed: AtomicBool::new(false),
+            volume: Mutex::default(),
+            activity: AtomicU64::new(0),
         }
     }
 
@@ -63,13 +83,33 @@ impl Directory {
         self
     }
 
+    /// The lock is never held while the file system is used, which can hang.
+    fn volume(&self) -> MutexGuard<'_, Volume> {
+        self.volume.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails if the root's volume seems to be unmounted.
     fn require_root(&self) -> Result<(), Error> {
-        if self.data_dir.is_some() && !self.has_existed.load(Ordering::Relaxed) {
+        let known = *self.volume();
+        if self.data_dir.is_some() && known.history.is_none() && known.root.is_none() {
             disk::create_dir_durably(self.fs.as_ref(), &self.root, DIR_MODE)
                 .map_err(failed("mkdir", &self.root))?;
         }
-        self.fs.id(&self.root).map_err(failed("stat", &self.root))?;
-        self.has_existed.store(true, Ordering::Relaxed);
+        let root = match self.fs.id(&self.root) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.data_dir.is_some() => {
+                self.volume().was_missing = true;
+                return Err(unmounted(&failed("stat", &self.root)(error), &self.root));
+            }
+            root => root.map_err(failed("stat", &self.root))?,
+        };
+        let is_accepted = known.root == Some(root) || known.was_missing;
+        if let Some(history) = known.history.filter(|_| !is_accepted) {
+            let dir = self.root.join(history.to_string());
+            let found = self.fs.id(&dir);
+            found.map_err(|error| unmounted(&failed("stat", &dir)(error), &dir))?;
+        }
+        let mut volume = self.volume();
+        (volume.root, volume.was_missing) = (Some(root), false);
         Ok(())
     }
 
@@ -128,6 +168,7 @@ impl Directory {
                 file.write_back(offset, chunk.len() as u64)?;
             }
             offset += chunk.len() as u64;
+            self.activity.fetch_add(1, Ordering::Relaxed);
         }
         file.sync_all()
     }
@@ -141,7 +182,13 @@ impl Directory {
     ) -> Result<(), Error> {
         for entry in self.entries(dir)? {
             let name = format!("{dir}/{}", entry.name);
-            if entry.is_dir {
+            self.activity.fetch_add(1, Ordering::Relaxed);
+            if !entry.name.starts_with(|c: char| c.is_ascii_digit()) {
+                // It is foreign, and may be unreadable or a pipe that blocks when it is opened.
+                if !entry.is_dir && *name > *after {
+                    found.push(Object { name, bytes: 0 });
+                }
+            } else if entry.is_dir {
                 if depth < MAX_DEPTH && (*name > *after || after.starts_with(&name)) {
                     self.walk(&name, after, depth + 1, found)?;
                 }
@@ -236,6 +283,7 @@ impl Store for Directory {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     removed => removed.map_err(failed("remove", path))?,
                 }
+                self.activity.fetch_add(1, Ordering::Relaxed);
             }
             // Pieces must not vanish in a power failure that brings their manifests back.
             let dir = disk::parent(&neighbours[0]);
@@ -247,5 +295,13 @@ impl Store for Directory {
             }
         }
         Ok(())
+    }
+
+    fn activity(&self) -> u64 {
+        self.activity.load(Ordering::Relaxed)
+    }
+
+    fn expect_history(&self, history: Id) {
+        self.volume().history = Some(history);
     }
 }

@@ -1,6 +1,7 @@
 //! An in-memory store with fault injection, for tests and the simulator.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -16,6 +17,9 @@ pub enum Fault {
     None,
     /// All calls fail and have no effect.
     Unreachable,
+    /// All calls end without an effect and without a failure to report, like a hang in simulated
+    /// time.
+    Silent,
     /// Puts of manifests fail, but take effect at [`Memory::deliver_late_puts`].
     LatePuts,
     /// Deletions fail, as in a locked bucket.
@@ -33,6 +37,8 @@ struct Contents {
 pub struct Memory {
     contents: Arc<Mutex<Contents>>,
     fault: Mutex<Fault>,
+    /// The number of calls that have reached the objects.
+    calls: AtomicU64,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -44,7 +50,7 @@ impl Memory {
     pub fn client(&self) -> Self {
         Self {
             contents: Arc::clone(&self.contents),
-            fault: Mutex::default(),
+            ..Self::default()
         }
     }
 
@@ -71,7 +77,11 @@ impl Memory {
     fn connect(&self) -> Result<(MutexGuard<'_, Contents>, Fault), Error> {
         match *lock(&self.fault) {
             Fault::Unreachable => Err(Error::Store("connection refused".to_owned())),
-            fault => Ok((lock(&self.contents), fault)),
+            Fault::Silent => Err(Error::Cancelled),
+            fault => {
+                self.calls.fetch_add(1, Ordering::Relaxed);
+                Ok((lock(&self.contents), fault))
+            }
         }
     }
 }
@@ -134,5 +144,9 @@ impl Store for Memory {
             contents.objects.remove(name);
         }
         Ok(())
+    }
+
+    fn activity(&self) -> u64 {
+        self.calls.load(Ordering::Relaxed)
     }
 }

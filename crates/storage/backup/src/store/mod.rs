@@ -15,7 +15,7 @@ pub use self::detached::Detached;
 pub use self::directory::Directory;
 pub use self::location::{Location, OpenOptions};
 pub use self::memory::{Fault, Memory};
-use crate::Error;
+use crate::{Error, Id};
 
 /// Returns whether the caller has lost interest. Waiting operations poll it.
 pub type Cancel = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -56,6 +56,16 @@ pub trait Store: Send + Sync + std::fmt::Debug {
 
     /// Deletes objects, roughly in order. Missing objects are ignored.
     fn delete(&self, names: &[String]) -> Result<(), Error>;
+
+    /// Returns a number that grows while data moves, also during a call. It distinguishes a slow
+    /// store from one that hangs, and never blocks.
+    fn activity(&self) -> u64 {
+        0
+    }
+
+    /// Declares that `history` has been written to this store. A store that can be unmounted then
+    /// fails instead of appearing empty. This never blocks.
+    fn expect_history(&self, _history: Id) {}
 }
 
 /// Fails if an object is larger than its reader expects.

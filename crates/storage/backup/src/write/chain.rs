@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use super::Lineage;
 use super::witness::{Capture, Relation};
 use crate::store::Store;
-use crate::{Digest, Error, History, Kind, Manifest, Name, Point, Target, format};
+use crate::{ClockReading, Digest, Error, History, Kind, Manifest, Name, Point, Target, format};
 
 /// The last start or increment of the main line.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub name: Name,
     pub end: Point,
+    pub clock: ClockReading,
 }
 
 /// The result of comparing a history with the member's database.
@@ -33,6 +34,10 @@ pub(super) struct Chain {
     pub base: Option<Name>,
     /// The size of the increments since `base`, in bytes.
     pub bytes_since_base: u64,
+    /// Whether a full copy after `base` is damaged.
+    pub has_damaged_copy: bool,
+    /// Whether the head is encrypted. `None` if the history was never seen to have one.
+    pub is_encrypted: Option<bool>,
     /// Whether the head was written by another process. Only its keys can be compared, so the next
     /// increment repeats the small buckets.
     pub is_adopted: bool,
@@ -40,6 +45,8 @@ pub(super) struct Chain {
     pub authors: BTreeSet<u64>,
     /// The manifests with at least the head's sequence number.
     recent: BTreeSet<Digest>,
+    /// The foreign files among the manifests at the last audit.
+    strays: Vec<String>,
     /// The tips that are known to be in the member's past.
     verified: BTreeSet<Digest>,
     /// The tips that were ahead of the member at the last comparison.
@@ -54,9 +61,10 @@ impl Chain {
         };
         let dir = format::manifest_dir(head.history);
         let listed = store.list(&dir, &format::sequence_prefix(&dir, head.sequence))?;
-        let manifests = listed
-            .iter()
-            .filter(|object| object.name.strip_suffix(".json").is_some());
+        let manifests = listed.iter().filter(|object| {
+            format::may_be_manifest(&object.name)
+                && self.strays.binary_search(&object.name).is_err()
+        });
         let ids = manifests.map(|object| Some(Name::parse(head.history, &object.name)?.id));
         let ids: Option<BTreeSet<Digest>> = ids.collect();
         Ok(ids.is_some_and(|ids| ids.contains(&head.id) && ids.is_subset(&self.recent)))
@@ -73,7 +81,7 @@ impl Chain {
         is_current: bool,
     ) -> Result<Verdict, Error> {
         let tips = history.tips();
-        let (mut ahead, mut end) = (BTreeSet::new(), None);
+        let (mut ahead, mut last) = (BTreeSet::new(), None);
         for (number, tip) in tips.iter().enumerate() {
             if number > 0 && self.verified.contains(&tip.id) {
                 continue;
@@ -82,7 +90,6 @@ impl Chain {
                 Err(error) if error.damaged_object().is_some() => continue,
                 manifest => manifest?,
             };
-            end = end.or((number == 0).then_some((manifest.end, manifest.member.0)));
             // No quota limits this view, so it must not wait for the store.
             match Capture::take(source)?.relate(source, lineage, &manifest)? {
                 Relation::Past => drop(self.verified.insert(tip.id)),
@@ -98,6 +105,7 @@ impl Chain {
                     ));
                 }
             }
+            last = last.or((number == 0).then_some(manifest));
         }
         self.verified
             .retain(|id| tips.iter().any(|tip| tip.id == *id));
@@ -105,45 +113,60 @@ impl Chain {
         if !self.ahead.is_empty() {
             return Ok(Verdict::Ahead);
         }
-        self.follow(history, tips.first(), end);
+        self.is_encrypted = match &last {
+            Some(manifest) => Some(manifest.encrypted),
+            None => history.is_encrypted(store)?.or(self.is_encrypted),
+        };
+        self.follow(history, tips.first(), last.as_ref());
         Ok(Verdict::Own)
     }
 
-    /// Makes `tip` the head. `end` is its state and author, or `None` if its manifest is corrupt.
-    fn follow(&mut self, history: &History, tip: Option<&Name>, end: Option<(Point, u64)>) {
+    /// Makes `tip` the head. `manifest` is its content, or `None` if that is corrupt.
+    fn follow(&mut self, history: &History, tip: Option<&Name>, manifest: Option<&Manifest>) {
         self.base = None;
+        self.strays.clone_from(&history.strays);
         // If the store was emptied, the old head stays, so that the next start records a gap.
         let Some(tip) = tip else { return };
         if self.head.is_none_or(|head| head.name != *tip) {
             self.is_adopted = true;
-            self.authors.extend(end.map(|(_, author)| author));
+            self.authors
+                .extend(manifest.map(|manifest| manifest.member.0));
         }
+        let unknown_clock = self.head.map(|head| head.clock).unwrap_or_default();
         self.head = Some(Head {
             name: *tip,
-            end: end.unwrap_or_default().0,
+            end: manifest.map(|manifest| manifest.end).unwrap_or_default(),
+            clock: manifest.map_or(unknown_clock, |manifest| manifest.dating().clock),
         });
         let recent = history
             .entries
             .iter()
             .filter(|entry| entry.name.sequence >= tip.sequence);
         self.recent = recent.map(|entry| entry.name.id).collect();
-        if let (Some(_), Ok(plan)) = (end, history.line().plan(Target::Latest)) {
+        if let (Some(_), Ok(plan)) = (manifest, history.line().plan(Target::Latest)) {
             self.base = plan.steps.first().copied();
             self.bytes_since_base = plan.steps.iter().skip(1).map(|step| step.bytes).sum();
         }
+        let base = self.base.map_or(0, |base| base.sequence);
+        self.has_damaged_copy = history.entries.iter().any(|entry| {
+            entry.name.kind == Kind::Full && entry.name.sequence > base && !entry.is_complete
+        });
     }
 
     /// Records a manifest that the writer has stored. `bytes_since` is the size of the increments
     /// that have followed a full copy's state.
-    pub fn add(&mut self, name: Name, end: Point, bytes_since: u64) {
+    pub fn add(&mut self, name: Name, manifest: &Manifest, bytes_since: u64) {
         if name.kind == Kind::Increment {
             self.bytes_since_base += name.bytes;
         } else {
             (self.base, self.bytes_since_base) = (Some(name), bytes_since);
             self.authors.clear();
+            self.has_damaged_copy = false;
         }
         if name.kind != Kind::Full {
-            (self.head, self.is_adopted) = (Some(Head { name, end }), false);
+            let (end, clock) = (manifest.end, manifest.dating().clock);
+            (self.head, self.is_adopted) = (Some(Head { name, end, clock }), false);
+            self.is_encrypted = Some(manifest.encrypted);
             self.recent.clear();
         }
         self.recent.insert(name.id);

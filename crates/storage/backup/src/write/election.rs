@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Lineage, Progress};
+use crate::{ClockReading, Id};
 
 /// The report of a member with a backup URL. Fields that a peer lacks have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,13 +11,15 @@ use super::{Lineage, Progress};
 pub struct Report {
     /// The member's ID.
     pub member: u64,
-    /// Whether its data is intact and it is not shutting down.
+    /// Whether its data is intact, it has not yielded and it is not shutting down.
     pub is_eligible: bool,
+    /// Whether it does not write because that would drop encryption. Its error says so.
+    pub has_yielded: bool,
     /// Whether it has found its own data to be corrupt or diverged.
     pub is_suspect: bool,
     /// Whether a quorum has recently confirmed that it is up to date.
     pub is_current: bool,
-    /// Whether its recent attempts to write have all failed.
+    /// Whether its recent attempts to write have all failed, or one hangs.
     pub is_failing: bool,
     /// Whether it considers itself the writer.
     pub is_writer: bool,
@@ -24,6 +27,10 @@ pub struct Report {
     pub is_leader: bool,
     /// The history that it knows.
     pub lineage: Option<Lineage>,
+    /// The last history that it knows to have been written to its URL.
+    pub stored: Option<Id>,
+    /// Its wall clock.
+    pub clock: Option<ClockReading>,
     /// The state of its backups.
     pub status: Status,
 }
@@ -42,7 +49,7 @@ pub struct Status {
     pub age_micros: Option<u64>,
     /// The number of failed steps.
     pub failures: u64,
-    /// The error of the last step; empty if it succeeded.
+    /// What is wrong with the backups, such as the error of the last step; empty if nothing is.
     pub error: String,
     /// The number of the latest request for an immediate backup.
     pub requested: u64,

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use mvcc::Revision;
 
 use super::chunks::{Chunks, dump_state};
+use super::clocks::{Clocks, micros};
 use super::lock;
 use super::pins::{Pins, Reading};
 use crate::format::record::{Record, Stamp};
@@ -25,16 +26,10 @@ const MAX_TIMES: usize = 1 << 17;
 const MAX_CHANGE_BYTES: usize = 16 << 20;
 /// Memory of a noted change besides its key and value, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 160;
-/// A noted time counts as the time of its revision if the member was up to date at most this many
-/// microseconds earlier.
-const MAX_LAG_MICROS: i64 = 10_000_000;
-
-/// Returns the current time of a clock.
-pub type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 
 /// A member's notes on the entries that it has applied since the last backup.
 pub struct Journal {
-    clock: Clock,
+    clocks: Clocks,
     /// Called when a compaction makes an upload urgent.
     on_compaction: Box<dyn Fn() + Send + Sync>,
     notes: Mutex<Notes>,
@@ -47,6 +42,7 @@ impl std::fmt::Debug for Journal {
     }
 }
 
+/// All times are microseconds on the monotonic clock.
 #[derive(Default)]
 struct Notes {
     /// `changes` is complete for the entries after this index.
@@ -61,10 +57,12 @@ struct Notes {
     times: VecDeque<(i64, i64)>,
     /// Times that differ only in this many low bits share a note.
     ignored_time_bits: u32,
-    /// The last time by which the member is known to have applied all committed entries.
-    current_at: Option<i64>,
-    /// The last revision that may have been created long before its noted time.
-    late_until: i64,
+    /// Until this time the member counts as up to date, so that it applies entries as they are
+    /// committed.
+    current_until: Option<i64>,
+    /// The last revision whose time is not known: it was applied late, shares a note with a later
+    /// one, or its note was dropped.
+    undated_until: i64,
     changes: VecDeque<Change>,
     change_bytes: usize,
 }
@@ -91,18 +89,17 @@ pub(super) struct Extract {
     /// Pairs of a revision and the time by which it and all earlier ones were applied.
     pub times: Vec<(i64, i64)>,
     /// The revisions up to this one may have been created long before their times.
-    pub late_until: i64,
+    pub undated_until: i64,
     /// The first revision whose leases and users `state` has exactly. `None` if changes were
     /// forgotten, so that only a complete state at the end is exact.
     pub exact_from: Option<i64>,
 }
 
 impl Journal {
-    /// Creates an empty journal that reads the time since the Unix epoch from `clock`.
-    /// [`Journal::restart`] must follow before the first entry.
-    pub fn new(clock: Clock, on_compaction: impl Fn() + Send + Sync + 'static) -> Self {
+    /// Creates an empty journal. [`Journal::restart`] must follow before the first entry.
+    pub fn new(clocks: Clocks, on_compaction: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
-            clock,
+            clocks,
             on_compaction: Box::new(on_compaction),
             notes: Mutex::default(),
             pins: Mutex::default(),
@@ -111,13 +108,19 @@ impl Journal {
 
     /// Returns the wall-clock time in microseconds since the Unix epoch.
     pub(super) fn now(&self) -> i64 {
-        (self.clock)().as_micros() as i64
+        self.clocks.read().0.time
+    }
+
+    /// Returns the member's clocks.
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
     }
 
     /// Starts again from a database that was just opened or received. No entry may be applied
     /// meanwhile.
     pub fn restart(&self, store: &mvcc::Store) {
-        let (backend, revision, time) = (store.backend(), store.current_revision(), self.now());
+        let (backend, revision) = (store.backend(), store.current_revision());
+        let time = self.clocks.monotonic();
         let index = backend.position().map_or(0, |position| position.index);
         let stamp = Stamp {
             revision,
@@ -138,11 +141,11 @@ impl Journal {
         notes.add_time(revision, time);
     }
 
-    /// Records that the member has applied everything that was committed `ago`. Without a recent
-    /// call, the member may be catching up, and the times that it notes are only upper bounds.
-    pub fn confirm_current(&self, ago: Duration) {
-        let time = self.now().saturating_sub(ago.as_micros() as i64);
-        lock(&self.notes).current_at = Some(time);
+    /// Records that the member is up to date, and counts as such for `validity`. After that it may
+    /// be catching up, and the times that it notes are only upper bounds.
+    pub fn confirm_current(&self, validity: Duration) {
+        let until = self.clocks.monotonic().saturating_add(micros(validity));
+        lock(&self.notes).current_until = Some(until);
     }
 
     /// Records that the backup contains everything up to `point`.
@@ -164,6 +167,8 @@ impl Journal {
                 .partition_point(|(revision, _)| *revision <= point.revision);
             notes.times.drain(..done);
             notes.ignored_time_bits = 0;
+            // They are needed again if the store returns with an older end.
+            notes.undated_until = notes.undated_until.max(point.revision);
         }
         drop(notes);
         self.uploaded(point.revision);
@@ -218,8 +223,9 @@ impl Journal {
         from.index < to.index && (is_noted || notes.since > from.index || notes.index < to.index)
     }
 
-    /// Returns the notes on the entries after `from`, up to `to`.
-    pub(super) fn extract(&self, from: Point, to: Point) -> Result<Extract, Error> {
+    /// Returns the notes on the entries after `from`, up to `to`. `offset` converts monotonic times
+    /// to wall-clock times.
+    pub(super) fn extract(&self, from: Point, to: Point, offset: i64) -> Result<Extract, Error> {
         let notes = lock(&self.notes);
         let is_forgotten = notes.since > from.index;
         let initial = notes.initial.clone().filter(|_| is_forgotten);
@@ -231,11 +237,19 @@ impl Journal {
         // Encode outside the lock, which the apply thread needs.
         let changes: Vec<Change> = notes.changes.iter().filter(wanted).cloned().collect();
         let (older, newer) = notes.times.as_slices();
-        let times = [older, newer].concat();
-        let late_until =
-            Some(notes.late_until.min(to.revision)).filter(|late| *late > from.revision);
+        let mut times = [older, newer].concat();
+        let undated_until =
+            Some(notes.undated_until.min(to.revision)).filter(|last| *last > from.revision);
         drop(notes);
 
+        times.retain(|(revision, _)| *revision > from.revision);
+        for (_, time) in &mut times {
+            *time += offset;
+        }
+        let dated = |stamp: Stamp| Stamp {
+            time: (stamp.time + offset).max(0),
+            ..stamp
+        };
         let mut state = Chunks::default();
         let mut exact_from = (!is_forgotten).then_some(0);
         if let Some((stamp, content)) = initial {
@@ -243,14 +257,14 @@ impl Journal {
             state.reset(
                 Stamp {
                     with_revision,
-                    ..stamp
+                    ..dated(stamp)
                 },
                 content,
             );
             exact_from = Some(stamp.revision);
         }
         for entry in changes.chunk_by(|a, b| a.index == b.index) {
-            state.push(&Record::Stamp(entry[0].stamp));
+            state.push(&Record::Stamp(dated(entry[0].stamp)));
             for change in entry {
                 state.push(&Record::Change(
                     change.bucket,
@@ -262,7 +276,7 @@ impl Journal {
         Ok(Extract {
             state,
             times,
-            late_until: late_until.unwrap_or(0),
+            undated_until: undated_until.unwrap_or(0),
             exact_from,
         })
     }
@@ -285,7 +299,10 @@ impl Journal {
 impl Tap for Journal {
     fn on_entry(&self, backend: &Backend, position: Position, writes: EntryWrites) {
         let revision_in = |key: &[u8]| Some(Revision::parse(key).ok()?.0.main);
-        let (created, time) = (writes.record().and_then(revision_in), self.now());
+        let (created, time) = (
+            writes.record().and_then(revision_in),
+            self.clocks.monotonic(),
+        );
         let mut compacts = None;
         let mut notes = lock(&self.notes);
         notes.index = position.index;
@@ -319,10 +336,10 @@ impl Tap for Journal {
 impl Notes {
     fn add_time(&mut self, revision: i64, time: i64) {
         self.revision = revision;
-        if self.current_at.is_none_or(|at| time - at > MAX_LAG_MICROS) {
-            self.late_until = revision;
-        }
         let bits = self.ignored_time_bits;
+        if self.current_until.is_none_or(|until| time > until) || bits > 0 {
+            self.undated_until = revision;
+        }
         match self.times.back_mut() {
             Some(last) if last.0 >= revision => return,
             Some(last) if last.1 >> bits == time >> bits => *last = (revision, time),
@@ -337,7 +354,7 @@ impl Notes {
             });
             let span = time.saturating_sub(self.times[0].1).max(0);
             let spacing = (span / self.times.len() as i64).max(1);
-            self.ignored_time_bits = spacing.ilog2();
+            (self.ignored_time_bits, self.undated_until) = (spacing.ilog2(), revision);
         }
     }
 
@@ -360,10 +377,12 @@ mod tests {
     #[test]
     fn times_stay_bounded_and_are_never_too_early() {
         let (mut notes, last) = (Notes::default(), 5 * MAX_TIMES as i64);
+        notes.current_until = Some(i64::MAX);
         for revision in 1..=last {
             notes.add_time(revision, 10 * revision);
             assert!(notes.times.len() <= MAX_TIMES);
         }
+        assert_eq!(notes.undated_until, last);
         assert_eq!(notes.times.back(), Some(&(last, 10 * last)));
         assert!(
             notes

@@ -58,6 +58,11 @@ pub struct Marker {
     pub directory: u64,
     /// The history.
     pub lineage: Lineage,
+    /// The hash of a URL, and the last history that is known to have been written to it.
+    pub stored: Option<(Id, Id)>,
+    /// Whether the backups were encrypted when the member last knew.
+    #[serde(default)]
+    pub is_encrypted: bool,
 }
 
 impl Marker {
@@ -74,6 +79,17 @@ impl Marker {
         Self {
             directory: 0,
             lineage,
+            stored: None,
+            is_encrypted: false,
+        }
+    }
+
+    /// Returns the marker for the same directory after its data has split off from the history.
+    #[must_use]
+    pub fn detached(self) -> Self {
+        Self {
+            directory: 0,
+            ..self
         }
     }
 

@@ -5,20 +5,25 @@
 
 mod chain;
 mod chunks;
+mod clocks;
 mod election;
 mod journal;
 mod lineage;
 mod pins;
+mod readback;
 mod retention;
 mod settings;
 mod upload;
+mod watchdog;
 mod witness;
 mod writer;
 
+pub use clocks::{Clock, Clocks};
 pub use election::{Report, Status, elect};
-pub use journal::{Clock, Journal};
+pub use journal::Journal;
 pub use lineage::{Ids, Lineage, MARKER_FILE, Marker};
-pub use settings::Settings;
+pub use settings::{Plaintext, Settings};
+pub use watchdog::Watchdog;
 pub use writer::{Outcome, Progress, Round, Writer, WriterParts};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{History, Id, Target, format};
+use super::clocks::micros;
+use crate::{History, Id, Name, Target, format};
 
 /// A forward jump of the wall clock is believed at once if it is below this part of the retention.
 const BELIEVED_JUMP_DIVISOR: u32 = 4;
@@ -30,7 +31,6 @@ impl Window {
         if retention.is_zero() {
             return None;
         }
-        let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
         let last_backup = || {
             history
                 .tips()
@@ -59,45 +59,42 @@ impl Window {
     }
 }
 
-/// Returns the objects to delete, in order: all manifests before any piece, and the oldest first.
-/// An interrupted deletion then leaves nothing that seems restorable but is not.
-///
-/// Every moment since `oldest_time` stays restorable, and so does the latest, however old it is.
-/// `abandoned` are uploads of this writer that never got a manifest.
-pub(super) fn obsolete(
-    history: &History,
-    oldest_time: Option<i64>,
-    abandoned: &[Id],
-) -> Vec<String> {
+/// What retention may delete.
+pub(super) struct Obsolete {
+    /// The objects, in order: all manifests before any piece, and the oldest first. An interrupted
+    /// deletion then leaves nothing that seems restorable but is not.
+    pub objects: Vec<String>,
+    /// The oldest full copy that stays, and its increments up to the next one. The objects are
+    /// redundant only if these are intact. Empty if only abandoned uploads are deleted.
+    pub kept_chain: Vec<Name>,
+}
+
+/// Returns what can be deleted so that every moment since `oldest_time` stays restorable, and the
+/// latest, however old it is. `abandoned` are uploads of this writer that never got a manifest.
+pub(super) fn obsolete(history: &History, oldest_time: Option<i64>, abandoned: &[Id]) -> Obsolete {
     let line = history.line();
     let is_old_enough = |time: i64| oldest_time.is_some_and(|oldest| time <= oldest);
     let kept = line.full_copies().rfind(|copy| is_old_enough(copy.time));
     // A history that is damaged at its end keeps everything until it has a new full copy.
     let kept = kept.filter(|_| line.plan(Target::Latest).is_ok());
     let first_kept = kept.map_or(0, |copy| copy.sequence);
-    let is_obsolete = |name: &String| format::sequence_of(name).is_some_and(|n| n < first_kept);
-    let is_abandoned =
-        |name: &String| format::parse_piece(name).is_some_and(|id| abandoned.contains(&id));
+    let is_old =
+        |name: &String| format::own_sequence(history.id, name).is_some_and(|n| n < first_kept);
+    let is_abandoned = |name: &String| {
+        format::parse_piece(history.id, name).is_some_and(|id| abandoned.contains(&id))
+    };
 
-    let entries = history
-        .entries
-        .iter()
-        .filter(|entry| entry.name.sequence < first_kept);
-    let mut names: Vec<String> = entries.map(|entry| entry.name.object()).collect();
-    names.extend(
-        history
-            .strays
-            .iter()
-            .filter(|name| is_obsolete(name))
-            .cloned(),
-    );
-    let manifests = names.len();
+    let entries = history.entries.iter().map(|entry| &entry.name);
+    let entries = entries.filter(|name| name.sequence < first_kept);
+    let mut objects: Vec<String> = entries.map(Name::object).collect();
+    objects.extend(history.strays.iter().filter(|name| is_old(name)).cloned());
+    let manifests = objects.len();
     let pieces = history.pieces.iter().map(|piece| &piece.name);
-    names.extend(
-        pieces
-            .filter(|name| is_obsolete(name) || is_abandoned(name))
-            .cloned(),
-    );
-    names[manifests..].sort_unstable();
-    names
+    objects.extend((pieces.filter(|name| is_old(name) || is_abandoned(name))).cloned());
+    objects[manifests..].sort_unstable();
+    let kept = kept.filter(|_| objects.iter().any(is_old));
+    Obsolete {
+        kept_chain: kept.map(|copy| line.chain_of(copy)).unwrap_or_default(),
+        objects,
+    }
 }

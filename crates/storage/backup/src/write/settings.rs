@@ -2,6 +2,35 @@
 
 use std::time::Duration;
 
+/// When a member without recipients writes unencrypted backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plaintext {
+    /// `--backup-encryption-recipient` is not set: unless the backups have been encrypted.
+    UnlessEncrypted,
+    /// The flag is empty, probably by mistake: only in a history that is unencrypted already.
+    ContinueOnly,
+    /// The flag is `none`.
+    Always,
+}
+
+impl Plaintext {
+    /// Returns why the member must not write, if it must not. `is_encrypted` describes the backups
+    /// so far, and is `None` if there are none.
+    pub fn objection(self, is_encrypted: Option<bool>) -> Option<&'static str> {
+        match (self, is_encrypted) {
+            (Self::Always, _) | (_, Some(false)) | (Self::UnlessEncrypted, None) => None,
+            (Self::UnlessEncrypted, Some(true)) => Some(
+                "the backups are encrypted, but it has no --backup-encryption-recipient; set it, or set it to \
+                 'none' to turn encryption off",
+            ),
+            (Self::ContinueOnly, _) => Some(
+                "its --backup-encryption-recipient is empty; set it to a public key, or to 'none' to write backups without \
+                 encryption",
+            ),
+        }
+    }
+}
+
 /// When and how a member writes backups.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -9,10 +38,14 @@ pub struct Settings {
     pub interval: Duration,
     /// `--backup-retention`: how far back every moment stays restorable. Zero keeps everything.
     pub retention: Duration,
+    /// Whether the flag was ignored, because a retention below the interval is a mistake.
+    pub is_retention_ignored: bool,
     /// The age at which a full copy is followed by the next.
     pub full_interval: Duration,
     /// `--backup-encryption-recipient`: public keys, or files that contain them.
     pub recipients: Vec<String>,
+    /// What applies without `recipients`.
+    pub plaintext: Plaintext,
     /// Increments cause a full copy once they exceed both the last one and this many bytes.
     pub min_bytes_between_fulls: u64,
     /// A piece ends after this many uncompressed bytes.
@@ -23,19 +56,33 @@ pub struct Settings {
     pub hold: Duration,
     /// The time between two exchanges of reports, and before the retry of a failed step.
     pub poll_interval: Duration,
+    /// A backup is overdue when it is this much older than the interval.
+    pub grace: Duration,
+    /// The writer of an overdue backup hands over after this long without activity of its store.
+    pub stall_timeout: Duration,
 }
 
 impl Settings {
     /// Returns the settings for these values of the flags.
     pub fn new(interval: Duration, retention: Duration, full_interval: Duration) -> Self {
+        let is_retention_ignored = !retention.is_zero() && retention < interval;
+        let retention = if is_retention_ignored {
+            Duration::ZERO
+        } else {
+            retention
+        };
+        let grace =
+            (interval.saturating_mul(2)).clamp(Duration::from_secs(5), Duration::from_secs(30));
         // Only a later full copy allows pruning, so a short retention needs them more often.
         let limit = Some(retention).filter(|retention| !retention.is_zero());
         let limit = limit.unwrap_or(Duration::MAX);
         Self {
             interval,
             retention,
+            is_retention_ignored,
             full_interval: full_interval.min(limit),
             recipients: Vec::new(),
+            plaintext: Plaintext::UnlessEncrypted,
             min_bytes_between_fulls: 64 << 20,
             piece_bytes: 4 << 20,
             audit_interval: interval
@@ -45,6 +92,18 @@ impl Settings {
             hold: (interval.saturating_mul(30))
                 .clamp(Duration::from_secs(5), Duration::from_mins(10)),
             poll_interval: interval.clamp(Duration::from_millis(100), Duration::from_secs(2)),
+            grace,
+            stall_timeout: grace.max(Duration::from_secs(10)),
         }
+    }
+
+    /// Returns whether pieces are encrypted.
+    pub fn encrypts(&self) -> bool {
+        !self.recipients.is_empty()
+    }
+
+    /// Returns whether the state of the existing backups can keep this member from writing.
+    pub fn may_object(&self) -> bool {
+        !self.encrypts() && self.plaintext != Plaintext::Always
     }
 }

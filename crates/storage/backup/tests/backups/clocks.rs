@@ -1,16 +1,16 @@
 //! Times that are noted late, and wall clocks that are wrong.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use backup::Target;
 use backup::read::Event;
-use backup::store::Memory;
+use backup::store::{Memory, Store as _};
 use backup::write::Outcome;
 
 use crate::rig::{Rig, SECOND};
 
-const MONTH: u64 = 30 * 24 * 3600 * SECOND;
+const MONTH: i64 = 30 * 24 * 3600;
 
 #[test]
 fn revisions_that_were_applied_in_a_catch_up_have_no_exact_times() {
@@ -57,7 +57,7 @@ fn revisions_that_were_applied_in_a_catch_up_have_no_exact_times() {
 fn a_clock_that_jumps_ahead_prunes_no_recent_backups_and_its_correction_ends_the_history() {
     for restarts in [false, true] {
         let mut rig = Rig::aged(Arc::new(Memory::default()));
-        rig.skew.store(MONTH, Ordering::SeqCst);
+        rig.set_skew(MONTH);
         if restarts {
             rig.restart();
         }
@@ -67,8 +67,8 @@ fn a_clock_that_jumps_ahead_prunes_no_recent_backups_and_its_correction_ends_the
             rig.save();
         }
         assert!(rig.oldest() <= 8, "{}", rig.oldest());
-        rig.skew.store(0, Ordering::SeqCst);
-        rig.put("k", "v", 0);
+        rig.set_skew(0);
+        rig.save();
         assert!(matches!(rig.back_up(false), Ok(Outcome::Forked(_))));
     }
 }
@@ -77,11 +77,108 @@ fn a_clock_that_jumps_ahead_prunes_no_recent_backups_and_its_correction_ends_the
 fn a_clock_that_stays_ahead_is_believed_after_one_retention() {
     let mut rig = Rig::aged(Arc::new(Memory::default()));
     let last = rig.revision();
-    rig.skew.store(MONTH, Ordering::SeqCst);
+    rig.set_skew(MONTH);
     for _ in 0..20 {
         rig.tick(10 * SECOND);
         rig.put("k", "v", 0);
         rig.save();
     }
     assert!(rig.oldest() > last);
+}
+
+/// Writes and backs up for `rounds` of ten seconds. Returns true times with their revisions.
+fn work(rig: &mut Rig, rounds: usize) -> Vec<(i64, i64)> {
+    let round = |_| {
+        let mut moments = Vec::new();
+        for _ in 0..2 {
+            rig.tick(4 * SECOND);
+            rig.put("k", "v", 0);
+            moments.push((rig.tick(SECOND), rig.revision()));
+        }
+        rig.tick(10);
+        rig.save();
+        moments
+    };
+    (0..rounds).flat_map(round).collect()
+}
+
+/// Returns how many of `moments` are restored as exact, and asserts that those are right.
+fn count_exact(rig: &Rig, moments: &[(i64, i64)]) -> usize {
+    let (reader, line) = (rig.reader(), rig.history().line());
+    let is_exact = |(time, revision): &&(i64, i64)| {
+        let plan = line.plan(Target::Time(*time)).unwrap();
+        let moment = reader.open(&plan, &|_| Ok(())).unwrap();
+        assert!(
+            !moment.is_exact() || moment.revision == *revision,
+            "{moment:?}"
+        );
+        moment.is_exact()
+    };
+    moments.iter().filter(is_exact).count()
+}
+
+#[test]
+fn times_around_a_wrong_clock_are_exact_or_flagged() {
+    for (skew, rounds) in [(60, 1), (60, 15), (-60, 1), (-60, 15)] {
+        for restarts in [false, true] {
+            let mut rig = Rig::on(&Memory::default(), "a");
+            rig.save();
+            let before = work(&mut rig, 3);
+            rig.set_skew(skew);
+            let mut during = work(&mut rig, rounds);
+            rig.set_skew(0);
+            if restarts && skew > 0 {
+                rig.restart();
+            }
+            during.extend(work(&mut rig, 8));
+            let after = work(&mut rig, 3);
+            count_exact(&rig, &during);
+            assert_eq!(count_exact(&rig, &after), after.len());
+            // Across a restart, the size of a correction is only estimated.
+            assert!(count_exact(&rig, &before) == before.len() || restarts);
+        }
+    }
+}
+
+#[test]
+fn a_correction_is_recorded_in_an_idle_cluster_and_casts_doubt_on_earlier_times() {
+    let mut rig = Rig::on(&Memory::default(), "a");
+    rig.save();
+    let moments = work(&mut rig, 3);
+    rig.set_skew(20);
+    rig.save();
+    assert_eq!(count_exact(&rig, &moments), 0);
+    let moment = rig.restore(Target::Time(moments[0].0)).unwrap().0;
+    assert_eq!(moment.clock_error, 20 * SECOND as i64);
+    assert!(rig.restore(Target::Revision(3)).unwrap().0.is_exact());
+}
+
+#[test]
+fn a_successor_whose_clock_is_ahead_flags_the_times_that_it_may_get_wrong() {
+    let memory = Memory::default();
+    let (mut a, mut b) = (Rig::on(&memory, "a"), Rig::on(&memory, "b"));
+    b.set_skew(600);
+    a.save();
+    b.tick(10);
+    let reading = a.journal.clocks().aligned_reading().unwrap();
+    b.journal.clocks().align_with_peer(reading, Duration::ZERO);
+    let moments = work(&mut b, 3);
+    assert_eq!(count_exact(&b, &moments), 0);
+}
+
+#[test]
+fn revisions_that_are_uploaded_again_after_the_store_went_back_have_no_exact_times() {
+    let memory = Memory::default();
+    let mut rig = Rig::on(&memory, "a");
+    rig.save();
+    let (before, old) = (work(&mut rig, 2), memory.objects());
+    let lost = work(&mut rig, 2);
+    let mut newer: Vec<String> = memory.objects().into_keys().collect();
+    newer.retain(|name| !old.contains_key(name));
+    memory.delete(&newer).unwrap();
+    // Nothing was written since.
+    rig.save();
+    assert_eq!(&rig.restore(Target::Latest).unwrap().1, rig.latest());
+    assert_eq!(count_exact(&rig, &lost), 0);
+    assert_eq!(count_exact(&rig, &before), before.len());
 }

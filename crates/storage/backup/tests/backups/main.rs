@@ -6,6 +6,7 @@
 mod clocks;
 mod histories;
 mod restores;
+mod retention;
 mod rig;
 mod stores;
 mod troubles;

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backend::Bucket;
@@ -12,7 +11,7 @@ use backup::write::{Outcome, Settings};
 use backup::{Error, History, Identities, Target};
 use rng::Rng;
 
-use crate::rig::{QUOTA, Rig, SECOND, keys_of, restore, settings};
+use crate::rig::{QUOTA, Rig, keys_of, restore, settings};
 
 /// Full copies run next to increments, and compactions up to the current revision outrun both.
 #[test]
@@ -127,9 +126,9 @@ fn dropping_leases_deletes_exactly_the_keys_that_have_one() {
 fn times_never_run_backwards_when_the_clock_does() {
     let mut rig = Rig::on(&Memory::default(), "a");
     rig.save();
-    for _ in 0..3 {
+    for minutes in 1..=3 {
         rig.put("k", "v", 0);
-        rig.clock.fetch_sub(60 * SECOND, Ordering::SeqCst);
+        rig.set_skew(-60 * minutes);
         rig.put("k", "w", 0);
         rig.save();
     }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use backend::{Bucket, Position, SnapshotImage, View};
 use backup::read::{Leases, Moment, Reader};
 use backup::store::{Memory, Store};
-use backup::write::{Ids, Journal, Lineage, Outcome, Round, Settings, Writer, WriterParts};
+use backup::write::{Clocks, Ids, Journal, Lineage, Outcome, Round, Settings, Writer, WriterParts};
 use backup::{Error, History, Identities, Target};
 use disk::{Fs as _, OpenOptions, RealFs};
 use rng::Rng;
@@ -33,7 +33,7 @@ pub struct Rig {
     /// The true time in microseconds. Each entry advances it.
     pub clock: Arc<AtomicU64>,
     /// How far the wall clock is ahead, in microseconds.
-    pub skew: Arc<AtomicU64>,
+    skew: Arc<AtomicI64>,
     /// Whether entries are applied without a recent linearizable read.
     pub is_lagging: bool,
     pub suspects: Vec<u64>,
@@ -68,6 +68,17 @@ fn content(view: &View) -> Content {
     all
 }
 
+fn journal(clock: &Arc<AtomicU64>, skew: &Arc<AtomicI64>) -> Arc<Journal> {
+    let (time, uptime, ahead) = (Arc::clone(clock), Arc::clone(clock), Arc::clone(skew));
+    let wall = move || {
+        let time = time.load(Ordering::SeqCst);
+        Duration::from_micros(time.saturating_add_signed(ahead.load(Ordering::SeqCst)))
+    };
+    let monotonic = move || Duration::from_micros(uptime.load(Ordering::SeqCst));
+    let clocks = Clocks::new(Box::new(wall), Box::new(monotonic));
+    Arc::new(Journal::new(clocks, || ()))
+}
+
 fn writer(
     source: &Arc<mvcc::Store>,
     journal: &Arc<Journal>,
@@ -98,12 +109,8 @@ impl Rig {
         let (backend, mut db) = backend::open(Arc::new(RealFs), config).unwrap();
         let opened = mvcc::open(backend, mvcc::Config::default()).unwrap();
         let clock = Arc::new(AtomicU64::new(1_700_000_000 * SECOND));
-        let skew = Arc::new(AtomicU64::new(0));
-        let (time, ahead) = (Arc::clone(&clock), Arc::clone(&skew));
-        let now = move || {
-            Duration::from_micros(time.load(Ordering::SeqCst) + ahead.load(Ordering::SeqCst))
-        };
-        let journal = Arc::new(Journal::new(Box::new(now), || ()));
+        let skew = Arc::new(AtomicI64::new(0));
+        let journal = journal(&clock, &skew);
         journal.restart(&opened.store);
         drop(journal.release_pins(Duration::ZERO, settings.hold, 0, QUOTA));
         db.set_tap(Arc::clone(&journal) as _);
@@ -161,7 +168,10 @@ impl Rig {
     pub fn restart(&mut self) {
         self.tick(SECOND);
         self.starts += 1;
+        self.journal = journal(&self.clock, &self.skew);
         self.journal.restart(&self.source);
+        drop((self.journal).release_pins(Duration::ZERO, self.settings.hold, 0, QUOTA));
+        self.db.set_tap(Arc::clone(&self.journal) as _);
         self.writer = writer(
             &self.source,
             &self.journal,
@@ -175,6 +185,11 @@ impl Rig {
         (self.clock.fetch_add(micros, Ordering::SeqCst) + micros) as i64
     }
 
+    /// Sets how many seconds the wall clock is ahead.
+    pub fn set_skew(&self, seconds: i64) {
+        self.skew.store(seconds * SECOND as i64, Ordering::SeqCst);
+    }
+
     pub fn revision(&self) -> i64 {
         self.source.current_revision()
     }
@@ -182,7 +197,7 @@ impl Rig {
     fn end_entry(&mut self) {
         let time = self.tick(10);
         if !self.is_lagging {
-            self.journal.confirm_current(Duration::ZERO);
+            self.journal.confirm_current(Duration::from_secs(3));
         }
         self.index += 1;
         self.db.end_entry(Position {
@@ -261,6 +276,7 @@ impl Rig {
             is_forced: false,
             wants_full,
             suspects: self.suspects.clone(),
+            was_encrypted: false,
         })
     }
 

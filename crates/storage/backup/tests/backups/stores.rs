@@ -77,6 +77,33 @@ fn backups_leave_room_on_the_members_own_disk_and_notice_a_vanished_volume() {
 }
 
 #[test]
+fn an_empty_mount_point_is_not_taken_for_an_emptied_store() {
+    let home = tempfile::tempdir().unwrap();
+    let (root, history) = (home.path().join("mnt"), backup::Id(7));
+    let open = || Directory::new(Arc::new(RealFs), &root, Some(&home.path().join("data")));
+    let (store, piece) = (open(), format!("{history}/piece"));
+    store.put(&piece, "x".into()).unwrap();
+    store.expect_history(history);
+    std::fs::remove_dir_all(root.join(history.to_string())).unwrap();
+    store.put(&piece, "x".into()).unwrap();
+
+    std::fs::rename(&root, home.path().join("unmounted")).unwrap();
+    std::fs::create_dir(&root).unwrap();
+    let restarted = open();
+    restarted.expect_history(history);
+    for store in [&store, &restarted] {
+        let error = store.put(&piece, "x".into()).unwrap_err().to_string();
+        assert!(error.contains("mount the backup volume"), "{error}");
+    }
+    // It stays empty until the operator creates what the error names.
+    std::fs::remove_dir(&root).unwrap();
+    assert!(restarted.children("").is_err() && !root.exists());
+    std::fs::create_dir(&root).unwrap();
+    restarted.put(&piece, "x".into()).unwrap();
+    store.put(&piece, "x".into()).unwrap();
+}
+
+#[test]
 fn the_reserve_covers_a_copy_of_the_database_and_the_disk_of_the_wal() {
     let root = tempfile::tempdir().unwrap();
     let (fs, dir) = (

@@ -82,7 +82,9 @@ fn a_full_store_is_still_pruned() {
         if restarts {
             rig.restart();
         }
-        assert!(rig.back_up(false).is_err());
+        for _ in 0..2 {
+            assert!(rig.back_up(false).is_err());
+        }
         assert!(rig.oldest() > oldest, "restarts: {restarts}");
         store.refuse("");
         rig.save();

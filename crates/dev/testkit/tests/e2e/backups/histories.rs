@@ -39,7 +39,7 @@ fn restored_copied_and_forced_members_never_touch_their_ancestors_backups() {
             &backup
                 .member()
                 .data_dir(backup.path(dir))
-                .arg("--backup-retention=10ms")
+                .arg("--backup-retention=200ms")
                 .start()
                 .unwrap(),
         );

@@ -118,7 +118,7 @@ async fn restores_match_the_history(backup: &Backup, mut set_away: impl FnMut(bo
 async fn in_a_directory() {
     let backup = Backup::directory();
     let (here, away) = (backup.path("backups"), backup.path("away"));
-    // A file in its place keeps a member that has never seen the directory from creating it.
+    // A link and a file replace each other atomically.
     let set_away = |is_away| {
         let next = backup.path("next");
         if is_away {

@@ -7,7 +7,9 @@ mod prune;
 mod recover;
 mod recover_steps;
 mod secrets;
+mod stores;
 mod tools;
+mod unsafe_states;
 
 use std::path::{Path, PathBuf};
 

@@ -319,6 +319,64 @@ fn a_time_whose_state_is_unknown_is_not_claimed() {
 }
 
 #[test]
+fn relative_times_count_back_from_now() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    put(&server, &["k", "v"]);
+    back_up(&server, &[]);
+    server.stop();
+    let report = backup.json("restore", &["--to-time", "-1ms", "--output=out.db"]);
+    // The backup cannot know what happened after its end.
+    assert!(report["revision"] == 2 && report["approximate"] == true);
+    backup.run("diff", &["--from", "-2ms", "--to=-1ms"]).ok();
+    for (time, part) in [("-24h", "cannot be restored"), ("-15", "is not a time")] {
+        backup.fails("restore", &["--to-time", time, "--output=out.db"], part);
+    }
+}
+
+/// Asserts that `actual` has all fields of `expected`, with the same values.
+fn assert_includes(actual: &Value, expected: &Value) {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => {
+            for (name, value) in expected {
+                assert_includes(&actual[name], value);
+            }
+        }
+        (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
+            (actual.iter().zip(expected)).for_each(|(one, other)| assert_includes(one, other));
+        }
+        _ => assert_eq!(actual, expected),
+    }
+}
+
+/// The first release with backups wrote `backup-format-1`, through a crash, a compaction and the
+/// start of encryption. `expected.jsonl` has the output of its commands.
+#[test]
+fn released_backups_give_the_released_results() {
+    let backup = Backup::directory();
+    let sample = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/backup-format-1");
+    testkit::files::copy_dir(&sample.join("backups"), &backup.path("backups"));
+    std::fs::copy(sample.join("test.key"), backup.path("test.key")).unwrap();
+    let cases = std::fs::read_to_string(sample.join("expected.jsonl")).unwrap();
+    for line in cases.lines() {
+        let case: Value = serde_json::from_str(line).unwrap();
+        let args = case["args"].as_array().unwrap().iter();
+        let args: Vec<&str> = args.filter_map(Value::as_str).collect();
+        let output = backup.json(case["command"].as_str().unwrap(), &args);
+        assert_includes(&output, &case["output"]);
+        if let Some(hash) = case["hash"].as_u64() {
+            let status = backup
+                .etcdutl()
+                .ok(&["snapshot", "status", "out.db", "-w", "json"]);
+            assert_eq!(
+                serde_json::from_str::<Value>(&status).unwrap()["hash"],
+                hash
+            );
+        }
+    }
+}
+
+#[test]
 fn only_root_may_ask_and_backups_are_off_by_default() {
     let plain = Server::fresh(own::etcd());
     assert!(

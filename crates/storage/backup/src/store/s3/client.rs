@@ -1,31 +1,31 @@
 //! The configuration of the S3 client, from the URL and the environment.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::{Certificate, ClientOptions, RetryConfig};
+use object_store::{ClientOptions, RetryConfig};
+use url::{Host, Url};
 
-use super::S3;
+use super::connect::Connector;
 use super::credentials::Credentials;
-use super::guards::{self, MAX_SETTING_BYTES, MetadataConnector, check_url};
+use super::guards::{self, MAX_SETTING_BYTES, check_url};
+use super::{RETRY_TIMEOUT, S3};
 use crate::Error;
 
-/// Timeout of one request. A piece must be transferred within it.
-const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
-/// A request that has taken this long is not retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for opening a TCP connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Retries of a writer's request. The writer repeats the step anyway, and reports the failure.
 const WRITER_RETRIES: usize = 2;
 /// Retries of a reader's request.
 const READER_RETRIES: usize = 6;
 
 /// The variables that are passed to `object_store` as they are.
-const OPTIONS: [&str; 5] = [
+const OPTIONS: [&str; 4] = [
     "AWS_CHECKSUM_ALGORITHM",
     "AWS_REQUEST_PAYER",
     "AWS_SERVER_SIDE_ENCRYPTION",
     "AWS_SSE_KMS_KEY_ID",
-    "AWS_VIRTUAL_HOSTED_STYLE_REQUEST",
 ];
 /// The variables of [`Credentials::WebIdentity`].
 const WEB_IDENTITY: [&str; 4] = [
@@ -41,6 +41,20 @@ const CONTAINER: [&str; 3] = [
     "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
 ];
 
+/// Where requests go, and how they are signed.
+pub(super) struct Target {
+    /// The URL of the bucket, without a trailing slash.
+    pub url: String,
+    pub region: String,
+    pub is_requester_paying: bool,
+}
+
+impl Target {
+    pub fn client_options(&self) -> ClientOptions {
+        ClientOptions::new().with_allow_http(self.url.starts_with("http://"))
+    }
+}
+
 impl S3 {
     /// Returns the first of these variables that is set.
     fn variable(&self, names: &[&str]) -> Option<&str> {
@@ -48,33 +62,34 @@ impl S3 {
         values.next().map(String::as_str)
     }
 
-    pub(super) fn builder(&self, credentials: &Credentials) -> Result<AmazonS3Builder, Error> {
-        let (endpoint, region) = (self.endpoint()?, self.region()?);
-        self.check_bucket_urls(endpoint, region)?;
-        let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
-        // A minimal image has no CA certificates, and loading them would fail.
-        let needs_no_tls = is_plain && matches!(credentials, Credentials::Key(_));
-        let options = self
-            .client_options()?
-            .with_no_system_certificates(needs_no_tls);
+    pub(super) fn retries(&self) -> usize {
+        if self.is_writer {
+            WRITER_RETRIES
+        } else {
+            READER_RETRIES
+        }
+    }
+
+    pub(super) fn builder(
+        &self,
+        (target, connector): (&Target, &Connector),
+        credentials: &Credentials,
+    ) -> Result<AmazonS3Builder, Error> {
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&self.bucket.name)
-            .with_region(region)
+            .with_region(&target.region)
+            // In this style the library takes the endpoint as the URL of the bucket.
+            .with_virtual_hosted_style_request(true)
+            .with_endpoint(&target.url)
             // The library panics if the response to a bulk deletion names an unexpected key.
             .with_disable_bulk_delete(true)
-            .with_client_options(options.with_allow_http(is_plain))
+            .with_client_options(target.client_options())
+            .with_http_connector(connector.clone())
             .with_retry(RetryConfig {
-                max_retries: if self.is_writer {
-                    WRITER_RETRIES
-                } else {
-                    READER_RETRIES
-                },
+                max_retries: self.retries(),
                 retry_timeout: RETRY_TIMEOUT,
                 ..RetryConfig::default()
             });
-        if let Some(endpoint) = endpoint {
-            builder = builder.with_endpoint(endpoint);
-        }
         let mut passed = OPTIONS.to_vec();
         match credentials {
             Credentials::Key(key) => {
@@ -88,7 +103,6 @@ impl S3 {
             Credentials::WebIdentity => passed.extend(WEB_IDENTITY),
             Credentials::Instance => {
                 passed.extend(CONTAINER);
-                builder = builder.with_http_connector(MetadataConnector);
                 let name = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
                 if let Some(endpoint) = self.variable(&[name]) {
                     check_url(name, endpoint)?;
@@ -106,22 +120,29 @@ impl S3 {
         Ok(builder)
     }
 
-    /// Checks the URLs that the library forms from the bucket's name and the region.
-    fn check_bucket_urls(&self, endpoint: Option<&str>, region: &str) -> Result<(), Error> {
-        let name = &self.bucket.name;
-        let is_virtual = self
-            .variable(&["AWS_VIRTUAL_HOSTED_STYLE_REQUEST"])
-            .is_some();
-        let url = match endpoint {
-            Some(endpoint) => format!("{}/{name}", endpoint.trim_end_matches('/')),
-            None if is_virtual => format!("https://{name}.s3.{region}.amazonaws.com"),
-            None => format!("https://s3.{region}.amazonaws.com/{name}"),
+    pub(super) fn target(&self) -> Result<Target, Error> {
+        let (endpoint, region) = (self.endpoint()?, self.region()?);
+        let name = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
+        let is_virtual = self.variable(&[name]).map_or(Some(false), parse_switch);
+        let is_virtual =
+            is_virtual.ok_or_else(|| Error::Config(format!("{name} must be true or false")))?;
+        let bucket = &self.bucket.name;
+        let url = match endpoint.map(|endpoint| endpoint.trim_end_matches('/')) {
+            Some(endpoint) if is_virtual => virtual_hosted_url(endpoint, bucket),
+            Some(endpoint) => format!("{endpoint}/{bucket}"),
+            None if is_virtual => format!("https://{bucket}.s3.{region}.amazonaws.com"),
+            None => format!("https://s3.{region}.amazonaws.com/{bucket}"),
         };
         check_url("the URL of the S3 bucket", &url)?;
-        check_url(
-            "the URL of the region",
-            &format!("https://sts.{region}.amazonaws.com"),
-        )
+        let sts = format!("https://sts.{region}.amazonaws.com");
+        check_url("the URL of the region", &sts)?;
+        let pays =
+            |text: &str| text.eq_ignore_ascii_case("requester") || parse_switch(text) == Some(true);
+        Ok(Target {
+            url,
+            region: region.to_owned(),
+            is_requester_paying: self.variable(&["AWS_REQUEST_PAYER"]).is_some_and(pays),
+        })
     }
 
     /// Returns the endpoint, or `None` for that of AWS.
@@ -160,20 +181,17 @@ impl S3 {
         Ok(region)
     }
 
-    fn client_options(&self) -> Result<ClientOptions, Error> {
-        let options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT);
-        let Some(path) = self.variable(&["AWS_CA_BUNDLE"]) else {
-            return Ok(options);
-        };
-        let invalid = |reason: String| Error::Config(format!("AWS_CA_BUNDLE {path}: {reason}"));
-        let pem = std::fs::read(path).map_err(|error| invalid(go_compat::os_error(&error)))?;
-        let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
-        if certificates.is_empty() {
-            return Err(invalid("no valid certificate".to_owned()));
+    pub(super) fn connector(&self) -> Result<Connector, Error> {
+        let bundle = self.variable(&["AWS_CA_BUNDLE"]);
+        if let Some(path) = bundle {
+            let invalid = |reason: &str| Error::Config(format!("AWS_CA_BUNDLE {path}: {reason}"));
+            let pem = std::fs::read(path).map_err(|error| invalid(&go_compat::os_error(&error)))?;
+            if !String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----") {
+                return Err(invalid("no valid certificate"));
+            }
         }
-        Ok(certificates
-            .into_iter()
-            .fold(options, ClientOptions::with_root_certificate))
+        let transferred = Arc::clone(&self.transferred);
+        Ok(Connector::new(bundle, CONNECT_TIMEOUT, transferred))
     }
 
     /// Checks the files that the library reads for each new temporary key.
@@ -186,6 +204,31 @@ impl S3 {
         self.variable(&[name]).map_or(Ok(()), |path| {
             guards::check_token_file(name, path, is_header)
         })
+    }
+}
+
+/// Parses a boolean as the library does.
+fn parse_switch(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "true" | "on" | "yes" | "y" => Some(true),
+        "0" | "false" | "off" | "no" | "n" => Some(false),
+        _ => None,
+    }
+}
+
+/// Returns the URL of a bucket in virtual-hosted style. The endpoint may already name the bucket.
+fn virtual_hosted_url(endpoint: &str, bucket: &str) -> String {
+    let url = Url::parse(endpoint).ok();
+    let Some(url) = url.filter(|url| !url.path().ends_with(&format!("/{bucket}"))) else {
+        return endpoint.to_owned();
+    };
+    match url.host() {
+        Some(Host::Domain(host)) if format!("{host}.").starts_with(&format!("{bucket}.")) => {
+            endpoint.to_owned()
+        }
+        Some(Host::Domain(_)) => endpoint.replacen("://", &format!("://{bucket}."), 1),
+        // An IP address has no subdomains.
+        _ => format!("{endpoint}/{bucket}"),
     }
 }
 
@@ -202,5 +245,24 @@ fn check_variable(name: &str, value: &str) -> Result<(), Error> {
         }
         _ if value.len() > MAX_SETTING_BYTES => Err(Error::Config(format!("{name} is too long"))),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::virtual_hosted_url;
+
+    #[test]
+    fn virtual_hosted_style_names_the_bucket_exactly_once() {
+        for (endpoint, url) in [
+            ("https://s3.test:9000", "https://data.s3.test:9000"),
+            ("https://database.test", "https://data.database.test"),
+            ("https://data.s3.test", "https://data.s3.test"),
+            ("https://s3.test/data", "https://s3.test/data"),
+            ("http://127.0.0.1:9000", "http://127.0.0.1:9000/data"),
+            ("http://[::1]", "http://[::1]/data"),
+        ] {
+            assert_eq!(virtual_hosted_url(endpoint, "data"), url);
+        }
     }
 }

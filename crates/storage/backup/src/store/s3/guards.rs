@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, AwsCredentialProvider};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-    ReqwestConnector,
+    HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use object_store::{ClientOptions, CredentialProvider};
 
 use crate::Error;
 
@@ -84,17 +83,7 @@ impl CredentialProvider for CheckedKeys {
 
 /// Checks the instance metadata service's token and role name, which go into the next request.
 #[derive(Debug)]
-pub(super) struct MetadataConnector;
-
-impl HttpConnector for MetadataConnector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = ReqwestConnector::default().connect(options)?;
-        Ok(HttpClient::new(CheckedMetadata(client)))
-    }
-}
-
-#[derive(Debug)]
-struct CheckedMetadata(HttpClient);
+pub(super) struct CheckedMetadata(pub HttpClient);
 
 #[async_trait]
 impl HttpService for CheckedMetadata {

@@ -2,22 +2,30 @@
 //! listings and deletions, which every compatible server has.
 
 mod client;
+mod connect;
 mod credentials;
 mod guards;
+mod listing;
+mod stream;
+mod transport;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::AmazonS3;
-use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::client::{HttpClient, HttpConnector};
 use object_store::path::Path;
-use object_store::{ListResult, ObjectStore as _, ObjectStoreExt as _};
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use tokio::runtime::Runtime;
 
+use self::client::Target;
+use self::connect::BoxError;
 use self::credentials::Credentials;
+use self::listing::Query;
 use super::location::Bucket;
 use super::{Cancel, Child, Object, OpenOptions, Store, check_size};
 use crate::Error;
@@ -26,8 +34,10 @@ use crate::Error;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum length of an object's key in bytes, the limit of S3.
 const MAX_KEY_BYTES: usize = 1024;
-/// Maximum length of a listing's continuation token in bytes. It becomes part of a URL.
-const MAX_PAGE_TOKEN_BYTES: usize = 8 << 10;
+/// A request that has taken this long is not retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// This many transferred bytes count as activity. The headers of retried requests alone do not.
+const BYTES_PER_ACTIVITY: u64 = 16 << 10;
 /// Length to which an error message is truncated.
 const MAX_ERROR_CHARS: usize = 600;
 
@@ -37,6 +47,8 @@ pub(super) struct S3 {
     variables: BTreeMap<String, String>,
     cancel: Cancel,
     is_writer: bool,
+    /// The number of bytes sent and received.
+    transferred: Arc<AtomicU64>,
     /// It is created on first use, and again when the credentials change.
     session: Mutex<Option<Arc<Session>>>,
 }
@@ -44,6 +56,9 @@ pub(super) struct S3 {
 struct Session {
     credentials: Credentials,
     client: AmazonS3,
+    target: Target,
+    /// Sends the listing requests.
+    http: HttpClient,
     /// `None` only while the session is dropped.
     runtime: Option<Runtime>,
 }
@@ -70,6 +85,7 @@ impl S3 {
             variables: options.variables,
             cancel: options.cancel,
             is_writer: options.data_dir.is_some(),
+            transferred: Arc::default(),
             session: Mutex::default(),
         }
     }
@@ -88,7 +104,11 @@ impl S3 {
                 describe(error, &credentials)
             ))
         };
-        let client = guards::build(self.builder(&credentials)?).map_err(|error| invalid(&error))?;
+        let (target, connector) = (self.target()?, self.connector()?);
+        let builder = self.builder((&target, &connector), &credentials)?;
+        let client = guards::build(builder).map_err(|error| invalid(&error))?;
+        let http = HttpConnector::connect(&connector, &target.client_options());
+        let http = http.map_err(|error| invalid(&error))?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -96,6 +116,8 @@ impl S3 {
         let new = Session {
             credentials,
             client,
+            target,
+            http,
             runtime,
         };
         Ok(Arc::clone(session.insert(Arc::new(new))))
@@ -109,46 +131,26 @@ impl S3 {
             .ok_or_else(|| Error::Config("invalid S3 prefix".to_owned()))
     }
 
-    /// Returns the name of the object or directory at `path`.
-    fn name(&self, path: &Path) -> String {
-        let path: &str = path.as_ref();
-        let name = path.strip_prefix(&self.bucket.prefix).unwrap_or(path);
-        name.trim_start_matches('/').to_owned()
+    /// Returns the start of all keys in `dir`.
+    fn key_prefix(&self, dir: &str) -> Result<String, Error> {
+        let path = self.path(dir)?.to_string();
+        Ok(if path.is_empty() { path } else { path + "/" })
     }
 
-    /// Calls `visit` with each page of the listing of `dir`.
-    fn each_page(
-        &self,
-        dir: &str,
-        mut options: PaginatedListOptions,
-        mut visit: impl FnMut(ListResult),
-    ) -> Result<(), Error> {
-        let dir = self.path(dir)?;
-        let prefix = (!dir.as_ref().is_empty()).then(|| format!("{dir}/"));
-        loop {
-            let page = self.call(async |client| {
-                client
-                    .list_paginated(prefix.as_deref(), options.clone())
-                    .await
-            })?;
-            visit(page.result);
-            let Some(token) = page.page_token.filter(|token| !token.is_empty()) else {
-                return Ok(());
-            };
-            if token.len() > MAX_PAGE_TOKEN_BYTES || options.page_token.as_ref() == Some(&token) {
-                return Err(Error::Store(format!(
-                    "{self:?}: invalid continuation token in a listing"
-                )));
-            }
-            options.page_token = Some(token);
-        }
+    /// Returns the name of the object or directory with this key, or `None` if no name in `dir`
+    /// leads to it, as with a doubled slash or the marker that a console creates for a folder.
+    fn name(&self, dir_prefix: &str, key: &str) -> Option<String> {
+        let is_exact = Path::parse(key).is_ok_and(|path| path.as_ref() == key);
+        let name = key.strip_prefix(&self.bucket.prefix)?;
+        (is_exact && key.starts_with(dir_prefix) && key.len() <= MAX_KEY_BYTES)
+            .then(|| name.trim_start_matches('/').to_owned())
     }
 
     /// Runs a request on the calling thread. The libraries' own log lines are suppressed, because
     /// they can contain headers and response bodies.
     fn call<T>(
         &self,
-        request: impl AsyncFnOnce(&AmazonS3) -> object_store::Result<T>,
+        request: impl AsyncFnOnce(&Session) -> Result<T, BoxError>,
     ) -> Result<T, Error> {
         tracing::dispatcher::with_default(&tracing::Dispatch::none(), || {
             let session = self.session()?;
@@ -157,10 +159,10 @@ impl S3 {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
-            let failed = |error| {
+            let failed = |error: BoxError| {
                 Error::Store(format!(
                     "{self:?}: {}",
-                    describe(&error, &session.credentials)
+                    describe(&*error, &session.credentials)
                 ))
             };
             session
@@ -169,7 +171,7 @@ impl S3 {
                 .ok_or(Error::Cancelled)?
                 .block_on(async {
                     tokio::select! {
-                        result = request(&session.client) => result.map_err(failed),
+                        result = request(&session) => result.map_err(failed),
                         () = cancelled => Err(Error::Cancelled),
                     }
                 })
@@ -177,17 +179,20 @@ impl S3 {
     }
 }
 
-/// Formats an error with its root cause. Of a response body only the error code remains, because
-/// some servers echo the signed headers.
-fn describe(error: &dyn std::error::Error, credentials: &Credentials) -> String {
-    let mut text = error.to_string();
+/// Formats an error with its root cause.
+fn with_cause(error: &dyn std::error::Error) -> String {
+    let text = error.to_string();
     let root = std::iter::successors(error.source(), |error| error.source()).last();
-    if let Some(root) = root
-        .map(ToString::to_string)
-        .filter(|root| !text.contains(root))
-    {
-        text = format!("{text}: {root}");
+    match root.map(ToString::to_string) {
+        Some(root) if !text.contains(&root) => format!("{text}: {root}"),
+        _ => text,
     }
+}
+
+/// Formats an error without secrets. Of a response body only the error code remains, because some
+/// servers echo the signed headers.
+fn describe(error: &dyn std::error::Error, credentials: &Credentials) -> String {
+    let mut text = with_cause(error);
     if let Some((before, body)) = text.split_once('<') {
         let code = body
             .split_once("<Code>")
@@ -213,14 +218,14 @@ fn describe(error: &dyn std::error::Error, credentials: &Credentials) -> String 
 impl Store for S3 {
     fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
         let path = self.path(name)?;
-        self.call(async |client| client.put(&path, content.into()).await.map(drop))
+        self.call(async |session| Ok(session.client.put(&path, content.into()).await.map(drop)?))
     }
 
     fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, Error> {
         let path = self.path(name)?;
-        self.call(async |client| match client.get(&path).await {
+        self.call(async |session| match session.client.get(&path).await {
             Err(object_store::Error::NotFound { .. }) => Ok(Err(Error::Missing(name.to_owned()))),
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
             Ok(object) => match check_size(name, object.meta.size, max_bytes) {
                 Ok(()) => {
                     // Grow with the data, not by the size that the server claims.
@@ -233,16 +238,17 @@ impl Store for S3 {
     }
 
     fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
-        let offset = self.path(after)?.to_string();
-        let options = PaginatedListOptions {
-            offset: (!after.is_empty()).then_some(offset),
-            ..PaginatedListOptions::default()
+        let (prefix, offset) = (self.key_prefix(dir)?, self.path(after)?.to_string());
+        let query = Query {
+            prefix: &prefix,
+            after: if after.is_empty() { "" } else { &offset },
+            is_shallow: false,
         };
         let mut found = Vec::new();
-        self.each_page(dir, options, |page| {
-            found.extend(page.objects.iter().map(|object| Object {
-                name: self.name(&object.location),
-                bytes: object.size,
+        self.each_page(query, |page| {
+            found.extend(page.contents.iter().filter_map(|object| {
+                let (name, bytes) = (self.name(&prefix, &object.key)?, object.size);
+                Some(Object { name, bytes })
             }));
         })?;
         // Some servers ignore the offset, or repeat objects across pages.
@@ -253,17 +259,20 @@ impl Store for S3 {
     }
 
     fn children(&self, dir: &str) -> Result<Vec<Child>, Error> {
-        let options = PaginatedListOptions {
-            delimiter: Some("/".into()),
-            ..PaginatedListOptions::default()
+        let prefix = self.key_prefix(dir)?;
+        let query = Query {
+            prefix: &prefix,
+            after: "",
+            is_shallow: true,
         };
         let mut found = Vec::new();
-        self.each_page(dir, options, |page| {
-            let dirs = page.common_prefixes.iter().map(|dir| (dir, true));
-            let objects = page.objects.iter().map(|object| (&object.location, false));
-            found.extend(dirs.chain(objects).map(|(path, is_dir)| Child {
-                name: self.name(path),
-                is_dir,
+        self.each_page(query, |page| {
+            let dirs = page.common_prefixes.iter().map(|dir| dir.prefix.as_str());
+            let dirs = dirs.map(|dir| (dir.strip_suffix('/').unwrap_or(dir), true));
+            let objects = (page.contents.iter()).map(|object| (object.key.as_str(), false));
+            found.extend(dirs.chain(objects).filter_map(|(key, is_dir)| {
+                let name = self.name(&prefix, key)?;
+                Some(Child { name, is_dir })
             }));
         })?;
         found.sort_unstable();
@@ -274,15 +283,21 @@ impl Store for S3 {
     fn delete(&self, names: &[String]) -> Result<(), Error> {
         let paths = names.iter().map(|name| self.path(name));
         let paths: Vec<Path> = paths.collect::<Result<_, _>>()?;
-        self.call(async |client| {
-            let mut results = client.delete_stream(stream::iter(paths).map(Ok).boxed());
+        self.call(async |session| {
+            let mut results = session
+                .client
+                .delete_stream(futures_util::stream::iter(paths).map(Ok).boxed());
             while let Some(result) = results.next().await {
                 match result {
                     Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                    Err(error) => return Err(error),
+                    Err(error) => return Err(error.into()),
                 }
             }
             Ok(())
         })
+    }
+
+    fn activity(&self) -> u64 {
+        self.transferred.load(Ordering::Relaxed) / BYTES_PER_ACTIVITY
     }
 }

@@ -1,6 +1,5 @@
 //! Audits: complete listings of the history, which find damage and obsolete objects.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{Round, Writer};
@@ -8,14 +7,12 @@ use crate::write::chain::{Chain, Verdict};
 use crate::write::retention::{self, Window};
 use crate::{Error, History, Id};
 
-/// Maximum number of objects that one step deletes.
-const MAX_DELETIONS_PER_STEP: usize = 200;
 /// Number of abandoned uploads that are remembered. Older ones stay until retention removes them.
 const MAX_ABANDONED: usize = 64;
 /// Increments wait for an audit, so the pause after one is at least this many times its duration.
 const PAUSE_PER_DURATION: u32 = 10;
 
-/// The schedule of the audits, and what they have found to delete.
+/// The schedule of the audits.
 #[derive(Debug, Default)]
 pub(super) struct Audits {
     /// When the next one is due. `None` means that nothing may be written before one succeeds.
@@ -23,23 +20,12 @@ pub(super) struct Audits {
     window: Window,
     /// The uploads of this writer that never got a manifest.
     abandoned: Vec<Id>,
-    /// The objects to delete, in order.
-    garbage: VecDeque<String>,
 }
 
 impl Audits {
-    /// Forgets the result of the last audit.
-    pub fn invalidate(&mut self) {
-        (self.next, self.garbage) = (None, VecDeque::new());
-    }
-
     /// Makes the next audit due.
     pub fn hasten(&mut self) {
         self.next = self.next.and(Some(Duration::ZERO));
-    }
-
-    pub fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty()
     }
 
     pub fn note_abandoned(&mut self, upload: Id) {
@@ -51,6 +37,18 @@ impl Audits {
 }
 
 impl Writer {
+    /// Forgets the result of the last audit.
+    pub(super) fn invalidate_audit(&mut self) {
+        self.audits.next = None;
+        self.upkeep.clear();
+    }
+
+    fn list_history(&mut self, id: Id) -> Result<History, Error> {
+        let mut history = History::list(self.parts.store.as_ref(), id)?;
+        self.upkeep.exclude_damage(&mut history);
+        Ok(history)
+    }
+
     pub(super) fn is_audit_due(&self) -> bool {
         self.audits.next.is_none_or(|due| due <= self.now())
     }
@@ -73,7 +71,7 @@ impl Writer {
         match self.audit(round) {
             Ok(Verdict::Own) => {}
             Err(Error::NewerFormat { .. }) => {
-                self.audits.invalidate();
+                self.invalidate_audit();
                 return Ok(Verdict::Forked("a newer release wrote the backup"));
             }
             // An increment needs only the end of the history.
@@ -81,7 +79,7 @@ impl Writer {
                 tracing::warn!(%error, "failed to list the backups");
             }
             other => {
-                self.audits.invalidate();
+                self.invalidate_audit();
                 return other;
             }
         }
@@ -91,9 +89,9 @@ impl Writer {
 
     /// Lists the whole history, checks that it is this cluster's, and finds what to delete.
     fn audit(&mut self, round: &Round) -> Result<Verdict, Error> {
+        let history = self.list_history(round.lineage.history)?;
         let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
         let before = self.chain.head.map(|head| head.name);
-        let history = History::list(store, round.lineage.history)?;
         let verdict =
             self.chain
                 .adopt(&history, (store, source), &round.lineage, round.is_current)?;
@@ -112,21 +110,23 @@ impl Writer {
         if round.is_current {
             self.find_garbage(&history, oldest_time);
         }
+        self.upkeep.plan_samples(&history);
         Ok(Verdict::Own)
     }
 
     /// Finds what to delete while an upload keeps failing, because the store may be full.
     pub(super) fn audit_while_stuck(&mut self) {
         let Some(lineage) = self.lineage else { return };
-        let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
         let started = self.now();
+        let listed = self.list_history(lineage.history);
+        let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
         // The writer's own chain must stay as the upload found it.
         let is_own = |history: &History| {
             let verdict = Chain::default().adopt(history, (store, source), &lineage, false);
             matches!(verdict, Ok(Verdict::Own))
         };
         // The upload reports a store that cannot be reached.
-        if let Some(history) = History::list(store, lineage.history).ok().filter(is_own) {
+        if let Some(history) = listed.ok().filter(is_own) {
             let oldest_time = self.oldest_time(&history);
             self.find_garbage(&history, oldest_time);
         }
@@ -141,27 +141,7 @@ impl Writer {
     }
 
     fn find_garbage(&mut self, history: &History, oldest_time: Option<i64>) {
-        self.audits.garbage =
-            retention::obsolete(history, oldest_time, &self.audits.abandoned).into();
-        if self.audits.has_garbage() {
-            let objects = self.audits.garbage.len();
-            tracing::info!(history = %history.id, objects, "deleting old backups");
-        }
-    }
-
-    /// Deletes the next few obsolete objects.
-    pub(super) fn delete_garbage(&mut self) {
-        let garbage = &mut self.audits.garbage;
-        let names: Vec<String> = garbage
-            .drain(..garbage.len().min(MAX_DELETIONS_PER_STEP))
-            .collect();
-        if let Err(error) = self.parts.store.delete(&names) {
-            // A locked bucket refuses deletions, and the backups are complete without them.
-            tracing::warn!(%error, "failed to delete old backups");
-            garbage.clear();
-        }
-        if garbage.is_empty() {
-            garbage.shrink_to_fit();
-        }
+        let obsolete = retention::obsolete(history, oldest_time, &self.audits.abandoned);
+        self.upkeep.plan_deletions(history, obsolete);
     }
 }

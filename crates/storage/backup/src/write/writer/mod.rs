@@ -6,6 +6,7 @@
 mod audit;
 mod prepare;
 mod steps;
+mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +14,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::audit::Audits;
+use self::upkeep::Upkeep;
 use super::chain::{Chain, Head, Verdict};
 use super::upload::{self, Upload};
 use super::witness::Capture;
 use super::{Clock, Ids, Journal, Lineage, Settings};
 use crate::store::{Cancel, Store};
-use crate::{Error, Point};
+use crate::{Error, History, Point};
 
 /// Times in a history never decrease, so a history whose end is more than this many microseconds
 /// ahead of the clock cannot record the times of further changes.
@@ -57,6 +59,8 @@ pub struct Round {
     pub wants_full: bool,
     /// The members that have found their own data to be corrupt or diverged.
     pub suspects: Vec<u64>,
+    /// Whether the cluster's backups have been encrypted, in case the store no longer shows it.
+    pub was_encrypted: bool,
 }
 
 /// What a call on the [`Writer`] has achieved.
@@ -70,6 +74,8 @@ pub enum Outcome {
     Waiting,
     /// The history is not this cluster's, for this reason. The owner must start a new one.
     Forked(&'static str),
+    /// Writing would drop encryption, for this reason. The owner must leave it to another member.
+    Yielded(&'static str),
 }
 
 /// What a writer knows to be in the store, and what it has put there.
@@ -111,6 +117,7 @@ pub struct Writer {
     lineage: Option<Lineage>,
     chain: Chain,
     audits: Audits,
+    upkeep: Upkeep,
     /// When the next full copy may begin, after one was given up.
     next_copy: Duration,
     /// Set if the last start was given up.
@@ -119,10 +126,12 @@ pub struct Writer {
     next: Option<Upload>,
     /// Whether the last step of `next` has failed.
     is_stuck: bool,
+    /// When that step ended.
+    stepped_at: Duration,
     copy: Option<Copy>,
     /// Whether the last step belonged to `copy`.
     was_copying: bool,
-    /// Whether the last step deleted old backups.
+    /// Whether the last step belonged to the pruning of old backups.
     was_pruning: bool,
     counts: Progress,
 }
@@ -136,10 +145,12 @@ impl Writer {
             lineage: None,
             chain: Chain::default(),
             audits: Audits::default(),
+            upkeep: Upkeep::default(),
             next_copy: Duration::ZERO,
             backoff: None,
             next: None,
             is_stuck: false,
+            stepped_at: Duration::ZERO,
             copy: None,
             was_copying: false,
             was_pruning: false,
@@ -149,7 +160,8 @@ impl Writer {
 
     /// Returns whether [`Writer::step`] has work.
     pub fn is_busy(&self) -> bool {
-        self.next.is_some() || self.copy.is_some() || self.audits.has_garbage()
+        let has_upkeep = self.upkeep.has_garbage() || self.upkeep.has_sample();
+        self.next.is_some() || self.copy.is_some() || has_upkeep
     }
 
     /// Returns whether the last round is over. A full copy may still be in progress.
@@ -176,7 +188,7 @@ impl Writer {
     pub fn resign(&mut self) {
         self.abandon_uploads();
         (self.lineage, self.chain) = (None, Chain::default());
-        self.audits.invalidate();
+        self.invalidate_audit();
     }
 
     /// Returns the time on the monotonic clock.
@@ -191,23 +203,34 @@ impl Writer {
             self.lineage = Some(round.lineage);
         }
         self.was_copying = false;
-        if !self.is_audit_due() && self.is_idle(round, Capture::take(&self.parts.source)?.point) {
-            return Ok(Outcome::Saved);
-        }
+        // Also if nothing has changed: the backup is only safe while the store still has it.
         match self.check_history(round)? {
             Verdict::Own => {}
             Verdict::Ahead => return Ok(Outcome::Waiting),
             Verdict::Forked(reason) => return Ok(Outcome::Forked(reason)),
         }
-        let capture = Capture::take(&self.parts.source)?;
-        if self.is_idle(round, capture.point) {
-            return Ok(Outcome::Saved);
+        if let Some(reason) = self.objection(round)? {
+            return Ok(Outcome::Yielded(reason));
         }
-        let lead = |head: Head| head.name.time - self.parts.journal.now();
+        let now = self.now();
+        self.upkeep
+            .start_sample(now, self.parts.settings.audit_interval);
+        let last_clock = self.chain.head.map(|head| head.clock);
+        self.parts.journal.clocks().align_with_history(last_clock);
+        // The history ends only after a manifest has recorded that its times were wrong.
+        let lead = |head: Head| {
+            head.name
+                .time
+                .saturating_sub(head.clock.time.max(self.parts.journal.now()))
+        };
         if round.is_current && self.chain.head.map_or(0, lead) > MAX_HEAD_LEAD_MICROS {
             return Ok(Outcome::Forked(
                 "the backup's last time is far ahead of this member's clock",
             ));
+        }
+        let capture = Capture::take(&self.parts.source)?;
+        if self.is_idle(round, capture.point) {
+            return Ok(Outcome::Saved);
         }
         match self.continuable_head()? {
             Some(head) => self.begin_increment(round, capture, head)?,
@@ -223,10 +246,37 @@ impl Writer {
         Ok(Outcome::Working)
     }
 
-    /// Returns whether the backup already has the state at `point`, and no full copy is due.
+    /// Returns why the next backup must not be written without encryption, if it must not.
+    fn objection(&self, round: &Round) -> Result<Option<&'static str>, Error> {
+        let (settings, store) = (&self.parts.settings, self.parts.store.as_ref());
+        if !settings.may_object() {
+            return Ok(None);
+        }
+        let known = self
+            .chain
+            .is_encrypted
+            .or(round.was_encrypted.then_some(true));
+        let is_encrypted = match (known, round.lineage.parent) {
+            // A new history holds the same secrets as its parent.
+            (None, Some(parent)) => match History::list(store, parent) {
+                Err(Error::NewerFormat { .. }) => None,
+                parent => parent?
+                    .is_encrypted(store)?
+                    .filter(|is_encrypted| *is_encrypted),
+            },
+            _ => known,
+        };
+        Ok(settings.plaintext.objection(is_encrypted))
+    }
+
+    /// Returns whether the backup already has the state at `point`, with the current settings of
+    /// the clock and of encryption, and no full copy is due.
     fn is_idle(&self, round: &Round, point: Point) -> bool {
         let is_saved = |head: Head| {
-            head.end.revision == point.revision && !self.parts.journal.has_changes(head.end, point)
+            head.end.revision == point.revision
+                && !self.parts.journal.has_changes(head.end, point)
+                && head.clock.error(self.parts.journal.clocks().read().0) == 0
+                && self.chain.is_encrypted == Some(self.parts.settings.encrypts())
         };
         let is_restorable = self.chain.base.is_some() && self.chain.head.is_some_and(is_saved);
         is_restorable && !round.is_forced && !self.is_copy_due(round)
@@ -246,7 +296,8 @@ impl Writer {
             .suspects
             .iter()
             .any(|id| self.chain.authors.contains(id));
-        round.wants_full || (is_old || is_long || is_tainted) && self.next_copy <= self.now()
+        let is_unsound = is_tainted || self.chain.has_damaged_copy;
+        round.wants_full || (is_old || is_long || is_unsound) && self.next_copy <= self.now()
     }
 
     /// Returns the head if an increment can follow it.

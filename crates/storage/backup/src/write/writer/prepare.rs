@@ -3,13 +3,14 @@
 use backend::Bucket;
 
 use super::{Copy, Round, Writer};
+use crate::format::CLOCK_TOLERANCE_MICROS;
 use crate::format::record::Stamp;
 use crate::write::Lineage;
 use crate::write::chain::Head;
 use crate::write::chunks::{Chunks, dump_state};
 use crate::write::upload::Upload;
 use crate::write::witness::Capture;
-use crate::{Error, FORMAT, Id, Kind, Manifest, Recipients};
+use crate::{ClockReading, Dating, Error, FORMAT, Id, Kind, Manifest, Recipients};
 
 impl Writer {
     /// Returns the manifest that follows the head, without pieces.
@@ -17,7 +18,7 @@ impl Writer {
         &mut self,
         kind: Kind,
         lineage: &Lineage,
-        capture: &Capture,
+        (capture, clock): (&Capture, ClockReading),
     ) -> Result<Manifest, Error> {
         let head = self.chain.head.map(|head| head.name);
         let version = capture.view.get(Bucket::Meta, b"storageVersion")?;
@@ -33,16 +34,16 @@ impl Writer {
             member: Id(self.parts.member),
             end: capture.point,
             // The previous writer's clock may have been ahead.
-            time: self
-                .parts
-                .journal
-                .now()
-                .max(head.map_or(0, |head| head.time) + 1),
+            time: clock.time.max(head.map_or(0, |head| head.time) + 1),
             exact_from: 0,
+            dating: Some(Dating {
+                clock,
+                undated_until: 0,
+            }),
             late_until: 0,
             storage_version: version.map(|version| String::from_utf8_lossy(&version).into_owned()),
             witnesses: capture.witnesses(&self.parts.source, lineage)?,
-            encrypted: !self.parts.settings.recipients.is_empty(),
+            encrypted: self.parts.settings.encrypts(),
             pieces: Vec::new(),
         })
     }
@@ -75,8 +76,9 @@ impl Writer {
             return Err(backoff.error.clone());
         }
         let capture = Capture::take(&self.parts.source)?;
+        let (clock, _) = self.parts.journal.clocks().read();
         let (manifest, revision) = (
-            self.manifest(Kind::Start, &round.lineage, &capture)?,
+            self.manifest(Kind::Start, &round.lineage, (&capture, clock))?,
             capture.point.revision,
         );
         self.next = Some(self.full_upload(manifest, capture)?);
@@ -91,10 +93,10 @@ impl Writer {
         capture: Capture,
         head: Head,
     ) -> Result<(), Error> {
-        let mut manifest = self.manifest(Kind::Increment, &round.lineage, &capture)?;
-        let mut extract = self.parts.journal.extract(head.end, capture.point)?;
+        let (clock, offset) = self.parts.journal.clocks().read();
+        let mut manifest = self.manifest(Kind::Increment, &round.lineage, (&capture, clock))?;
+        let mut extract = (self.parts.journal).extract(head.end, capture.point, offset)?;
         manifest.exact_from = extract.exact_from.unwrap_or(capture.point.revision);
-        manifest.late_until = extract.late_until;
         if extract.exact_from.is_none() || self.chain.is_adopted {
             let with_revision =
                 extract.exact_from.is_none() && manifest.exact_from > head.end.revision;
@@ -103,17 +105,24 @@ impl Writer {
                 dump_state(&capture.view)?,
             );
         }
-        let mut earliest = head.name.time + 1;
-        for (_, time) in &mut extract.times {
+        let (mut earliest, mut undated_until) = (head.name.time + 1, extract.undated_until);
+        for (revision, time) in &mut extract.times {
+            if *time < earliest - CLOCK_TOLERANCE_MICROS {
+                undated_until = undated_until.max(manifest.end.revision.min(*revision));
+            }
             earliest = (*time).clamp(earliest, manifest.time);
             *time = earliest;
         }
+        let dating = manifest.dating.replace(Dating {
+            clock,
+            undated_until,
+        });
         let (state, keys) = (extract.state.finish(), (head.end.revision, extract.times));
         let increment = Upload::new(manifest.clone(), self.recipients()?, state, keys);
         if self.is_copy_due(round) {
             // Its predecessor is filled in once the increment has an ID.
             (manifest.kind, manifest.upload) = (Kind::Full, self.ids.id());
-            (manifest.previous, manifest.exact_from, manifest.late_until) = (None, 0, 0);
+            (manifest.previous, manifest.exact_from, manifest.dating) = (None, 0, dating);
             self.copy = Some(Copy {
                 upload: self.full_upload(manifest, capture)?,
                 bytes_since: 0,

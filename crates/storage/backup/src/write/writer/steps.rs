@@ -3,24 +3,28 @@
 use super::{Backoff, Copy, Outcome, Writer};
 use crate::write::chain::Head;
 use crate::write::upload::{Step, Upload};
-use crate::{Error, Kind, Name, Point, format_time};
+use crate::{Error, Kind, Manifest, Name, format_time};
 
 /// A full copy gives up its view after this many consecutive failures.
 const MAX_COPY_FAILURES: u32 = 5;
 
 impl Writer {
-    /// Stores the next object, or deletes some. Increments, a full copy and deletions take turns,
+    /// Stores the next object, or does some upkeep. Increments, a full copy and pruning take turns,
     /// so that none of them starves.
     pub fn step(&mut self) -> Result<Outcome, Error> {
         if self.is_stuck && self.is_audit_due() {
             self.audit_while_stuck();
         }
         let has_upload = self.next.is_some() || self.copy.is_some();
-        let may_prune = self.is_stuck || !has_upload || !self.was_pruning;
-        self.was_pruning = may_prune && self.audits.has_garbage();
+        // A failing upload may need the space, so pruning gets longer turns.
+        let is_urgent = self.is_stuck && self.now() < self.stepped_at + self.parts.settings.grace;
+        let may_prune = is_urgent || !has_upload || !self.was_pruning;
+        self.was_pruning = may_prune && self.upkeep.has_garbage();
         if self.was_pruning {
-            self.delete_garbage();
-            return Ok(Outcome::Working);
+            return self.prune().map(|()| Outcome::Working);
+        }
+        if !has_upload && self.upkeep.has_sample() {
+            return self.sample().map(|()| Outcome::Working);
         }
         let is_linked = |copy: &Copy| copy.upload.manifest.previous.is_some();
         let is_turn = self.next.is_none() || !self.was_copying;
@@ -36,14 +40,15 @@ impl Writer {
             return Ok(Outcome::Working);
         };
         self.was_copying = upload.manifest.kind == Kind::Start;
-        let (end, is_start) = (upload.manifest.end, self.was_copying);
+        let is_start = self.was_copying;
         let step = upload.step(&self.parts);
-        self.is_stuck = step.is_err();
+        (self.is_stuck, self.stepped_at) = (step.is_err(), self.now());
         match step {
             Ok(Step::Stored(bytes)) => self.counts.uploaded_bytes += bytes,
             Ok(Step::Published(name)) => {
-                self.next = None;
-                self.published(name, end);
+                if let Some(upload) = self.next.take() {
+                    self.published(name, &upload.manifest);
+                }
                 return Ok(Outcome::Saved);
             }
             Ok(Step::Lost) if is_start => return Err(self.give_up_start(outgrown())),
@@ -70,7 +75,7 @@ impl Writer {
             }
             Ok(Step::Published(name)) => {
                 self.chain
-                    .add(name, copy.upload.manifest.end, copy.bytes_since);
+                    .add(name, &copy.upload.manifest, copy.bytes_since);
                 self.copy = None;
                 self.copied(&name);
             }
@@ -136,7 +141,7 @@ impl Writer {
         }
     }
 
-    fn published(&mut self, name: Name, end: Point) {
+    fn published(&mut self, name: Name, manifest: &Manifest) {
         if name.kind == Kind::Start {
             if let Some(Head { name: before, .. }) = self.chain.head {
                 self.counts.gaps += 1;
@@ -156,8 +161,8 @@ impl Writer {
                 Some(_) => copy.bytes_since += name.bytes,
             }
         }
-        self.chain.add(name, end, 0);
-        self.parts.journal.saved(end);
+        self.chain.add(name, manifest, 0);
+        self.parts.journal.saved(manifest.end);
     }
 
     fn copied(&mut self, name: &Name) {

@@ -1,0 +1,200 @@
+//! States in which backups are not safe: each is reported, and none is made worse.
+
+use serde_json::Value;
+use testkit::{Cluster, Server, own, scrape, wait};
+
+use super::{Backup, back_up, ctl, wait_for_metric};
+
+/// The public key of `backup-format-1/test.key`.
+const RECIPIENT: &str =
+    "--backup-encryption-recipient=age1rvfxx4dj57vpqxc8epu9h3k4zzez7gp3a9ayt4qupcjxqrtz23qqvttsrg";
+
+pub(super) fn status(server: &Server) -> Option<Value> {
+    serde_json::from_str(&ctl(server).run(["backup", "status", "-w", "json"]).out()).ok()
+}
+
+/// Waits until exactly one member writes, and returns its position.
+pub(super) fn writer(cluster: &Cluster) -> usize {
+    let writes = |at: &usize| {
+        let metrics = scrape::scrape(&cluster.servers[*at].endpoint());
+        (metrics["stele_backup_writer"].samples.values()).any(|value| *value > 0.0)
+    };
+    let only = || {
+        let all: Vec<usize> = (0..cluster.servers.len()).filter(writes).collect();
+        (all.len() == 1).then(|| all[0])
+    };
+    wait::until(wait::TIMEOUT, only).unwrap()
+}
+
+/// Waits until the status contains `part`, and the metric shows the problem with this `reason`.
+fn wait_for_problem(server: &Server, reason: &str, part: &str) {
+    let is_shown = || {
+        let samples = &scrape::scrape(&server.endpoint())["stele_backup_problem"].samples;
+        let mut samples = samples.iter();
+        samples.find(|((_, labels), value)| labels["reason"] == reason && **value > 0.0)?;
+        status(server)?["error"]
+            .as_str()?
+            .contains(part)
+            .then_some(())
+    };
+    let shown = wait::until(wait::TIMEOUT, is_shown);
+    assert!(shown.is_some(), "{reason}: {:?}", status(server));
+}
+
+fn assert_no_backup(server: &Server, part: &str) {
+    let fails = || {
+        let output = ctl(server).run(["backup", "now", "--command-timeout=30s"]);
+        assert_ne!(output.code, 0, "{}", output.out());
+        output.err().contains(part).then_some(())
+    };
+    wait::until(wait::TIMEOUT, fails).unwrap();
+}
+
+#[test]
+fn no_member_recreates_an_unmounted_directory() {
+    let backup = Backup::directory();
+    let flags = backup.flags();
+    let binaries = [own::etcd(), own::etcd(), own::etcd()];
+    let mut cluster = Cluster::start(&binaries, &flags.each_ref().map(String::as_str));
+    let history = back_up(&cluster.servers[0], &[])["history"].clone();
+    for server in &cluster.servers {
+        let marker = || std::fs::read_to_string(server.data_dir().join("member/backup-history"));
+        let knows = || marker().ok().filter(|text| text.contains(r#""stored":["#));
+        wait::until(wait::TIMEOUT, knows).unwrap();
+    }
+    let (dir, away) = (backup.path("backups"), backup.path("away"));
+    std::fs::rename(&dir, &away).unwrap();
+    // The cluster is idle, and each member gets its turn.
+    for server in &cluster.servers {
+        wait_for_metric(server, "stele_backup_failures_total", |count| count > 0.0);
+    }
+    wait_for_problem(&cluster.servers[0], "overdue", "mount the backup volume");
+    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.servers.iter_mut().for_each(Server::respawn);
+    (cluster.servers.iter_mut()).for_each(|server| server.wait_ready().unwrap());
+    assert_no_backup(&cluster.servers[0], "mount the backup volume");
+    assert!(!dir.exists());
+    std::fs::rename(&away, &dir).unwrap();
+    assert_eq!(back_up(&cluster.servers[0], &[])["history"], history);
+}
+
+#[test]
+fn a_store_that_never_responds_makes_the_backup_overdue() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let backup = Backup::bucket(testkit::s3::environment(port));
+    let server = backup.member().start().unwrap();
+    wait_for_problem(&server, "overdue", "overdue");
+    server.wait_for_log("the backup is overdue");
+}
+
+#[test]
+fn only_none_turns_encryption_off() {
+    let backup = Backup::directory();
+    let empty = "--backup-encryption-recipient=";
+    let assert_yields = |server: &Server, part: &str| {
+        let files = backup.files("");
+        ctl(server).ok(&["put", "k", "secret"]);
+        assert_no_backup(server, part);
+        wait_for_problem(server, "encryption", part);
+        wait_for_metric(server, "stele_backup_writer", |writer| writer < 1.0);
+        server.wait_for_log("because they would not be encrypted");
+        assert_eq!(backup.files(""), files);
+    };
+    std::fs::create_dir(backup.path("backups")).unwrap();
+    let variable = backup.member().env("ETCD_BACKUP_ENCRYPTION_RECIPIENT", "");
+    assert_yields(&variable.start().unwrap(), "is empty");
+
+    let mut server = backup.member().arg(RECIPIENT).start().unwrap();
+    let restart = |server: &mut Server, flags: &[&str]| {
+        let usual = backup.flags();
+        server.set_args(&[&usual.each_ref().map(String::as_str), flags].concat());
+        server.restart().unwrap();
+    };
+    assert_eq!(back_up(&server, &[])["encrypted"], true);
+    restart(&mut server, &[empty]);
+    assert_yields(&server, "is empty");
+    restart(&mut server, &[]);
+    assert_yields(&server, "the backups are encrypted");
+    restart(&mut server, &["--force-new-cluster"]);
+    assert_yields(&server, "the backups are encrypted");
+
+    // Once the history is plain, members without a key continue it.
+    for flags in [&["--backup-encryption-recipient=none"][..], &[], &[empty]] {
+        restart(&mut server, flags);
+        assert_eq!(back_up(&server, &[])["encrypted"], false);
+    }
+    server.wait_for_log("continues an unencrypted backup history");
+}
+
+#[test]
+fn a_member_without_a_recipient_never_takes_over_encrypted_backups() {
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    for (at, server) in cluster.servers.iter_mut().enumerate() {
+        backup.flags().iter().for_each(|flag| server.add_arg(flag));
+        if at == 0 {
+            server.add_arg(RECIPIENT);
+        }
+        server.restart().unwrap();
+        back_up(server, &[]);
+    }
+    let [keyed, plain, _] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
+    wait_for_problem(plain, "encryption", "does not write backups");
+    keyed.kill();
+    assert_no_backup(plain, "the backups are encrypted");
+    keyed.restart().unwrap();
+    ctl(plain).ok(&["put", "k", "secret", "--command-timeout=30s"]);
+    assert_eq!(back_up(plain, &[])["encrypted"], true);
+    keyed.kill();
+    assert_eq!(backup.files(".zst"), backup.files(".zst.age"));
+}
+
+#[test]
+fn a_retention_below_the_interval_is_reported() {
+    let backup = Backup::directory();
+    let server = backup.member().arg("--backup-retention=168ns");
+    let server = server.start().unwrap();
+    wait_for_problem(&server, "retention", "--backup-retention is shorter");
+    server.wait_for_log("ignoring the backup retention");
+}
+
+#[test]
+fn a_cluster_that_was_forced_without_a_backup_url_starts_a_new_history() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    let ancestor = back_up(&server, &[])["history"].clone();
+    server.set_args(&["--force-new-cluster"]);
+    server.restart().unwrap();
+    server.set_args(&backup.flags().each_ref().map(String::as_str));
+    server.restart().unwrap();
+    assert_ne!(back_up(&server, &[])["history"], ancestor);
+    assert_eq!(backup.json("list", &[])["histories"][1]["parent"], ancestor);
+}
+
+#[test]
+fn a_pruned_time_is_not_taken_from_an_ancestor() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    server.add_arg("--force-new-cluster");
+    server.add_arg("--backup-retention=300ms");
+    server.restart().unwrap();
+    let first = back_up(&server, &[]);
+    let is_pruned = || {
+        ctl(&server).ok(&["put", "k", "v"]);
+        let list = backup.json("list", &[]);
+        let oldest = list["histories"][1]["spans"][0]["first_revision"].as_i64();
+        oldest.filter(|oldest| *oldest > 1)
+    };
+    wait::until(wait::TIMEOUT, is_pruned).unwrap();
+    server.stop();
+    let flags = [
+        "--to-time",
+        first["time"].as_str().unwrap(),
+        "--output=out.db",
+    ];
+    backup.fails("restore", &flags, "no history has that moment");
+}

@@ -1,0 +1,105 @@
+//! A member's clocks. Changes are noted on the monotonic clock, and converted to wall-clock times
+//! when they are uploaded. A step of the wall clock then shows as a change of their difference.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::lock;
+use crate::ClockReading;
+use crate::format::CLOCK_TOLERANCE_MICROS;
+
+/// The two clocks are compared this many times, because the thread can be preempted in between.
+const SAMPLES: usize = 3;
+
+/// Returns the current time of a clock.
+pub type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// The wall clock and the monotonic clock. All numbers are microseconds.
+pub struct Clocks {
+    wall: Clock,
+    monotonic: Clock,
+    setting: Mutex<Setting>,
+}
+
+#[derive(Default)]
+struct Setting {
+    /// The wall-clock time minus the monotonic time after the last step.
+    offset: Option<i64>,
+    shift: i64,
+    /// Whether `shift` is comparable with those in the history.
+    is_aligned: bool,
+}
+
+pub(super) fn micros(time: Duration) -> i64 {
+    i64::try_from(time.as_micros()).unwrap_or(i64::MAX)
+}
+
+impl Clocks {
+    /// Combines a clock that shows the time since the Unix epoch with a monotonic one.
+    pub fn new(wall: Clock, monotonic: Clock) -> Self {
+        let clocks = Self {
+            wall,
+            monotonic,
+            setting: Mutex::default(),
+        };
+        clocks.read();
+        clocks
+    }
+
+    pub(super) fn monotonic(&self) -> i64 {
+        micros((self.monotonic)())
+    }
+
+    /// Reads the wall clock. Also returns what converts monotonic times to its current setting.
+    pub(super) fn read(&self) -> (ClockReading, i64) {
+        let mut setting = lock(&self.setting);
+        let sample = |_| {
+            let (before, time) = (self.monotonic(), micros((self.wall)()));
+            let after = self.monotonic();
+            (after - before, time, time - after)
+        };
+        let (_, time, offset) = (0..SAMPLES).map(sample).min().unwrap_or_default();
+        let step = offset - *setting.offset.get_or_insert(offset);
+        if step.abs() > CLOCK_TOLERANCE_MICROS {
+            (setting.offset, setting.shift) = (Some(offset), setting.shift.saturating_add(step));
+        }
+        let shift = setting.shift;
+        (ClockReading { time, shift }, offset)
+    }
+
+    /// Returns a reading for the other members, once its shift is that of the history.
+    pub fn aligned_reading(&self) -> Option<ClockReading> {
+        let (reading, _) = self.read();
+        lock(&self.setting).is_aligned.then_some(reading)
+    }
+
+    /// Compares this clock with a reading that the writer has taken within the last `max_age`, so
+    /// that their difference counts as a step if this member takes over.
+    pub fn align_with_peer(&self, peer: ClockReading, max_age: Duration) {
+        let highest = self.read().0.time.saturating_sub(peer.steady());
+        let lowest = highest.saturating_sub(micros(max_age));
+        let possible = lowest.saturating_sub(CLOCK_TOLERANCE_MICROS)
+            ..=highest.saturating_add(CLOCK_TOLERANCE_MICROS);
+        let mut setting = lock(&self.setting);
+        let own = setting.is_aligned.then_some(setting.shift);
+        let mut known = own.into_iter().chain([peer.shift]);
+        let shift = known.find(|shift| possible.contains(shift));
+        (setting.shift, setting.is_aligned) = (shift.unwrap_or(lowest.midpoint(highest)), true);
+    }
+
+    /// Compares this clock with that of the history's last manifest, if there is one. A clock that
+    /// shows an earlier time was set back by at least the difference.
+    pub(super) fn align_with_history(&self, last: Option<ClockReading>) {
+        let (now, _) = self.read();
+        let mut setting = lock(&self.setting);
+        let was_aligned = std::mem::replace(&mut setting.is_aligned, true);
+        let Some(last) = last else { return };
+        if !was_aligned {
+            setting.shift = setting.shift.saturating_add(last.shift);
+        }
+        let highest = now.time.saturating_sub(last.steady());
+        if setting.shift > highest.saturating_add(CLOCK_TOLERANCE_MICROS) {
+            setting.shift = highest;
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Read-back: verifies stored backups against their checksums, which needs no private key.
+
+use std::collections::VecDeque;
+
+use crate::format::piece;
+use crate::store::Store;
+use crate::{Error, Manifest, Name};
+
+/// Reads manifests and their pieces, one object per step.
+#[derive(Debug, Default)]
+pub(super) struct ReadBack {
+    names: VecDeque<Name>,
+    /// The first manifest in `names`, and the number of its next piece.
+    current: Option<(Manifest, usize)>,
+}
+
+impl ReadBack {
+    pub fn new(names: Vec<Name>) -> Self {
+        Self {
+            names: names.into(),
+            current: None,
+        }
+    }
+
+    /// Returns the manifest that the next step belongs to, or `None` if all are verified.
+    pub fn pending(&self) -> Option<Name> {
+        self.names.front().copied()
+    }
+
+    /// Verifies the next object, and returns its size in bytes if it is a piece.
+    pub fn step(&mut self, store: &dyn Store) -> Result<u64, Error> {
+        let Some(name) = self.pending() else {
+            return Ok(0);
+        };
+        let (manifest, next, bytes) = match self.current.take() {
+            None => (Manifest::read(store, &name)?, 0, 0),
+            Some((manifest, number)) => {
+                let (object, expected) = (manifest.piece_object(number), &manifest.pieces[number]);
+                let stored = store.get(&object, expected.bytes)?;
+                piece::check(&object, expected, &stored)?;
+                (manifest, number + 1, stored.len() as u64)
+            }
+        };
+        if next < manifest.pieces.len() {
+            self.current = Some((manifest, next));
+        } else {
+            self.names.pop_front();
+        }
+        Ok(bytes)
+    }
+}

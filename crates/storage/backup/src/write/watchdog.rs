@@ -1,0 +1,84 @@
+//! The watchdog: decides when a writer whose store neither works nor fails should hand over.
+
+use std::time::Duration;
+
+/// A store that has proven slow is allowed to be so for this long.
+const SLOWNESS_MEMORY: Duration = Duration::from_hours(1);
+
+/// Measures how long a writer has been without activity. Times are on the monotonic clock.
+#[derive(Debug)]
+pub struct Watchdog {
+    timeout: Duration,
+    activity: u64,
+    quiet_since: Duration,
+    /// The longest silence of the call in progress.
+    longest: Duration,
+    /// A longer timeout, and when it expires.
+    extended: (Duration, Duration),
+}
+
+impl Watchdog {
+    /// Creates a watchdog that tolerates `timeout` without activity.
+    pub fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            activity: 0,
+            quiet_since: Duration::ZERO,
+            longest: Duration::ZERO,
+            extended: (Duration::ZERO, Duration::ZERO),
+        }
+    }
+
+    /// Starts the measurement again, after a time in which no activity was expected.
+    pub fn reset(&mut self, now: Duration) {
+        self.quiet_since = now;
+    }
+
+    /// Takes a sample of the store's activity, and returns whether the writer is stalled. Silence
+    /// counts only while `is_expected`.
+    pub fn is_stalled(&mut self, now: Duration, activity: u64, is_expected: bool) -> bool {
+        if std::mem::replace(&mut self.activity, activity) != activity || !is_expected {
+            self.quiet_since = now;
+        }
+        let quiet = now.saturating_sub(self.quiet_since);
+        self.longest = self.longest.max(quiet);
+        let (extended, until) = self.extended;
+        quiet > if now < until { extended } else { self.timeout }
+    }
+
+    /// Notes the end of a call. If it has succeeded after a long silence, the store is slow, and
+    /// probably for every member. Handing over again would abort each upload before it completes.
+    pub fn call_ended(&mut self, now: Duration, has_succeeded: bool) {
+        let longest = std::mem::take(&mut self.longest);
+        if has_succeeded && longest > self.timeout {
+            self.extended = (2 * longest, now + SLOWNESS_MEMORY);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Returns whether a call from second `from` to `to` counts as stalled at some point.
+    fn stalls(dog: &mut Watchdog, (from, to): (u32, u32), is_active: bool, succeeds: bool) -> bool {
+        dog.reset(from * SECOND);
+        let activity = |at: u32| u64::from(at) * u64::from(is_active);
+        let samples = (from..=to).filter(|at| dog.is_stalled(*at * SECOND, activity(*at), true));
+        let is_stalled = samples.count() > 0;
+        dog.call_ended(to * SECOND, succeeds);
+        is_stalled
+    }
+
+    #[test]
+    fn a_silent_store_is_given_up_and_a_slow_one_only_once() {
+        let dog = &mut Watchdog::new(10 * SECOND);
+        assert!(!stalls(dog, (0, 100), true, true));
+        assert!(stalls(dog, (100, 160), false, false));
+        assert!(stalls(dog, (200, 260), false, true));
+        assert!(!stalls(dog, (300, 370), false, true));
+        assert!(stalls(dog, (9000, 9020), false, false));
+    }
+}
