@@ -178,7 +178,9 @@ proptest! {
         let mut changes: Vec<_> = puts.collect();
         sim.write(&changes);
         if is_delete {
-            changes.iter_mut().for_each(|(_, value)| *value = None);
+            for (_, value) in &mut changes {
+                *value = None;
+            }
         }
         sim.write(&changes);
         if is_stored {
