@@ -16,16 +16,38 @@ pub struct Malformed;
 /// request by the headers and key-value pairs of the innermost operation.
 const MAX_DEPTH: usize = crate::decode::MAX_DEPTH + 4;
 
-/// Renders a message incrementally as its encoding arrives, buffering at most one field.
+/// Renders a message incrementally as its encoding arrives, buffering at most one scalar field.
 ///
 /// It relies on the server's encoder writing fields in number order and omitting zero values.
 #[derive(Debug)]
 pub struct Renderer {
     schema: Arc<Schema>,
-    message: MessageId,
-    object: Object,
+    /// The innermost message that has begun.
+    current: Level,
+    /// The messages that enclose it, outermost first.
+    enclosing: Vec<Level>,
     /// The received prefix of an incomplete field.
     rest: Vec<u8>,
+}
+
+/// A message of which only a part has arrived.
+#[derive(Debug)]
+struct Level {
+    message: MessageId,
+    object: Object,
+    /// The bytes that follow its fields so far; practically unlimited for the outermost message.
+    left: usize,
+}
+
+impl Level {
+    const fn new(message: MessageId, left: usize) -> Self {
+        let object = Object::new();
+        Self {
+            message,
+            object,
+            left,
+        }
+    }
 }
 
 impl Renderer {
@@ -33,8 +55,8 @@ impl Renderer {
     pub const fn new(schema: Arc<Schema>, message: MessageId) -> Self {
         Self {
             schema,
-            message,
-            object: Object::new(),
+            current: Level::new(message, usize::MAX),
+            enclosing: Vec::new(),
             rest: Vec::new(),
         }
     }
@@ -61,10 +83,8 @@ impl Renderer {
             &rest
         };
         let mut left = bytes;
-        while let Some((number, value, after)) = read_field(left)? {
-            self.object
-                .field(&self.schema, self.message, number, value, out, 0)?;
-            left = after;
+        while let Some(used) = self.step(left, out)? {
+            left = &left[used..];
         }
         // A long field arrives in many chunks, and must not be copied for each.
         let is_untouched = !rest.is_empty() && left.len() == rest.len();
@@ -77,12 +97,54 @@ impl Renderer {
         self.rest.len()
     }
 
-    /// Closes the JSON object. The whole message must have been pushed.
-    pub fn finish(mut self, out: &mut String) -> Result<(), Malformed> {
-        if !self.rest.is_empty() {
+    /// Renders a field, or the start or the end of a nested message. Returns the number of bytes
+    /// consumed, or `None` if more are needed.
+    fn step(&mut self, bytes: &[u8], out: &mut String) -> Result<Option<usize>, Malformed> {
+        let (level, depth) = (&mut self.current, self.enclosing.len());
+        if level.left == 0 {
+            level.object.close(out);
+            *level = self.enclosing.pop().ok_or(Malformed)?;
+            return Ok(Some(0));
+        }
+        let bytes = &bytes[..bytes.len().min(level.left)];
+        if let Some((number, value, after)) = read_field(bytes)? {
+            level
+                .object
+                .field(&self.schema, level.message, number, value, out, depth)?;
+            let used = bytes.len() - after.len();
+            level.left -= used;
+            return Ok(Some(used));
+        }
+        if bytes.len() == level.left {
             return Err(Malformed);
         }
-        self.object.close(out);
+        let Some((key, rest)) = read_varint(bytes)?.filter(|(key, _)| key & 7 == 2) else {
+            return Ok(None);
+        };
+        let number = (key >> 3) as u32;
+        let field = self.schema.messages[level.message.0].field_by_number(number);
+        let (Some(field), Some((length, rest))) = (field, read_varint(rest)?) else {
+            return Ok(None);
+        };
+        let Kind::Message(message) = field.kind else {
+            return Ok(None);
+        };
+        let used = bytes.len() - rest.len();
+        let length = usize::try_from(length).map_err(|_| Malformed)?;
+        let left = (level.left - used).checked_sub(length);
+        level.left = left.filter(|_| depth < MAX_DEPTH).ok_or(Malformed)?;
+        level.object.begin(field, number, out);
+        self.enclosing
+            .push(std::mem::replace(level, Level::new(message, length)));
+        Ok(Some(used))
+    }
+
+    /// Closes the JSON object. The whole message must have been pushed.
+    pub fn finish(mut self, out: &mut String) -> Result<(), Malformed> {
+        if !self.rest.is_empty() || !self.enclosing.is_empty() {
+            return Err(Malformed);
+        }
+        self.current.object.close(out);
         Ok(())
     }
 }
@@ -171,9 +233,15 @@ impl Object {
         let Some(field) = schema.messages[message.0].field_by_number(number) else {
             return Ok(());
         };
+        self.begin(field, number, out);
+        write(schema, field, value, out, depth)
+    }
+
+    /// Writes what precedes a value of a field.
+    fn begin(&mut self, field: &Field, number: u32, out: &mut String) {
         if self.list == Some(number) {
             out.push(',');
-            return write(schema, field, value, out, depth);
+            return;
         }
         if self.list.take().is_some() {
             out.push(']');
@@ -186,7 +254,6 @@ impl Object {
             out.push('[');
             self.list = Some(number);
         }
-        write(schema, field, value, out, depth)
     }
 }
 
@@ -377,6 +444,29 @@ mod tests {
         cut.push(&encoded[..encoded.len() - 1], &mut String::new())
             .unwrap();
         assert_eq!(cut.finish(&mut String::new()), Err(Malformed));
+    }
+
+    #[test]
+    fn nested_messages_are_rendered_as_they_arrive() {
+        use pb::response_op::Response as Op;
+        let txn = |op| pb::TxnResponse {
+            responses: vec![pb::ResponseOp { response: Some(op) }; 2],
+            ..Default::default()
+        };
+        let outer = txn(Op::ResponseTxn(txn(Op::ResponseRange(list()))));
+        let schema = Arc::new(Schema::for_client_api());
+        let id = schema.message("etcdserverpb.TxnResponse").unwrap();
+        let encoded = outer.encode_to_vec();
+        for size in 1..encoded.len() {
+            let mut renderer = Renderer::new(Arc::clone(&schema), id);
+            let mut out = String::new();
+            for chunk in encoded.chunks(size) {
+                renderer.push(chunk, &mut out).unwrap();
+                assert!(renderer.rest.len() <= 10, "only a scalar is buffered");
+            }
+            renderer.finish(&mut out).unwrap();
+            assert_eq!(out, json("etcdserverpb.TxnResponse", &outer));
+        }
     }
 
     proptest! {

@@ -2,19 +2,34 @@
 
 use std::future::Future;
 
-use api::Error;
 use api::etcdserverpb as pb;
+use api::{Error, RawKv};
 
-use super::Caller;
+use super::partial::{fill_list, fill_txn};
+use super::{Caller, DeferredRange, Partial};
 
 /// The KV service.
-pub trait Kv {
+pub trait Kv: Sync {
     /// Reads keys. The read is linearizable unless the request is marked serializable.
+    fn begin_range(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> impl Future<Output = Result<Partial<pb::RangeResponse>, Error>> + Send;
+
+    /// Like [`Kv::begin_range`], but returns the whole response.
     fn range(
         &self,
         caller: &Caller,
         request: pb::RangeRequest,
-    ) -> impl Future<Output = Result<pb::RangeResponse, Error>> + Send;
+    ) -> impl Future<Output = Result<pb::RangeResponse, Error>> + Send {
+        async move {
+            let partial = self.begin_range(caller, request).await?;
+            partial
+                .complete(self, |range, lists| fill_list(&mut range.kvs, lists))
+                .await
+        }
+    }
 
     /// Stores one key.
     fn put(
@@ -24,18 +39,51 @@ pub trait Kv {
     ) -> impl Future<Output = Result<pb::PutResponse, Error>> + Send;
 
     /// Deletes keys.
+    fn begin_delete_range(
+        &self,
+        caller: &Caller,
+        request: pb::DeleteRangeRequest,
+    ) -> impl Future<Output = Result<Partial<pb::DeleteRangeResponse>, Error>> + Send;
+
+    /// Like [`Kv::begin_delete_range`], but returns the whole response.
     fn delete_range(
         &self,
         caller: &Caller,
         request: pb::DeleteRangeRequest,
-    ) -> impl Future<Output = Result<pb::DeleteRangeResponse, Error>> + Send;
+    ) -> impl Future<Output = Result<pb::DeleteRangeResponse, Error>> + Send {
+        async move {
+            let partial = self.begin_delete_range(caller, request).await?;
+            partial
+                .complete(self, |delete, lists| fill_list(&mut delete.prev_kvs, lists))
+                .await
+        }
+    }
 
     /// Runs a transaction.
+    fn begin_txn(
+        &self,
+        caller: &Caller,
+        request: pb::TxnRequest,
+    ) -> impl Future<Output = Result<Partial<pb::TxnResponse>, Error>> + Send;
+
+    /// Like [`Kv::begin_txn`], but returns the whole response.
     fn txn(
         &self,
         caller: &Caller,
         request: pb::TxnRequest,
-    ) -> impl Future<Output = Result<pb::TxnResponse, Error>> + Send;
+    ) -> impl Future<Output = Result<pb::TxnResponse, Error>> + Send {
+        async move {
+            let partial = self.begin_txn(caller, request).await?;
+            partial.complete(self, fill_txn).await
+        }
+    }
+
+    /// Returns the next pairs of a [`Partial`] response. A batch may be empty, so the caller counts
+    /// the pairs. Fails with `Unavailable` if the member has abandoned the response.
+    fn read_deferred(
+        &self,
+        range: &DeferredRange,
+    ) -> impl Future<Output = Result<Vec<RawKv>, Error>> + Send;
 
     /// Compacts the history.
     fn compact(

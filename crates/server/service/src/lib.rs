@@ -16,6 +16,7 @@ mod kv;
 mod lease;
 mod maintenance;
 pub mod method;
+mod partial;
 mod state;
 
 pub use auth::Auth;
@@ -25,6 +26,8 @@ pub use inspect::Inspect;
 pub use kv::Kv;
 pub use lease::Lease;
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
+pub use mvcc::{DeferredRange, is_placeholder};
+pub use partial::Partial;
 pub use state::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 /// All client services of one member.

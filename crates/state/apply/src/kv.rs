@@ -4,6 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb as pb;
 use lease::Lessor;
+use mvcc::{Deferral, RangeOptions};
 
 /// Maximum number of changes that become visible under the lessor's lock, together with their lease
 /// attachments. Frontend and peer threads wait for that lock to renew leases, so a larger
@@ -60,12 +61,20 @@ pub(crate) fn header(revision: i64) -> Option<pb::ResponseHeader> {
     })
 }
 
+const REBUILDING: &str = "etcdserver: installing a snapshot";
+
+/// Returns whether a read has failed only because the index is being rebuilt.
+pub fn is_rebuilding(error: &api::Error) -> bool {
+    matches!(error, api::Error::Other { text, .. } if text == REBUILDING)
+}
+
 /// Maps a store error to the error that clients see.
 pub fn store_error(error: mvcc::Error) -> api::Error {
     match error {
         mvcc::Error::Compacted => api::Error::Compacted,
         mvcc::Error::FutureRev => api::Error::FutureRev,
         mvcc::Error::CorruptRecord(_) => api::Error::Corrupt,
+        mvcc::Error::Rebuilding => api::Error::other(api::Code::Unavailable, REBUILDING),
         other => api::Error::Other {
             code: api::Code::Unknown,
             text: other.to_string(),
@@ -89,7 +98,8 @@ pub(crate) fn check_put(
     Ok(())
 }
 
-/// Writes a put that passed [`check_put`].
+/// Writes a put that passed [`check_put`]. Here and below, `deferral` is `None` if no client waits
+/// for the response, which then has no pairs.
 ///
 /// With `ignore_value` or `ignore_lease`, the put is a no-op if an earlier operation of the same
 /// transaction deleted the key. The frontend rejects such transactions and an etcd member crashes
@@ -97,49 +107,65 @@ pub(crate) fn check_put(
 pub(crate) fn put(
     txn: &mut mvcc::WriteTxn<'_>,
     put: pb::PutRequest,
+    deferral: Option<&mut Deferral>,
 ) -> Result<pb::PutResponse, api::Error> {
     let mut previous = None;
     let (mut value, mut lease) = (put.value, put.lease);
-    if put.ignore_value || put.ignore_lease || put.prev_kv {
-        previous = current(txn, &put.key)?;
-        if put.ignore_value || put.ignore_lease {
-            let Some(kv) = &previous else {
-                return Ok(pb::PutResponse {
-                    header: header(txn.revision()),
-                    prev_kv: None,
-                });
-            };
-            if put.ignore_value {
-                value = kv.value();
-            }
-            if put.ignore_lease {
-                lease = kv.lease();
-            }
+    if put.ignore_value || put.ignore_lease {
+        let Some(kv) = current(txn, &put.key)? else {
+            return Ok(pb::PutResponse {
+                header: header(txn.revision()),
+                prev_kv: None,
+            });
+        };
+        if put.ignore_value {
+            value = kv.value();
         }
+        if put.ignore_lease {
+            lease = kv.lease();
+        }
+        previous = Some(kv).filter(|_| put.prev_kv && deferral.is_some());
+    } else if put.prev_kv {
+        previous = previous_pairs(txn, &put.key, b"", deferral)?.pop();
     }
     txn.put(&put.key, &value, lease);
     Ok(pb::PutResponse {
         header: header(txn.revision()),
-        prev_kv: if put.prev_kv { previous } else { None },
+        prev_kv: previous,
     })
+}
+
+/// Returns the pairs that a write is about to replace, for its response.
+fn previous_pairs(
+    txn: &mvcc::WriteTxn<'_>,
+    key: &[u8],
+    end: &[u8],
+    deferral: Option<&mut Deferral>,
+) -> Result<Vec<api::RawKv>, api::Error> {
+    let options = RangeOptions {
+        // The read counts in the metrics even if its pairs are not needed.
+        count_only: deferral.is_none(),
+        ..RangeOptions::default()
+    };
+    let read = match deferral {
+        Some(deferral) => txn.range_deferring(key, end, &options, deferral),
+        None => txn.range(key, end, &options),
+    };
+    Ok(read.map_err(store_error)?.kvs)
 }
 
 /// Deletes a range.
 pub(crate) fn delete_range(
     txn: &mut mvcc::WriteTxn<'_>,
     request: &pb::DeleteRangeRequest,
+    deferral: Option<&mut Deferral>,
 ) -> Result<pb::DeleteRangeResponse, api::Error> {
     let (key, end) = (&request.key, &request.range_end);
-    let deleted = if request.prev_kv {
-        txn.delete_range_with_prev(key, end).map_err(store_error)?
-    } else {
-        txn.delete_range(key, end)
-    };
-    let count = deleted.len() as i64;
     let mut prev_kvs = Vec::new();
     if request.prev_kv {
-        prev_kvs.extend(deleted.iter().filter_map(|event| event.prev.clone()));
+        prev_kvs = previous_pairs(txn, key, end, deferral)?;
     }
+    let count = txn.delete_range(key, end).len() as i64;
     Ok(pb::DeleteRangeResponse {
         header: header(txn.revision()),
         deleted: count,

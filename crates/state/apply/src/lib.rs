@@ -22,7 +22,7 @@ mod txn;
 pub use alarm::{AlarmView, Alarms};
 pub use digests::{DIGEST_SPAN, Digest, Digests};
 pub use host::ApplyHost;
-pub use kv::{range_options, range_response, store_error};
+pub use kv::{is_rebuilding, range_options, range_response, store_error};
 pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachine, StateMachineParts};
 pub use quota::{Quota, put_cost, txn_cost};
 pub use request::{DecodeError, Op, Request, encode};
@@ -53,4 +53,24 @@ pub enum Response {
     Auth(auth::AuthResponse),
     /// The request has no response payload (attributes, versions, checkpoints).
     Done,
+    /// A response whose placeholders stand, in order, for these ranges.
+    Partial(Box<Self>, Vec<mvcc::DeferredRange>),
+}
+
+impl Response {
+    /// Returns the response with its placeholders, and the ranges that they stand for.
+    pub fn into_parts(self) -> (Self, Vec<mvcc::DeferredRange>) {
+        match self {
+            Self::Partial(response, deferred) => (*response, deferred),
+            response => (response, Vec::new()),
+        }
+    }
+
+    /// Attaches the ranges that were deferred while the response was built.
+    fn with_deferred(self, deferral: Option<mvcc::Deferral>) -> Self {
+        match deferral.map(mvcc::Deferral::into_ranges) {
+            Some(deferred) if !deferred.is_empty() => Self::Partial(Box::new(self), deferred),
+            _ => self,
+        }
+    }
 }

@@ -12,6 +12,7 @@ use backend::Position;
 use bytes::Bytes;
 use lease::Lessor;
 use membership::{Change, Membership, Persist, Version};
+use mvcc::Deferral;
 use pb::alarm_request::AlarmAction;
 
 use crate::alarm::{AlarmView, Alarms};
@@ -381,12 +382,15 @@ impl StateMachine {
         has_waiter: bool,
         now: Duration,
     ) -> Result<Response, api::Error> {
-        match op {
-            Op::Put(request) => self.put(request).map(Response::Put),
-            Op::DeleteRange(request) => self.delete_range(&request).map(Response::DeleteRange),
+        let mut deferral = has_waiter.then(Deferral::default);
+        let response = match op {
+            Op::Put(request) => self.put(request, has_waiter).map(Response::Put),
+            Op::DeleteRange(request) => self
+                .delete_range(&request, deferral.as_mut())
+                .map(Response::DeleteRange),
             Op::Txn(mut request) => {
                 self.rules.rewrite_compares(&mut request);
-                self.txn(request, has_waiter).map(Response::Txn)
+                self.txn(request, deferral.as_mut()).map(Response::Txn)
             }
             Op::Range(request) => {
                 if !has_waiter {
@@ -415,13 +419,19 @@ impl StateMachine {
             | Op::DowngradeVersionTest
             | Op::Auth(_)
             | Op::Skipped { .. } => Ok(Response::Done),
-        }
+        };
+        Ok(response?.with_deferred(deferral))
     }
 
-    fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, api::Error> {
+    fn put(
+        &mut self,
+        request: pb::PutRequest,
+        has_waiter: bool,
+    ) -> Result<pb::PutResponse, api::Error> {
         let mut txn = self.kv.begin(&mut self.db);
         kv::check_put(&txn, &self.lessor, &request)?;
-        let response = kv::put(&mut txn, request)?;
+        let mut one_pair = has_waiter.then(Deferral::never);
+        let response = kv::put(&mut txn, request, one_pair.as_mut())?;
         kv::finish(txn, &self.lessor);
         Ok(response)
     }
@@ -429,9 +439,10 @@ impl StateMachine {
     fn delete_range(
         &mut self,
         request: &pb::DeleteRangeRequest,
+        deferral: Option<&mut Deferral>,
     ) -> Result<pb::DeleteRangeResponse, api::Error> {
         let mut txn = self.kv.begin(&mut self.db);
-        let response = kv::delete_range(&mut txn, request)?;
+        let response = kv::delete_range(&mut txn, request, deferral)?;
         kv::finish(txn, &self.lessor);
         Ok(response)
     }
@@ -439,11 +450,11 @@ impl StateMachine {
     fn txn(
         &mut self,
         request: pb::TxnRequest,
-        has_waiter: bool,
+        deferral: Option<&mut Deferral>,
     ) -> Result<pb::TxnResponse, api::Error> {
         let compacted = self.kv.store().compact_revision();
         let mut txn = self.kv.begin(&mut self.db);
-        let response = txn::apply(&mut txn, &self.lessor, request, has_waiter, compacted)?;
+        let response = txn::apply(&mut txn, &self.lessor, request, deferral, compacted)?;
         kv::finish(txn, &self.lessor);
         Ok(response)
     }

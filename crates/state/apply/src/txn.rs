@@ -11,7 +11,7 @@ use pb::response_op::Response as ResponseOp;
 
 use crate::kv;
 use lease::Lessor;
-use mvcc::KeyMeta;
+use mvcc::{Deferral, DeferredRange, KeyMeta, RangeOptions, RangeResult};
 
 /// The result of the compares of each transaction on the chosen path, in pre-order.
 type Path = Vec<bool>;
@@ -19,37 +19,39 @@ type Path = Vec<bool>;
 /// Applies a transaction: evaluates all compares against the state before it, validates the
 /// operations on the chosen path, and then executes them in order. An error has no side effects.
 ///
-/// `execute_ranges` is false on members without a waiting client. Ranges are still validated there;
+/// `deferral` is `None` on members without a waiting client. Ranges are still validated there;
 /// otherwise a range at a compacted revision would make the members diverge.
 pub(crate) fn apply(
     txn: &mut mvcc::WriteTxn<'_>,
     lessor: &Mutex<Lessor>,
     request: pb::TxnRequest,
-    execute_ranges: bool,
+    deferral: Option<&mut Deferral>,
     compacted: i64,
 ) -> Result<pb::TxnResponse, api::Error> {
     let mut path = Path::new();
     choose_path(txn, &request, &mut path)?;
     check(txn, lessor, &request, &mut path.iter(), compacted)?;
-    let mut response = execute(txn, request, &mut path.iter(), execute_ranges)?;
+    let mut response = execute(txn, request, &mut path.iter(), deferral)?;
     response.header = kv::header(txn.revision());
     Ok(response)
 }
 
-/// Executes a read-only transaction at a single revision of the store.
+/// Executes a read-only transaction at a single revision of the store. Also returns the ranges that
+/// the placeholders in the response stand for.
 pub fn read_only(
     store: &mvcc::Store,
     request: &pb::TxnRequest,
-) -> Result<pb::TxnResponse, api::Error> {
+) -> Result<(pb::TxnResponse, Vec<DeferredRange>), api::Error> {
     loop {
         let reader = AtRevision {
             store,
             revision: store.current_revision(),
         };
-        match read_at(&reader, request) {
+        let mut deferral = Deferral::default();
+        match read_at(&reader, request, &mut deferral) {
             // A concurrent compaction removed the transaction's revision, so retry.
             Err(api::Error::Compacted) if store.compact_revision() > reader.revision => {}
-            other => return other,
+            other => return Ok((other?, deferral.into_ranges())),
         }
     }
 }
@@ -57,6 +59,7 @@ pub fn read_only(
 fn read_at(
     reader: &AtRevision<'_>,
     request: &pb::TxnRequest,
+    deferral: &mut Deferral,
 ) -> Result<pb::TxnResponse, api::Error> {
     let succeeded = all_hold(reader, &request.compare)?;
     let ops = if succeeded {
@@ -85,7 +88,7 @@ fn read_at(
         }
         let mut response = reader
             .store
-            .range(&range.key, &range.range_end, &options)
+            .range_deferring(&range.key, &range.range_end, &options, deferral)
             .map(kv::range_response)
             .map_err(kv::store_error)?;
         response.header = kv::header(reader.revision);
@@ -105,7 +108,8 @@ trait Reader {
     /// Returns a key's metadata without reading its value.
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error>;
     fn get(&self, key: &[u8]) -> Result<Option<RawKv>, api::Error>;
-    fn range(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<Vec<RawKv>, api::Error>;
+    /// Returns the first pairs of a range, so that a compare never holds all of its values.
+    fn page(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<RangeResult, api::Error>;
 }
 
 /// The store as it was at one revision.
@@ -121,20 +125,19 @@ impl Reader for AtRevision<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<RawKv>, api::Error> {
-        Ok(self.range(key, &[], false)?.pop())
+        Ok(self.page(key, &[], false)?.kvs.pop())
     }
 
-    fn range(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<Vec<RawKv>, api::Error> {
-        let all = mvcc::RangeOptions {
+    fn page(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<RangeResult, api::Error> {
+        let all = RangeOptions {
             revision: self.revision,
             keys_only,
             ..Default::default()
         };
-        Ok(self
+        let page = self
             .store
-            .range(key, end, &all)
-            .map_err(kv::store_error)?
-            .kvs)
+            .range_deferring(key, end, &all, &mut Deferral::page());
+        page.map_err(kv::store_error)
     }
 }
 
@@ -147,14 +150,13 @@ impl Reader for mvcc::WriteTxn<'_> {
         kv::current(self, key)
     }
 
-    fn range(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<Vec<RawKv>, api::Error> {
-        let all = mvcc::RangeOptions {
+    fn page(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<RangeResult, api::Error> {
+        let all = RangeOptions {
             keys_only,
             ..Default::default()
         };
-        Ok(mvcc::WriteTxn::range(self, key, end, &all)
-            .map_err(kv::store_error)?
-            .kvs)
+        let page = self.range_deferring(key, end, &all, &mut Deferral::page());
+        page.map_err(kv::store_error)
     }
 }
 
@@ -196,19 +198,26 @@ fn holds<R: Reader>(reader: &R, compare: &pb::Compare) -> Result<bool, api::Erro
         let actual = reader.meta(&compare.key)?.map_or(0, number);
         return Ok(satisfies(compare, actual.cmp(&numeric_operand(compare))));
     }
-    let kvs = if compare.range_end.is_empty() {
-        reader.get(&compare.key)?.into_iter().collect()
-    } else {
-        let is_in_index = number_in_index(compare.target).is_some();
-        reader.range(&compare.key, &compare.range_end, is_in_index)?
-    };
-    if kvs.is_empty() {
-        if compare.target == CompareTarget::Value as i32 {
-            return Ok(false);
-        }
-        return Ok(matches(compare, &RawKv::default()));
+    let holds_for_missing =
+        || compare.target != CompareTarget::Value as i32 && matches(compare, &RawKv::default());
+    if compare.range_end.is_empty() {
+        let found = reader.get(&compare.key)?;
+        return Ok(found.map_or_else(holds_for_missing, |kv| matches(compare, &kv)));
     }
-    Ok(kvs.iter().all(|kv| matches(compare, kv)))
+    let is_in_index = number_in_index(compare.target).is_some();
+    let mut start = compare.key.to_vec();
+    loop {
+        let page = reader.page(&start, &compare.range_end, is_in_index)?;
+        // Only the first page can be empty.
+        let Some(last) = page.kvs.last() else {
+            return Ok(holds_for_missing());
+        };
+        let all_match = page.kvs.iter().all(|kv| matches(compare, kv));
+        if !all_match || !page.more {
+            return Ok(all_match);
+        }
+        start = [last.key_slice(), &[0][..]].concat();
+    }
 }
 
 /// Returns an accessor for the compare target if the index stores it. This covers most compares and
@@ -318,7 +327,7 @@ fn execute(
     txn: &mut mvcc::WriteTxn<'_>,
     request: pb::TxnRequest,
     path: &mut std::slice::Iter<'_, bool>,
-    execute_ranges: bool,
+    mut deferral: Option<&mut Deferral>,
 ) -> Result<pb::TxnResponse, api::Error> {
     let succeeded = next_branch(path);
     let ops = if succeeded {
@@ -330,14 +339,16 @@ fn execute(
     for op in ops {
         let response = match op.request {
             Some(RequestOp::RequestRange(range)) => {
-                ResponseOp::ResponseRange(execute_range(txn, &range, execute_ranges)?)
+                ResponseOp::ResponseRange(execute_range(txn, &range, deferral.as_deref_mut())?)
             }
-            Some(RequestOp::RequestPut(put)) => ResponseOp::ResponsePut(kv::put(txn, put)?),
-            Some(RequestOp::RequestDeleteRange(delete)) => {
-                ResponseOp::ResponseDeleteRange(kv::delete_range(txn, &delete)?)
+            Some(RequestOp::RequestPut(put)) => {
+                ResponseOp::ResponsePut(kv::put(txn, put, deferral.as_deref_mut())?)
             }
+            Some(RequestOp::RequestDeleteRange(delete)) => ResponseOp::ResponseDeleteRange(
+                kv::delete_range(txn, &delete, deferral.as_deref_mut())?,
+            ),
             Some(RequestOp::RequestTxn(nested)) => {
-                let mut nested_response = execute(txn, nested, path, execute_ranges)?;
+                let mut nested_response = execute(txn, nested, path, deferral.as_deref_mut())?;
                 nested_response.header = Some(pb::ResponseHeader::default());
                 ResponseOp::ResponseTxn(nested_response)
             }
@@ -357,15 +368,20 @@ fn execute(
 fn execute_range(
     txn: &mvcc::WriteTxn<'_>,
     range: &pb::RangeRequest,
-    execute: bool,
+    deferral: Option<&mut Deferral>,
 ) -> Result<pb::RangeResponse, api::Error> {
-    if !execute {
+    let Some(deferral) = deferral else {
         return Ok(pb::RangeResponse {
             header: kv::header(txn.revision()),
             ..Default::default()
         });
-    }
-    txn.range(&range.key, &range.range_end, &kv::range_options(range))
-        .map(kv::range_response)
-        .map_err(kv::store_error)
+    };
+    txn.range_deferring(
+        &range.key,
+        &range.range_end,
+        &kv::range_options(range),
+        deferral,
+    )
+    .map(kv::range_response)
+    .map_err(kv::store_error)
 }

@@ -148,7 +148,7 @@ impl Store {
     ///
     /// Children whose keys are all deleted but not yet compacted are included.
     pub fn children(&self, visible: &KeyRanges, prefix: &[u8], from: &[u8], limit: usize) -> Page {
-        let (tree, end) = (self.read().tree.clone(), prefix_end(prefix));
+        let (tree, end) = (self.read_rebuilt().tree.clone(), prefix_end(prefix));
         let all = Span {
             start: prefix,
             end: end.as_deref(),
@@ -198,7 +198,7 @@ impl Store {
             start: prefix,
             end: end.as_deref(),
         };
-        let tree = || self.read().tree.clone();
+        let tree = || self.read_rebuilt().tree.clone();
         let mut page = Page {
             total: visible.usage(&tree(), all),
             ..Page::default()
@@ -238,7 +238,7 @@ impl Store {
     /// Returns up to `limit` changes of `key` before revision `before`, newest first. The oldest
     /// may precede the compacted revision; its value is readable at that revision.
     pub fn key_history(&self, key: &[u8], before: i64, limit: usize) -> Vec<Change> {
-        let state = self.read();
+        let state = self.read_rebuilt();
         let (entry, last, compacted) =
             (state.tree.get(key).cloned(), state.current, state.compacted);
         drop(state);

@@ -89,11 +89,6 @@ impl Changes {
         self.events.is_empty()
     }
 
-    /// Returns the events, so that their previous pairs can be filled in.
-    pub fn events_mut(&mut self) -> &mut [Event] {
-        &mut self.events
-    }
-
     pub fn into_parts(self) -> (Vec<Event>, Vec<Detail>) {
         (self.events, self.details)
     }

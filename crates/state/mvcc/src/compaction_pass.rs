@@ -47,6 +47,7 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
     }
     store.pins.wait_below(job.revision);
     store.keep_retained(job.previous..=job.revision - 1);
+    store.detach_below(job.revision);
     tracing::info!(revision = job.revision, "compact tree index");
     let began = now();
     let keep = compact_index(store, job.revision);

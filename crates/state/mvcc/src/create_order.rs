@@ -293,10 +293,11 @@ mod tests {
 
     fn shortlisted(leaves: &Leaves, at: i64, options: &RangeOptions) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
-        let _ = Shortlist::new(options, || 0).visit(leaves, ALL, at, &mut |entry| {
-            keys.push(entry.key().to_vec());
-            std::ops::ControlFlow::Continue(())
-        });
+        let _ =
+            Shortlist::new(options, || 0).visit(leaves, ALL, Revision::end_of(at), &mut |entry| {
+                keys.push(entry.key().to_vec());
+                std::ops::ControlFlow::Continue(())
+            });
         keys
     }
 

@@ -24,6 +24,9 @@ pub enum Error {
     /// The `key` or `meta` bucket holds data that etcd never writes.
     #[error("corrupt key bucket: {0}")]
     Malformed(&'static str),
+    /// The index is being built for a database from the leader. The caller may retry.
+    #[error("mvcc: the index is being rebuilt")]
+    Rebuilding,
     /// The store was closed, or its database replaced, before the operation completed.
     #[error("mvcc: closed")]
     Closed,

@@ -200,12 +200,7 @@ impl Store {
             });
         }
         drop(state);
-        loop {
-            // Retry if a snapshot from the leader was installed during the read.
-            if let Some(hash) = self.try_hash(revision)? {
-                return Ok(hash);
-            }
-        }
+        self.until_consistent(|| self.try_hash(revision))
     }
 
     /// Returns `None` if the database was replaced during the read.

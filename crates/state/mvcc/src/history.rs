@@ -93,12 +93,7 @@ impl Store {
         max_revisions: usize,
         max_bytes: usize,
     ) -> Result<EventBatch, Error> {
-        loop {
-            // Retry if a snapshot from the leader was installed during the read.
-            if let Some(batch) = self.try_events(from, max_revisions, max_bytes)? {
-                return Ok(batch);
-            }
-        }
+        self.until_consistent(|| self.try_events(from, max_revisions, max_bytes))
     }
 
     /// Returns `None` if the database was replaced during the read.
@@ -111,6 +106,9 @@ impl Store {
         let state = self.read();
         let (current, values, epoch) = (state.current, state.values(), state.epoch);
         let from = from.max(1);
+        if state.is_rebuilding {
+            return Err(Error::Rebuilding);
+        }
         if from < state.compacted {
             return Err(Error::Compacted);
         }

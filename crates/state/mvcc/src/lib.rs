@@ -16,12 +16,15 @@
 
 mod browse;
 mod changes;
+mod collector;
 mod compaction;
 mod compaction_pacer;
 mod compaction_pass;
 mod corrupt;
 mod count_cache;
 mod create_order;
+mod deferral;
+mod deferred;
 mod error;
 mod event;
 mod export;
@@ -54,6 +57,8 @@ pub use compaction::{
     CompactionJob, FINISHED as FINISHED_COMPACTION, SCHEDULED as SCHEDULED_COMPACTION,
 };
 pub use corrupt::{CorruptList, CorruptRecord, Expected};
+pub use deferral::{Deferral, is_placeholder};
+pub use deferred::{DeferredRange, PinnedView};
 pub use error::Error;
 pub use event::{Event, EventBatch, EventKind, EventSink};
 pub use export::{ExportVisitor, compacted_revision};

@@ -86,15 +86,22 @@ impl RangeOptions {
         by_key && !self.has_filters()
     }
 
+    /// Returns whether the result is in ascending key order.
+    pub(crate) fn is_ascending(&self) -> bool {
+        self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
+    }
+
+    /// Returns the maximum number of pairs in the result.
+    pub(crate) fn max_pairs(&self) -> usize {
+        let limit = usize::try_from(self.limit).ok();
+        limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+    }
+
     /// Returns how many pairs that pass the filters to collect. One more than the limit is needed
     /// to determine `more`.
     pub(crate) fn read_limit(&self) -> usize {
-        let is_ascending =
-            self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
-        if self.limit > 0 && (is_ascending || self.limits_in_key_order()) {
-            usize::try_from(self.limit)
-                .unwrap_or(usize::MAX)
-                .saturating_add(1)
+        if self.is_ascending() || self.limits_in_key_order() {
+            self.max_pairs().saturating_add(1)
         } else {
             usize::MAX
         }
@@ -111,7 +118,7 @@ impl RangeOptions {
 pub struct RangeResult {
     /// The store revision at the time of the read, regardless of the requested revision.
     pub revision: i64,
-    /// The pairs.
+    /// The pairs. If some were deferred, a [placeholder](crate::is_placeholder) for them comes last.
     pub kvs: Vec<RawKv>,
     /// The number of keys in the range at the requested revision, before the limit and the filters.
     pub count: i64,

@@ -2,12 +2,13 @@
 
 use std::ops::ControlFlow;
 
+use crate::collector::{Collector, Query};
 use crate::index::{Leaves, Tree};
 use crate::rows::{self, Row};
 use crate::shortlist::Shortlist;
 use crate::span::{Keys, Span};
 use crate::state::ValueSource;
-use crate::{Error, RangeOptions, RangeResult, Store};
+use crate::{Deferral, Error, RangeOptions, RangeResult, Revision, Store};
 
 /// Number of index leaves that a read takes in its first step. Each further step doubles it.
 const FIRST_STEP_LEAVES: usize = 2;
@@ -15,16 +16,6 @@ const FIRST_STEP_LEAVES: usize = 2;
 pub(crate) const MAX_STEP_LEAVES: usize = 512;
 /// Number of values offered to the cache per lock acquisition.
 const CACHE_FILLS_PER_LOCK: usize = 16;
-
-/// The state of a range scan between its steps.
-struct RangeScan<'r> {
-    span: Span<'r>,
-    at: i64,
-    options: &'r RangeOptions,
-    rows: Vec<Row>,
-    /// The key at which the next step starts.
-    next: Option<Box<[u8]>>,
-}
 
 /// Returns the number of leaves for the next step.
 fn next_step_leaves(leaves: usize) -> usize {
@@ -36,16 +27,34 @@ impl Store {
     /// `key` on. Otherwise `end` is exclusive.
     ///
     /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the requested revision cannot be
-    /// read.
+    /// read. Blocks while the index is being rebuilt.
     pub fn range(
         &self,
         key: &[u8],
         end: &[u8],
         options: &RangeOptions,
     ) -> Result<RangeResult, Error> {
-        match Keys::new(key, end) {
-            Keys::One(key) => self.range_one(key, options),
-            Keys::Span(span) => self.range_span(span, options),
+        self.until_consistent(|| {
+            self.try_range(Keys::new(key, end), options, &mut Deferral::never())
+        })
+    }
+
+    /// Like [`Store::range`], but defers the pairs that exceed the allowance of `deferral`, and
+    /// fails with [`Error::Rebuilding`] instead of blocking.
+    pub fn range_deferring(
+        &self,
+        key: &[u8],
+        end: &[u8],
+        options: &RangeOptions,
+        deferral: &mut Deferral,
+    ) -> Result<RangeResult, Error> {
+        let keys = Keys::new(key, end);
+        let mut result = self.try_range(keys, options, deferral)?;
+        loop {
+            match result {
+                Some(result) => return Ok(result),
+                None => result = self.try_range(keys, options, &mut Deferral::never())?,
+            }
         }
     }
 
@@ -58,64 +67,64 @@ impl Store {
         }
     }
 
-    fn range_one(&self, key: &[u8], options: &RangeOptions) -> Result<RangeResult, Error> {
-        loop {
-            if let Some(result) = self.try_one(key, options)? {
-                return Ok(result);
-            }
+    /// Returns `None` if the database was replaced during the read, or if its pairs cannot be
+    /// deferred.
+    fn try_range(
+        &self,
+        keys: Keys<'_>,
+        options: &RangeOptions,
+        deferral: &mut Deferral,
+    ) -> Result<Option<RangeResult>, Error> {
+        match keys {
+            Keys::One(key) => self.try_one(key, options, deferral),
+            Keys::Span(span) => self.try_span(span, options, deferral),
         }
     }
 
-    /// Returns `None` if the database was replaced during the read.
-    fn try_one(&self, key: &[u8], options: &RangeOptions) -> Result<Option<RangeResult>, Error> {
+    fn try_one(
+        &self,
+        key: &[u8],
+        options: &RangeOptions,
+        deferral: &mut Deferral,
+    ) -> Result<Option<RangeResult>, Error> {
         let state = self.read();
-        let epoch = state.epoch;
         let at = state.resolve(options.revision)?;
-        let revision = state.current;
-        let row = state
+        let found = state
             .tree
             .get(key)
-            .and_then(|entry| Row::of(entry, at, options.needs_no_records()));
-        let count = i64::from(row.is_some());
-        let Some(row) = row.filter(|_| !options.count_only) else {
-            return Ok(Some(RangeResult {
-                revision,
-                count,
-                ..RangeResult::default()
-            }));
+            .and_then(|entry| Some((entry, entry.at(at)?)));
+        let mut result = RangeResult {
+            revision: state.current,
+            count: found.is_some().into(),
+            ..RangeResult::default()
         };
-        // In the common case the value is cached, and neither a pin nor the backend is needed.
-        let pin = row.kv.is_none().then(|| self.pins.pin(at));
-        let values = pin.is_some().then(|| state.values());
-        drop(state);
-        let mut load = |rows: &mut [Row]| self.load(epoch, values.as_ref(), rows);
-        let result = rows::finalize(vec![row], options, &mut load);
-        drop(pin);
-        let Some((kvs, more)) = self.unless_replaced(result, values.as_ref(), epoch)? else {
-            return Ok(None);
+        let is_wanted = |meta| !options.count_only && rows::passes(meta, options);
+        let Some(&(entry, meta)) = found.as_ref().filter(|(_, meta)| is_wanted(meta)) else {
+            return Ok(Some(result));
         };
-        Ok(Some(RangeResult {
-            revision,
-            kvs,
-            count,
-            more,
-        }))
-    }
-
-    fn range_span(&self, span: Span<'_>, options: &RangeOptions) -> Result<RangeResult, Error> {
-        loop {
-            // Retry if a snapshot from the leader was installed during the read.
-            if let Some(result) = self.try_span(span, options)? {
-                return Ok(result);
+        if options.keys_only || !deferral.admit(meta.size as usize) {
+            drop(state);
+            return Keys::One(key).with_span(|span| self.try_span(span, options, deferral));
+        }
+        let mut rows = [Row::new(entry, meta, false)];
+        // A cached value needs neither a pin nor the backend.
+        if rows[0].kv.is_none() {
+            let (epoch, values, _pin) = (state.epoch, state.values(), self.pins.pin(at));
+            drop(state);
+            let loaded = self.load(epoch, &values, &mut rows);
+            if self.unless_replaced(loaded, &values, epoch)?.is_none() {
+                return Ok(None);
             }
         }
+        result.kvs = rows.into_iter().filter_map(|row| row.kv).collect();
+        Ok(Some(result))
     }
 
-    /// Returns `None` if the database was replaced during the read.
     fn try_span(
         &self,
         span: Span<'_>,
         options: &RangeOptions,
+        deferral: &mut Deferral,
     ) -> Result<Option<RangeResult>, Error> {
         let state = self.read();
         let epoch = state.epoch;
@@ -144,26 +153,24 @@ impl Store {
         let few = self.leaves_by_create((&index, epoch), span, at, Shortlist::new(options, || 0));
         let leaves = few.unwrap_or_else(|| index.leaves_at(span, at, FIRST_STEP_LEAVES));
         drop(index);
-        let mut scan = RangeScan {
-            span,
-            at,
-            options,
-            rows: Vec::new(),
-            next: None,
-        };
-        scan.take(&leaves, span);
-        drop(leaves);
-        if !self.finish_scan(&mut scan, epoch) {
+        let at = Revision::end_of(at);
+        let mut collector = Collector::new(
+            Query {
+                span,
+                at,
+                epoch,
+                options,
+            },
+            deferral,
+        );
+        collector.expect(count as usize);
+        if self.scan(&mut collector, Some(leaves)).is_none() {
             return Ok(None);
         }
-        let RangeScan { rows, .. } = scan;
-        let mut load = |rows: &mut [Row]| self.load(epoch, Some(&values), rows);
-        let result = rows::finalize(rows, options, &mut load);
+        let result = collector.finish(self, &values);
         drop(pin);
-        let Some((kvs, more)) = self.unless_replaced(result, Some(&values), epoch)? else {
-            return Ok(None);
-        };
-        Ok(Some(RangeResult {
+        let pairs = self.unless_replaced(result, &values, epoch)?.flatten();
+        Ok(pairs.map(|(kvs, more)| RangeResult {
             revision,
             kvs,
             count,
@@ -171,45 +178,67 @@ impl Store {
         }))
     }
 
-    /// Runs the remaining steps of a scan whose revision is pinned. Returns `false` if the database
-    /// was replaced.
-    fn finish_scan(&self, scan: &mut RangeScan<'_>, epoch: u64) -> bool {
-        let mut max = FIRST_STEP_LEAVES;
-        while let Some(start) = scan.next.take() {
-            max = next_step_leaves(max);
-            let span = Span {
-                start: &start,
-                end: scan.span.end,
+    /// Passes the keys of the collector's query to it, a chunk of leaves at a time, starting with
+    /// `first` if the caller has them. Returns `None` if the database was replaced.
+    pub(crate) fn scan(
+        &self,
+        collector: &mut Collector<'_>,
+        mut first: Option<Leaves>,
+    ) -> Option<()> {
+        let Query {
+            span,
+            at,
+            epoch,
+            options,
+        } = collector.query();
+        let shortlist = Shortlist::new(options, || 0);
+        let (mut next, mut max) = (None::<Box<[u8]>>, FIRST_STEP_LEAVES);
+        loop {
+            let start = next.as_deref().unwrap_or(span.start);
+            let span = Span { start, ..span };
+            let leaves = match first.take() {
+                Some(leaves) => leaves,
+                None => self.index(epoch)?.leaves_at(span, at.last_complete(), max),
             };
-            let Some(index) = self.index(epoch) else {
-                return false;
-            };
-            let leaves = index.leaves_at(span, scan.at, max);
-            drop(index);
-            scan.take(&leaves, span);
+            let flow = shortlist.visit(&leaves, span, at, &mut |entry| {
+                let Some(meta) = entry.after(at) else {
+                    return ControlFlow::Continue(());
+                };
+                collector.add(entry.key(), meta, || {
+                    Row::new(entry, meta, options.needs_no_records())
+                })
+            });
+            if flow.is_break() || leaves.next.is_none() {
+                return Some(());
+            }
+            (next, max) = (leaves.next, next_step_leaves(max));
         }
-        true
     }
 
     /// Returns a clone of the index, which the caller should drop soon, or `None` if the database
     /// was replaced since `epoch`.
     pub(crate) fn index(&self, epoch: u64) -> Option<Tree> {
         let state = self.read();
-        (state.epoch == epoch).then(|| state.tree.clone())
+        (state.epoch == epoch && !state.is_rebuilding).then(|| state.tree.clone())
+    }
+
+    /// Returns the source of the records, or `None` if the database was replaced since `epoch`.
+    pub(crate) fn values(&self, epoch: u64) -> Option<ValueSource> {
+        let state = self.read();
+        (state.epoch == epoch).then(|| state.values())
     }
 
     /// Passes on a read's result, but returns `None` for an error if the database was replaced
     /// after the index lookup: the new database may lack records that the old one had.
-    fn unless_replaced<T>(
+    pub(crate) fn unless_replaced<T>(
         &self,
         result: Result<T, Error>,
-        values: Option<&ValueSource>,
+        values: &ValueSource,
         epoch: u64,
     ) -> Result<Option<T>, Error> {
-        match (result, values) {
-            (Ok(result), _) => Ok(Some(result)),
-            (Err(_), Some(values)) if self.is_replaced(values, epoch) => Ok(None),
-            (Err(error), _) => Err(error),
+        match result {
+            Err(_) if self.is_replaced(values, epoch) => Ok(None),
+            result => result.map(Some),
         }
     }
 
@@ -221,15 +250,12 @@ impl Store {
 
     /// Loads the uncached values from the backend and offers them to the cache. A scan that reads
     /// each value once therefore leaves the cache as it is, unless that is nearly empty.
-    fn load(
+    pub(crate) fn load(
         &self,
         epoch: u64,
-        values: Option<&ValueSource>,
+        values: &ValueSource,
         rows: &mut [Row],
     ) -> Result<(), Error> {
-        let Some(values) = values else {
-            return Ok(());
-        };
         let mut loaded = rows::load(self, epoch, values, rows)?;
         // Take the write lock only if there is something to cache. Large ranges run on low-priority
         // threads, and one that is preempted while holding it would block every write.
@@ -252,29 +278,7 @@ impl Store {
         }
         Ok(())
     }
-}
 
-impl RangeScan<'_> {
-    /// Collects the rows of one step.
-    fn take(&mut self, leaves: &Leaves, span: Span<'_>) {
-        let limit = self.options.read_limit();
-        let (at, from_index) = (self.at, self.options.needs_no_records());
-        let rows = &mut self.rows;
-        let shortlist = Shortlist::new(self.options, || 0);
-        let flow = shortlist.visit(leaves, span, at, &mut |entry| {
-            if rows.len() >= limit {
-                return ControlFlow::Break(());
-            }
-            rows.extend(Row::of(entry, at, from_index));
-            ControlFlow::Continue(())
-        });
-        if flow.is_continue() && rows.len() < limit {
-            self.next.clone_from(&leaves.next);
-        }
-    }
-}
-
-impl Store {
     /// Counts the keys of a span at a revision that the caller has pinned or that cannot be compacted meanwhile.
     pub(crate) fn count_at(&self, span: Span<'_>, at: i64) -> usize {
         let index = self.read().tree.clone();
@@ -309,7 +313,7 @@ impl Store {
             shortlist.visit(
                 &leaves,
                 span,
-                at,
+                Revision::end_of(at),
                 &mut |entry| match Row::of(entry, at, from_index) {
                     Some(row) => visit(entry.key(), row),
                     None => ControlFlow::Continue(()),

@@ -56,6 +56,11 @@ pub(crate) struct Encoded {
     pub key: Bytes,
 }
 
+/// Returns the length of a put without value and lease.
+pub(crate) fn bare_len(key: &[u8], create: i64, modified: i64, version: i64) -> usize {
+    bytes_len(key) + number_len(create) + number_len(modified) + number_len(version)
+}
+
 /// Encodes a put into an allocation of the exact size.
 pub(crate) fn encode_put(
     key: &[u8],
@@ -65,12 +70,7 @@ pub(crate) fn encode_put(
     value: &[u8],
     lease: i64,
 ) -> Encoded {
-    let size = bytes_len(key)
-        + number_len(create)
-        + number_len(modified)
-        + number_len(version)
-        + bytes_len(value)
-        + number_len(lease);
+    let size = bare_len(key, create, modified, version) + bytes_len(value) + number_len(lease);
     let mut out = Vec::with_capacity(size);
     push_bytes(&mut out, KEY, key);
     let key_end = out.len();
@@ -103,20 +103,6 @@ pub(crate) fn tombstone_len(key: &[u8]) -> usize {
     bytes_len(key)
 }
 
-/// Returns the pair without its value.
-pub(crate) fn strip_value(kv: &RawKv) -> RawKv {
-    let (key, lease) = (kv.key_slice(), kv.lease());
-    encode_put(
-        key,
-        kv.create_revision(),
-        kv.mod_revision(),
-        kv.version(),
-        b"",
-        lease,
-    )
-    .kv
-}
-
 /// The fields of a stored record that the index needs, parsed without allocating.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parsed<'a> {
@@ -131,14 +117,20 @@ pub struct Parsed<'a> {
 }
 
 /// Parses a stored record. Unknown fields are skipped, and the last occurrence of a field wins.
-pub fn parse(mut rest: &[u8]) -> Result<Parsed<'_>, Error> {
-    let mut parsed = Parsed::default();
+pub fn parse(record: &[u8]) -> Result<Parsed<'_>, Error> {
+    parse_with_value(record).map(|(parsed, _)| parsed)
+}
+
+/// Like [`parse`], but also returns the value.
+pub(crate) fn parse_with_value(mut rest: &[u8]) -> Result<(Parsed<'_>, &[u8]), Error> {
+    let (mut parsed, mut value) = (Parsed::default(), &rest[..0]);
     while !rest.is_empty() {
         let tag = varint(&mut rest)?;
         match (tag >> 3, tag & 7) {
             (1, 2) => parsed.key = length_delimited(&mut rest)?,
             (2, 0) => parsed.create = varint(&mut rest)? as i64,
             (4, 0) => parsed.version = varint(&mut rest)? as i64,
+            (5, 2) => value = length_delimited(&mut rest)?,
             (6, 0) => parsed.lease = varint(&mut rest)? as i64,
             (1 | 2 | 4 | 6 | 0, _) => return Err(MALFORMED),
             (_, 0) => drop(varint(&mut rest)?),
@@ -148,7 +140,7 @@ pub fn parse(mut rest: &[u8]) -> Result<Parsed<'_>, Error> {
             _ => return Err(MALFORMED),
         }
     }
-    Ok(parsed)
+    Ok((parsed, value))
 }
 
 const MALFORMED: Error = Error::Malformed("record is not a valid key-value pair");
@@ -216,7 +208,7 @@ mod tests {
             prop_assert_eq!(&put.key[..], &key[..]);
             let expected = Parsed { key: &key, create, version, lease };
             prop_assert_eq!(parse(put.kv.encoded()).unwrap(), expected);
-            prop_assert_eq!(strip_value(&put.kv).to_kv(), KeyValue { value: Bytes::new(), ..kv });
+            prop_assert_eq!(parse_with_value(put.kv.encoded()).unwrap().1, &value[..]);
         }
 
         #[test]

@@ -90,7 +90,7 @@ impl Store {
     /// Returns where a key's pair at `revision` is, or `None` if the key did not exist then. This
     /// reads only the index, unless the record was corrupt when the index was built.
     pub fn locate(&self, key: &[u8], revision: i64) -> Result<Option<Location>, Error> {
-        let Some(meta) = self.meta_at(key, revision)? else {
+        let Some(meta) = self.until_consistent(|| self.meta_at(key, revision).map(Some))? else {
             return Ok(None);
         };
         let size = match meta.size {

@@ -30,6 +30,23 @@ impl AsRef<[u8]> for RevisionKey {
 }
 
 impl Revision {
+    /// Returns the point after all changes of transaction `main`.
+    pub(crate) const fn end_of(main: i64) -> Self {
+        Self {
+            main,
+            sub: i64::MAX,
+        }
+    }
+
+    /// Returns the last transaction that is complete at this point.
+    pub(crate) const fn last_complete(self) -> i64 {
+        if self.sub == i64::MAX {
+            self.main
+        } else {
+            self.main - 1
+        }
+    }
+
     /// Creates the revision of change `sub` in transaction `main`.
     pub const fn new(main: i64, sub: i64) -> Self {
         Self { main, sub }

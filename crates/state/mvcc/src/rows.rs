@@ -1,8 +1,7 @@
-//! Intermediate rows of a range read, and etcd's rules for filtering, sorting and limiting them.
-
-use std::cmp::Ordering;
+//! Intermediate rows of a range read, and etcd's rules for filtering and sorting them.
 
 use api::RawKv;
+use backend::Bucket;
 
 use crate::index::{Entry, KeyMeta};
 use crate::record;
@@ -27,7 +26,11 @@ impl Row {
     /// Returns the row of a key at revision `at` from memory, or `None` if the key did not exist
     /// then. With `from_index`, the pair is built from the index, without value or lease.
     pub fn of(entry: &Entry, at: i64, from_index: bool) -> Option<Self> {
-        let meta = entry.at(at)?;
+        Some(Self::new(entry, entry.at(at)?, from_index))
+    }
+
+    /// Like [`Row::of`], for the state `meta` of the entry.
+    pub fn new(entry: &Entry, meta: KeyMeta, from_index: bool) -> Self {
         let mut is_hot = false;
         let kv = if from_index {
             Some(without_value(entry.key(), meta))
@@ -37,7 +40,13 @@ impl Row {
         } else {
             None
         };
-        Some(Self { meta, kv, is_hot })
+        Self { meta, kv, is_hot }
+    }
+
+    /// Returns the length of the pair, loaded or not; 0 if it is unknown.
+    pub fn size(&self) -> usize {
+        let loaded = self.kv.as_ref().map(|kv| kv.encoded().len());
+        loaded.unwrap_or(self.meta.size as usize)
     }
 }
 
@@ -72,19 +81,23 @@ pub(crate) fn load(
         };
         for (i, value) in chunk.iter().zip(found) {
             let meta = rows[*i].meta;
-            let is_intact = |value: &bytes::Bytes| crc32c::crc32c(value) == meta.checksum;
-            if !value.as_ref().is_some_and(is_intact) {
-                store.suspect(epoch, meta.modified.key(false).as_ref());
-                let is_readable = |value: &bytes::Bytes| record::parse(value).is_ok();
-                if !(store.config.serve_corrupt && value.as_ref().is_some_and(is_readable)) {
-                    corrupt = corrupt.or(Some(meta.modified));
-                    continue;
-                }
+            if is_usable(store, epoch, meta, value.as_deref()) {
+                rows[*i].kv = value.map(RawKv::from_encoded);
+            } else {
+                corrupt = corrupt.or(Some(meta.modified));
             }
-            rows[*i].kv = value.map(RawKv::from_encoded);
         }
     }
     corrupt.map_or(Ok(missing), |revision| Err(Error::CorruptRecord(revision)))
+}
+
+/// Returns whether a record from the backend may be served, and registers it if it is corrupt.
+fn is_usable(store: &Store, epoch: u64, meta: KeyMeta, stored: Option<&[u8]>) -> bool {
+    if stored.is_some_and(|stored| crc32c::crc32c(stored) == meta.checksum) {
+        return true;
+    }
+    store.suspect(epoch, meta.modified.key(false).as_ref());
+    store.config.serve_corrupt && stored.is_some_and(|stored| record::parse(stored).is_ok())
 }
 
 /// Returns whether a key passes the revision filters. Bounds are inclusive, and 0 means no bound.
@@ -97,81 +110,83 @@ pub(crate) fn passes(meta: &KeyMeta, options: &RangeOptions) -> bool {
         && at_least(options.min_create_revision, meta.create)
 }
 
-/// Applies the revision filters.
-pub(crate) fn filter(rows: &mut Vec<Row>, options: &RangeOptions) {
-    if options.has_filters() {
-        rows.retain(|row| passes(&row.meta, options));
-    }
-}
-
 /// Sorts rows that are in key order. Rows with equal targets stay in key order in both directions.
 ///
 /// Go's sort gives the same result for up to 12 rows. Beyond that its order of equal rows depends
 /// on pivot selection, so key order is equally valid.
-pub(crate) fn sort(rows: &mut [Row], options: &RangeOptions) {
-    let descending = options.sort_order == SortOrder::Descend;
-    if options.sort_target == SortTarget::Key {
-        if descending {
-            rows.reverse();
-        }
-        return;
-    }
-    let compare = |a: &Row, b: &Row| match options.sort_target {
-        SortTarget::Key => Ordering::Equal,
-        SortTarget::Version => a.meta.version.cmp(&b.meta.version),
-        SortTarget::Create => a.meta.create.cmp(&b.meta.create),
-        SortTarget::Mod => a.meta.modified.main.cmp(&b.meta.modified.main),
-        SortTarget::Value => value(a).cmp(value(b)),
-    };
-    if descending {
-        rows.sort_by(|a, b| compare(b, a));
-    } else {
-        rows.sort_by(compare);
-    }
-}
-
-fn value(row: &Row) -> &[u8] {
-    row.kv.as_ref().map_or(&[], RawKv::value_slice)
-}
-
-/// Truncates to the limit. Returns whether any rows were removed.
-pub(crate) fn truncate(rows: &mut Vec<Row>, options: &RangeOptions) -> bool {
-    let limit = usize::try_from(options.limit).unwrap_or(0);
-    let more = limit > 0 && rows.len() > limit;
-    if more {
-        rows.truncate(limit);
-    }
-    more
-}
-
-/// Converts fully loaded rows to pairs.
-pub(crate) fn finish(rows: Vec<Row>, options: &RangeOptions) -> Result<Vec<RawKv>, Error> {
-    let strip = options.keys_only && !options.needs_no_records();
-    rows.into_iter()
-        .map(|Row { meta, kv, .. }| {
-            let kv = kv.ok_or(Error::Missing(meta.modified))?;
-            Ok(if strip { record::strip_value(&kv) } else { kv })
-        })
-        .collect()
-}
-
-/// Filters, sorts and truncates the collected rows, and returns the pairs and the `more` flag.
-/// `load` fills in missing values.
-///
-/// The rows were collected up to [`RangeOptions::read_limit`]. With a sort target other than the
-/// key but no sort order, the result therefore comes from the first keys, not from the lowest
-/// targets of the whole range.
-pub(crate) fn finalize(
-    mut rows: Vec<Row>,
+pub(crate) fn sort(
+    store: &Store,
+    epoch: u64,
+    values: &ValueSource,
+    rows: &mut Vec<Row>,
     options: &RangeOptions,
-    load: &mut dyn FnMut(&mut [Row]) -> Result<(), Error>,
-) -> Result<(Vec<RawKv>, bool), Error> {
-    filter(&mut rows, options);
-    if options.sort_target == SortTarget::Value {
-        load(&mut rows)?;
+) -> Result<(), Error> {
+    match options.sort_target {
+        SortTarget::Key if options.sort_order == SortOrder::Descend => rows.reverse(),
+        SortTarget::Key => {}
+        SortTarget::Version => sort_by(rows, options, |row| row.meta.version),
+        SortTarget::Create => sort_by(rows, options, |row| row.meta.create),
+        SortTarget::Mod => sort_by(rows, options, |row| row.meta.modified.main),
+        SortTarget::Value => *rows = sorted_by_value(store, epoch, values, rows, options)?,
     }
-    sort(&mut rows, options);
-    let more = truncate(&mut rows, options);
-    load(&mut rows)?;
-    Ok((finish(rows, options)?, more))
+    Ok(())
+}
+
+fn sort_by<T, K: Ord>(items: &mut [T], options: &RangeOptions, target: impl Fn(&T) -> K) {
+    if options.sort_order == SortOrder::Descend {
+        items.sort_by_key(|item| std::cmp::Reverse(target(item)));
+    } else {
+        items.sort_by_key(target);
+    }
+}
+
+/// Returns the rows in the order of their values, which are compared in the mapped file instead of
+/// being loaded. With `keys_only`, the rows get their final pairs.
+fn sorted_by_value(
+    store: &Store,
+    epoch: u64,
+    values: &ValueSource,
+    rows: &[Row],
+    options: &RangeOptions,
+) -> Result<Vec<Row>, Error> {
+    let missing = rows.iter().filter(|row| row.kv.is_none());
+    let newest = missing.map(|row| row.meta.modified).max();
+    let view = newest.map(|newest| values.view_until(newest));
+    let (mut order, mut corrupt) = (Vec::with_capacity(rows.len()), None);
+    for row in rows {
+        let stored = match (&row.kv, &view) {
+            (None, Some(view)) => {
+                let stored = view.borrow(Bucket::Key, row.meta.modified.key(false).as_ref())?;
+                is_usable(store, epoch, row.meta, stored)
+                    .then_some(stored)
+                    .flatten()
+            }
+            (kv, _) => kv.as_ref().map(|kv| &kv.encoded()[..]),
+        };
+        match stored {
+            Some(stored) => order.push((record::parse_with_value(stored)?.1, stored, row)),
+            None => corrupt = corrupt.or(Some(row.meta.modified)),
+        }
+    }
+    if let Some(revision) = corrupt {
+        return Err(Error::CorruptRecord(revision));
+    }
+    sort_by(&mut order, options, |(value, ..)| *value);
+    let finish = |(_, stored, row): (&[u8], &[u8], &Row)| {
+        let mut row = row.clone();
+        if options.keys_only {
+            let (meta, record::Parsed { key, lease, .. }) = (row.meta, record::parse(stored)?);
+            let modified = meta.modified.main;
+            row.kv =
+                Some(record::encode_put(key, meta.create, modified, meta.version, b"", lease).kv);
+        }
+        Ok(row)
+    };
+    order.into_iter().map(finish).collect()
+}
+
+/// Converts loaded rows to pairs.
+pub(crate) fn into_pairs(rows: Vec<Row>) -> Result<Vec<RawKv>, Error> {
+    let pair = |row: Row| row.kv.ok_or(Error::Missing(row.meta.modified));
+    rows.into_iter().map(pair).collect()
 }

@@ -2,13 +2,13 @@
 //!
 //! Such a read must consider every key of its range, and building a row costs far more than
 //! comparing index metadata. The shortlist drops the keys that cannot be in the result. The others
-//! stay in key order, so [`rows::finalize`] gives the same result as with all keys.
+//! stay in key order, so the sort gives the same result as with all keys.
 
 use std::ops::ControlFlow;
 
 use crate::index::{Entry, KeyMeta, Leaves};
 use crate::span::Span;
-use crate::{RangeOptions, SortOrder, SortTarget, rows};
+use crate::{RangeOptions, Revision, SortOrder, SortTarget, rows};
 
 /// Minimum number of candidates added between two selections, which amortizes their cost.
 const MIN_CANDIDATES_PER_SELECTION: usize = 256;
@@ -54,7 +54,7 @@ impl<'o> Shortlist<'o> {
         self,
         leaves: &'t Leaves,
         span: Span<'_>,
-        at: i64,
+        at: Revision,
         visit: &mut dyn FnMut(&'t Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let Self::Best { options, len } = self else {
@@ -63,7 +63,7 @@ impl<'o> Shortlist<'o> {
         let capacity = len.saturating_add(len.max(MIN_CANDIDATES_PER_SELECTION));
         let mut best = Vec::new();
         for (entry, position) in leaves.entries(span).zip(0..) {
-            if let Some(meta) = entry.at(at).filter(|meta| rows::passes(meta, options)) {
+            if let Some(meta) = entry.after(at).filter(|meta| rows::passes(meta, options)) {
                 best.push(Candidate {
                     rank: rank(&meta, position, options),
                     position,
@@ -107,7 +107,6 @@ fn keep_best(candidates: &mut Vec<Candidate<'_>>, len: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Revision;
     use crate::index::{Stamp, Tree};
 
     #[test]
@@ -136,10 +135,15 @@ mod tests {
                 ..RangeOptions::default()
             };
             let mut visited = Vec::new();
-            let _ = Shortlist::new(&options, || 0).visit(&leaves, span, 5000, &mut |entry| {
-                visited.push(entry.head().main);
-                ControlFlow::Continue(())
-            });
+            let _ = Shortlist::new(&options, || 0).visit(
+                &leaves,
+                span,
+                Revision::end_of(5000),
+                &mut |entry| {
+                    visited.push(entry.head().main);
+                    ControlFlow::Continue(())
+                },
+            );
             assert_eq!(visited, expected);
         }
     }

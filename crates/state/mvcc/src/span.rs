@@ -32,6 +32,17 @@ impl<'a> Keys<'a> {
             }),
         }
     }
+
+    /// Calls `read` with the span that contains exactly these keys.
+    pub fn with_span<T>(self, read: impl FnOnce(Span<'_>) -> T) -> T {
+        match self {
+            Self::One(start) => read(Span {
+                start,
+                end: Some(&[start, &[0][..]].concat()),
+            }),
+            Self::Span(span) => read(span),
+        }
+    }
 }
 
 impl Span<'_> {

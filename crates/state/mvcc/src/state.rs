@@ -27,8 +27,11 @@ pub(crate) struct State {
     pub compacted: i64,
     /// The backend that stores the records.
     pub backend: Arc<Backend>,
-    /// A view of the old database while it is being replaced, used until the new index is ready.
+    /// A view of the old database while it is being replaced, used until the index is released.
     pub frozen: Option<View>,
+    /// Whether the old index was released and the new one is not ready. `tree` is then empty, and
+    /// `frozen` is set.
+    pub is_rebuilding: bool,
     /// The number of times the database was replaced. A multi-step read must restart if this
     /// changes.
     pub epoch: u64,
@@ -105,7 +108,7 @@ impl Cache {
 pub(crate) enum ValueSource {
     /// The current database.
     Live(Arc<Backend>),
-    /// A view of the old database while it is being replaced.
+    /// A view of a database that is being replaced or has been compacted since.
     Frozen(View),
 }
 
@@ -182,6 +185,7 @@ impl State {
             compacted,
             backend,
             frozen: None,
+            is_rebuilding: false,
             epoch: 0,
             cache: Cache::new(budget),
             revisions: 0,
@@ -199,6 +203,9 @@ impl State {
     /// Returns the revision to read at (the current one for 0 or less), or an error if it cannot be
     /// read.
     pub fn resolve(&self, revision: i64) -> Result<i64, Error> {
+        if self.is_rebuilding {
+            return Err(Error::Rebuilding);
+        }
         if revision > self.current {
             return Err(Error::FutureRev);
         }

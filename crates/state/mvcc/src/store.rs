@@ -1,7 +1,7 @@
 //! The read side of the store.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use api::RawKv;
 use backend::Backend;
@@ -79,6 +79,9 @@ pub struct Store {
     pub(crate) compaction: Compaction,
     sink: OnceLock<Arc<dyn EventSink>>,
     pub(crate) corrupt: Registry,
+    pub(crate) deferred: crate::deferred::Registry,
+    /// Locked while the index is being rebuilt.
+    pub(crate) rebuild: Mutex<()>,
 }
 
 impl std::fmt::Debug for Store {
@@ -103,6 +106,8 @@ impl Store {
             compaction: Compaction::default(),
             sink: OnceLock::new(),
             corrupt: Registry::default(),
+            deferred: crate::deferred::Registry::default(),
+            rebuild: Mutex::default(),
         }
     }
 
@@ -119,6 +124,38 @@ impl Store {
     /// Takes the write lock only if it is free. For optional work.
     pub(crate) fn try_write(&self) -> Option<RwLockWriteGuard<'_, State>> {
         self.state.try_write().ok()
+    }
+
+    /// Like [`Store::read`], but waits for a rebuild of the index to end.
+    pub(crate) fn read_rebuilt(&self) -> RwLockReadGuard<'_, State> {
+        let state = self.read();
+        if !state.is_rebuilding {
+            return state;
+        }
+        drop(state);
+        let _ended = self.rebuild.lock();
+        self.read()
+    }
+
+    /// Repeats a read that returns `None` because the database was replaced, or that finds the index
+    /// being rebuilt. Fails with [`Error::Rebuilding`] only if the rebuild has failed.
+    pub(crate) fn until_consistent<T>(
+        &self,
+        read: impl Fn() -> Result<Option<T>, Error>,
+    ) -> Result<T, Error> {
+        loop {
+            match read() {
+                Ok(Some(result)) => return Ok(result),
+                Ok(None) => {}
+                Err(Error::Rebuilding) if !self.read_rebuilt().is_rebuilding => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns whether reads fail with [`Error::Rebuilding`] or block.
+    pub fn is_rebuilding(&self) -> bool {
+        self.read().is_rebuilding
     }
 
     /// Sets the receiver of all future events. Only the first call has an effect.
@@ -215,7 +252,7 @@ impl Store {
     /// Returns a key's metadata at `revision`, or at the current revision for 0. This reads only
     /// the index.
     ///
-    /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the revision cannot be read.
+    /// Fails like [`Store::range_deferring`].
     pub fn meta_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyMeta>, Error> {
         let state = self.read();
         let at = state.resolve(revision)?;

@@ -8,12 +8,15 @@ use api::RawKv;
 use backend::Bucket;
 
 use crate::changes::{self, Changes, Detail, Latest};
+use crate::collector::{Collector, Query};
 use crate::index::{Entry, Finger, KeyMeta, Stamp};
 use crate::rows::{self, Row};
 use crate::shortlist::Shortlist;
 use crate::span::{Keys, Span};
 use crate::state::{State, ValueSource};
-use crate::{Error, Event, EventKind, RangeOptions, RangeResult, Revision, Store, Writer};
+use crate::{
+    Deferral, Error, Event, EventKind, RangeOptions, RangeResult, Revision, Store, Writer,
+};
 
 /// Number of changes inserted into the index per lock acquisition.
 const CHANGES_PER_LOCK: usize = 512;
@@ -171,6 +174,18 @@ impl<'a> WriteTxn<'a> {
         end: &[u8],
         options: &RangeOptions,
     ) -> Result<RangeResult, Error> {
+        self.range_deferring(key, end, options, &mut Deferral::never())
+    }
+
+    /// Like [`WriteTxn::range`], but defers the pairs that exceed the allowance of `deferral`. They
+    /// can be read once the transaction has finished, and do not show its later changes.
+    pub fn range_deferring(
+        &self,
+        key: &[u8],
+        end: &[u8],
+        options: &RangeOptions,
+        deferral: &mut Deferral,
+    ) -> Result<RangeResult, Error> {
         self.writer.counts.range();
         let revision = self.revision();
         if options.revision > revision {
@@ -178,63 +193,55 @@ impl<'a> WriteTxn<'a> {
         }
         let own = self.changed() && (options.revision <= 0 || options.revision == revision);
         if !own {
-            let result = self.store().range(key, end, options)?;
+            let result = self.store().range_deferring(key, end, options, deferral)?;
             return Ok(RangeResult { revision, ..result });
         }
-        let (rows, count) = self.collect(Keys::new(key, end), options);
-        let mut load = |rows: &mut [Row]| self.load(rows);
-        let (kvs, more) = rows::finalize(rows, options, &mut load)?;
-        Ok(RangeResult {
-            revision,
-            kvs,
-            count: count as i64,
-            more,
+        Keys::new(key, end).with_span(|span| {
+            let pairs = match self.collect(span, options, deferral)? {
+                None => self.collect(span, options, &mut Deferral::never())?,
+                pairs => pairs,
+            };
+            let (kvs, more) = pairs.unwrap_or_default();
+            Ok(RangeResult {
+                revision,
+                kvs,
+                count: self.count(span) as i64,
+                more,
+            })
         })
     }
 
-    /// Returns the rows and the count of a range, including this transaction's changes.
-    fn collect(&self, keys: Keys<'_>, options: &RangeOptions) -> (Vec<Row>, usize) {
-        let from_index = options.needs_no_records();
-        let limit = if options.count_only {
-            0
-        } else {
-            options.read_limit()
-        };
-        match keys {
-            Keys::One(key) => {
-                let row = match self.changes.latest(key) {
-                    Some(latest) => self.own_row(latest, from_index),
-                    None => self
-                        .store()
-                        .read()
-                        .tree
-                        .get(key)
-                        .and_then(|e| Row::of(e, self.base, from_index)),
-                };
-                let count = usize::from(row.is_some());
-                (row.into_iter().take(limit).collect(), count)
-            }
-            Keys::Span(span) => {
-                let mut rows = Vec::new();
-                if limit > 0 {
-                    let start = self.start_of_last_keys(span, options);
-                    let span = Span {
-                        start: start.as_deref().unwrap_or(span.start),
-                        end: span.end,
-                    };
-                    let shortlist = Shortlist::new(options, || self.changes.range(span).count());
-                    self.each(span, from_index, shortlist, &mut |_, row| {
-                        rows.extend(rows::passes(&row.meta, options).then_some(row));
-                        if rows.len() < limit {
-                            ControlFlow::Continue(())
-                        } else {
-                            ControlFlow::Break(())
-                        }
-                    });
-                }
-                (rows, self.count(span))
-            }
+    /// Reads a range with this transaction's changes; see [`Collector::finish`] for the result.
+    fn collect(
+        &self,
+        span: Span<'_>,
+        options: &RangeOptions,
+        deferral: &mut Deferral,
+    ) -> Result<Option<(Vec<RawKv>, bool)>, Error> {
+        if options.count_only {
+            return Ok(Some((Vec::new(), false)));
         }
+        let start = self.start_of_last_keys(span, options);
+        let span = Span {
+            start: start.as_deref().unwrap_or(span.start),
+            end: span.end,
+        };
+        let query = Query {
+            span,
+            at: Revision::new(self.revision(), self.changes.len() as i64 - 1),
+            epoch: self.store().read().epoch,
+            options,
+        };
+        let mut collector = Collector::new(query, deferral);
+        let shortlist = Shortlist::new(options, || self.changes.range(span).count());
+        self.each(
+            span,
+            options.needs_no_records(),
+            shortlist,
+            &mut |key, row| collector.add(key, row.meta, || row),
+        );
+        let values = ValueSource::Live(Arc::clone(self.backend.backend()));
+        collector.finish(self.store(), &values)
     }
 
     /// Returns the lowest key that a descending read with a limit must visit.
@@ -310,21 +317,8 @@ impl<'a> WriteTxn<'a> {
     /// their previous pairs.
     pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> &[Event] {
         self.writer.counts.delete();
-        let deletions = self.deletions(Keys::new(key, end), &mut |_| ());
+        let deletions = self.deletions(Keys::new(key, end));
         self.changes.append(deletions)
-    }
-
-    /// Like [`WriteTxn::delete_range`], but every event has its previous pair.
-    pub fn delete_range_with_prev(&mut self, key: &[u8], end: &[u8]) -> Result<&[Event], Error> {
-        self.writer.counts.delete();
-        self.writer.counts.range();
-        let mut rows = Vec::new();
-        let mut deletions = self.deletions(Keys::new(key, end), &mut |row| rows.push(row.clone()));
-        self.load(&mut rows)?;
-        for (event, row) in deletions.events_mut().iter_mut().zip(rows) {
-            event.prev = row.kv;
-        }
-        Ok(self.changes.append(deletions))
     }
 
     /// Deletes distinct keys in the given order, as a [`WriteTxn::delete_range`] for each would.
@@ -347,15 +341,14 @@ impl<'a> WriteTxn<'a> {
         self.changes.append(deletions);
     }
 
-    /// Returns the changes that delete `keys`, and passes each key's row to `on_row`.
-    fn deletions(&self, keys: Keys<'_>, on_row: &mut dyn FnMut(&Row)) -> Changes {
+    /// Returns the changes that delete `keys`.
+    fn deletions(&self, keys: Keys<'_>) -> Changes {
         let count = match keys {
             Keys::One(_) => 1,
             Keys::Span(span) => self.store().count_at(span, self.base),
         };
         let mut deletions = self.changes.continuation(count);
         let mut delete = |key: &[u8], row: Row| {
-            on_row(&row);
             deletions.delete(key, self.previous(row));
             ControlFlow::Continue(())
         };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::compaction::{self, CompactionJob, Job, SCHEDULED};
 use crate::op_counts::OpCounters;
-use crate::state::State;
+use crate::state::{Cache, State};
 use crate::{Config, CorruptList, Error, OpCounts, Revision, Store, WriteTxn, restore};
 
 /// A store rebuilt from its backend.
@@ -151,7 +151,8 @@ impl Writer {
     }
 
     /// Replaces the store's contents with those of another database, such as a snapshot from the
-    /// leader. Readers see either the old or the new contents. Returns the lease attachments.
+    /// leader. Readers see either the old or the new contents, and wait while the index is rebuilt.
+    /// Returns the lease attachments. After an error, the store cannot be read any more.
     pub fn restore(&mut self, backend: Arc<Backend>) -> Result<Vec<(i64, Bytes)>, Error> {
         self.restore_with(backend, &CorruptList::default())
     }
@@ -163,8 +164,11 @@ impl Writer {
         corrupt: &CorruptList,
     ) -> Result<Vec<(i64, Bytes)>, Error> {
         let cache = self.store.config.value_cache_bytes;
+        self.suspend();
+        let store = Arc::clone(&self.store);
+        let _rebuild = store.rebuild.lock();
+        self.release_index();
         let restored = restore::run(backend, cache, corrupt)?;
-        self.stop();
         self.current = restored.state.current;
         self.digest = 0;
         self.store.hashes.clear();
@@ -192,10 +196,26 @@ impl Writer {
         Ok(restored.leases)
     }
 
+    /// Frees the index and the cached values, so that two indexes never exist at once.
+    fn release_index(&self) {
+        let mut state = self.store.write();
+        let tree = std::mem::take(&mut state.tree);
+        state.cache = Cache::new(state.cache.budget);
+        state.epoch += 1;
+        state.is_rebuilding = true;
+        drop(state);
+        drop(tree);
+    }
+
     /// Stops compaction before the database is replaced. Readers keep using a view of the current
     /// database until [`Writer::restore`], which also restarts compaction.
     pub fn suspend(&mut self) {
+        if self.store.read().frozen.is_some() {
+            return;
+        }
         self.stop();
+        // A range that is deferred after this is abandoned together with the index.
+        self.store.detach_below(i64::MAX);
         let mut state = self.store.write();
         let view = state.backend.latest(Bucket::Key);
         state.frozen = Some(view);

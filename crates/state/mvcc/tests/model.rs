@@ -220,17 +220,9 @@ impl World {
                         .iter()
                         .map(|k| model.get(k, main).cloned().unwrap())
                         .collect();
-                    let deleted = if sub % 2 == 0 {
-                        let deleted = txn.delete_range_with_prev(&key, &end).unwrap();
-                        let prev: Vec<_> = deleted
-                            .iter()
-                            .map(|d| d.prev.as_ref().unwrap().to_kv())
-                            .collect();
-                        assert_eq!(prev, expected);
-                        deleted
-                    } else {
-                        txn.delete_range(&key, &end)
-                    };
+                    let previous = txn.range(&key, &end, &RangeOptions::default());
+                    assert_eq!(parsed(&previous.unwrap().kvs), expected);
+                    let deleted = txn.delete_range(&key, &end);
                     assert_eq!(
                         deleted.iter().map(|d| d.key.to_vec()).collect::<Vec<_>>(),
                         keys

@@ -4,12 +4,21 @@ use bytes::Bytes;
 
 use crate::{Bucket, Error};
 
-/// Returns a copy of the value of `key` in `tx`. A missing bucket counts as empty, as in etcd.
-pub(crate) fn get(tx: &bbolt::ReadTx, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
+/// Returns the value of `key` in `tx`. A missing bucket counts as empty, as in etcd.
+pub(crate) fn borrow<'t>(
+    tx: &'t bbolt::ReadTx,
+    bucket: Bucket,
+    key: &[u8],
+) -> Result<Option<&'t [u8]>, Error> {
     let Some(bucket) = tx.bucket(bucket.name().as_bytes())? else {
         return Ok(None);
     };
-    Ok(bucket.get(key)?.map(Bytes::copy_from_slice))
+    Ok(bucket.get(key)?)
+}
+
+/// Returns a copy of the value of `key` in `tx`.
+pub(crate) fn get(tx: &bbolt::ReadTx, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
+    Ok(borrow(tx, bucket, key)?.map(Bytes::copy_from_slice))
 }
 
 /// A key and its value.

@@ -94,6 +94,16 @@ impl View {
         }
     }
 
+    /// Like [`View::get`], but does not copy the value.
+    pub fn borrow(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
+        let sealed = self.frozen.batches.iter().rev().map(|batch| &batch.layer);
+        let mut layers = self.current.as_deref().into_iter().chain(sealed);
+        match layers.find_map(|layer| layer.get(bucket, key)) {
+            Some(change) => Ok(change.as_deref()),
+            None => crate::file::borrow(&self.frozen.base, bucket, key),
+        }
+    }
+
     /// Calls `visit` for each key in `[start, end)` in key order, until it returns `Break`. An
     /// `end` of `None` means the end of the bucket. The slices live as long as the view.
     pub fn for_each<'v>(

@@ -11,7 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 use http2::{Class, ReceivedData};
 use tonic::Status;
 
-use super::chunks::RangeChunks;
+use super::chunks::Chunks;
 use super::outbox::{Outbox, OutboxReceiver, new_outbox};
 use super::wake_gated::WakeGated;
 
@@ -27,8 +27,8 @@ enum Kind {
     Text(Bytes),
     /// One encoded message, then OK trailers.
     Message(Bytes),
-    /// One large message that is encoded in chunks, then OK trailers.
-    Chunks(Box<RangeChunks>),
+    /// One large message that is encoded in chunks, then trailers.
+    Chunks(Chunks),
     /// The messages that the stream's work sends, then trailers with its result.
     Stream(Box<Stream>),
     /// The messages of a [`Prelude`], then the body that it turns into.
@@ -68,8 +68,8 @@ impl ResponseBody {
     }
 
     /// Creates a body of one large message.
-    pub(crate) fn chunks(chunks: RangeChunks) -> Self {
-        Self(Kind::Chunks(Box::new(chunks)))
+    pub(crate) fn chunks(chunks: Chunks) -> Self {
+        Self(Kind::Chunks(chunks))
     }
 
     /// Creates a body that streams the messages that `work` sends.
@@ -291,14 +291,8 @@ impl Body for ResponseBody {
             Kind::Text(bytes) => (Frame::data(bytes), Kind::Done),
             Kind::Message(bytes) => (Frame::data(bytes), Kind::Ok),
             Kind::Chunks(mut chunks) => {
-                if chunks.poll_ready(cx).is_pending() {
-                    self.0 = Kind::Chunks(chunks);
-                    return Poll::Pending;
-                }
-                match chunks.next_chunk() {
-                    Some(bytes) => (Frame::data(bytes), Kind::Chunks(chunks)),
-                    None => (Frame::trailers(trailers(&Status::ok(""))), Kind::Done),
-                }
+                let next = chunks.poll_next(cx);
+                return self.stream_frame(next, Kind::Chunks(chunks));
             }
             Kind::Stream(mut stream) => {
                 let next = stream.poll_next(cx);
@@ -452,11 +446,8 @@ mod tests {
     #[test]
     fn lists_are_bulk_and_keep_alive_responses_are_small() {
         use http2::Content as _;
-        let list = api::etcdserverpb::RangeResponse {
-            kvs: vec![api::RawKv::encode(b"key", 1, 1, 1, &[0; 1000], 0); 100],
-            ..Default::default()
-        };
-        let list = ResponseBody::chunks(RangeChunks::try_new(list).unwrap());
+        let list =
+            ResponseBody::chunks(Chunks::from_stream(Box::pin(futures_util::stream::empty())));
         assert_eq!(list.class(), Some(Class::Bulk));
         let stream = ResponseBody::stream(|_| std::future::pending());
         assert_eq!(stream.class(), None);

@@ -1,211 +1,213 @@
-//! Chunked encoding of large Range responses.
+//! Chunked encoding of large KV responses. Deferred pairs are read only when the transport polls for
+//! them, so a response in flight costs about one chunk.
 
-use std::task::{Context, Poll};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use api::RawKv;
-use api::etcdserverpb as pb;
 use bytes::{BufMut, Bytes, BytesMut};
-use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use in_flight::{Charge, InFlight};
+use prost::encoding::{WireType, encode_key, encode_varint};
+use service::{Kv, Partial};
+use tonic::Status;
 
 use super::frame;
+use super::layout::{HasPairs, Layout, Piece, field_len};
 
-/// Target size of a chunk.
-const CHUNK_BYTES: usize = 64 * 1024;
-/// Target size of a chunk while the in-flight limit is exceeded: one HTTP/2 frame.
+/// Target size of a chunk. A smaller response is encoded at once.
+pub(super) const CHUNK_BYTES: usize = 64 * 1024;
+/// Target size of a chunk while the memory for responses is exhausted: one HTTP/2 frame.
 const SMALL_CHUNK_BYTES: usize = 16 * 1024;
-/// Field number of `kvs` in a `RangeResponse`.
-const KVS_FIELD: u32 = 2;
 
-/// A `RangeResponse` that is encoded lazily. The key-value pairs remain shared references to the
-/// store's buffers until the transport polls for them, so a list in flight costs only one chunk of
-/// extra memory.
+/// Encodes one framed message, a chunk at a time.
 #[derive(Debug)]
-pub struct RangeChunks {
-    /// The frame header and the fields before the pairs.
-    head: Option<Bytes>,
-    kvs: std::vec::IntoIter<RawKv>,
-    /// The fields after the pairs.
-    tail: Option<Bytes>,
-    /// A large pair whose field tag and length ended the previous chunk.
-    pending: Option<Bytes>,
+pub(super) struct Encoder {
+    pieces: VecDeque<Piece>,
     length: usize,
-    /// Whether a chunk has been produced since the last yield.
-    must_yield: bool,
+    /// The length of the framed message after the chunks so far.
+    left: usize,
+    last_key: Vec<u8>,
+    /// The pairs in `pieces`.
+    charge: Charge,
 }
 
-impl RangeChunks {
-    /// Prepares a response for chunked encoding. Returns it unchanged as `Err` if it is small
-    /// enough to encode at once.
-    pub fn try_new(response: pb::RangeResponse) -> Result<Self, pb::RangeResponse> {
-        // Check a lower bound first: computing the exact length only pays off for large lists.
-        if response
-            .kvs
-            .iter()
-            .map(|kv| kv.encoded().len())
-            .sum::<usize>()
-            <= CHUNK_BYTES
-        {
-            return Err(response);
-        }
-        let length = response.encoded_len();
-        let head = pb::RangeResponse {
-            header: response.header,
-            ..Default::default()
-        };
-        let tail = pb::RangeResponse {
-            more: response.more,
-            count: response.count,
-            ..Default::default()
-        };
-        let mut buffer = BytesMut::with_capacity(frame::HEADER_BYTES + head.encoded_len());
-        frame::put_header(&mut buffer, length);
-        head.encode_raw(&mut buffer);
-        Ok(Self {
-            head: Some(buffer.freeze()),
-            kvs: response.kvs.into_iter(),
-            tail: Some(tail.encode_to_vec().into()),
-            pending: None,
+impl Encoder {
+    /// Fails if the message is too large to send.
+    pub fn new(partial: Partial<impl HasPairs>) -> Result<Self, Status> {
+        let Layout {
+            mut pieces, length, ..
+        } = Layout::new(partial);
+        frame::check_sendable(length)?;
+        let mut header = BytesMut::with_capacity(frame::HEADER_BYTES);
+        frame::put_header(&mut header, length);
+        pieces.push_front(Piece::Encoded(header.freeze()));
+        let mut encoder = Self {
+            pieces: VecDeque::new(),
             length,
-            must_yield: false,
-        })
+            left: frame::HEADER_BYTES + length,
+            last_key: Vec::new(),
+            charge: InFlight::responses().charge(0),
+        };
+        for piece in &pieces {
+            if let Piece::Pairs(_, kvs) = piece {
+                encoder.hold(kvs.as_slice());
+            }
+        }
+        Ok(Self { pieces, ..encoder })
     }
 
-    /// Returns the length of the whole message, excluding its frame header.
+    /// Returns the length of the message, excluding its frame header.
     pub const fn message_length(&self) -> usize {
         self.length
     }
 
-    /// Yields to the thread's other clients after each chunk.
-    pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if std::mem::replace(&mut self.must_yield, false) {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        Poll::Ready(())
+    /// Returns the key of the last pair of a range, once the range is encoded.
+    pub fn last_key(&self) -> &[u8] {
+        &self.last_key
     }
 
-    /// Returns the next chunk, or `None` after the last one.
-    pub fn next_chunk(&mut self) -> Option<Bytes> {
-        let chunk = self.encode_next()?;
-        self.must_yield = true;
-        Some(chunk)
+    fn hold(&mut self, kvs: &[RawKv]) {
+        let bytes: usize = kvs.iter().map(field_len).sum();
+        self.charge.set(self.charge.bytes() + bytes);
+        if let Some(last) = kvs.last() {
+            last.key_slice().clone_into(&mut self.last_key);
+        }
     }
 
-    fn encode_next(&mut self) -> Option<Bytes> {
-        if let Some(big) = self.pending.take() {
-            return Some(big);
-        }
-        let max_bytes = if in_flight::InFlight::responses().is_full() {
+    /// Returns the next chunk, or `None` after the last one. The message is incomplete after an
+    /// error, and the call must end with it.
+    pub async fn next_chunk(&mut self, member: &impl Kv) -> Result<Option<Bytes>, Status> {
+        let is_short = self.charge.pool().is_full();
+        let max_bytes = if is_short {
             SMALL_CHUNK_BYTES
         } else {
             CHUNK_BYTES
         };
         let mut chunk = BytesMut::new();
-        if let Some(head) = self.head.take() {
-            chunk.reserve(max_bytes);
-            chunk.put(head);
-        }
-        while let Some(kv) = self.kvs.as_slice().first() {
-            let length = kv.encoded().len();
-            let needed = key_len(KVS_FIELD) + encoded_len_varint(length as u64) + length;
-            if chunk.is_empty() {
-                // Reserve once, because growing would copy. A large pair follows its length as a
-                // separate chunk.
-                chunk.reserve(if length < CHUNK_BYTES {
-                    max_bytes.max(needed)
-                } else {
-                    16
-                });
-            } else if length < CHUNK_BYTES && chunk.len() + needed > max_bytes {
-                return Some(chunk.freeze());
+        while let Some(piece) = self.pieces.pop_front() {
+            let is_full = match piece {
+                // A large pair is a chunk of its own, and is not copied.
+                Piece::Encoded(bytes) if bytes.len() >= CHUNK_BYTES && chunk.is_empty() => {
+                    self.charge
+                        .set(self.charge.bytes().saturating_sub(bytes.len()));
+                    self.left -= bytes.len();
+                    return Ok(Some(bytes));
+                }
+                Piece::Encoded(bytes) => {
+                    self.reserve(&mut chunk, max_bytes);
+                    chunk.put_slice(&bytes);
+                    chunk.len() >= max_bytes
+                }
+                Piece::Pairs(field, kvs) => self.put_pairs(field, kvs, &mut chunk, max_bytes),
+                Piece::Deferred(field, range, left) => {
+                    let kvs = member.read_deferred(&range).await?;
+                    if kvs.len() < left {
+                        self.pieces
+                            .push_front(Piece::Deferred(field, range, left - kvs.len()));
+                    }
+                    if kvs.iter().map(field_len).sum::<usize>() < SMALL_CHUNK_BYTES {
+                        // A filter can make a chunk cost many batches.
+                        tokio::task::yield_now().await;
+                    }
+                    self.hold(&kvs);
+                    self.put_pairs(field, kvs.into_iter(), &mut chunk, max_bytes)
+                }
+            };
+            if is_full {
+                break;
             }
-            encode_key(KVS_FIELD, WireType::LengthDelimited, &mut chunk);
-            encode_varint(length as u64, &mut chunk);
-            let kv = self.kvs.next()?.into_encoded();
-            if length >= CHUNK_BYTES {
-                self.pending = Some(kv);
-                return Some(chunk.freeze());
+        }
+        self.left -= chunk.len();
+        Ok((!chunk.is_empty()).then(|| chunk.freeze()))
+    }
+
+    /// Allocates a chunk once, because growing would copy it.
+    fn reserve(&self, chunk: &mut BytesMut, bytes: usize) {
+        if chunk.is_empty() {
+            chunk.reserve(bytes.min(self.left));
+        }
+    }
+
+    /// Appends pairs to `chunk`, and puts back those that do not fit. Returns whether it is full.
+    fn put_pairs(
+        &mut self,
+        field: u32,
+        mut kvs: std::vec::IntoIter<RawKv>,
+        chunk: &mut BytesMut,
+        max_bytes: usize,
+    ) -> bool {
+        let (before, mut large) = (chunk.len(), None);
+        while large.is_none()
+            && let Some(kv) = kvs.as_slice().first()
+        {
+            let (length, needed) = (kv.encoded().len(), field_len(kv));
+            if length < CHUNK_BYTES {
+                if !chunk.is_empty() && chunk.len() + needed > max_bytes {
+                    break;
+                }
+                self.reserve(chunk, max_bytes.max(needed));
             }
-            chunk.put(kv);
+            encode_key(field, WireType::LengthDelimited, chunk);
+            encode_varint(length as u64, chunk);
+            match kvs.next().map(RawKv::into_encoded) {
+                Some(kv) if length < CHUNK_BYTES => chunk.put_slice(&kv),
+                kv => large = kv,
+            }
         }
-        if let Some(tail) = self.tail.take() {
-            chunk.put(tail);
+        self.charge
+            .set(self.charge.bytes().saturating_sub(chunk.len() - before));
+        let is_full = large.is_some() || kvs.len() > 0;
+        if kvs.len() > 0 {
+            self.pieces.push_front(Piece::Pairs(field, kvs));
         }
-        (!chunk.is_empty()).then(|| chunk.freeze())
+        if let Some(large) = large {
+            self.pieces.push_front(Piece::Encoded(large));
+        }
+        is_full
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The chunks of a unary call's response.
+pub struct Chunks {
+    chunks: BoxStream<'static, Result<Bytes, Status>>,
+    /// Whether a chunk has been produced since the last yield.
+    must_yield: bool,
+}
 
-    fn list(sizes: &[usize]) -> pb::RangeResponse {
-        let kvs = sizes
-            .iter()
-            .map(|size| RawKv::encode(b"key", 1, 2, 3, &vec![b'v'; *size], 0))
-            .collect();
-        let header = pb::ResponseHeader {
-            cluster_id: 1,
-            member_id: 2,
-            revision: 300,
-            raft_term: 4,
+impl std::fmt::Debug for Chunks {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Chunks").finish_non_exhaustive()
+    }
+}
+
+impl Chunks {
+    pub(super) fn new(encoder: Encoder, member: Arc<impl Kv + Send + 'static>) -> Self {
+        let next = |(mut encoder, member): (Encoder, Arc<_>)| async move {
+            let chunk = encoder.next_chunk(&*member).await?;
+            Ok::<_, Status>(chunk.map(|chunk| (chunk, (encoder, member))))
         };
-        pb::RangeResponse {
-            header: Some(header),
-            kvs,
-            more: true,
-            count: 1_000_000,
+        Self::from_stream(futures_util::stream::try_unfold((encoder, member), next).boxed())
+    }
+
+    pub(super) fn from_stream(chunks: BoxStream<'static, Result<Bytes, Status>>) -> Self {
+        Self {
+            chunks,
+            must_yield: false,
         }
     }
 
-    #[test]
-    fn chunks_concatenate_to_the_message() {
-        let lists: [&[usize]; 6] = [
-            &[70_000],
-            &[65_500, 10],
-            &[10, 200_000, 10],
-            &[1_000; 200],
-            &[40_000; 5],
-            &[0, 65_536, 65_535, 0],
-        ];
-        for sizes in lists {
-            let response = list(sizes);
-            let whole = frame::encode(&response);
-            let mut chunks = RangeChunks::try_new(response).unwrap();
-            assert_eq!(chunks.message_length() + frame::HEADER_BYTES, whole.len());
-            let mut joined = BytesMut::new();
-            while let Some(chunk) = chunks.next_chunk() {
-                assert!(!chunk.is_empty());
-                joined.put(chunk);
-            }
-            assert_eq!(joined, whole, "{sizes:?}");
+    /// Polls for the next chunk, or for the call's final status. Yields to the thread's other
+    /// clients after each chunk.
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        if std::mem::take(&mut self.must_yield) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
-    }
-
-    #[test]
-    fn splits_small_pairs_into_even_chunks() {
-        let mut chunks = RangeChunks::try_new(list(&vec![100; 10_000])).unwrap();
-        let mut lengths = Vec::new();
-        while let Some(chunk) = chunks.next_chunk() {
-            lengths.push(chunk.len());
-        }
-        let last = lengths.pop();
-        assert!(last.is_some());
-        assert!(
-            lengths
-                .iter()
-                .all(|length| (CHUNK_BYTES - 200..=CHUNK_BYTES).contains(length)),
-            "{lengths:?}"
-        );
-    }
-
-    #[test]
-    fn small_responses_are_not_chunked() {
-        let response = list(&[10, 20]);
-        assert_eq!(
-            RangeChunks::try_new(response.clone()).unwrap_err(),
-            response
-        );
+        let chunk = ready!(self.chunks.poll_next_unpin(cx));
+        self.must_yield = true;
+        Poll::Ready(chunk.unwrap_or_else(|| Err(Status::ok(""))))
     }
 }

@@ -1,23 +1,55 @@
 //! The KV service.
 
+use std::sync::Arc;
+
 use api::etcdserverpb as pb;
-use service::{Frontend, Requirement};
+use http::Response;
+use service::{Frontend, Partial, Requirement};
 use tonic::Status;
 
 use super::body::ResponseBody;
 use super::call::Call;
-use super::chunks::RangeChunks;
+use super::chunks::{CHUNK_BYTES, Chunks, Encoder};
 use super::frame;
+use super::layout::HasPairs;
 use super::services::{Needs, Services};
 use super::tally::Tally;
 use super::{trace, validate};
 
 impl<F: Frontend> Services<F> {
-    pub(super) async fn range_body(
-        &self,
-        call: &mut Call,
-        tally: &Tally,
-    ) -> Result<ResponseBody, Status> {
+    pub(super) async fn range(&self, call: Box<Call>) -> Response<ResponseBody> {
+        self.unary_body(call, async |call, tally| self.range_body(call, tally).await)
+            .await
+    }
+
+    pub(super) async fn delete_range(&self, call: Box<Call>) -> Response<ResponseBody> {
+        self.unary_body(call, async |call, tally| {
+            self.delete_range_body(call, tally).await
+        })
+        .await
+    }
+
+    pub(super) async fn txn(&self, call: Box<Call>) -> Response<ResponseBody> {
+        self.unary_body(call, async |call, tally| self.txn_body(call, tally).await)
+            .await
+    }
+
+    /// Returns the body for a response, which is sent in chunks if it is large.
+    fn body(&self, partial: Partial<impl HasPairs>, tally: &Tally) -> Result<ResponseBody, Status> {
+        if partial.deferred.is_empty() && partial.response.encoded_len() <= CHUNK_BYTES {
+            let encoded = frame::encode(&partial.response);
+            tally.sent(encoded.len() - frame::HEADER_BYTES);
+            return Ok(ResponseBody::message(encoded));
+        }
+        let encoder = Encoder::new(partial)?;
+        tally.sent(encoder.message_length());
+        Ok(ResponseBody::chunks(Chunks::new(
+            encoder,
+            Arc::clone(&self.member),
+        )))
+    }
+
+    async fn range_body(&self, call: &mut Call, tally: &Tally) -> Result<ResponseBody, Status> {
         let request = self
             .receive_with(call, tally, |range: &pb::RangeRequest| {
                 if range.serializable {
@@ -29,21 +61,10 @@ impl<F: Frontend> Services<F> {
             .await?;
         validate::range(&request)?;
         let span = trace::range(tally, &request);
-        let response = self.member.range(&call.caller(), request).await?;
+        let partial = self.member.begin_range(&call.caller(), request).await?;
         drop(span);
-        tally.record_counts(response.count, false);
-        Ok(match RangeChunks::try_new(response) {
-            Ok(chunks) => {
-                frame::check_sendable(chunks.message_length())?;
-                tally.sent(chunks.message_length());
-                ResponseBody::chunks(chunks)
-            }
-            Err(small) => {
-                let encoded = frame::encode(&small);
-                tally.sent(encoded.len() - frame::HEADER_BYTES);
-                ResponseBody::message(encoded)
-            }
-        })
+        tally.record_counts(partial.response.count, false);
+        self.body(partial, tally)
     }
 
     pub(super) async fn put(
@@ -60,35 +81,34 @@ impl<F: Frontend> Services<F> {
         Ok(result?)
     }
 
-    pub(super) async fn delete_range(
+    async fn delete_range_body(
         &self,
         call: &mut Call,
         tally: &Tally,
-    ) -> Result<pb::DeleteRangeResponse, Status> {
+    ) -> Result<ResponseBody, Status> {
         let request = self.receive(call, tally).await?;
         validate::delete_range(&request)?;
         let span = trace::delete_range(tally, &request);
-        let result = self.member.delete_range(&call.caller(), request).await;
+        let result = self
+            .member
+            .begin_delete_range(&call.caller(), request)
+            .await;
         trace::finish(span);
-        let response = result?;
-        tally.record_counts(response.deleted, false);
-        Ok(response)
+        let partial = result?;
+        tally.record_counts(partial.response.deleted, false);
+        self.body(partial, tally)
     }
 
-    pub(super) async fn txn(
-        &self,
-        call: &mut Call,
-        tally: &Tally,
-    ) -> Result<pb::TxnResponse, Status> {
+    async fn txn_body(&self, call: &mut Call, tally: &Tally) -> Result<ResponseBody, Status> {
         let request: pb::TxnRequest = self.receive(call, tally).await?;
         self.member.check_quota(apply::txn_cost(&request))?;
         validate::txn(&request, self.settings.max_txn_ops)?;
         let span = trace::txn(tally, &request);
-        let result = self.member.txn(&call.caller(), request).await;
+        let result = self.member.begin_txn(&call.caller(), request).await;
         trace::finish(span);
-        let response = result?;
-        tally.record_counts(0, response.succeeded);
-        Ok(response)
+        let partial = result?;
+        tally.record_counts(0, partial.response.succeeded);
+        self.body(partial, tally)
     }
 
     pub(super) async fn compact(

@@ -23,6 +23,7 @@ mod health;
 mod inspect;
 mod keep_alive;
 mod kv;
+mod layout;
 mod lease;
 mod lock;
 mod maintenance;

@@ -6,10 +6,11 @@ use api::Error;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::{BufMut, Bytes, BytesMut};
-use service::Frontend;
+use service::{Frontend, Partial};
 use tonic::Status;
 
 use super::call::Call;
+use super::chunks::Encoder;
 use super::services::{ResponseSender, Services, single_message};
 use super::validate;
 
@@ -43,12 +44,8 @@ impl<F: Frontend> Services<F> {
             return Ok(());
         }
         if request.sort_target() != SortTarget::Key {
-            let response = self.member.range(&caller, request).await?;
-            for chunk in split_response(response, self.settings.max_request_bytes) {
-                failpoint::pass_async!(beforeRangeStreamChunk);
-                out.send(&chunk).await;
-            }
-            return Ok(());
+            let partial = self.member.begin_range(&caller, request).await?;
+            return self.send_sorted(partial, out).await;
         }
         let mut cursor = RangeCursor::new(request, self.settings.max_request_bytes);
         while let Some(next) = cursor.next_request() {
@@ -57,20 +54,60 @@ impl<F: Frontend> Services<F> {
             }
             // The failpoint precedes the read, so the read sees permissions that changed meanwhile.
             failpoint::pass_async!(beforeRangeStreamChunk);
-            let response = cursor.accept(self.member.range(&caller, next).await?);
-            let length = out
-                .send(&pb::RangeStreamResponse {
-                    range_response: Some(response),
-                })
-                .await;
-            cursor.adapt_chunk_size(length);
+            let Partial { response, deferred } = self.member.begin_range(&caller, next).await?;
+            // A deferred range has a placeholder among the pairs.
+            let keys = response.kvs.len() + deferred.first().map_or(0, |rest| rest.pairs() - 1);
+            let response = pb::RangeStreamResponse {
+                range_response: Some(cursor.accept(response, keys as i64)),
+            };
+            let mut encoder = Encoder::new(Partial { response, deferred })?;
+            while let Some(chunk) = encoder.next_chunk(&*self.member).await? {
+                out.outbox.send(chunk).await;
+            }
+            out.tally.sent(encoder.message_length());
+            cursor.request.key = successor(encoder.last_key());
+            cursor.adapt_chunk_size(encoder.message_length());
+        }
+        Ok(())
+    }
+
+    /// Sends a response that is not sorted by key, and so comes from one read.
+    async fn send_sorted(
+        &self,
+        partial: Partial<pb::RangeResponse>,
+        out: &ResponseSender,
+    ) -> Result<(), Status> {
+        let Partial {
+            mut response,
+            deferred,
+        } = partial;
+        response.kvs.pop_if(|kv| service::is_placeholder(kv));
+        for range in deferred {
+            let mut left = range.pairs();
+            while left > 0 {
+                let next = self.member.read_deferred(&range).await?;
+                left -= next.len();
+                let kvs = std::mem::replace(&mut response.kvs, next);
+                if !kvs.is_empty() {
+                    failpoint::pass_async!(beforeRangeStreamChunk);
+                    let range_response = Some(pb::RangeResponse {
+                        kvs,
+                        ..Default::default()
+                    });
+                    out.send(&pb::RangeStreamResponse { range_response }).await;
+                }
+            }
+        }
+        for chunk in split_response(response, self.settings.max_request_bytes) {
+            failpoint::pass_async!(beforeRangeStreamChunk);
+            out.send(&chunk).await;
         }
         Ok(())
     }
 }
 
-/// Splits a response that had to be read whole because it is not sorted by key. Each part has about
-/// `size` bytes of pairs. Only the last part has the header, `more` and `count`.
+/// Splits a response into parts of about `size` bytes of pairs.
+/// Only the last part has the header, `more` and `count`.
 fn split_response(
     mut whole: pb::RangeResponse,
     size: usize,
@@ -145,8 +182,9 @@ impl RangeCursor {
         })
     }
 
-    /// Advances the cursor past `response` and returns the chunk to send.
-    fn accept(&mut self, mut response: pb::RangeResponse) -> pb::RangeResponse {
+    /// Counts the `keys` of `response` and returns the chunk to send. The caller moves the start of
+    /// the next request.
+    fn accept(&mut self, mut response: pb::RangeResponse, keys: i64) -> pb::RangeResponse {
         let header = response.header.take();
         if self.header.is_none() {
             if self.request.revision <= 0 {
@@ -156,25 +194,16 @@ impl RangeCursor {
             self.request.serializable = true;
             self.header = header;
         }
-        let keys = response.kvs.len() as i64;
         if let Some(remaining) = &mut self.remaining {
             *remaining -= keys;
         }
-        let last = response
-            .kvs
-            .last()
-            .filter(|_| response.more && self.remaining != Some(0));
-        match last {
-            Some(last) => {
-                self.request.key = successor(last.key_slice());
-                response.more = false;
-                response.count = 0;
-            }
-            None => {
-                self.done = true;
-                response.header = self.header;
-                response.count += self.sent;
-            }
+        if keys > 0 && response.more && self.remaining != Some(0) {
+            response.more = false;
+            response.count = 0;
+        } else {
+            self.done = true;
+            response.header = self.header;
+            response.count += self.sent;
         }
         self.sent += keys;
         response

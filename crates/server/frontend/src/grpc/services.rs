@@ -154,10 +154,7 @@ impl<F: Frontend> Services<F> {
                 self.unary(call, async |call, tally| self.put(call, tally).await)
                     .await
             }
-            Method::Txn => {
-                self.unary(call, async |call, tally| self.txn(call, tally).await)
-                    .await
-            }
+            Method::Txn => self.txn(call).await,
             Method::Watch => self.watch_stream(call),
             Method::LeaseKeepAlive => self.keep_alive_stream(call),
             _ => Box::pin(self.dispatch_cold(call)).await,
@@ -176,8 +173,8 @@ impl<F: Frontend> Services<F> {
         match call.method {
             Method::Range => self.range(call).await,
             Method::Put => unary!(put),
-            Method::Txn => unary!(txn),
-            Method::DeleteRange => unary!(delete_range),
+            Method::Txn => self.txn(call).await,
+            Method::DeleteRange => self.delete_range(call).await,
             Method::Compact => unary!(compact),
             Method::LeaseGrant => unary!(lease_grant),
             Method::LeaseRevoke => unary!(lease_revoke),
@@ -256,12 +253,16 @@ impl<F: Frontend> Services<F> {
         finish(result, &tally)
     }
 
-    /// Runs a Range, a unary method whose response may be sent in chunks.
-    async fn range(&self, mut call: Box<Call>) -> Response<ResponseBody> {
+    /// Like [`Self::unary`], for a method whose response may be sent in chunks.
+    pub(super) async fn unary_body(
+        &self,
+        mut call: Box<Call>,
+        work: impl AsyncFnOnce(&mut Call, &Tally) -> Result<ResponseBody, Status>,
+    ) -> Response<ResponseBody> {
         let tally = self.begin(&call);
         let result = match call.timeout {
-            None => self.range_body(&mut call, &tally).await,
-            timeout => Box::pin(with_timeout(timeout, self.range_body(&mut call, &tally))).await,
+            None => work(&mut call, &tally).await,
+            timeout => Box::pin(with_timeout(timeout, work(&mut call, &tally))).await,
         };
         self.log_if_slow(&call, &tally, Instant::now());
         finish(result, &tally)

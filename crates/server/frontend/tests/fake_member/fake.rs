@@ -15,8 +15,8 @@ use frontend::{ClientHandler, MetricsHandler};
 use metrics::Metrics;
 use net::{Options, Threads};
 use service::{
-    Auth, Caller, Cluster, Downgrade, Gauges, Kv, Lease, Maintenance, RaftStatus, Requirement,
-    Snapshot, State, Versions,
+    Auth, Caller, Cluster, DeferredRange, Downgrade, Gauges, Kv, Lease, Maintenance, Partial,
+    RaftStatus, Requirement, Snapshot, State, Versions,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -280,17 +280,17 @@ impl Auth for Fake {
 }
 
 impl Kv for Fake {
-    async fn range(
+    async fn begin_range(
         &self,
         _: &Caller,
         request: pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, Error> {
+    ) -> Result<Partial<pb::RangeResponse>, Error> {
         if self.stuck.load(Ordering::SeqCst) && !request.serializable {
             std::future::pending::<()>().await;
         }
         let response = self.range_response(&request);
         self.record(Recorded::Range(request));
-        Ok(response)
+        Ok(response.into())
     }
 
     async fn put(&self, _: &Caller, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
@@ -301,25 +301,35 @@ impl Kv for Fake {
         })
     }
 
-    async fn delete_range(
+    async fn begin_delete_range(
         &self,
         _: &Caller,
         _: pb::DeleteRangeRequest,
-    ) -> Result<pb::DeleteRangeResponse, Error> {
+    ) -> Result<Partial<pb::DeleteRangeResponse>, Error> {
         Ok(pb::DeleteRangeResponse {
             header: Some(self.header()),
             deleted: 0,
             prev_kvs: Vec::new(),
-        })
+        }
+        .into())
     }
 
-    async fn txn(&self, _: &Caller, request: pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
+    async fn begin_txn(
+        &self,
+        _: &Caller,
+        request: pb::TxnRequest,
+    ) -> Result<Partial<pb::TxnResponse>, Error> {
         self.record(Recorded::Txn(request));
         Ok(pb::TxnResponse {
             header: Some(self.header()),
             succeeded: true,
             responses: Vec::new(),
-        })
+        }
+        .into())
+    }
+
+    async fn read_deferred(&self, _: &DeferredRange) -> Result<Vec<RawKv>, Error> {
+        unreachable!("the fake defers nothing")
     }
 
     async fn compact(&self, _: pb::CompactionRequest) -> Result<pb::CompactionResponse, Error> {

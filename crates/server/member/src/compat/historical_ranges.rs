@@ -6,13 +6,13 @@
 //! The transaction cannot change a past revision, so the results are the same.
 
 use api::etcdserverpb as pb;
-use apply::{Op, Response};
+use apply::Op;
 use pb::request_op::Request as RequestOp;
 use pb::response_op::Response as ResponseOp;
-use service::{Caller, Kv as _};
+use service::{Caller, Kv as _, Partial};
 
 use crate::Member;
-use crate::rpc::kv::expect_response;
+use crate::rpc::kv::txn_response;
 
 /// The responses to the ranges that were removed from a branch, with their original positions, or
 /// the error that fails the branch.
@@ -28,13 +28,14 @@ impl Member {
         &self,
         caller: &Caller,
         mut txn: pb::TxnRequest,
-    ) -> Result<pb::TxnResponse, api::Error> {
+    ) -> Result<Partial<pb::TxnResponse>, api::Error> {
         if txn.success.iter().chain(&txn.failure).any(is_historical) {
             self.linearizable().await?;
         }
         let success = self.remove_ranges(caller, &mut txn.success).await?;
         let failure = self.remove_ranges(caller, &mut txn.failure).await?;
-        let mut response = expect_response!(self.propose_for(caller, Op::Txn(txn)).await?, Txn);
+        let mut partial = txn_response(self.propose_for(caller, Op::Txn(txn)).await?);
+        let response = &mut partial.response;
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         for (position, mut range) in if response.succeeded { success } else { failure }? {
             range.header = Some(pb::ResponseHeader {
@@ -47,7 +48,7 @@ impl Member {
             let position = position.min(response.responses.len());
             response.responses.insert(position, operation);
         }
-        Ok(response)
+        Ok(partial)
     }
 
     /// Reads and removes the historical ranges of a branch. If one has an invalid revision, the

@@ -7,12 +7,18 @@ use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use pb::response_op::Response as ResponseOp;
 use prost::Message;
-use service::{Caller, Kv};
+use service::{Caller, DeferredRange, Kv, Partial};
 
 use crate::Member;
 
 /// Reads of more keys than this run on the large-range pool instead of a frontend thread.
 const MAX_INLINE_RANGE_KEYS: i64 = 1000;
+
+/// How often a read checks whether the index of a snapshot from the leader is ready.
+const REBUILD_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The error message for a response that cannot be completed.
+const ABANDONED: &str =
+    "etcdserver: the response was read too slowly, and its revision is no longer available";
 
 /// Unwraps the response variant that matches the request. Any other variant is a bug.
 macro_rules! expect_response {
@@ -26,26 +32,27 @@ macro_rules! expect_response {
 pub(crate) use expect_response;
 
 impl Kv for Member {
-    async fn range(
+    async fn begin_range(
         &self,
         caller: &Caller,
         request: pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, api::Error> {
+    ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         let started = self.runtime.now();
         // A shallow copy, for a retry and for the slow-request log.
         let original = request.clone();
         let mut result = self.timed_range(caller, request, started).await;
-        if matches!(result, Err(api::Error::Corrupt)) {
+        if result.as_ref().is_err_and(is_transient) {
             let read = || self.timed_range(caller, original.clone(), started);
-            result = Box::pin(self.retry_after_repair(read)).await;
+            result = Box::pin(self.retry(read)).await;
         }
         let took = self.runtime.since(started);
         let durations = &self.metrics.server.request_duration;
         durations.observe("Range", result.is_ok(), took.as_secs_f64());
         let expected = self.limits.warning_apply;
         if took > expected {
-            let summary = result.as_ref().map(|response| {
-                let (count, size) = (response.kvs.len(), response.encoded_len());
+            let summary = result.as_ref().map(|partial| {
+                let count = count_pairs(&partial.response, &mut partial.deferred.iter());
+                let size = size(partial);
                 format!("range_response_count:{count} size:{size}")
             });
             let request = || slowlog::RequestText::of_range(&original);
@@ -66,29 +73,30 @@ impl Kv for Member {
         Ok(response)
     }
 
-    async fn delete_range(
+    async fn begin_delete_range(
         &self,
         caller: &Caller,
         request: pb::DeleteRangeRequest,
-    ) -> Result<pb::DeleteRangeResponse, api::Error> {
+    ) -> Result<Partial<pb::DeleteRangeResponse>, api::Error> {
         let response = self.propose_for(caller, Op::DeleteRange(request)).await?;
+        let (response, deferred) = response.into_parts();
         let mut response = expect_response!(response, DeleteRange);
         self.fill_header(&mut response.header);
-        Ok(response)
+        Ok(Partial { response, deferred })
     }
 
     /// Runs a transaction. A read-only one is served locally, without a proposal.
-    async fn txn(
+    async fn begin_txn(
         &self,
         caller: &Caller,
         request: pb::TxnRequest,
-    ) -> Result<pb::TxnResponse, api::Error> {
-        let mut response = if is_read_only(&request) {
+    ) -> Result<Partial<pb::TxnResponse>, api::Error> {
+        let mut partial = if is_read_only(&request) {
             let started = self.runtime.now();
             let read = || self.read_only_txn(caller, &request);
             let mut result = Box::pin(read()).await;
-            if matches!(result, Err(api::Error::Corrupt)) {
-                result = Box::pin(self.retry_after_repair(read)).await;
+            if result.as_ref().is_err_and(is_transient) {
+                result = Box::pin(self.retry(read)).await;
             }
             self.record_read_only_txn(self.runtime.since(started), &request, &result);
             result?
@@ -97,10 +105,19 @@ impl Kv for Member {
         } else {
             let op = Op::Txn(request);
             self.check_empty_ranges(caller, &op).await?;
-            expect_response!(self.propose_for(caller, op).await?, Txn)
+            txn_response(self.propose_for(caller, op).await?)
         };
-        self.fill_header(&mut response.header);
-        Ok(response)
+        self.fill_header(&mut partial.response.header);
+        Ok(partial)
+    }
+
+    async fn read_deferred(&self, range: &DeferredRange) -> Result<Vec<api::RawKv>, api::Error> {
+        match self.next_batch(range).await {
+            Err(api::Error::Corrupt) => {
+                Box::pin(self.retry_after_repair(|| self.next_batch(range))).await
+            }
+            result => result,
+        }
     }
 
     async fn compact(
@@ -136,6 +153,40 @@ impl Kv for Member {
 }
 
 impl Member {
+    /// Repeats a read that has failed with a [transient](is_transient) error.
+    async fn retry<T, F>(&self, read: impl Fn() -> F) -> Result<T, api::Error>
+    where
+        F: Future<Output = Result<T, api::Error>>,
+    {
+        loop {
+            while self.store.is_rebuilding() && !self.is_stopping() {
+                self.runtime.sleep(REBUILD_POLL_INTERVAL).await;
+            }
+            match self.retry_after_repair(&read).await {
+                Err(error) if apply::is_rebuilding(&error) && !self.is_stopping() => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Reads the next pairs of a response, on the large-range pool if that may take long.
+    async fn next_batch(&self, range: &DeferredRange) -> Result<Vec<api::RawKv>, api::Error> {
+        let is_small = range.pairs() <= MAX_INLINE_RANGE_KEYS as usize;
+        let batch = if range.is_ready() && (is_small || self.backend.fits_in_page_cache()) {
+            self.store.read_deferred(range)
+        } else {
+            range.reserve().await;
+            let (store, range) = (Arc::clone(&self.store), range.clone());
+            self.large_ranges
+                .run(move || store.read_deferred(&range))
+                .await?
+        };
+        batch.map_err(|error| match error {
+            mvcc::Error::Closed => api::Error::other(api::Code::Unavailable, ABANDONED),
+            error => apply::store_error(error),
+        })
+    }
+
     /// Waits until this member may serve a read from its applied state. A stopping member rejects
     /// reads, because it may be stopping on corruption.
     async fn wait_until_readable(
@@ -156,26 +207,26 @@ impl Member {
         caller: &Caller,
         request: pb::RangeRequest,
         began: Instant,
-    ) -> Result<pb::RangeResponse, api::Error> {
+    ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         self.wait_until_readable(caller, request.serializable)
             .await?;
         let readable_at = self.runtime.now();
-        let mut response = if self.auth.enabled() {
+        let mut partial = if self.auth.enabled() {
             // Boxed, to keep the future small in the common case without auth.
             Box::pin(self.authorized_range(caller, request)).await?
         } else {
             self.range_applied(request).await?
         };
-        self.fill_header(&mut response.header);
+        self.fill_header(&mut partial.response.header);
         record_read_latency(began, readable_at, self.runtime.now());
-        Ok(response)
+        Ok(partial)
     }
 
     async fn authorized_range(
         &self,
         caller: &Caller,
         request: pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, api::Error> {
+    ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         let info = self.identify(caller).await?;
         self.auth
             .permissions()
@@ -189,7 +240,7 @@ impl Member {
     async fn range_applied(
         &self,
         request: pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, api::Error> {
+    ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         let started = self.runtime.now();
         let result = if self.keys_read_by(&request) > MAX_INLINE_RANGE_KEYS {
             let store = Arc::clone(&self.store);
@@ -206,17 +257,20 @@ impl Member {
     }
 
     /// Serves a read-only transaction from the applied state, on the large-range pool if necessary.
-    async fn txn_applied(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, api::Error> {
+    async fn txn_applied(
+        &self,
+        request: &pb::TxnRequest,
+    ) -> Result<Partial<pb::TxnResponse>, api::Error> {
         let compares = request.compare.iter();
         let compared = compares.map(|compare| self.count_keys(&compare.key, &compare.range_end));
         let read = ranges(request)
             .flatten()
             .map(|range| self.keys_read_by(range));
         if compared.chain(read).fold(0, i64::saturating_add) <= MAX_INLINE_RANGE_KEYS {
-            return apply::read_only_txn(&self.store, request);
+            return txn_now(&self.store, request);
         }
         let (store, request) = (Arc::clone(&self.store), request.clone());
-        let read = move || apply::read_only_txn(&store, &request);
+        let read = move || txn_now(&store, &request);
         self.large_ranges.run(read).await?
     }
 
@@ -256,7 +310,9 @@ impl Member {
             ..Default::default()
         };
         // The read itself reports an error.
-        let counted = self.store.range(key, end, &count);
+        let counted = self
+            .store
+            .range_deferring(key, end, &count, &mut mvcc::Deferral::never());
         counted.map_or(0, |result| result.count)
     }
 
@@ -264,7 +320,7 @@ impl Member {
         &self,
         took: Duration,
         request: &pb::TxnRequest,
-        result: &Result<pb::TxnResponse, api::Error>,
+        result: &Result<Partial<pb::TxnResponse>, api::Error>,
     ) {
         let durations = &self.metrics.server.request_duration;
         durations.observe("ReadonlyTxn", result.is_ok(), took.as_secs_f64());
@@ -273,14 +329,20 @@ impl Member {
             return;
         }
         let summary = result.as_ref().map(|txn| {
-            let counts = txn.responses.iter().filter_map(|op| match &op.response {
-                Some(ResponseOp::ResponseRange(range)) => {
-                    Some(format!("range_response_count:{}", range.kvs.len()))
-                }
-                _ => None,
-            });
+            let mut deferred = txn.deferred.iter();
+            let counts = txn
+                .response
+                .responses
+                .iter()
+                .filter_map(|op| match &op.response {
+                    Some(ResponseOp::ResponseRange(range)) => Some(format!(
+                        "range_response_count:{}",
+                        count_pairs(range, &mut deferred)
+                    )),
+                    _ => None,
+                });
             let counts: Vec<String> = counts.collect();
-            let size = txn.encoded_len();
+            let size = size(txn);
             format!("responses:<{}> size:{size}", counts.join(" "))
         });
         let text = || slowlog::RequestText::of_txn(request);
@@ -292,7 +354,7 @@ impl Member {
         &self,
         caller: &Caller,
         request: &pb::TxnRequest,
-    ) -> Result<pb::TxnResponse, api::Error> {
+    ) -> Result<Partial<pb::TxnResponse>, api::Error> {
         let began = self.runtime.now();
         self.wait_until_readable(caller, is_serializable(request))
             .await?;
@@ -304,7 +366,7 @@ impl Member {
             .permissions()
             .check_txn((&info).into(), request, &keys)?;
         let response = self.txn_applied(request).await?;
-        let ranges = request.compare.len() + response.responses.len();
+        let ranges = request.compare.len() + response.response.responses.len();
         self.metrics.mvcc.read(ranges);
         self.auth.still_current(info.as_ref())?;
         record_read_latency(began, readable_at, self.runtime.now());
@@ -329,15 +391,55 @@ fn record_read_latency(began: Instant, readable_at: Instant, finished: Instant) 
 fn range_now(
     store: &mvcc::Store,
     request: &pb::RangeRequest,
-) -> Result<pb::RangeResponse, api::Error> {
-    store
-        .range(
-            &request.key,
-            &request.range_end,
-            &apply::range_options(request),
-        )
-        .map(apply::range_response)
-        .map_err(apply::store_error)
+) -> Result<Partial<pb::RangeResponse>, api::Error> {
+    let (options, mut deferral) = (apply::range_options(request), mvcc::Deferral::default());
+    let result = store.range_deferring(&request.key, &request.range_end, &options, &mut deferral);
+    Ok(Partial {
+        response: apply::range_response(result.map_err(apply::store_error)?),
+        deferred: deferral.into_ranges(),
+    })
+}
+
+/// Serves a read-only transaction from the applied state on the calling thread.
+fn txn_now(
+    store: &mvcc::Store,
+    request: &pb::TxnRequest,
+) -> Result<Partial<pb::TxnResponse>, api::Error> {
+    let (response, deferred) = apply::read_only_txn(store, request)?;
+    Ok(Partial { response, deferred })
+}
+
+/// Unwraps the response to a proposed transaction.
+pub(crate) fn txn_response(response: Response) -> Partial<pb::TxnResponse> {
+    let (response, deferred) = response.into_parts();
+    let response = expect_response!(response, Txn);
+    Partial { response, deferred }
+}
+
+/// Returns whether a read may succeed after a repair, or after a snapshot is installed.
+fn is_transient(error: &api::Error) -> bool {
+    matches!(error, api::Error::Corrupt) || apply::is_rebuilding(error)
+}
+
+/// Returns the number of pairs of a range. If it has a placeholder, that is the next of `deferred`.
+fn count_pairs(
+    range: &pb::RangeResponse,
+    deferred: &mut std::slice::Iter<'_, DeferredRange>,
+) -> usize {
+    let placeholder = range.kvs.last().filter(|kv| service::is_placeholder(kv));
+    let rest = placeholder.and_then(|_| deferred.next());
+    range.kvs.len() + rest.map_or(0, |rest| rest.pairs() - 1)
+}
+
+/// Returns about the encoded length of a whole response.
+fn size(partial: &Partial<impl Message>) -> usize {
+    /// The tag, the length and the contents of a placeholder.
+    const PLACEHOLDER_BYTES: usize = 3;
+    let deferred = partial
+        .deferred
+        .iter()
+        .map(|range| range.encoded_len() - PLACEHOLDER_BYTES);
+    partial.response.encoded_len() + deferred.sum::<usize>()
 }
 
 /// Returns whether both branches of a transaction contain only ranges.

@@ -208,7 +208,7 @@ impl Member {
     }
 
     /// Fails unless the disk has room for `bytes` more of the copy, and for the log.
-    fn check_disk(&self, bytes: u64) -> Result<(), String> {
+    pub(super) fn check_disk(&self, bytes: u64) -> Result<(), String> {
         let needed = bytes.saturating_add(self.space.policy.disk_reserve_bytes);
         match self.fs.free_space(&self.dirs.snap) {
             Ok(free) if free < needed => Err(format!(

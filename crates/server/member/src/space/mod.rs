@@ -5,12 +5,14 @@
 //! * `defrag` takes the turn and rewrites the file; `turn` decides whether a member may.
 //! * `alarm` disarms NOSPACE.
 //! * `growth` warns before the quota is reached.
+//! * `views` ends slow responses that keep space from being reused.
 
 mod alarm;
 mod defrag;
 mod growth;
 mod peaks;
 mod turn;
+mod views;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -66,7 +66,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(expire_leases);
     member.spawn(Member::forward_renewals);
     member.spawn(sweep_tokens);
-    member.spawn(evict_cold_values);
+    member.spawn(sweep_store);
     crate::tasks::versions::start(member, config.downgrade_check_time);
     member.spawn(|member| async move {
         if member.lacks_leader().await {
@@ -112,12 +112,14 @@ async fn sweep_tokens(member: Arc<Member>) {
     }
 }
 
-/// Evicts values that have not been read recently from the cache.
-async fn evict_cold_values(member: Arc<Member>) {
+/// Evicts values that have not been used recently from the cache, and releases the views of slow
+/// responses.
+async fn sweep_store(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(CACHE_SWEEP_STEP_INTERVAL).await;
         let fraction = CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD);
         member.store.age_values(fraction);
+        member.release_harmful_views(CACHE_SWEEP_STEP_INTERVAL);
     }
 }
 

@@ -239,6 +239,11 @@ impl Entry {
 
     /// Returns the key's metadata at revision `at`, or `None` if it did not exist then.
     pub fn at(&self, at: i64) -> Option<KeyMeta> {
+        self.after(Revision::end_of(at))
+    }
+
+    /// Like [`Entry::at`], just after the change `at`, which may be inside a transaction.
+    pub fn after(&self, at: Revision) -> Option<KeyMeta> {
         let meta = |change: Stamp, create, version| KeyMeta {
             modified: change.revision(),
             create,
@@ -246,7 +251,7 @@ impl Entry {
             checksum: change.checksum,
             size: change.size() as u32,
         };
-        if self.head().main <= at {
+        if self.head() <= at {
             let newest = || meta(self.head, self.create, self.version);
             return self.is_live().then(newest);
         }
@@ -313,7 +318,7 @@ impl Entry {
         });
         let later = generations
             .iter()
-            .rposition(|generation| starts_by(&generation.revisions, at))
+            .rposition(|generation| starts_by(&generation.revisions, Revision::end_of(at)))
             .filter(|later| *later > closed);
         let first = self.revisions().first().unwrap_or(&self.head);
         let current_started = first.revision().main <= at;
@@ -332,13 +337,12 @@ impl Entry {
         match self.oldest_after(at) {
             Oldest::Closed(i) => {
                 let revisions = &self.generations()[i].revisions;
-                let (i, kept) = newest_until(revisions, at)?;
+                let (i, kept) = newest_until(revisions, Revision::end_of(at))?;
                 Some((kept.revision(), i + 1 == revisions.len()))
             }
             Oldest::Current if self.head().main <= at => Some((self.head(), self.deleted)),
-            Oldest::Current => {
-                newest_until(self.revisions(), at).map(|(_, kept)| (kept.revision(), false))
-            }
+            Oldest::Current => newest_until(self.revisions(), Revision::end_of(at))
+                .map(|(_, kept)| (kept.revision(), false)),
             Oldest::None => None,
         }
     }
@@ -461,15 +465,15 @@ impl Entry {
 }
 
 /// Returns whether the first of `changes` is at or before `at`.
-fn starts_by(changes: &[Stamp], at: i64) -> bool {
+fn starts_by(changes: &[Stamp], at: Revision) -> bool {
     let first = changes.first();
-    first.is_some_and(|first| first.revision().main <= at)
+    first.is_some_and(|first| first.revision() <= at)
 }
 
 /// Returns the index and value of the last change at or before `at`.
-fn newest_until(changes: &[Stamp], at: i64) -> Option<(usize, Stamp)> {
+fn newest_until(changes: &[Stamp], at: Revision) -> Option<(usize, Stamp)> {
     let i = changes
-        .partition_point(|change| change.revision().main <= at)
+        .partition_point(|change| change.revision() <= at)
         .checked_sub(1)?;
     Some((i, changes[i]))
 }

@@ -8,6 +8,7 @@ mod failpoints;
 mod hostile_clients;
 mod hostile_peers;
 mod lagging;
+mod large_responses;
 mod large_restart;
 mod leadership;
 mod request_ids;

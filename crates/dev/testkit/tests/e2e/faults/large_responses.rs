@@ -1,0 +1,283 @@
+//! Large responses are read from the store while they are sent: they equal etcd's, cost little
+//! memory, and survive a compaction.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use pb::range_request::{SortOrder, SortTarget};
+use pb::request_op::Request as Op;
+use prost::Message;
+use testkit::grpc::Clients;
+use testkit::raw::http::{Until, exchange, request};
+use testkit::raw::{END_STREAM, RawConnection, Received, kind};
+use testkit::{Server, Version, interop, need, own};
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+fn all() -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: "k/".into(),
+        range_end: "k0".into(),
+        ..Default::default()
+    }
+}
+
+fn sorted(target: SortTarget, order: SortOrder) -> pb::RangeRequest {
+    pb::RangeRequest {
+        sort_target: target as i32,
+        sort_order: order as i32,
+        ..all()
+    }
+}
+
+fn delete_all() -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest {
+        key: "k/".into(),
+        range_end: "k0".into(),
+        prev_kv: true,
+    }
+}
+
+/// Returns a put whose value sorts in another order than the keys.
+fn put(key: usize, bytes: usize) -> Op {
+    let mut value = format!("{:04}", key * 7919 % 10_000).into_bytes();
+    value.resize(bytes, b'v');
+    Op::RequestPut(pb::PutRequest {
+        key: format!("k/{key:05}").into(),
+        value: value.into(),
+        prev_kv: true,
+        ..Default::default()
+    })
+}
+
+fn txn(ops: impl IntoIterator<Item = Op>) -> pb::TxnRequest {
+    let op = |op| pb::RequestOp { request: Some(op) };
+    pb::TxnRequest {
+        success: ops.into_iter().map(op).collect(),
+        ..Default::default()
+    }
+}
+
+async fn fill(clients: &mut Clients, keys: usize, bytes: usize) {
+    for first in (0..keys).step_by(50) {
+        let puts = (first..first + 50).map(|key| put(key, bytes));
+        clients.kv.txn(txn(puts)).await.unwrap();
+    }
+}
+
+/// Returns the anonymous memory of a server in MiB.
+fn heap(server: &Server) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid().unwrap()));
+    let status = status.unwrap();
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("RssAnon:"));
+    let kib = line.unwrap().split_whitespace().next().unwrap();
+    kib.parse::<usize>().unwrap() >> 10
+}
+
+/// A call whose client reads nothing beyond the initial flow-control window.
+struct PausedCall(RawConnection);
+
+impl PausedCall {
+    async fn start(server: &Server, path: &str, request: &impl Message) -> Self {
+        let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
+        let request = request.encode_to_vec();
+        raw.call(1, path, Some(&request), true).await.unwrap();
+        let headers = raw.next_of(kind::HEADERS, TIMEOUT).await;
+        assert!(matches!(headers, Received::Frame(frame) if frame.flags & END_STREAM == 0));
+        Self(raw)
+    }
+
+    /// Reads the rest of the call. Returns `None` if it ends before its message does.
+    async fn resume<M: Message + Default>(mut self) -> Option<M> {
+        for stream in [0, 1] {
+            let more = (1_u32 << 30).to_be_bytes();
+            self.0
+                .frame(kind::WINDOW_UPDATE, 0, stream, &more)
+                .await
+                .unwrap();
+        }
+        let mut data = Vec::new();
+        loop {
+            match self.0.next(TIMEOUT).await {
+                Received::Frame(frame) if frame.kind == kind::DATA => data.extend(frame.payload),
+                Received::Frame(frame) if frame.kind == kind::HEADERS => break,
+                Received::Frame(_) => {}
+                other => panic!("{other:?}"),
+            }
+        }
+        let length = u32::from_be_bytes(data[1..5].try_into().unwrap()) as usize;
+        assert!(data.len() <= 5 + length);
+        (data.len() == 5 + length).then(|| M::decode(&data[5..]).unwrap())
+    }
+}
+
+/// Returns the encoded responses to large requests of all kinds, without their outermost headers.
+async fn responses(server: &Server) -> Vec<Vec<u8>> {
+    let mut clients = Clients::new(&server.url());
+    fill(&mut clients, 1500, 1000).await;
+    clients
+        .kv
+        .txn(txn([put(7, 300_000), put(900, 70_000)]))
+        .await
+        .unwrap();
+    let mut responses = Vec::new();
+    macro_rules! record {
+        ($response:expr) => {
+            let mut response = $response;
+            response.header = None;
+            responses.push(response.encode_to_vec());
+        };
+    }
+    let by_value = sorted(SortTarget::Value, SortOrder::Descend);
+    let ranges = [
+        all(),
+        pb::RangeRequest {
+            limit: 1200,
+            revision: 28,
+            ..all()
+        },
+        pb::RangeRequest {
+            min_mod_revision: 20,
+            limit: 400,
+            ..all()
+        },
+        pb::RangeRequest {
+            keys_only: true,
+            ..all()
+        },
+        pb::RangeRequest {
+            keys_only: true,
+            ..by_value.clone()
+        },
+        pb::RangeRequest {
+            limit: 900,
+            ..by_value
+        },
+        sorted(SortTarget::Key, SortOrder::Descend),
+    ];
+    for range in ranges.clone() {
+        record!(clients.kv.range(range).await.unwrap().into_inner());
+    }
+    for limit in [0, -1, 1100] {
+        let stream = clients.kv.range_stream(pb::RangeRequest { limit, ..all() });
+        let mut stream = stream.await.unwrap().into_inner();
+        while let Some(chunk) = stream.message().await.unwrap() {
+            record!(chunk.range_response.unwrap());
+        }
+    }
+    let body = br#"{"success":[{"request_txn":{"success":[{"request_range":{"key":"AA==","range_end":"AA=="}}]}}]}"#;
+    let json = exchange(
+        &server.endpoint(),
+        &request("POST", "/v3/kv/txn", "", body),
+        Until::End,
+    );
+    let json: serde_json::Value = serde_json::from_slice(&json.body).unwrap();
+    responses.push(json["responses"].to_string().into());
+
+    let reads = || ranges.clone().map(Op::RequestRange);
+    let delete_some = pb::DeleteRangeRequest {
+        key: "k/01000".into(),
+        ..delete_all()
+    };
+    let nested = txn([put(900, 10), Op::RequestDeleteRange(delete_some)]);
+    let writes = [put(7, 10)]
+        .into_iter()
+        .chain(reads())
+        .chain([Op::RequestTxn(nested)]);
+    let mut compared = txn(reads());
+    compared.compare.push(pb::Compare {
+        result: pb::compare::CompareResult::NotEqual as i32,
+        target: pb::compare::CompareTarget::Value as i32,
+        key: "k/".into(),
+        range_end: "k0".into(),
+        // Only the last key has this value.
+        target_union: Some(pb::compare::TargetUnion::Value(
+            format!("0581{}", "v".repeat(996)).into(),
+        )),
+    });
+    for request in [
+        txn(reads()),
+        compared,
+        txn(reads().into_iter().chain(writes).chain(reads())),
+    ] {
+        record!(clients.kv.txn(request).await.unwrap().into_inner());
+    }
+    record!(
+        clients
+            .kv
+            .delete_range(delete_all())
+            .await
+            .unwrap()
+            .into_inner()
+    );
+    responses
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_responses_equal_etcds() {
+    let etcd = Server::fresh(need!(interop::etcd(Version::V37)));
+    let expected = responses(&etcd).await;
+    let actual = responses(&Server::fresh(own::etcd())).await;
+    assert_eq!(actual.len(), expected.len());
+    let differing = actual.iter().zip(&expected).position(|(a, b)| a != b);
+    assert_eq!(differing, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paused_responses_cost_little_and_survive_compaction_and_defragmentation() {
+    let server = Server::fresh(own::etcd());
+    let mut clients = Clients::new(&server.url());
+    fill(&mut clients, 1500, 10_000).await;
+    let expected = clients.kv.range(all()).await.unwrap().into_inner().kvs;
+    let before = heap(&server);
+    let descending = sorted(SortTarget::Key, SortOrder::Descend);
+    let mut lists = Vec::new();
+    for request in [all(), descending].iter().cycle().take(20) {
+        lists.push(PausedCall::start(&server, RANGE, request).await);
+    }
+    let reads = vec![Op::RequestRange(all()); 100];
+    let _read_only = PausedCall::start(&server, TXN, &txn(reads.clone())).await;
+    let writing = txn([put(1499, 10_000)].into_iter().chain(reads));
+    let _writing = PausedCall::start(&server, TXN, &writing).await;
+    let deletion = PausedCall::start(&server, DELETE, &delete_all()).await;
+    let after = heap(&server);
+    assert!(
+        after < before + 100,
+        "3 GB of responses took the heap from {before} to {after} MiB"
+    );
+
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    clients
+        .maintenance
+        .defragment(pb::DefragmentRequest {})
+        .await
+        .unwrap();
+    let ascending: pb::RangeResponse = lists.remove(0).resume().await.unwrap();
+    let descending: pb::RangeResponse = lists.remove(0).resume().await.unwrap();
+    let deleted: pb::DeleteRangeResponse = deletion.resume().await.unwrap();
+    assert!(ascending.kvs.iter().eq(&expected));
+    assert!(descending.kvs.iter().rev().eq(&expected));
+    assert!(deleted.prev_kvs[..1499].iter().eq(&expected[..1499]));
+    assert_eq!(deleted.prev_kvs[1499].version(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paused_response_ends_before_its_view_fills_the_quota() {
+    let builder = Server::builder(own::etcd()).arg("--quota-backend-bytes=48000000");
+    let server = builder.start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    fill(&mut clients, 1000, 10_000).await;
+    let list = PausedCall::start(&server, RANGE, &all()).await;
+    clients.kv.delete_range(delete_all()).await.unwrap();
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    fill(&mut clients, 2200, 10_000).await;
+    server.wait_for_log("the database is approaching its quota");
+    assert!(list.resume::<pb::RangeResponse>().await.is_none());
+}

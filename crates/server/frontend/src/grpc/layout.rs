@@ -1,0 +1,146 @@
+//! The layout of a KV response: its encoding as a sequence of pieces, in which the key-value pairs
+//! are references.
+
+use std::collections::VecDeque;
+
+use api::RawKv;
+use api::etcdserverpb as pb;
+use bytes::Bytes;
+use pb::response_op::Response as Op;
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use service::{DeferredRange, Partial};
+
+/// A part of an encoded message. A number is that of the field in which the pairs are.
+#[derive(Debug)]
+pub(super) enum Piece {
+    Encoded(Bytes),
+    Pairs(u32, std::vec::IntoIter<RawKv>),
+    /// A range, and the number of its pairs that have yet to be read.
+    Deferred(u32, DeferredRange, usize),
+}
+
+/// The pieces of a message.
+#[derive(Debug)]
+pub(super) struct Layout {
+    pub pieces: VecDeque<Piece>,
+    /// The length of the message.
+    pub length: usize,
+    /// The ranges whose placeholders are still to come.
+    deferred: std::vec::IntoIter<DeferredRange>,
+}
+
+/// A response that can have any number of pairs.
+pub(super) trait HasPairs: Message + Sized {
+    /// Appends the fields to `layout` in the order of their numbers.
+    fn lay_out(self, layout: &mut Layout);
+}
+
+/// Returns the length of a pair together with its tag and its length prefix.
+pub(super) fn field_len(kv: &RawKv) -> usize {
+    let length = kv.encoded().len();
+    1 + encoded_len_varint(length as u64) + length
+}
+
+impl Layout {
+    pub fn new(partial: Partial<impl HasPairs>) -> Self {
+        let mut layout = Self {
+            pieces: VecDeque::new(),
+            length: 0,
+            deferred: partial.deferred.into_iter(),
+        };
+        partial.response.lay_out(&mut layout);
+        layout
+    }
+
+    /// Appends the fields of a message that has no pairs.
+    fn fields(&mut self, message: &impl Message) {
+        let encoded = message.encode_to_vec();
+        self.length += encoded.len();
+        self.pieces.push_back(Piece::Encoded(encoded.into()));
+    }
+
+    fn pairs(&mut self, field: u32, mut kvs: Vec<RawKv>) {
+        let placeholder = kvs.pop_if(|kv| service::is_placeholder(kv));
+        self.length += kvs.iter().map(field_len).sum::<usize>();
+        self.pieces.push_back(Piece::Pairs(field, kvs.into_iter()));
+        if let Some(range) = placeholder.and_then(|_| self.deferred.next()) {
+            self.length += range.encoded_len();
+            let pairs = range.pairs();
+            self.pieces.push_back(Piece::Deferred(field, range, pairs));
+        }
+    }
+
+    /// Appends a field whose message `lay_out` appends.
+    fn nested(&mut self, field: u32, lay_out: impl FnOnce(&mut Self)) {
+        let (position, before) = (self.pieces.len(), self.length);
+        self.pieces.push_back(Piece::Encoded(Bytes::new()));
+        lay_out(self);
+        let mut prefix = Vec::new();
+        encode_key(field, WireType::LengthDelimited, &mut prefix);
+        encode_varint((self.length - before) as u64, &mut prefix);
+        self.length += prefix.len();
+        self.pieces[position] = Piece::Encoded(prefix.into());
+    }
+}
+
+impl HasPairs for pb::RangeResponse {
+    fn lay_out(self, layout: &mut Layout) {
+        let Self {
+            header,
+            kvs,
+            more,
+            count,
+        } = self;
+        layout.fields(&Self {
+            header,
+            ..Self::default()
+        });
+        layout.pairs(2, kvs);
+        layout.fields(&Self {
+            more,
+            count,
+            ..Self::default()
+        });
+    }
+}
+
+impl HasPairs for pb::RangeStreamResponse {
+    fn lay_out(self, layout: &mut Layout) {
+        if let Some(range) = self.range_response {
+            layout.nested(1, |layout| range.lay_out(layout));
+        }
+    }
+}
+
+impl HasPairs for pb::PutResponse {
+    fn lay_out(mut self, layout: &mut Layout) {
+        let previous = self.prev_kv.take();
+        layout.fields(&self);
+        layout.pairs(2, previous.into_iter().collect());
+    }
+}
+
+impl HasPairs for pb::DeleteRangeResponse {
+    fn lay_out(mut self, layout: &mut Layout) {
+        let previous = std::mem::take(&mut self.prev_kvs);
+        layout.fields(&self);
+        layout.pairs(3, previous);
+    }
+}
+
+impl HasPairs for pb::TxnResponse {
+    fn lay_out(mut self, layout: &mut Layout) {
+        let operations = std::mem::take(&mut self.responses);
+        layout.fields(&self);
+        for operation in operations {
+            layout.nested(3, |layout| match operation.response {
+                Some(Op::ResponseRange(range)) => layout.nested(1, |it| range.lay_out(it)),
+                Some(Op::ResponsePut(put)) => layout.nested(2, |it| put.lay_out(it)),
+                Some(Op::ResponseDeleteRange(delete)) => layout.nested(3, |it| delete.lay_out(it)),
+                Some(Op::ResponseTxn(txn)) => layout.nested(4, |it| txn.lay_out(it)),
+                None => {}
+            });
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Collection of a range read's rows: filters, order and limit, and the split into the pairs that
+//! are read at once and those that are deferred.
+
+use std::ops::ControlFlow;
+
+use api::RawKv;
+
+use crate::deferred::{Extent, Source};
+use crate::index::KeyMeta;
+use crate::rows::{self, Row};
+use crate::span::Span;
+use crate::state::ValueSource;
+use crate::{Deferral, Error, RangeOptions, Revision, Store, deferral, record};
+
+/// What a range read selects. Repeating it gives the same rows until `at` is compacted.
+#[derive(Clone, Copy)]
+pub(crate) struct Query<'q> {
+    pub span: Span<'q>,
+    /// The last change that the read sees.
+    pub at: Revision,
+    pub epoch: u64,
+    pub options: &'q RangeOptions,
+}
+
+/// Receives the live keys of a query in key order.
+pub(crate) struct Collector<'c> {
+    query: Query<'c>,
+    deferral: &'c mut Deferral,
+    rows: Vec<Row>,
+    /// The first deferred key of a read in key order. From there on, rows are only measured.
+    first_deferred: Option<Box<[u8]>>,
+    deferred: Extent,
+    more: bool,
+}
+
+impl<'c> Collector<'c> {
+    pub fn new(query: Query<'c>, deferral: &'c mut Deferral) -> Self {
+        Self {
+            query,
+            deferral,
+            rows: Vec::new(),
+            first_deferred: None,
+            deferred: Extent::default(),
+            more: false,
+        }
+    }
+
+    pub fn query(&self) -> Query<'c> {
+        self.query
+    }
+
+    /// Makes room for a range of `keys` keys if all will be sorted. Growing would triple the memory.
+    pub fn expect(&mut self, keys: usize) {
+        let options = self.query.options;
+        if !options.is_ascending() && options.limit <= 0 && !options.has_filters() {
+            self.rows.reserve_exact(keys);
+        }
+    }
+
+    /// Adds the next key. Breaks once no further key can change the result.
+    pub fn add(&mut self, key: &[u8], meta: KeyMeta, row: impl FnOnce() -> Row) -> ControlFlow<()> {
+        let options = self.query.options;
+        if !rows::passes(&meta, options) {
+            return ControlFlow::Continue(());
+        }
+        if !options.is_ascending() {
+            self.rows.push(row());
+            let is_complete = self.rows.len() >= options.read_limit();
+            return if is_complete {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            };
+        }
+        if self.rows.len() + self.deferred.pairs < options.max_pairs() {
+            let size = if options.keys_only {
+                record::bare_len(key, meta.create, meta.modified.main, meta.version)
+            } else {
+                meta.size as usize
+            };
+            if self.first_deferred.is_none() && self.deferral.admit(size) {
+                self.rows.push(row());
+                return ControlFlow::Continue(());
+            }
+            if !self.deferral.is_page() {
+                self.first_deferred.get_or_insert_with(|| key.into());
+                self.deferred.add(size);
+                return ControlFlow::Continue(());
+            }
+        }
+        self.more = true;
+        ControlFlow::Break(())
+    }
+
+    /// Sorts and truncates the rows of a read that is not in key order.
+    ///
+    /// They were collected up to [`RangeOptions::read_limit`]. With a sort target other than the key
+    /// but no sort order, the result therefore comes from the first keys, not from the lowest
+    /// targets of the whole range.
+    fn sort(&mut self, store: &Store, values: &ValueSource) -> Result<(), Error> {
+        let Query { epoch, options, .. } = self.query;
+        rows::sort(store, epoch, values, &mut self.rows, options)?;
+        self.more = self.rows.len() > options.max_pairs();
+        self.rows.truncate(options.max_pairs());
+        Ok(())
+    }
+
+    /// Returns all rows of a read that is not in key order, without loading them.
+    pub fn into_sorted(mut self, store: &Store, values: &ValueSource) -> Result<Vec<Row>, Error> {
+        self.sort(store, values)?;
+        Ok(self.rows)
+    }
+
+    /// Returns the pairs and the `more` flag, or `None` if the read must be repeated without
+    /// deferral. The caller must keep the query's revision from being compacted meanwhile.
+    pub fn finish(
+        mut self,
+        store: &Store,
+        values: &ValueSource,
+    ) -> Result<Option<(Vec<RawKv>, bool)>, Error> {
+        let mut source = self.first_deferred.take().map(Source::Scan);
+        if !self.query.options.is_ascending() {
+            self.sort(store, values)?;
+            let admitted = self
+                .rows
+                .iter()
+                .take_while(|row| self.deferral.admit(row.size()));
+            let admitted = admitted.count();
+            let rest = &self.rows[admitted..];
+            rest.iter().for_each(|row| self.deferred.add(row.size()));
+            source = (!rest.is_empty()).then(|| Source::sorted(self.query, admitted, rest));
+            self.rows.truncate(admitted);
+            self.rows.shrink_to_fit();
+        }
+        // A response announces its length, and cannot report an error cleanly once it has begun.
+        if source.is_some() && (self.deferred.has_unknown_size || store.has_corrupt_records()) {
+            return Ok(None);
+        }
+        store.load(self.query.epoch, values, &mut self.rows)?;
+        let mut kvs = rows::into_pairs(self.rows)?;
+        if let Some(source) = source {
+            let ranges = &mut self.deferral.ranges;
+            ranges.push(store.defer(self.query, source, self.deferred, ranges.first()));
+            kvs.push(deferral::placeholder());
+        }
+        Ok(Some((kvs, self.more)))
+    }
+}

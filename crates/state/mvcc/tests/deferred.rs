@@ -1,0 +1,266 @@
+//! Deferred ranges yield the pairs of an immediate read, whatever happens to the store meanwhile.
+
+mod common;
+
+use api::RawKv;
+use common::{Member, config, real};
+use mvcc::{
+    Config, Deferral, DeferredRange, Error, RangeOptions, RangeResult, SortOrder, SortTarget, Store,
+};
+use proptest::prelude::*;
+
+const KEYS: usize = 1500;
+
+#[derive(Clone, Debug)]
+struct Read {
+    keys: (usize, Option<usize>),
+    /// The revision is an offset into the past.
+    options: RangeOptions,
+    allowance: usize,
+}
+
+#[derive(Clone, Debug)]
+enum Op {
+    /// Puts values of a size into every third key of a range.
+    Put(usize, usize, usize),
+    Delete(usize, usize),
+    Read(Read),
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Txn(Vec<Op>),
+    Read(Read),
+    /// Reads one batch of every open range.
+    Advance,
+    Compact,
+    Defragment,
+    /// Installs a copy of the database as a snapshot.
+    Install,
+}
+
+fn read() -> impl Strategy<Value = Read> {
+    use SortTarget::{Create, Key, Mod, Value, Version};
+    let order = prop::sample::select(vec![SortOrder::None, SortOrder::Ascend, SortOrder::Descend]);
+    let target = prop::sample::select(vec![Key, Key, Key, Version, Create, Mod, Value]);
+    let or_zero = |max: i64| prop_oneof![2 => Just(0), 1 => 0..max];
+    let options = (
+        or_zero(200),
+        or_zero(4),
+        order,
+        target,
+        prop::bool::weighted(0.2),
+        or_zero(8),
+    );
+    let options = options.prop_map(
+        |(limit, revision, sort_order, sort_target, keys_only, min_mod_revision)| RangeOptions {
+            limit,
+            revision,
+            sort_order,
+            sort_target,
+            keys_only,
+            min_mod_revision,
+            ..RangeOptions::default()
+        },
+    );
+    let keys = (0..KEYS / 3, prop::option::weighted(0.9, KEYS / 3..KEYS));
+    (keys, options, prop_oneof![Just(0), 0..20_000_usize]).prop_map(|(keys, options, allowance)| {
+        Read {
+            keys,
+            options,
+            allowance,
+        }
+    })
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let op = prop_oneof![
+        3 => (0..KEYS, 1..KEYS, 0..800_usize).prop_map(|(first, len, size)| Op::Put(first, len, size)),
+        1 => (0..KEYS, 1..KEYS / 2).prop_map(|(first, len)| Op::Delete(first, len)),
+        2 => read().prop_map(Op::Read),
+    ];
+    prop_oneof![
+        8 => proptest::collection::vec(op, 1..6).prop_map(Step::Txn),
+        6 => read().prop_map(Step::Read),
+        2 => Just(Step::Advance),
+        2 => Just(Step::Compact),
+        1 => Just(Step::Defragment),
+        1 => Just(Step::Install),
+    ]
+}
+
+fn name(key: usize) -> Vec<u8> {
+    format!("k{:04}", key.min(KEYS)).into_bytes()
+}
+
+/// A deferred range, and the pairs that it has yet to yield.
+struct Open(DeferredRange, Vec<RawKv>);
+
+impl Open {
+    /// Reads a batch. Returns whether pairs are left.
+    fn advance(&mut self, store: &Store) -> bool {
+        let batch = store.read_deferred(&self.0).unwrap();
+        assert!(self.1.drain(..batch.len()).eq(batch));
+        !self.1.is_empty()
+    }
+}
+
+type Range<'r> =
+    &'r dyn Fn(&[u8], &[u8], &RangeOptions, &mut Deferral) -> Result<RangeResult, Error>;
+
+/// Reads with and without deferral. The first pair of a response is never deferred, so the range is
+/// read twice with one allowance.
+fn open(read: &Read, current: i64, range: Range<'_>) -> Vec<Open> {
+    let (key, end) = (name(read.keys.0), read.keys.1.map(name).unwrap_or_default());
+    let mut options = read.options;
+    options.revision = current - options.revision;
+    let Ok(whole) = range(&key, &end, &options, &mut Deferral::never()) else {
+        return Vec::new();
+    };
+    let (mut deferral, mut rests) = (Deferral::after(read.allowance), Vec::new());
+    for _ in 0..2 {
+        let mut result = range(&key, &end, &options, &mut deferral).unwrap();
+        if result.kvs.pop_if(|kv| mvcc::is_placeholder(kv)).is_some() {
+            let rest = &whole.kvs[result.kvs.len()..];
+            result.kvs.extend_from_slice(rest);
+            rests.push(rest.to_vec());
+        }
+        assert_eq!(result, whole);
+    }
+    let ranges = deferral.into_ranges();
+    assert_eq!(ranges.len(), rests.len());
+    let pair = |(range, rest): (DeferredRange, Vec<RawKv>)| {
+        let length = prost::encoding::message::encoded_len_repeated(2, &rest);
+        assert_eq!((range.pairs(), range.encoded_len()), (rest.len(), length));
+        Open(range, rest)
+    };
+    ranges.into_iter().zip(rests).map(pair).collect()
+}
+
+fn apply(member: &mut Member, ops: &[Op], opened: &mut Vec<Open>) {
+    let mut txn = member.writer.begin(&mut member.log);
+    for op in ops {
+        match op {
+            Op::Put(first, len, size) => {
+                for key in (*first..first + len).step_by(3) {
+                    txn.put(name(key % KEYS), vec![(key * size % 7) as u8; *size], 9);
+                }
+            }
+            Op::Delete(first, len) => _ = txn.delete_range(&name(*first), &name(first + len)),
+            Op::Read(read) => opened.extend(open(read, txn.revision(), &|k, e, o, d| {
+                txn.range_deferring(k, e, o, d)
+            })),
+        }
+    }
+    txn.finish();
+    member.end_entry();
+}
+
+fn install_copy(member: &mut Member, dir: &std::path::Path) {
+    member.writer.suspend();
+    member.backend.flush().unwrap();
+    std::fs::copy(dir.join("db"), dir.join("copy")).unwrap();
+    member.backend.replace(&dir.join("copy")).unwrap();
+    member.writer.restore(member.backend.clone()).unwrap();
+}
+
+fn open_member(dir: &std::path::Path) -> Member {
+    let config = Config {
+        value_cache_bytes: 200_000,
+        compaction_batch_limit: None,
+        ..config()
+    };
+    Member::open_with(real(), dir, config)
+}
+
+fn run(steps: &[Step], is_memory_short: bool) {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut member, mut opened) = (open_member(dir.path()), Vec::new());
+    for step in steps {
+        // Sorted ranges are then sorted again when they are read.
+        let pool = in_flight::InFlight::responses();
+        let _charge = pool.charge(if is_memory_short {
+            pool.usage().limit / 2
+        } else {
+            0
+        });
+        let (store, current) = (member.store.clone(), member.store.current_revision());
+        match step {
+            Step::Txn(ops) => apply(&mut member, ops, &mut opened),
+            Step::Read(read) => opened.extend(open(read, current, &|k, e, o, d| {
+                store.range_deferring(k, e, o, d)
+            })),
+            Step::Advance => opened.retain_mut(|open| open.advance(&store)),
+            Step::Compact if current > store.compact_revision() => member.compact(current).unwrap(),
+            Step::Compact => {}
+            Step::Defragment => member.backend.defrag_while(&|_| true).unwrap(),
+            Step::Install => install_copy(&mut member, dir.path()),
+        }
+    }
+    for mut open in opened {
+        while open.advance(&member.store) {}
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+
+    #[test]
+    fn deferred_pairs_equal_those_of_an_immediate_read(steps in proptest::collection::vec(step(), 10..40), is_memory_short: bool) {
+        run(&steps, is_memory_short);
+    }
+}
+
+#[test]
+fn only_a_compaction_pins_a_view_and_its_release_ends_the_range() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = open_member(dir.path());
+    apply(&mut member, &[Op::Put(0, KEYS, 3000)], &mut Vec::new());
+    let (store, mut deferral) = (member.store.clone(), Deferral::after(0));
+    let options = RangeOptions::default();
+    store
+        .range_deferring(b"k", b"l", &options, &mut deferral)
+        .unwrap();
+    let range = deferral.into_ranges().remove(0);
+    assert_eq!(store.release_views(|_| true), 0);
+
+    let deleted = member.delete("k", "l");
+    member.compact(deleted).unwrap();
+    assert!(!member.backend.has_long_readers());
+    let release_idle = || store.release_views(|view| view.idle_checks == 2);
+    assert_eq!(release_idle(), 0);
+    assert!(!store.read_deferred(&range).unwrap().is_empty());
+    assert_eq!([(); 3].map(|()| release_idle()), [0, 0, 1]);
+    assert!(matches!(store.read_deferred(&range), Err(Error::Closed)));
+}
+
+#[test]
+fn ranges_stay_correct_while_another_thread_writes_and_compacts() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = open_member(dir.path());
+    let store = member.store.clone();
+    apply(&mut member, &[Op::Put(0, KEYS, 2000)], &mut Vec::new());
+    let writer = std::thread::spawn(move || {
+        for round in 1..=40 {
+            apply(
+                &mut member,
+                &[Op::Put(0, KEYS, 2000 + round)],
+                &mut Vec::new(),
+            );
+            member.compact(member.store.current_revision()).unwrap();
+        }
+    });
+    while !writer.is_finished() {
+        let mut deferral = Deferral::after(0);
+        let result = store.range_deferring(b"k", b"l", &RangeOptions::default(), &mut deferral);
+        let (revision, range) = (result.unwrap().revision, deferral.into_ranges().remove(0));
+        let mut left = range.pairs();
+        assert_eq!(left, KEYS / 3 - 1);
+        while left > 0 {
+            let batch = store.read_deferred(&range).unwrap();
+            assert!(batch.iter().all(|kv| kv.mod_revision() == revision));
+            left -= batch.len();
+        }
+    }
+    writer.join().unwrap();
+}
