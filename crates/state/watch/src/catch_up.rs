@@ -161,7 +161,7 @@ impl CatchUp {
         CatchUpResult {
             outcomes,
             bytes,
-            failed: failed || stuck,
+            failed: failed || stuck || refused.contains(&from),
         }
     }
 

@@ -81,6 +81,9 @@ struct Inner {
     reference_bytes: usize,
     /// Whether the receiver has taken a large backlog and has not come back for more.
     is_receiver_busy: bool,
+    /// Whether that backlog also exceeds the stream's limit. A smaller one must not keep out a large
+    /// response, or the steady traffic of another watcher would starve it.
+    is_receiver_overloaded: bool,
     /// The memory of the event responses themselves, without their revisions: those that are
     /// queued, and those that the busy receiver has taken.
     queued_overhead: usize,
@@ -105,6 +108,7 @@ impl Inner {
             event_bytes: 0,
             reference_bytes: 0,
             is_receiver_busy: false,
+            is_receiver_overloaded: false,
             queued_overhead: 0,
             taken_overhead: 0,
             overhead: budget.charge(0),
@@ -125,7 +129,7 @@ impl Inner {
     }
 
     fn has_backlog(&self) -> bool {
-        self.event_items > 0 || self.is_receiver_busy
+        self.event_items > 0 || self.is_receiver_overloaded
     }
 
     /// Counts a response with `bytes` of events towards the limits. Returns `false`, without
@@ -165,6 +169,8 @@ impl Inner {
     fn hand_over(&mut self, config: StreamConfig) {
         let taken = self.event_bytes + self.queued_overhead;
         self.is_receiver_busy = taken > MIN_TRACKED_BYTES.min(config.bytes);
+        self.is_receiver_overloaded =
+            self.is_receiver_busy && !self.allows(config, self.event_bytes);
         self.taken_overhead = std::mem::take(&mut self.queued_overhead);
         self.update_overhead();
         (self.event_items, self.event_bytes) = (0, 0);

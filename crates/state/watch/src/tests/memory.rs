@@ -214,3 +214,23 @@ proptest! {
         prop_assert!(expected.next().is_none());
     }
 }
+
+#[test]
+fn large_revision_reaches_a_stream_with_steady_traffic() {
+    let (mut sim, _) = small_member();
+    let (control, mut receiver) = open(&mut sim, watch(1, "steady", 0));
+    control.create(watch(2, "large", 0)).unwrap();
+    sim.settle();
+    drain(&mut receiver);
+    write(&sim, "steady", 1, 20_000);
+    write(&sim, "large", 1, MIB);
+    let has_arrived = (0..100).any(|_| {
+        sim.settle();
+        // The client takes one response at a time, and never finds the queue empty.
+        let item = receiver.try_recv().unwrap();
+        sim.settle();
+        write(&sim, "steady", 1, 20_000);
+        item.watch_id == 2
+    });
+    assert!(has_arrived);
+}
