@@ -105,6 +105,10 @@ impl<F: Frontend> Handler for ClientHandler<F> {
         }
     }
 
+    fn is_urgent(headers: &Request<()>) -> bool {
+        is_urgent(headers)
+    }
+
     fn prepare(
         &self,
         headers: Request<()>,
@@ -127,6 +131,20 @@ pub fn is_grpc<B>(request: &Request<B>) -> bool {
     }
     let name = request.headers().get(header::CONTENT_TYPE);
     name.is_some_and(|name| name.as_bytes().windows(NAME.len()).any(|part| part == NAME))
+}
+
+/// Returns whether a request is a lease renewal or a health check, in gRPC or plain HTTP.
+pub fn is_urgent(headers: &Request<()>) -> bool {
+    const ENDINGS: [&str; 6] = [
+        "/LeaseKeepAlive",
+        "/lease/keepalive",
+        "Health/Check",
+        "/health",
+        "/livez",
+        "/readyz",
+    ];
+    let path = headers.uri().path();
+    ENDINGS.iter().any(|ending| path.ends_with(ending))
 }
 
 /// The handler of a metrics listener: metrics and health, without CORS or host checks.

@@ -13,4 +13,4 @@ pub mod grpc;
 mod handler;
 pub mod http;
 
-pub use handler::{ClientHandler, MetricsHandler, is_grpc};
+pub use handler::{ClientHandler, MetricsHandler, is_grpc, is_urgent};

@@ -29,7 +29,7 @@ pub use reservation::{Demand, Rejected, Reservation};
 /// contended.
 pub const READER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The budget of a process that sets none, such as a proxy.
+/// The budget of a process that sets none.
 const DEFAULT_BUDGET_BYTES: u64 = 1 << 30;
 
 /// A pool of memory. Clones refer to the same pool.

@@ -217,7 +217,10 @@ impl<H: Handler> http2::Service for ConnectionService<H> {
     }
 
     fn is_urgent(head: &Head<H::Body>) -> bool {
-        matches!(head, Head::Prepared(prepared) if prepared.is_urgent())
+        match head {
+            Head::Prepared(prepared) => prepared.is_urgent(),
+            Head::Request(headers) => H::is_urgent(headers),
+        }
     }
 
     fn on_responded(&mut self, frames: usize) {

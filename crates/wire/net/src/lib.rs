@@ -56,6 +56,13 @@ pub trait Handler: Clone + Send + Sync + Unpin + 'static {
     /// Handles one request.
     fn handle(&self, request: Request<Incoming>) -> ResponseFuture<Self::Body>;
 
+    /// Returns whether a request that was not prepared never waits for memory; see
+    /// [`http2::Service::is_urgent`].
+    fn is_urgent(headers: &Request<()>) -> bool {
+        let _ = headers;
+        false
+    }
+
     /// Parses HTTP/2 request headers once for all requests that repeat them. Requests whose headers
     /// are returned as `Err` go to [`Self::handle`] instead.
     fn prepare(

@@ -146,7 +146,8 @@ impl<R: Relay> RelayServer<R> {
         budget: Arc<ListBudget>,
     ) -> ResponseFuture {
         match open(request, self.max_receive_bytes) {
-            Ok(call) => Box::pin(async move {
+            Ok(mut call) => Box::pin(async move {
+                call.set_remote(remote);
                 let tally = Tally::start(Arc::clone(&self.metrics), call.method);
                 let (info, messages) = split(*call, remote);
                 if info.method.info().kind == Kind::Unary {
@@ -171,6 +172,13 @@ impl<R: Relay> RelayServer<R> {
                 return Err(Status::new(Code::Internal, "unexpected EOF"));
             };
             tally.received(length);
+            // The members' limit on operations is unknown here, but some are certain to be rejected.
+            match super::decoded_size::overhead(info.method, &request, usize::MAX) {
+                Ok(0) => {}
+                Ok(overhead) => messages.reserve_decoded(request.len(), overhead).await?,
+                Err(_) if info.method == Method::Txn => return Err(api::Error::TooManyOps.into()),
+                Err(error) => return Err(error.into()),
+            }
             let is_list = self.relay.is_list(info.method, &request);
             let response = if is_list {
                 // Boxed, to keep the future of every call small.

@@ -66,6 +66,10 @@ impl Handler for PortHandler {
         self.lists = Arc::default();
     }
 
+    fn is_urgent(headers: &Request<()>) -> bool {
+        frontend::is_urgent(headers)
+    }
+
     fn handle(&self, request: Request<Incoming>) -> ResponseFuture {
         if let Some(calls) = &self.calls
             && frontend::is_grpc(&request)

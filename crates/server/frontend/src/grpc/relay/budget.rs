@@ -19,6 +19,8 @@ use super::LARGE_MESSAGE_BYTES;
 const MAX_CONCURRENT_LISTS: usize = 8;
 /// A connection's next list waits while its unsent ones take this fraction of the pool for responses.
 const POOL_DIVISOR: usize = 4;
+/// Interval at which a waiting list checks whether the pool has room again.
+const RECHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 /// Maximum number of keys that a Range may return without waiting for earlier lists to be read.
 const MAX_PROBE_KEYS: i64 = 64;
 
@@ -69,10 +71,9 @@ impl ListBudget {
         let first = self.waiting.acquire().await;
         let _permit = loop {
             let mut unsent = self.unsent_bytes.subscribe();
-            // This cannot fail, because `self` owns the sender.
-            let _ = unsent
-                .wait_for(|bytes| *bytes < self.max_unsent_bytes())
-                .await;
+            // The limit also rises when other connections free the pool, which sends no signal.
+            let has_room = unsent.wait_for(|bytes| *bytes < self.max_unsent_bytes());
+            let _ = tokio::time::timeout(RECHECK_INTERVAL, has_room).await;
             let permit = self.fetching.acquire().await;
             if self.has_room() {
                 break permit;

@@ -52,7 +52,7 @@ impl Payload {
     }
 }
 
-fn protocol_error(reason: impl ToString) -> io::Error {
+fn protocol_error(reason: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 

@@ -197,7 +197,7 @@ async fn read(
             // The newline terminates a trailing number.
             Received::EndOfMessage => drop(requests.send(Bytes::from_static(b"\n")).await),
             Received::Control(Control::Ping, data) => {
-                drop(replies.send((Control::Pong, data)).await)
+                drop(replies.send((Control::Pong, data)).await);
             }
             Received::Control(Control::Close, data) => {
                 drop(replies.send((Control::Close, data)).await);
