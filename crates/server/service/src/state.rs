@@ -120,6 +120,11 @@ pub trait State {
         std::future::ready(Ok(()))
     }
 
+    /// Returns whether reads wait for the index of a received snapshot.
+    fn is_rebuilding(&self) -> bool {
+        false
+    }
+
     /// Returns whether this member is a learner.
     fn is_learner(&self) -> bool;
 

@@ -429,13 +429,15 @@ impl Store {
         if ranges.is_empty() {
             return;
         }
-        let (backend, epoch) = (self.backend(), self.read().epoch);
+        let state = self.read();
+        let (values, epoch) = (state.values(), state.epoch);
+        drop(state);
         let status = PinnedView {
             idle_checks: 0,
-            size_in_use: backend.size_in_use(),
+            size_in_use: self.backend().size_in_use(),
         };
         // Such a view does not count as a long read, so it postpones no defragmentation.
-        let view = ValueSource::Live(backend).view_until(Revision::end_of(revision));
+        let view = values.view_until(Revision::end_of(revision));
         for range in ranges {
             let cursor = &mut *lock(&range.cursor);
             let has_room =

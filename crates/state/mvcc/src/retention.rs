@@ -94,8 +94,10 @@ impl Store {
             return Ok(None);
         };
         let size = match meta.size {
-            0 => (self.kv_at(key, revision).map(|pair| pair.encoded().len()))
-                .ok_or(Error::CorruptRecord(meta.modified))?,
+            0 => (self
+                .try_kv_at(key, revision)?
+                .map(|pair| pair.encoded().len()))
+            .ok_or(Error::CorruptRecord(meta.modified))?,
             size => size as usize,
         };
         let stamp = Stamp::new(meta.modified, meta.checksum);
@@ -133,14 +135,18 @@ impl Store {
         views.into_iter().find_map(read)
     }
 
-    /// Drops the views that are no longer wanted, or that have been kept for too long. Meant to be
-    /// called once per second.
-    pub fn expire_retained(&self) {
+    /// Drops the views that are no longer wanted, or that have been kept for too long. Drops all if
+    /// `is_space_short`, because a view keeps freed pages from being reused. Meant to be called once
+    /// per second.
+    pub fn expire_retained(&self, is_space_short: impl FnOnce() -> bool) {
+        let has_views = !self.retentions.lock().views.is_empty();
+        let is_space_short = has_views && is_space_short();
         let mut registry = self.retentions.lock();
         let mut views = std::mem::take(&mut registry.views);
         let is_expired = |kept: &mut KeptView| {
             (kept.age, kept.idle) = (kept.age + 1, kept.idle + 1);
-            kept.age > MAX_AGE_TICKS
+            is_space_short
+                || kept.age > MAX_AGE_TICKS
                 || kept.idle > MAX_IDLE_TICKS
                 || !registry.is_wanted(&kept.revisions)
         };

@@ -50,6 +50,9 @@ pub(crate) struct Cache {
     /// The number of keys by which the hand lags the periodic sweep's schedule; negative if it is
     /// ahead.
     pub due: f64,
+    /// Whether every written value is cached and none ages. Watchers then want previous pairs, and
+    /// reading them from the file would wait for the disk.
+    pub keeps_writes: bool,
 }
 
 fn cost(value: &RawKv) -> usize {
@@ -63,6 +66,7 @@ impl Cache {
             bytes: 0,
             hand: Box::default(),
             due: 0.0,
+            keeps_writes: false,
         }
     }
 

@@ -210,7 +210,13 @@ impl Store {
     /// per full sweep stays cached.
     pub fn age_values(&self, fraction: f64) {
         let mut evicted = Vec::new();
+        let wants_previous = self.sink().is_some_and(|sink| sink.wants_previous());
+        let keeps_writes = wants_previous && !self.backend().fits_in_page_cache();
         let mut state = self.write();
+        state.cache.keeps_writes = keeps_writes;
+        if keeps_writes {
+            return;
+        }
         state.cache.due = state.cache.due.min(0.0) + fraction * state.tree.live() as f64;
         while state.cache.due > 0.0 && state.cache.is_worth_sweeping() {
             let passed = state.move_hand(&mut |value| evicted.push(value));
@@ -231,22 +237,29 @@ impl Store {
         self.hashes.all()
     }
 
-    /// Returns a key's pair at `revision`, or at the current revision for 0. Returns `None` if the
-    /// key did not exist then or the revision can no longer be read.
-    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<RawKv> {
+    /// Like [`Store::kv_at`], but fails with [`Error::Rebuilding`] instead of blocking.
+    pub fn try_kv_at(&self, key: &[u8], revision: i64) -> Result<Option<RawKv>, Error> {
         let options = crate::RangeOptions {
             revision,
             ..crate::RangeOptions::default()
         };
-        match self.range(key, b"", &options) {
-            Ok(mut result) => result.kvs.pop(),
+        match self.range_deferring(key, b"", &options, &mut crate::Deferral::never()) {
+            Ok(mut result) => Ok(result.kvs.pop()),
+            Err(Error::Rebuilding) => Err(Error::Rebuilding),
             // The repair reports a corrupt record.
-            Err(Error::Compacted | Error::FutureRev | Error::CorruptRecord(_)) => None,
+            Err(Error::Compacted | Error::FutureRev | Error::CorruptRecord(_)) => Ok(None),
             Err(error) => {
                 tracing::error!(error = %error, revision, "failed to read an earlier pair");
-                None
+                Ok(None)
             }
         }
+    }
+
+    /// Returns a key's pair at `revision`, or at the current revision for 0. Returns `None` if the
+    /// key did not exist then or the revision can no longer be read.
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<RawKv> {
+        let read = self.until_consistent(|| self.try_kv_at(key, revision).map(Some));
+        read.ok().flatten()
     }
 
     /// Returns a key's metadata at `revision`, or at the current revision for 0. This reads only

@@ -414,12 +414,13 @@ fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
 }
 
 impl State {
-    /// Applies a put. Its value is cached if the previous one was, or if the cache is small.
+    /// Applies a put. Its value is cached if the previous one was, or if the cache wants any write.
     fn put(&mut self, event: &Event, stamp: Stamp) {
         let cache = &mut self.cache;
         self.tree.upsert(&event.key, &mut |entry| {
             let was_cached = entry.as_ref().is_some_and(|entry| entry.cached().is_some());
-            let is_cached = (was_cached || cache.is_small()) && cache.admits(&event.kv);
+            let is_cached =
+                (was_cached || cache.is_small() || cache.keeps_writes) && cache.admits(&event.kv);
             let cached = is_cached.then(|| event.kv.clone());
             if is_cached {
                 cache.added(&event.kv);

@@ -165,6 +165,9 @@ impl Writer {
     ) -> Result<Vec<(i64, Bytes)>, Error> {
         let cache = self.store.config.value_cache_bytes;
         self.suspend();
+        // Reads have continued since `suspend`. A range that is deferred after this is abandoned
+        // together with the index.
+        self.store.detach_below(i64::MAX);
         let store = Arc::clone(&self.store);
         let _rebuild = store.rebuild.lock();
         self.release_index();
@@ -214,7 +217,6 @@ impl Writer {
             return;
         }
         self.stop();
-        // A range that is deferred after this is abandoned together with the index.
         self.store.detach_below(i64::MAX);
         let mut state = self.store.write();
         let view = state.backend.latest(Bucket::Key);

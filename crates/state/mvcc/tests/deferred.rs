@@ -264,3 +264,23 @@ fn ranges_stay_correct_while_another_thread_writes_and_compacts() {
     }
     writer.join().unwrap();
 }
+
+#[test]
+fn range_that_begins_during_a_snapshot_installation_completes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = open_member(dir.path());
+    apply(&mut member, &[Op::Put(0, KEYS, 3000)], &mut Vec::new());
+    member.writer.suspend();
+    let (store, mut deferral) = (member.store.clone(), Deferral::after(0));
+    let options = RangeOptions::default();
+    store
+        .range_deferring(b"k", b"l", &options, &mut deferral)
+        .unwrap();
+    let range = deferral.into_ranges().remove(0);
+    install_copy(&mut member, dir.path());
+    let mut pairs = 0;
+    while pairs < range.pairs() {
+        pairs += store.read_deferred(&range).unwrap().len();
+    }
+    assert_eq!(pairs, range.pairs());
+}

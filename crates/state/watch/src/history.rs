@@ -112,10 +112,12 @@ impl History for mvcc::Store {
     }
 
     fn try_kv_at(&self, key: &Bytes, revision: i64) -> Result<Option<RawKv>, HistoryError> {
-        match Self::kv_at(self, key, revision) {
+        // This runs on a frontend thread, which must not wait for a new index.
+        let read = || Self::try_kv_at(self, key, revision).map_err(|_| HistoryError::Repairing);
+        match read()? {
             None if self.is_repair_pending() => Err(HistoryError::Repairing),
             // A repair may have completed since the read.
-            None => Ok(Self::kv_at(self, key, revision)),
+            None => read(),
             found => Ok(found),
         }
     }

@@ -427,7 +427,7 @@ fn compact_during_a_response() -> (Member, watch::Encoder, Vec<u8>) {
 fn a_response_keeps_its_previous_pairs_across_a_compaction() {
     let (member, mut encoder, mut bytes) = compact_during_a_response();
     while encoder.is_in_message() {
-        member.store.expire_retained();
+        member.store.expire_retained(|| false);
         bytes.extend_from_slice(&encoder.next_chunk().unwrap());
     }
     let response: api::etcdserverpb::WatchResponse = prost::Message::decode(&bytes[..]).unwrap();
@@ -443,7 +443,7 @@ fn a_response_keeps_its_previous_pairs_across_a_compaction() {
 fn a_response_that_stalls_after_a_compaction_releases_the_database_and_fails() {
     let (member, mut encoder, _) = compact_during_a_response();
     for _ in 0..20 {
-        member.store.expire_retained();
+        member.store.expire_retained(|| false);
     }
     assert_eq!(encoder.next_chunk(), Err(watch::HistoryError::Compacted));
 }

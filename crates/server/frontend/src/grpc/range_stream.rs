@@ -228,3 +228,18 @@ fn successor(key: &[u8]) -> Bytes {
     next.put_u8(0);
     next.freeze()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `--max-request-bytes=0` is a valid setting.
+    #[test]
+    fn chunk_size_of_zero_still_makes_progress() {
+        let whole = pb::RangeResponse {
+            kvs: vec![api::RawKv::encode(b"key", 1, 1, 1, b"value", 0); 3],
+            ..Default::default()
+        };
+        assert_eq!(split_response(whole, 0).take(10).count(), 3);
+    }
+}

@@ -56,6 +56,10 @@ impl<F: Frontend> Endpoints<F> {
 
     /// Performs a minimal read.
     pub(super) async fn read(&self, serializable: bool) -> Result<(), Error> {
+        // A liveness probe must not get the member killed while it installs a large snapshot.
+        if serializable && self.member.is_rebuilding() {
+            return Ok(());
+        }
         let request = pb::RangeRequest {
             key: vec![0].into(),
             limit: 1,

@@ -242,7 +242,7 @@ impl Member {
         request: pb::RangeRequest,
     ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         let started = self.runtime.now();
-        let result = if self.keys_read_by(&request) > MAX_INLINE_RANGE_KEYS {
+        let result = if self.keys_read_by(&request, true) > MAX_INLINE_RANGE_KEYS {
             let store = Arc::clone(&self.store);
             self.large_ranges
                 .run(move || range_now(&store, &request))
@@ -265,7 +265,7 @@ impl Member {
         let compared = compares.map(|compare| self.count_keys(&compare.key, &compare.range_end));
         let read = ranges(request)
             .flatten()
-            .map(|range| self.keys_read_by(range));
+            .map(|range| self.keys_read_by(range, false));
         if compared.chain(read).fold(0, i64::saturating_add) <= MAX_INLINE_RANGE_KEYS {
             return txn_now(&self.store, request);
         }
@@ -274,8 +274,9 @@ impl Member {
         self.large_ranges.run(read).await?
     }
 
-    /// Returns about how many keys a range has to visit.
-    fn keys_read_by(&self, request: &pb::RangeRequest) -> i64 {
+    /// Returns about how many keys a range has to visit. Only one that `is_alone`, outside a
+    /// transaction, can use a cached order.
+    fn keys_read_by(&self, request: &pb::RangeRequest, is_alone: bool) -> i64 {
         let is_past = (1..self.store.current_revision()).contains(&request.revision);
         if request.range_end.is_empty() || (request.count_only && !is_past) {
             return 1;
@@ -290,7 +291,7 @@ impl Member {
             return request.limit;
         }
         let options = apply::range_options(request);
-        if (self.store).has_create_order(&request.key, &request.range_end, &options) {
+        if is_alone && (self.store).has_create_order(&request.key, &request.range_end, &options) {
             return request.limit;
         }
         if is_past {

@@ -45,6 +45,10 @@ impl State for Member {
         }
     }
 
+    fn is_rebuilding(&self) -> bool {
+        self.store.is_rebuilding()
+    }
+
     fn is_learner(&self) -> bool {
         self.membership()
             .local()

@@ -37,6 +37,12 @@ impl Member {
         }
     }
 
+    /// Returns whether the disk is nearly full, or the database has used nine tenths of its quota.
+    pub(crate) fn is_space_short(&self) -> bool {
+        let is_near = |quota: u64| self.backend.size_in_use() >= quota - quota / 10;
+        u64::try_from(self.quota.bytes()).is_ok_and(is_near) || self.check_disk(0).is_err()
+    }
+
     /// Returns whether the database has used half of the room that it had when the view was pinned.
     fn threatens_quota(&self, view: PinnedView) -> bool {
         let is_exceeded = |quota| self.backend.size_in_use() >= view.size_in_use.midpoint(quota);

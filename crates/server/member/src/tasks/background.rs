@@ -108,7 +108,7 @@ async fn sweep_tokens(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(TOKEN_SWEEP_INTERVAL).await;
         member.auth.provider().sweep(member.now());
-        member.store.expire_retained();
+        member.store.expire_retained(|| member.is_space_short());
     }
 }
 

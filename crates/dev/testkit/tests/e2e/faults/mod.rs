@@ -11,6 +11,7 @@ mod lagging;
 mod large_responses;
 mod large_restart;
 mod leadership;
+mod memory_budget;
 mod request_ids;
 mod sigkill;
 mod upstream_bugs;
