@@ -6,10 +6,10 @@ use std::task::Waker;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue};
 
-use crate::Service;
 use crate::body::Inbox;
 use crate::header_memory::HeaderReservation;
 use crate::wake::{ReadyQueue, SlotWaker};
+use crate::{Class, Content as _, Service};
 
 /// Maximum capacity of a request buffer that is reused by the next call in the same slot.
 const MAX_REUSED_BYTES: usize = 512;
@@ -160,6 +160,11 @@ impl<S: Service> Stream<S> {
     /// Returns whether response data is waiting to be sent.
     pub fn has_unsent(&self) -> bool {
         matches!(&self.phase, Phase::Sending(sending) if !sending.rest.is_empty())
+    }
+
+    /// Returns whether the response declares itself a bulk transfer.
+    pub fn is_bulk(&self) -> bool {
+        matches!(&self.phase, Phase::Sending(sending) if sending.body.class() == Some(Class::Bulk))
     }
 
     /// Frees the slot. Returns the number of unread bytes that are discarded.

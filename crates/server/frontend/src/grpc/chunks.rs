@@ -22,6 +22,10 @@ pub(super) const CHUNK_BYTES: usize = 64 * 1024;
 /// Target size of a chunk while the memory for responses is exhausted: one HTTP/2 frame.
 const SMALL_CHUNK_BYTES: usize = 16 * 1024;
 
+/// A filter can make a chunk cost many batches, so the encoder yields after this many. It must not
+/// yield sooner: the transport would start other responses, and it cannot see unfinished chunks.
+const BATCHES_PER_YIELD: usize = 8;
+
 /// Encodes one framed message, a chunk at a time.
 #[derive(Debug)]
 pub(super) struct Encoder {
@@ -86,7 +90,7 @@ impl Encoder {
         } else {
             CHUNK_BYTES
         };
-        let mut chunk = BytesMut::new();
+        let (mut chunk, mut batches) = (BytesMut::new(), 0);
         while let Some(piece) = self.pieces.pop_front() {
             let is_full = match piece {
                 // A large pair is a chunk of its own, and is not copied.
@@ -108,8 +112,8 @@ impl Encoder {
                         self.pieces
                             .push_front(Piece::Deferred(field, range, left - kvs.len()));
                     }
-                    if kvs.iter().map(field_len).sum::<usize>() < SMALL_CHUNK_BYTES {
-                        // A filter can make a chunk cost many batches.
+                    batches += 1;
+                    if batches % BATCHES_PER_YIELD == 0 {
                         tokio::task::yield_now().await;
                     }
                     self.hold(&kvs);

@@ -99,6 +99,7 @@ impl Upload {
         if buffered == 0 {
             return Poll::Pending;
         }
+        let is_shared = self.client.is_none();
         let held = self.held();
         match &mut held.reservation {
             Some(room) => room.set_depends_on_client(true),
@@ -119,6 +120,7 @@ impl Upload {
             let limit = match held.reservation.as_ref().map(Reservation::demand) {
                 _ if held.charge.pool().is_overdrawn() => MAX_IDLE_CHECKS,
                 Some(Demand::Others) => MAX_IDLE_CHECKS,
+                Some(Demand::OwnClient) if is_shared => MAX_IDLE_CHECKS,
                 Some(Demand::OwnClient) => MAX_IDLE_CHECKS_ALONE,
                 Some(Demand::None) | None => continue,
             };

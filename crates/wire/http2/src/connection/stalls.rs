@@ -41,7 +41,10 @@ impl<S: Service> Connection<S> {
             }
             stream.idle_checks = stream.idle_checks.saturating_add(1);
             let is_spared = stream.is_urgent && !self.sender.unsent.pool().is_overdrawn();
-            if stream.idle_checks > MAX_IDLE_CHECKS && !is_spared && self.must_free_memory() {
+            // A bulk transfer may hold memory of its own, which the connection does not see.
+            let holds_memory = stream.is_bulk() || self.sender.unsent.is_charged();
+            let is_needed = holds_memory && self.sender.unsent.pool().is_contended();
+            if stream.idle_checks > MAX_IDLE_CHECKS && !is_spared && is_needed {
                 self.evict(slot);
             }
         }

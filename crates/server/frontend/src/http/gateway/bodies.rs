@@ -1,7 +1,6 @@
 //! Transcoding of JSON request bodies to framed gRPC messages.
 
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -73,7 +72,8 @@ pub(super) struct JsonFrames {
     schema: Arc<Schema>,
     message: MessageId,
     splitter: Splitter,
-    /// The memory of the current value.
+    /// The memory of the current value. All JSON requests count as one client, because each has a
+    /// connection of its own, and together they must leave room for gRPC.
     upload: Upload,
     /// Bytes received but not yet scanned.
     rest: Bytes,
@@ -85,24 +85,13 @@ pub(super) struct JsonFrames {
 
 impl JsonFrames {
     /// Creates a stream of messages of at most `max` bytes.
-    pub fn new(
-        body: RequestBody,
-        client: Option<SocketAddr>,
-        schema: Arc<Schema>,
-        message: MessageId,
-        max: usize,
-    ) -> Self {
-        let mut upload = Upload::default();
-        // Values of unknown length reserve the maximum. As one client, they wait behind the others.
-        if matches!(body, RequestBody::Http(_, Some(_))) {
-            upload.set_client(client);
-        }
+    pub fn new(body: RequestBody, schema: Arc<Schema>, message: MessageId, max: usize) -> Self {
         Self {
             body,
             schema,
             message,
             splitter: Splitter::new(max * MAX_JSON_EXPANSION),
-            upload,
+            upload: Upload::default(),
             rest: Bytes::new(),
             started: false,
             finished: false,

@@ -173,7 +173,7 @@ impl<F: Frontend> Gateway<F> {
         let message = |name| self.schema.message(name).ok_or_else(broken);
         let (request, response) = (message(route.request)?, message(route.response)?);
         let max = self.services.max_receive_bytes();
-        let frames = JsonFrames::new(body, remote, Arc::clone(&self.schema), request, max);
+        let frames = JsonFrames::new(body, Arc::clone(&self.schema), request, max);
         let (requests, mut upload): (crate::grpc::LocalMessages, _) =
             if method.info().kind == Kind::BidiStream {
                 (Box::pin(frames), Upload::default())
