@@ -127,7 +127,9 @@ impl<'c> Collector<'c> {
                 .take_while(|row| self.deferral.admit(row.size()));
             let admitted = admitted.count();
             let rest = &self.rows[admitted..];
-            rest.iter().for_each(|row| self.deferred.add(row.size()));
+            for row in rest {
+                self.deferred.add(row.size());
+            }
             source = (!rest.is_empty()).then(|| Source::sorted(self.query, admitted, rest));
             self.rows.truncate(admitted);
             self.rows.shrink_to_fit();

@@ -150,7 +150,9 @@ impl Source {
     /// them is postponed if memory is short.
     pub fn sorted(query: Query<'_>, skip: usize, rest: &[Row]) -> Self {
         let mut extent = Extent::default();
-        rest.iter().for_each(|row| extent.add(row.size()));
+        for row in rest {
+            extent.add(row.size());
+        }
         let (pool, bytes) = (
             InFlight::responses().usage(),
             extent.list_bytes(query.options),
@@ -328,7 +330,9 @@ impl Store {
         };
         self.load_batch(range, cursor, &mut rows)?;
         let mut read = Extent::default();
-        rows.iter().for_each(|row| read.add(row.size()));
+        for row in &rows {
+            read.add(row.size());
+        }
         let pairs = cursor.left.pairs.checked_sub(read.pairs);
         match pairs.zip(cursor.left.bytes.checked_sub(read.bytes)) {
             Some((0, 0)) => *cursor = Cursor::default(),

@@ -235,6 +235,7 @@ fn only_a_compaction_pins_a_view_and_its_release_ends_the_range() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods)] // the race needs a real thread
 fn ranges_stay_correct_while_another_thread_writes_and_compacts() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = open_member(dir.path());

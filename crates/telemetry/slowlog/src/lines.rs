@@ -182,7 +182,7 @@ pub fn response_size(response: &Response) -> Option<usize> {
     Some(match response {
         Response::Done => return None,
         Response::Partial(response, deferred) => {
-            let sizes = deferred.iter().map(|range| range.encoded_len());
+            let sizes = deferred.iter().map(service::DeferredRange::encoded_len);
             sizes.fold(response_size(response)?, usize::saturating_add)
         }
         Response::Range(range) => range.encoded_len(),
