@@ -34,6 +34,9 @@ impl std::fmt::Debug for Caller {
 pub enum Requirement<'a> {
     /// Any authenticated user.
     User,
+    /// Any authenticated user, or any caller if the member acts as a release before 3.5. Only for
+    /// the status and the lists of members, alarms and leases.
+    Overview,
     /// A user with the root role.
     Root,
     /// A user with read permission on a range, given by the key and range end of a watch request.

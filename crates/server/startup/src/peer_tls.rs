@@ -4,8 +4,41 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use config::Config;
+use member::Member;
 use tls::{ClientOptions, ClientTls, ConnAddrs, Protocol, ServerTls, TlsFiles};
 use transport::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
+
+use super::addresses::url_strings;
+
+/// Returns the name that peers' certificates must have in place of their hosts. As in etcd, that is
+/// the domain of the DNS discovery, unless a trusted CA is configured.
+pub(super) fn expected_domain(config: &Config) -> Option<String> {
+    let by_domain = !config.discovery_srv.is_empty() && config.peer_tls.trusted_ca_file.is_empty();
+    by_domain.then(|| config.discovery_srv.clone())
+}
+
+/// Warns if another Stele member would reject this member's peer certificate. Old etcd members may
+/// accept it, so the member can look healthy until the last of them is replaced.
+pub(super) fn warn_if_rejected(files: &TlsFiles, config: &Config, member: &Member) {
+    // Peers dial the URLs of the member list, which the flag need not match after the first start.
+    let listed = member.membership().local().map(|own| own.peer_urls.clone());
+    let urls = listed.unwrap_or_else(|| url_strings(&config.advertise_peer_urls));
+    let hosts: Vec<String> = urls
+        .iter()
+        .filter_map(|url| PeerUrl::parse(url).ok().filter(PeerUrl::is_tls))
+        .map(|url| expected_domain(config).unwrap_or_else(|| url.host().to_owned()))
+        .collect();
+    for (file, error) in tls::inspect::rejected_by_peers(files, &hosts) {
+        tracing::warn!(
+            "cert-file" = file,
+            error,
+            hint = "reissue the peer certificates before you replace another member with Stele; \
+                    see docs/migrating/check.md#certificates",
+            "other Stele members will reject this member's peer certificate"
+        );
+    }
+}
 
 /// Creates a dialer that uses TLS for peers with TLS URLs. Configured files are checked now.
 /// Without any, peers are verified against the system's CAs, which are loaded when the first TLS

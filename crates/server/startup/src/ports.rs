@@ -15,7 +15,7 @@ use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
 use transport::Dialer;
 
 use super::addresses::url_strings;
-use super::peer_tls::{TlsAcceptor, tls_dialer};
+use super::peer_tls::{TlsAcceptor, expected_domain, tls_dialer};
 
 fn files(config: &TlsConfig) -> TlsFiles {
     TlsFiles {
@@ -36,6 +36,7 @@ fn files(config: &TlsConfig) -> TlsFiles {
 /// All open ports, and the dialer for peers.
 pub(super) struct Ports {
     pub peers: Vec<PeerPort>,
+    pub peer_files: TlsFiles,
     pub dialer: Arc<dyn Dialer>,
     pub clients: Vec<ClientPort>,
     pub metrics: Vec<MetricsPort>,
@@ -112,12 +113,13 @@ pub(super) fn open(
         chosen: Vec::new(),
         protocol: Protocol::default(),
     };
-    let (peers, dialer) = opener.peers()?;
+    let (peers, peer_files, dialer) = opener.peers()?;
     let client_files = opener.client_files()?;
     let clients = opener.clients(&client_files)?;
     let metrics = opener.metrics(&client_files)?;
     Ok(Ports {
         peers,
+        peer_files,
         dialer,
         clients,
         metrics,
@@ -140,7 +142,7 @@ struct PortOpener<'a> {
 }
 
 impl PortOpener<'_> {
-    fn peers(&mut self) -> Result<(Vec<PeerPort>, Arc<dyn Dialer>), StartError> {
+    fn peers(&mut self) -> Result<(Vec<PeerPort>, TlsFiles, Arc<dyn Dialer>), StartError> {
         let config = self.config;
         tracing::info!(
             "listen-peer-urls" = %logging::Json(url_strings(&config.listen_peer_urls)),
@@ -169,18 +171,14 @@ impl PortOpener<'_> {
             tracing::error!(error, "creating peer listener failed");
             StartError::Failed(error)
         })?;
-        // As in etcd, peers found by DNS must have certificates for the domain, unless a trusted CA
-        // is configured.
-        let by_domain =
-            !config.discovery_srv.is_empty() && config.peer_tls.trusted_ca_file.is_empty();
         let client = ClientOptions {
-            server_name: by_domain.then(|| config.discovery_srv.clone()),
+            server_name: expected_domain(config),
             observer: Arc::new(self.metrics.of("dial")),
             ..ClientOptions::default()
         };
         let dialer = tls_dialer(&files, &self.protocol, client, self.local_address)
             .map_err(|error| StartError::Failed(error.to_string()))?;
-        Ok((ports, dialer))
+        Ok((ports, files, dialer))
     }
 
     fn peer_ports(&mut self, files: &TlsFiles) -> Result<Vec<PeerPort>, String> {

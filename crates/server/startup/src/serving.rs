@@ -11,7 +11,7 @@ use config::Config;
 use console::Console;
 use disk::Fs;
 use frontend::grpc::{Services, Settings};
-use frontend::http::{Endpoints, Filter, Gateway, Mount};
+use frontend::http::{Dialect, Endpoints, Filter, Gateway, Mount};
 use frontend::{ClientHandler, MetricsHandler};
 use go_compat::Hex;
 use member::{DiskObserver, Launch, Member, Running, log_serving_status};
@@ -27,7 +27,7 @@ use super::ports::{self, ClientPort, MetricsPort, PeerPort, Ports, Traffic};
 use super::ready_file::ReadyFile;
 use super::reload::Reloader;
 use super::telemetry::{self, Tracing};
-use super::{Addresses, Options, initial_members, port_zero};
+use super::{Addresses, Options, initial_members, peer_tls, port_zero};
 
 /// Lower bound of `--watch-progress-notify-interval`, as in etcd.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -116,6 +116,8 @@ impl Server {
         in_flight::set_budget(MemoryBudget::new(config.memory_budget_bytes).bytes());
         let running = launch.run(boot)?;
         log_addresses(&running.member, &config);
+        log_open_overview(&running.member, &config);
+        peer_tls::warn_if_rejected(&ports.peer_files, &config, &running.member);
 
         let serving = CancellationToken::new();
         let frontends = options.client_threads.map_or_else(cores, usize::from);
@@ -215,11 +217,13 @@ impl Server {
             self.serving.clone(),
         );
         let gateway = config.enable_grpc_gateway.then(|| {
-            let (legacy, calls) = (
-                config.legacy_gateway_prefixes,
-                config.grpc.max_concurrent_streams,
-            );
-            Gateway::new(Arc::clone(&services), legacy, calls)
+            let release = self.running.member.membership().settings().server_version;
+            let dialect = Dialect {
+                minor_release: release.minor,
+                legacy_prefixes: config.legacy_gateway_prefixes,
+            };
+            let calls = config.grpc.max_concurrent_streams;
+            Gateway::new(Arc::clone(&services), dialect, calls)
         });
         let console = config.enable_console.then(|| -> Arc<dyn Mount> {
             let (member, activity) = (Arc::clone(self.member()), Arc::clone(services.activity()));
@@ -459,6 +463,17 @@ fn log_addresses(member: &Member, config: &Config) {
         "listen-metrics-urls" = %logging::Json(url_strings(&config.listen_metrics_urls)),
         "now serving peer/client/metrics"
     );
+}
+
+fn log_open_overview(member: &Member, config: &Config) {
+    if member.has_open_overview() {
+        tracing::warn!(
+            "act-as-release" = config.act_as_release,
+            hint = "as in that release, also with authentication enabled; all other requests are \
+                    checked as in 3.7",
+            "serving member list, status, alarm list and lease list without a login"
+        );
+    }
 }
 
 fn log_tls(config: &Config, ports: &Ports) {

@@ -12,7 +12,9 @@ pub struct LegacyMetrics {
 }
 
 impl LegacyMetrics {
-    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+    /// Registers the counters. Older releases use the store at startup, so with `is_old_release`
+    /// all series exist at once.
+    pub(super) fn new(factory: &MetricFactory<'_>, is_old_release: bool) -> Self {
         factory.counter(
             "etcd_debugging_store_expires_total",
             "Total number of expired keys.",
@@ -35,11 +37,17 @@ impl LegacyMetrics {
             "Total number of writes (e.g. set/compareAndDelete) seen by this member.",
             &["action"],
         );
-        Self {
+        let metrics = Self {
             lists: LazyCounter::new(&reads, &["getRecursive"]),
             creations: LazyCounter::new(&writes, &["create"]),
             changes: LazyCounter::new(&writes, &["set"]),
+        };
+        if is_old_release {
+            for counter in [&metrics.lists, &metrics.creations, &metrics.changes] {
+                counter.get();
+            }
         }
+        metrics
     }
 
     /// Counts the v2 store operations that etcd performs for a snapshot: a read to check that the

@@ -12,6 +12,7 @@ mod backup;
 mod buckets;
 mod durations;
 mod factory;
+mod former;
 mod go;
 mod grpc;
 mod lazy;
@@ -31,6 +32,7 @@ mod watch;
 
 use factory::MetricFactory;
 use go::GoMetrics;
+use membership::Version;
 use memory::MemoryMetrics;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Registry};
 use scraped::ScrapedGauges;
@@ -77,6 +79,8 @@ pub struct Metrics {
     pub own: OwnMetrics,
     /// Continuous backups.
     pub backup: BackupMetrics,
+    /// The minor number of the release that the member reports.
+    minor_release: u32,
     apply: ApplyMetrics,
     go: GoMetrics,
     memory: MemoryMetrics,
@@ -98,6 +102,8 @@ impl Metrics {
         let factory = MetricFactory(&registry);
         let id = format!("{member_id:x}");
         constants(&factory, server_version, &id);
+        let minor_release = server_version.parse().unwrap_or(Version::RELEASE).minor;
+        former::register(&factory, minor_release);
         Self {
             grpc: GrpcMetrics::new(&factory, extensive),
             server: ServerMetrics::new(&factory),
@@ -107,9 +113,10 @@ impl Metrics {
             watch: WatchMetrics::new(&factory),
             peers: std::sync::Arc::new(PeerMetrics::new(&factory, member_id)),
             proxy: ProxyMetrics::new(&factory),
-            legacy: LegacyMetrics::new(&factory),
+            legacy: LegacyMetrics::new(&factory, minor_release < Version::RELEASE.minor),
             own: OwnMetrics::new(&factory),
             backup: BackupMetrics::new(&factory),
+            minor_release,
             apply: ApplyMetrics::new(&factory),
             go: factory.collector(GoMetrics::new()),
             memory: MemoryMetrics::new(&factory),
@@ -161,7 +168,9 @@ impl Metrics {
         self.grpc.flush();
         self.lease.flush();
         self.memory.update();
-        let text = text::render(&self.registry.gather());
+        let mut families = self.registry.gather();
+        former::add_names(&mut families, self.minor_release);
+        let text = text::render(&families);
         self.scrapes_in_flight.dec();
         self.scrapes.inc();
         text

@@ -61,7 +61,7 @@ impl From<HandshakeError> for io::Error {
 }
 
 /// Placeholder server name that suppresses SNI, which is never sent for IP addresses.
-const NO_SNI_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+pub(crate) const NO_SNI_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 struct Inner {
     options: ClientOptions,
@@ -220,7 +220,10 @@ impl ResolvesClientCert for FixedCertResolver {
     }
 }
 
-fn to_handshake_error(error: &io::Error, verify_error: Option<String>) -> HandshakeError {
+pub(crate) fn to_handshake_error(
+    error: &io::Error,
+    verify_error: Option<String>,
+) -> HandshakeError {
     let tls = error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<rustls::Error>());

@@ -5,6 +5,15 @@ use std::fmt;
 use crate::Error;
 use crate::go;
 
+/// Reads a file once, without watching it.
+pub(crate) fn read(path: &str) -> Result<Vec<u8>, Error> {
+    std::fs::read(path).map_err(|error| Error::File {
+        operation: "open",
+        path: path.to_owned(),
+        reason: go_compat::os_error(&error),
+    })
+}
+
 /// TLS files and verification rules, from flags or a section of the configuration file. An empty
 /// string or list means that the setting is unset.
 ///

@@ -21,6 +21,7 @@ mod error;
 mod files;
 mod formats;
 mod go;
+pub mod inspect;
 mod observer;
 mod pair;
 mod protocol;

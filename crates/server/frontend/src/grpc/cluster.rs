@@ -24,7 +24,7 @@ impl<F: Frontend> Services<F> {
         };
         let request = self.receive_with(call, tally, needs).await?;
         self.member
-            .authorize(&call.caller(), Requirement::User)
+            .authorize(&call.caller(), Requirement::Overview)
             .await?;
         let members = self.member.member_list(request.linearizable).await?;
         let header = pb::ResponseHeader {

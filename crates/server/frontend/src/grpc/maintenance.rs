@@ -24,7 +24,7 @@ impl<F: Frontend> Services<F> {
             return Err(Error::UnknownMethod.into());
         }
         let need = if request.action == AlarmAction::Get as i32 {
-            Requirement::User
+            Requirement::Overview
         } else {
             Requirement::Root
         };
@@ -39,7 +39,7 @@ impl<F: Frontend> Services<F> {
     ) -> Result<pb::StatusResponse, Status> {
         let pb::StatusRequest {} = self.receive_with(call, tally, |_| Needs::Nothing).await?;
         self.member
-            .authorize(&call.caller(), Requirement::User)
+            .authorize(&call.caller(), Requirement::Overview)
             .await?;
         Ok(self.member.status())
     }

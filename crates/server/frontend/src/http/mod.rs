@@ -25,7 +25,7 @@ pub use collect::collect;
 pub use debug::{DebugOptions, PPROF, serve_profile};
 pub use drain::drain;
 pub use filter::Filter;
-pub use gateway::Gateway;
+pub use gateway::{Dialect, Gateway};
 pub use mount::Mount;
 pub use routes::metrics;
 

@@ -63,6 +63,12 @@ impl Baseline {
 }
 
 impl Member {
+    /// Returns whether [`service::Requirement::Overview`] needs no login, as in releases before 3.5.
+    /// Only `--act-as-release` decides this, never the cluster version.
+    pub fn has_open_overview(&self) -> bool {
+        self.release < Version::V3_5
+    }
+
     /// Moves the baseline to the cluster version. Must be called whenever that may have changed.
     pub(crate) fn update_baseline(&self) {
         if let Some(version) = self.membership().agreed_version() {

@@ -50,13 +50,14 @@ impl auth::Clock for Member {
 
 impl Auth for Member {
     async fn authorize(&self, caller: &Caller, requirement: Requirement<'_>) -> Result<(), Error> {
-        if !self.auth.enabled() {
+        if !self.auth.enabled() || requirement == Requirement::Overview && self.has_open_overview()
+        {
             return Ok(());
         }
         let info = self.identify(caller).await?;
         let permissions = self.auth.permissions();
         match requirement {
-            Requirement::User => permissions.is_identified(info.is_some()),
+            Requirement::User | Requirement::Overview => permissions.is_identified(info.is_some()),
             Requirement::Root => permissions.is_admin((&info).into()),
             Requirement::Watch(key, end) => permissions.check_watch((&info).into(), key, end),
         }

@@ -133,7 +133,9 @@ impl Lease for Member {
 
     async fn lease_leases(&self, caller: &Caller) -> Result<Vec<i64>, api::Error> {
         self.check_quarantine(caller)?;
-        self.authorize(caller, Requirement::User).await?;
+        self.authorize(caller, Requirement::Overview).await?;
+        let is_open = self.has_open_overview();
+        let caller = if is_open { &Caller::Anonymous } else { caller };
         let info = self.identify(caller).await?;
         let revision = self.auth.revision();
         let (listing, revoking_after) = {
@@ -148,6 +150,9 @@ impl Lease for Member {
             let _ = self.wait_applied_for(applied + 1, limit).await;
         }
         let leases = listing.sorted();
+        if is_open {
+            return Ok(leases);
+        }
         if self.auth.enabled() {
             let lessor = self.lessor();
             let keys = |lease| lessor.keys(lease).into_iter().flatten();

@@ -13,12 +13,7 @@ use crate::verify::verify_error::VerifyError;
 
 /// Returns the common name of the certificate in `file`, or an empty string if it has none.
 pub fn common_name(file: &str) -> Result<String, Error> {
-    let text = std::fs::read(file).map_err(|error| Error::File {
-        operation: "open",
-        path: file.to_owned(),
-        reason: go_compat::os_error(&error),
-    })?;
-    let chain = crate::formats::pem::chain(&text)?;
+    let chain = crate::formats::pem::chain(&crate::files::read(file)?)?;
     let malformed = |_| Error::Malformed("x509: malformed certificate".to_owned());
     let certificate = Certificate::parse(&chain[0]).map_err(malformed)?;
     Ok(certificate.common_name())
@@ -186,6 +181,17 @@ impl<'a> Certificate<'a> {
             .map(|pair| u16::from_be_bytes([pair[0], pair[1]]))
             .collect();
         String::from_utf16_lossy(&units)
+    }
+
+    /// Checks that a server with this certificate is valid for `host`.
+    pub(crate) fn check_host(&self, host: &str) -> Result<(), VerifyError> {
+        let names = self.names();
+        if names.is_empty() && self.common_name().eq_ignore_ascii_case(host) {
+            return Err(VerifyError::Other(
+                "x509: certificate relies on legacy Common Name field, use SANs instead".to_owned(),
+            ));
+        }
+        names.check_host(host).map_err(VerifyError::Other)
     }
 
     /// Returns the DNS and IP subject alternative names.

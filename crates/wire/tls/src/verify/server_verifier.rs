@@ -58,14 +58,8 @@ impl ConnectionVerifier {
         };
         trust.verify(chain, now, Usage::Server, &self.algorithms)?;
         let leaf = Certificate::parse(&chain[0])?;
-        let names = leaf.names();
-        if names.is_empty() && leaf.common_name().eq_ignore_ascii_case(&self.host) {
-            return Err(VerifyError::Other(
-                "x509: certificate relies on legacy Common Name field, use SANs instead".to_owned(),
-            ));
-        }
-        names.check_host(&self.host).map_err(VerifyError::Other)?;
-        Ok(self.allowlist.permits(&leaf.common_name(), &names))
+        leaf.check_host(&self.host)?;
+        Ok(self.allowlist.permits(&leaf.common_name(), &leaf.names()))
     }
 }
 

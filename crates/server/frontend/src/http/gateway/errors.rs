@@ -10,8 +10,10 @@ use super::super::reply::{self, Reply};
 pub(super) enum ErrorStyle {
     /// The format of etcd 3.6 and later.
     Current,
-    /// The format of etcd 3.5 and earlier.
+    /// The format of etcd 3.4 and 3.5.
     Legacy,
+    /// The format of etcd 3.3 and earlier, which has status 412 for a failed precondition.
+    Oldest,
 }
 
 impl ErrorStyle {
@@ -20,7 +22,8 @@ impl ErrorStyle {
         let code = status.code() as i32;
         let number = match self {
             Self::Current => ::json_gateway::http_status(code),
-            Self::Legacy => ::json_gateway::legacy_http_status(code),
+            Self::Oldest if status.code() == Code::FailedPrecondition => 412,
+            Self::Legacy | Self::Oldest => ::json_gateway::legacy_http_status(code),
         };
         StatusCode::from_u16(number).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
@@ -29,7 +32,7 @@ impl ErrorStyle {
     pub fn not_found(self) -> Reply {
         match self {
             Self::Current => self.error_response(&Status::new(Code::NotFound, "Not Found")),
-            Self::Legacy => reply::error(StatusCode::NOT_FOUND, "Not Found"),
+            Self::Legacy | Self::Oldest => reply::error(StatusCode::NOT_FOUND, "Not Found"),
         }
     }
 
@@ -38,7 +41,7 @@ impl ErrorStyle {
         let text = "Method Not Allowed";
         match self {
             Self::Current => self.error_response(&Status::new(Code::Unimplemented, text)),
-            Self::Legacy => reply::error(StatusCode::METHOD_NOT_ALLOWED, text),
+            Self::Legacy | Self::Oldest => reply::error(StatusCode::METHOD_NOT_ALLOWED, text),
         }
     }
 
@@ -47,7 +50,9 @@ impl ErrorStyle {
         let code = status.code() as i32;
         let body = match self {
             Self::Current => ::json_gateway::error_body(code, status.message()),
-            Self::Legacy => ::json_gateway::legacy_error_body(code, status.message()),
+            Self::Legacy | Self::Oldest => {
+                ::json_gateway::legacy_error_body(code, status.message())
+            }
         };
         let mut reply = reply::json(body);
         *reply.status_mut() = self.http_status(status);
@@ -71,8 +76,8 @@ impl ErrorStyle {
                 line
             }
             // Old releases wrote no newline after the last line.
-            Self::Legacy => {
-                let reason = self
+            Self::Legacy | Self::Oldest => {
+                let reason = Self::Legacy
                     .http_status(status)
                     .canonical_reason()
                     .unwrap_or_default();

@@ -6,6 +6,7 @@
 //! transcodes them.
 
 mod bodies;
+mod dialect;
 mod errors;
 mod frames;
 mod metadata;
@@ -28,6 +29,7 @@ use tonic::{Code, Status};
 use super::reply::{self, Reply};
 use crate::grpc::{Services, Upload};
 use bodies::{JsonFrames, RequestBody};
+pub use dialect::Dialect;
 use errors::ErrorStyle;
 use metadata::Metadata;
 
@@ -36,8 +38,7 @@ use metadata::Metadata;
 pub struct Gateway<F> {
     services: Arc<Services<F>>,
     schema: Arc<Schema>,
-    /// Whether the legacy prefixes behave as in etcd 3.3 and 3.4.
-    legacy: bool,
+    dialect: Dialect,
     /// Limits the number of concurrent calls. Further calls wait.
     call_limit: Option<Arc<Semaphore>>,
 }
@@ -50,32 +51,33 @@ const BETA_PREFIX: &str = "/v3beta/";
 const ALPHA_PREFIX: &str = "/v3alpha/";
 
 impl<F: Frontend> Gateway<F> {
-    /// Creates a gateway to `services`. With `legacy`, `/v3alpha/` is also served, and errors under
-    /// it and under `/v3beta/` use the format from before etcd 3.6.
+    /// Creates a gateway to `services`.
     ///
     /// `max_calls` is `--max-concurrent-streams`. etcd's gateway uses a single connection to its
     /// own member, so the limit applies to all gateway clients together. It does here too, so that
     /// the flag has the same effect.
-    pub fn new(services: Arc<Services<F>>, legacy: bool, max_calls: u32) -> Arc<Self> {
+    pub fn new(services: Arc<Services<F>>, dialect: Dialect, max_calls: u32) -> Arc<Self> {
         let limited = max_calls != u32::MAX;
         Arc::new(Self {
             services,
             schema: Arc::new(Schema::for_client_api()),
-            legacy,
+            dialect,
             call_limit: limited.then(|| Arc::new(Semaphore::new(max_calls as usize))),
         })
     }
 
-    /// Returns whether `path` is under `/v3/` or, in legacy mode, under `/v3alpha/`.
+    /// Returns whether `path` is under `/v3/` or, if the dialect has it, under `/v3alpha/`.
     pub(super) fn serves(&self, path: &str) -> bool {
-        path.starts_with(PREFIX) || (self.legacy && path.starts_with(ALPHA_PREFIX))
+        path.starts_with(PREFIX)
+            || (self.dialect.has_alpha_prefix() && path.starts_with(ALPHA_PREFIX))
     }
 
     /// Rejects a client whose certificate has a common name while authentication is enabled. The
     /// gateway would ignore the name, which such a client does not expect.
     pub(super) async fn reject_common_name<B: Sync>(&self, request: &Request<B>) -> Option<Reply> {
         const MESSAGE: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
-        let name = net::secured(request)?.common_name.as_deref()?;
+        let secured = net::secured(request).filter(|_| self.dialect.rejects_common_names())?;
+        let name = secured.common_name.as_deref()?;
         let path = request.uri().path();
         if name.is_empty() || !(path.starts_with(PREFIX) || path.starts_with(BETA_PREFIX)) {
             return None;
@@ -96,13 +98,7 @@ impl<F: Frontend> Gateway<F> {
         path: &str,
         original_path: &str,
     ) -> Reply {
-        let style = if self.legacy
-            && (original_path.starts_with(BETA_PREFIX) || original_path.starts_with(ALPHA_PREFIX))
-        {
-            ErrorStyle::Legacy
-        } else {
-            ErrorStyle::Current
-        };
+        let style = self.dialect.error_style(original_path);
         let route = path
             .strip_prefix(PREFIX)
             .or_else(|| path.strip_prefix(ALPHA_PREFIX))

@@ -1,0 +1,303 @@
+//! Certificate inspection: predicts whether members would accept a certificate, before a rejected
+//! handshake shows it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+use x509_parser::public_key::PublicKey;
+
+use crate::client::{NO_SNI_ADDRESS, to_handshake_error};
+use crate::files::read;
+use crate::formats::certificate::{Certificate, Usage};
+use crate::formats::{der, pem};
+use crate::trust_file::now;
+use crate::verify::allowlist::Allowlist;
+use crate::verify::trust::TrustStore;
+use crate::verify::verify_error::VerifyError;
+use crate::{Error, Protocol, TlsFiles};
+
+const SUPPORTED_RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
+const P224_OID: &str = "1.3.132.0.33";
+/// The longest ECDSA signature by a P-224 key. One by a P-256 key is as short once in 2^48 times.
+const MAX_P224_SIGNATURE_BYTES: usize = 64;
+
+/// A certificate, followed by the intermediates that are presented with it.
+#[derive(Clone, Debug)]
+pub struct Chain(Vec<CertificateDer<'static>>);
+
+/// The CAs against which a [`Chain`] is verified. The default has none.
+#[derive(Debug, Default)]
+pub struct Authorities(TrustStore);
+
+/// Why a listener presented no certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NotPresented {
+    /// It supports none of the TLS versions, cipher suites or key types that this crate offers.
+    Incompatible(String),
+    /// The handshake failed for another reason.
+    Failed(String),
+}
+
+/// Why a [`Chain`] could not be verified.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unverified {
+    /// Nothing in the chain is wrong, but none of the given CAs has issued it.
+    #[error("{}", VerifyError::UnknownAuthority)]
+    UnknownAuthority,
+    /// Members reject it.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+impl Authorities {
+    /// Loads a PEM bundle.
+    pub fn from_file(path: &str) -> Result<Self, Error> {
+        TrustStore::new(pem::certificates(&read(path)?), now()).map(Self)
+    }
+}
+
+impl Chain {
+    /// Loads a PEM certificate file.
+    pub fn from_file(path: &str) -> Result<Self, Error> {
+        pem::chain(&read(path)?).map(Self)
+    }
+
+    /// Returns the chain that a listener presents to a client that dials `host`. The handshake is
+    /// aborted once the chain has arrived, so it needs no client certificate. It has no timeout.
+    pub async fn presented_by<IO>(io: IO, host: &str) -> Result<Self, NotPresented>
+    where
+        IO: AsyncRead + AsyncWrite + Unpin,
+    {
+        let recorder = Arc::new(Recorder::default());
+        let config =
+            ClientConfig::builder_with_provider(Arc::clone(Protocol::default().provider()))
+                .with_safe_default_protocol_versions()
+                .map_err(|error| NotPresented::Failed(error.to_string()))?
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::clone(&recorder) as _)
+                .with_no_client_auth();
+        let name = ServerName::try_from(host).map_or(NO_SNI_ADDRESS.into(), |name| name.to_owned());
+        let connector = TlsConnector::from(Arc::new(config));
+        let error = connector.connect(name, io).await.err();
+        let mut recorded = recorder.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match (recorded.take(), error) {
+            (Some(chain), _) => Ok(chain),
+            (None, Some(error)) => Err(not_presented(&error)),
+            (None, None) => Err(NotPresented::Failed("no certificate".to_owned())),
+        }
+    }
+
+    /// Returns whether this is a certificate from `--auto-tls` or `--peer-auto-tls`. Members with
+    /// those flags do not verify each other.
+    pub fn is_automatic(&self) -> bool {
+        self.leaf()
+            .is_ok_and(|leaf| is_self_issued(&leaf) && leaf.x509.subject().to_string() == "O=etcd")
+    }
+
+    /// Checks that a member can load the certificate's private key.
+    pub fn check_key(&self) -> Result<(), String> {
+        let leaf = self.leaf()?;
+        let key = leaf.x509.public_key();
+        if let Ok(PublicKey::RSA(rsa)) = key.parsed() {
+            let modulus = der::serial(rsa.modulus);
+            let unused = modulus.first().map_or(0, |byte| byte.leading_zeros());
+            return check_rsa_bits("it", modulus.len() * 8 - unused as usize);
+        }
+        let curve = key.algorithm.parameters.as_ref();
+        match curve.and_then(|curve| curve.as_oid().ok()) {
+            Some(curve) if curve.to_id_string() == P224_OID => {
+                Err("it has a P-224 key, which is not supported".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the certificate is valid for a host name or an IP address.
+    pub fn check_host(&self, host: &str) -> Result<(), String> {
+        let checked = self.leaf()?.check_host(host);
+        checked.map_err(|error| error.to_string())
+    }
+
+    /// Verifies the chain as that of a server, except for its names.
+    pub fn verify_server(&self, authorities: &Authorities) -> Result<(), Unverified> {
+        self.verify(authorities, Usage::Server)
+    }
+
+    /// Verifies the chain as that of a client.
+    pub fn verify_client(&self, authorities: &Authorities) -> Result<(), Unverified> {
+        self.verify(authorities, Usage::Client)
+    }
+
+    fn verify(&self, authorities: &Authorities, usage: Usage) -> Result<(), Unverified> {
+        match (authorities.0).verify(&self.0, UnixTime::now(), usage, &algorithms()) {
+            Ok(()) => Ok(()),
+            // Verification reports an unsupported signature as an unknown authority.
+            Err(VerifyError::UnknownAuthority) => {
+                let mut chain = self.0.iter().filter_map(|der| Certificate::parse(der).ok());
+                let checked = chain.try_for_each(|one| check_signature(&one));
+                Err(checked.map_or_else(Unverified::Rejected, |()| Unverified::UnknownAuthority))
+            }
+            Err(VerifyError::IncompatibleUsage) => Err(Unverified::Rejected(match usage {
+                Usage::Server => "its extended key usage lacks serverAuth".to_owned(),
+                Usage::Client => "its extended key usage lacks clientAuth".to_owned(),
+            })),
+            Err(error) => Err(Unverified::Rejected(error.to_string())),
+        }
+    }
+
+    fn check_allowed(&self, files: &TlsFiles) -> Result<(), String> {
+        let leaf = self.leaf()?;
+        if Allowlist::new(files).permits(&leaf.common_name(), &leaf.names()) {
+            return Ok(());
+        }
+        Err("it has none of the allowed common names or host names".to_owned())
+    }
+
+    fn leaf(&self) -> Result<Certificate<'_>, String> {
+        let der = self.0.first().map_or(&[][..], AsRef::as_ref);
+        Certificate::parse(der).map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the certificate files among a member's peer `files` that another member with the same
+/// settings would reject, each with the reason. `hosts` are the names that the other member expects.
+pub fn rejected_by_peers(files: &TlsFiles, hosts: &[String]) -> Vec<(String, String)> {
+    if files.insecure_skip_verify || files.is_empty() || hosts.is_empty() {
+        return Vec::new();
+    }
+    let authorities = match &*files.trusted_ca {
+        "" => Ok(Authorities(TrustStore::system(now()))),
+        path => Authorities::from_file(path),
+    };
+    let check = |file: &str, usage| {
+        let authorities = authorities.as_ref().map_err(ToString::to_string)?;
+        let chain = Chain::from_file(file).map_err(|error| error.to_string())?;
+        if usage == Usage::Server {
+            hosts.iter().try_for_each(|host| chain.check_host(host))?;
+        }
+        let verified = chain.verify(authorities, usage);
+        verified.map_err(|error| error.to_string())?;
+        chain.check_allowed(files)
+    };
+    let as_client = (files.client_pair().0, Usage::Client);
+    let uses = [(&*files.cert, Usage::Server)].into_iter();
+    let mut rejected: Vec<(String, String)> = uses
+        .chain(files.verifies_clients().then_some(as_client))
+        .filter_map(|(file, usage)| Some((file.to_owned(), check(file, usage).err()?)))
+        .collect();
+    rejected.dedup();
+    rejected
+}
+
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    (Protocol::default().provider()).signature_verification_algorithms
+}
+
+fn is_self_issued(certificate: &Certificate<'_>) -> bool {
+    certificate.x509.subject().as_raw() == certificate.x509.issuer().as_raw()
+}
+
+fn check_rsa_bits(owner: &str, bits: usize) -> Result<(), String> {
+    if SUPPORTED_RSA_BITS.contains(&bits) {
+        return Ok(());
+    }
+    let (min, max) = SUPPORTED_RSA_BITS.into_inner();
+    Err(format!(
+        "{owner} has a {bits}-bit RSA key, but {min} to {max} bits are required"
+    ))
+}
+
+/// Checks that a certificate's signature can be verified. This needs no CA certificate, because the
+/// length of a signature reveals the size of the key.
+fn check_signature(certificate: &Certificate<'_>) -> Result<(), String> {
+    // The signature of a trusted certificate is never verified.
+    if is_self_issued(certificate) {
+        return Ok(());
+    }
+    let x509 = &certificate.x509;
+    let issuer = format!("the CA \"{}\"", x509.issuer());
+    let oid = x509.signature_algorithm.algorithm.to_id_string();
+    let named = der::signature_algorithm(certificate.der);
+    let mut supported = algorithms().all.iter();
+    if !supported.any(|algorithm| Some(algorithm.signature_alg_id().as_ref()) == named) {
+        let name = match &*oid {
+            "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" | "1.3.14.3.2.29" => "SHA-1",
+            "1.2.840.113549.1.1.4" => "MD5",
+            other => other,
+        };
+        return Err(format!(
+            "{issuer} has signed with {name}, which is not supported"
+        ));
+    }
+    let bytes = x509.signature_value.data.len();
+    if oid.starts_with("1.2.840.113549.1.1.") {
+        check_rsa_bits(&issuer, bytes * 8)
+    } else if oid.starts_with("1.2.840.10045.4.") && bytes <= MAX_P224_SIGNATURE_BYTES {
+        Err(format!("{issuer} has a P-224 key, which is not supported"))
+    } else {
+        Ok(())
+    }
+}
+
+fn not_presented(error: &std::io::Error) -> NotPresented {
+    use AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
+    let text = to_handshake_error(error, None).to_string();
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(
+            rustls::Error::PeerIncompatible(_)
+            | rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion),
+        ) => NotPresented::Incompatible(text),
+        _ => NotPresented::Failed(text),
+    }
+}
+
+/// A verifier that records the chain and rejects it.
+#[derive(Debug, Default)]
+struct Recorder(Mutex<Option<Chain>>);
+
+fn abort<T>() -> Result<T, rustls::Error> {
+    Err(rustls::CertificateError::ApplicationVerificationFailure.into())
+}
+
+impl ServerCertVerifier for Recorder {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let chain = std::iter::once(end_entity).chain(intermediates);
+        let chain = Chain(chain.map(|der| der.clone().into_owned()).collect());
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(chain);
+        abort()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _cert: &CertificateDer<'_>,
+        _dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        abort()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _message: &[u8],
+        _cert: &CertificateDer<'_>,
+        _dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        abort()
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        algorithms().supported_schemes()
+    }
+}
