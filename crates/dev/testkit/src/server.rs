@@ -493,6 +493,12 @@ impl Server {
         self.launch();
     }
 
+    /// Like [`Server::respawn`], but runs a different binary.
+    pub fn respawn_as(&mut self, binary: impl Into<PathBuf>) {
+        Arc::make_mut(&mut self.config).binary = binary.into();
+        self.respawn();
+    }
+
     /// Like [`Server::restart`], but runs a different binary.
     pub fn restart_as(&mut self, binary: impl Into<PathBuf>) -> Result<(), StartError> {
         Arc::make_mut(&mut self.config).binary = binary.into();

@@ -130,6 +130,11 @@ impl Access {
         self.client.endpoints()
     }
 
+    /// Returns an endpoint with a scheme that shows whether it uses TLS.
+    pub fn url(&self, endpoint: &str) -> String {
+        with_scheme(endpoint, self.tls.is_some())
+    }
+
     /// Connects to an endpoint and requests its status.
     pub async fn connect(&self, endpoint: &str) -> Result<Connection, Error> {
         let client = self.client.at(endpoint)?;
@@ -143,9 +148,30 @@ impl Access {
 
     /// Sends a GET request, with TLS if gRPC calls to the endpoint use it.
     pub async fn get(&self, endpoint: &str, path: &str) -> Result<http::Response, String> {
+        let tls = self.tls.clone().unwrap_or_default();
+        self.get_with(endpoint, path, &tls).await
+    }
+
+    /// Returns whether a TLS endpoint responds to a client that has no certificate.
+    pub async fn admits_anonymous(&self, endpoint: &str) -> bool {
+        // The request carries no credentials, so the server need not be verified.
+        let tls = Tls {
+            insecure_skip_verify: true,
+            ..Tls::default()
+        };
+        let response = self.get_with(endpoint, "/version", &tls).await;
+        response.is_ok_and(|response| response.status == 200)
+    }
+
+    async fn get_with(
+        &self,
+        endpoint: &str,
+        path: &str,
+        tls: &Tls,
+    ) -> Result<http::Response, String> {
         let member = Endpoint::parse(endpoint);
         let is_secure = member.wants_tls().unwrap_or(self.tls.is_some());
-        let tls = is_secure.then(|| http::client_tls(&self.tls.clone().unwrap_or_default()));
+        let tls = is_secure.then(|| http::client_tls(tls));
         let tls = tls.transpose()?;
         let request = http::get(&member, tls.as_ref(), path, MAX_RESPONSE_BYTES);
         let response = tokio::time::timeout(self.timeout, request).await;
@@ -160,6 +186,17 @@ impl Access {
             return Err(unexpected(path, &response));
         }
         serde_json::from_str(&response.body).map_err(|error| format!("GET {path}: {error}"))
+    }
+}
+
+/// Returns an endpoint with the scheme for TLS, if it has TLS only because `has_tls_flags`.
+pub fn with_scheme(endpoint: &str, has_tls_flags: bool) -> String {
+    if !has_tls_flags || Endpoint::parse(endpoint).wants_tls().is_some() {
+        return endpoint.to_owned();
+    }
+    match endpoint.strip_prefix("unix:") {
+        Some(path) => format!("unixs:{path}"),
+        None => format!("https://{endpoint}"),
     }
 }
 

@@ -17,6 +17,12 @@ impl Release {
     pub const HASH_KV: Self = Self(3, 3);
     /// The first release whose status lists the alarms.
     pub const ALARMS_IN_STATUS: Self = Self(3, 4);
+    /// The first release in which a trusted CA file makes client certificates mandatory.
+    pub const CA_REQUIRES_CLIENTS: Self = Self(3, 4);
+    /// The first release that lists the members only after a login, in its newest patch.
+    pub const LOGIN_FOR_LISTS: Self = Self(3, 5);
+    /// The first release without the `error` field in JSON errors.
+    pub const NEW_JSON_ERRORS: Self = Self(3, 6);
     /// The first release with `Downgrade`.
     pub const DOWNGRADE: Self = Self(3, 5);
     /// The first release that refuses to start with v2 keys.
@@ -49,6 +55,7 @@ pub struct Cluster {
     /// The target version of a downgrade in progress.
     pub downgrade: Result<Option<String>, String>,
     pub history: Result<History, String>,
+    pub certificates: Vec<Certificate>,
 }
 
 #[derive(Clone, Debug)]
@@ -93,6 +100,34 @@ pub enum Quota {
     NotReported,
 }
 
+/// A certificate that the cluster uses.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    /// What `location` is, such as `peer URL`.
+    pub kind: &'static str,
+    /// The URL at which it is presented, or its file.
+    pub location: String,
+    pub acceptance: Acceptance,
+}
+
+/// What Stele would do with a certificate. The strings are the reasons.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Acceptance {
+    Accepted,
+    /// The certificate is acceptable, but that of its CA was not available.
+    UnknownCa,
+    /// Stele would reject a client certificate like this one.
+    Doubtful(String),
+    /// The port admits clients without a certificate, which Stele does not if it has a CA file.
+    MayRequireClients,
+    /// The certificate could not be fetched.
+    Unseen(String),
+    /// A Stele member would start with it, but no other could connect.
+    RejectedByPeers(String),
+    /// A Stele member would not start with it.
+    Rejected(String),
+}
+
 /// What a member shows of the v2 store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum V2 {
@@ -125,6 +160,11 @@ pub enum History {
 }
 
 impl Server {
+    /// Whether a trusted CA file alone does not make this server request client certificates.
+    pub fn has_optional_client_certificates(&self) -> bool {
+        !self.is_stele && self.release < Release::CA_REQUIRES_CLIENTS
+    }
+
     /// Returns the third number of the version.
     pub fn patch(&self) -> Option<u32> {
         self.version.split(['.', '-', '+']).nth(2)?.parse().ok()
@@ -152,6 +192,13 @@ impl Cluster {
         let matching = self.servers().filter(|(_, server)| predicate(server));
         let names: Vec<&str> = matching.map(|(member, _)| &*member.name).collect();
         (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Returns the names of the Stele members that do not hold the cluster version at `version`,
+    /// although they could.
+    pub fn not_acting_as(&self, version: Release) -> Option<String> {
+        let can_act = version >= Release::ROLLBACK;
+        self.names(|server| can_act && server.is_stele && server.release > version)
     }
 
     /// Returns the leader, if all responding members name the same one.

@@ -2,7 +2,7 @@
 
 use go_compat::human_bytes;
 
-use super::facts::{Cluster, History, Quota, Release, Server, State, V2};
+use super::facts::{Acceptance, Certificate, Cluster, History, Quota, Release, Server, State, V2};
 
 /// etcd's quota if `--quota-backend-bytes` is not set.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
@@ -17,6 +17,8 @@ const NEARLY_FULL_PERCENT: u64 = 80;
 const FIRST_MATCHING_PATCHES: [(Release, u32); 3] =
     [(Release(3, 5), 36), (Release(3, 6), 14), (Release(3, 7), 1)];
 
+const REISSUE: &str = "Reissue the certificates and restart etcd with them first, as \
+                       docs/migrating/check.md#certificates describes.";
 const RUN_AGAIN: &str = "Run the check again in a few seconds.";
 const FREE_SPACE: &str = "Compact and defragment, or raise --quota-backend-bytes.";
 
@@ -45,7 +47,7 @@ pub struct Finding {
     pub status: Status,
     pub message: String,
     /// What the operator should do; may be empty.
-    pub advice: &'static str,
+    pub advice: String,
 }
 
 impl Status {
@@ -64,13 +66,14 @@ impl Status {
         Finding {
             status: self,
             message: message.into(),
-            advice: "",
+            advice: String::new(),
         }
     }
 }
 
 impl Finding {
-    fn advise(self, advice: &'static str) -> Self {
+    fn advise(self, advice: impl Into<String>) -> Self {
+        let advice = advice.into();
         Self { advice, ..self }
     }
 }
@@ -78,6 +81,7 @@ impl Finding {
 /// Runs all checks.
 pub fn checks(cluster: &Cluster) -> Vec<Check> {
     let of_all_members = |finding| unless_incomplete(cluster, finding);
+    let has_peers = cluster.members.len() > 1;
     let findings = [
         ("members", members(cluster)),
         ("quorum", quorum(cluster)),
@@ -87,6 +91,7 @@ pub fn checks(cluster: &Cluster) -> Vec<Check> {
         ("hashes", hashes(cluster)),
         ("v2", of_all_members(v2(cluster))),
         ("size", of_all_members(size(cluster))),
+        ("tls", of_all_members(tls(&cluster.certificates, has_peers))),
     ];
     findings
         .map(|(name, finding)| Check { name, finding })
@@ -194,17 +199,34 @@ fn versions(cluster: &Cluster) -> Finding {
             "A replaced member cannot return to this release. To keep a way back, upgrade the \
              cluster to 3.2 first.",
         )
-    } else if let Some(outdated) = outdated_patches(cluster) {
-        Status::Warning
-            .because(format!("{message}; {outdated}"))
-            .advise(
-                "These patches apply some requests that newer patches and Stele reject, such as \
-             unauthorized ones, and the members' data then diverges. Update etcd to the newest \
-             patch of its release first.",
-            )
     } else {
-        Status::Passed.because(message)
+        version_warnings(cluster, version, message)
     }
+}
+
+/// Adds the warnings about single members to the `message` of the check `versions`.
+fn version_warnings(cluster: &Cluster, version: Release, mut message: String) -> Finding {
+    let mut advice = Vec::new();
+    if let Some(names) = cluster.not_acting_as(version) {
+        message = format!("{message}; Stele without --act-as-release={version}: {names}");
+        advice.push(format!(
+            "Once all members run without the flag, the cluster version rises and etcd {version} no \
+             longer starts. Unless you are finishing the migration, restart these members with it."
+        ));
+    }
+    if let Some(outdated) = outdated_patches(cluster) {
+        message = format!("{message}; {outdated}");
+        advice.push(
+            "These patches apply some requests that newer patches and Stele reject, such as \
+             unauthorized ones, and the members' data then diverges. Update etcd to the newest \
+             patch of its release first."
+                .to_owned(),
+        );
+    }
+    if advice.is_empty() {
+        return Status::Passed.because(message);
+    }
+    Status::Warning.because(message).advise(advice.join(" "))
 }
 
 /// Names the etcd members whose patch lacks checks that Stele makes, if there are any.
@@ -341,5 +363,62 @@ fn size_of(name: &str, server: &Server) -> Finding {
         Status::Passed.because(message)
     } else {
         Status::Skipped.because(message)
+    }
+}
+
+/// Reports the certificates with the most severe result.
+pub fn tls(certificates: &[Certificate], has_peers: bool) -> Finding {
+    let findings: Vec<Finding> = certificates
+        .iter()
+        .map(|one| certificate(one, has_peers))
+        .collect();
+    let Some(status) = findings.iter().map(|finding| finding.status).max() else {
+        return Status::Passed.because("no member uses TLS");
+    };
+    if status == Status::Passed {
+        return status.because("Stele accepts the certificates that the members present");
+    }
+    let (mut messages, mut advice) = (Vec::new(), Vec::new());
+    for finding in findings.into_iter().filter(|one| one.status == status) {
+        messages.push(finding.message);
+        if !advice.contains(&finding.advice) {
+            advice.push(finding.advice);
+        }
+    }
+    status.because(messages.join("; ")).advise(advice.join(" "))
+}
+
+fn certificate(certificate: &Certificate, has_peers: bool) -> Finding {
+    let place = format!("{} {}", certificate.kind, certificate.location);
+    let rejected = |status: Status, reason| {
+        let message = format!("Stele rejects the certificate of {place}: {reason}");
+        status.because(message).advise(REISSUE)
+    };
+    match &certificate.acceptance {
+        Acceptance::Accepted => Status::Passed.because(""),
+        Acceptance::UnknownCa if !has_peers => Status::Passed.because(""),
+        Acceptance::UnknownCa => Status::Warning
+            .because(format!("the CA of {place} is unknown"))
+            .advise(
+                "The certificates and their signatures are acceptable. To verify the CA too, pass \
+                 the members' --peer-trusted-ca-file as --peer-cacert. Otherwise, stop after the \
+                 first member if it logs a warning about its peer certificate.",
+            ),
+        Acceptance::Doubtful(reason) => Status::Warning
+            .because(format!("{place}: {reason}"))
+            .advise("Stele rejects client certificates like this one. Reissue them first."),
+        Acceptance::MayRequireClients => Status::Warning
+            .because(format!("{place} admits clients without a certificate"))
+            .advise(
+                "If the member has --trusted-ca-file, Stele requires one, as etcd does since 3.4. \
+                 Remove that flag first, or give all clients a certificate.",
+            ),
+        Acceptance::Unseen(error) => Status::Unknown
+            .because(format!("cannot see the certificate of {place}: {error}"))
+            .advise("Run the check on a host that reaches these URLs, such as a member's."),
+        Acceptance::RejectedByPeers(reason) if !has_peers => rejected(Status::Warning, reason),
+        Acceptance::RejectedByPeers(reason) | Acceptance::Rejected(reason) => {
+            rejected(Status::Failed, reason)
+        }
     }
 }

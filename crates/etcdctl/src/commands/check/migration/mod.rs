@@ -4,6 +4,7 @@
 //! the steps, and `report` prints both; these three do no I/O.
 
 mod access;
+mod certificates;
 mod facts;
 mod findings;
 mod history;
@@ -20,7 +21,8 @@ use std::time::Duration;
 use cli::{Command, Failure, Flag, exit};
 use client::Error;
 
-use self::access::Access;
+use self::access::{Access, with_scheme};
+use self::certificates::Inspector;
 use self::report::{Report, Verdict};
 use crate::connect::{self, Log};
 use crate::print::{Format, UnsupportedFormat};
@@ -35,17 +37,24 @@ const HASH_TIMEOUT: Flag<Duration> = Flag::duration(
     "timeout for comparing the data of the members, which reads their whole databases",
 );
 
+const PEER_CACERT: Flag<String> = Flag::text(
+    "peer-cacert",
+    "",
+    "CA file that the members trust for their peers, if it is not that of --cacert",
+);
+
 pub(super) fn command() -> Command {
     Command::new(
         "migration [options]",
         "Check whether the members of a running etcd 3 cluster can be replaced with Stele",
     )
     .long(
-        "Checks the health, versions, alarms, hashes, v2 keys and database size of all members, \
-         and prints the steps to replace them with Stele. Changes nothing. The exit code is 0 if \
-         the replacement is safe, 6 if it is not, and 2 if a check could not be made.",
+        "Checks the health, versions, alarms, hashes, v2 keys, database size and certificates of \
+         all members, and prints the steps to replace them with Stele. Changes nothing. The exit \
+         code is 0 if the replacement is safe, 6 if it is not, and 2 if a check could not be made.",
     )
     .flag(&HASH_TIMEOUT)
+    .flag(&PEER_CACERT)
     .run(online(check))
 }
 
@@ -58,14 +67,22 @@ async fn check(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     // The report names every error, so the client's warnings would only repeat them.
     let log = ctl.flag(&globals::DEBUG).then(|| Log::new(ctl.call));
     let failures = Arc::new(access::ConnectFailures::new(log));
+    let tls = config.tls.clone().unwrap_or_default();
+    let inspector = Inspector::new(&tls, &ctl.flag(&PEER_CACERT), ctl.timeout())
+        .map_err(|error| Failure::new(exit::BAD_ARGUMENTS, format!("--peer-cacert: {error}")))?;
+    let given = config.endpoints.iter();
+    let given = given.map(|endpoint| with_scheme(endpoint, config.tls.is_some()));
+    let given: Vec<String> = given.collect();
     let surveyed = match Access::log_in(config, failures, ctl.timeout()).await {
-        Ok(access) => survey::cluster(&access, ctl.flag(&HASH_TIMEOUT)).await,
+        Ok(access) => survey::cluster(&access, &inspector, ctl.flag(&HASH_TIMEOUT)).await,
         Err(error @ Error::Config(_)) => return Err(connect::failure(error)),
         Err(error) => Err(format!("cannot log in: {}", access::describe(&error))),
     };
     let report = match surveyed {
         Ok(cluster) => Report::of(cluster),
-        Err(error) => Report::without_cluster(error),
+        Err(error) => {
+            Report::without_cluster(error, inspector.client_urls(&given).await.as_slice())
+        }
     };
     ctl.print(&report)?;
     match report.verdict() {

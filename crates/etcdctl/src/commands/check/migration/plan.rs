@@ -36,7 +36,14 @@ impl Plan {
         let mut pending: Vec<Running<'_>> =
             cluster.servers().filter(|(_, s)| !s.is_stele).collect();
         pending.sort_by_key(|(member, _)| (!member.is_learner, Some(member.id) == leader));
-        let mut steps = preparations(&pending);
+        let mut steps = preparations(cluster, &pending);
+        let without_flag = cluster.not_acting_as(version);
+        if let (Some(names), Some(flag), false) = (without_flag, &flag, pending.is_empty()) {
+            steps.push(Step {
+                text: format!("Restart {names} with Stele and {flag}, one at a time."),
+                commands: Vec::new(),
+            });
+        }
         steps.extend(pending.iter().map(|one| replacement(*one, flag.as_deref())));
         Self {
             order: pending.iter().map(|(m, _)| m.name.clone()).collect(),
@@ -48,14 +55,22 @@ impl Plan {
     }
 }
 
-fn preparations(pending: &[Running<'_>]) -> Vec<Step> {
+fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
     let Some((member, last)) = pending.last() else {
         return Vec::new();
     };
+    // A new snapshot would overwrite the one that only etcd has written.
+    let has_begun = cluster.servers().any(|(_, server)| server.is_stele);
+    let text = if has_begun {
+        "Keep the old binaries, and the snapshot from before the first replacement."
+    } else {
+        "Save a snapshot, and keep the old binaries."
+    };
     // Learners come first, and reject the request for a snapshot.
-    let save = (!member.is_learner).then(|| etcdctl(last, "snapshot save before-stele.db"));
+    let saves = !has_begun && !member.is_learner;
+    let save = saves.then(|| etcdctl(last, "snapshot save before-stele.db"));
     let mut steps = vec![Step {
-        text: "Save a snapshot, and keep the old binaries.".to_owned(),
+        text: text.to_owned(),
         commands: save.into_iter().collect(),
     }];
     let serves_v2 = |(_, server): &&Running<'_>| matches!(server.v2, Ok(V2::Served { .. }));
@@ -126,10 +141,18 @@ fn rollback(version: Release, flag: Option<&str>) -> String {
 
 fn finish(version: Release, flag: Option<&str>) -> String {
     let own = Release::OWN;
+    let clients = if version < Release::LOGIN_FOR_LISTS {
+        " Before that, update clients that list the members without a login or need the JSON API \
+         of that release, such as Patroni 3.0."
+    } else if version < Release::NEW_JSON_ERRORS {
+        " Before that, update clients that need the JSON errors of that release, such as Patroni 3.0."
+    } else {
+        ""
+    };
     match flag {
         Some(flag) => format!(
             "Once all members run Stele, remove {flag} and restart them one at a time. The cluster \
-             version then rises to {own}, and etcd {version} no longer starts."
+             version then rises to {own}, and etcd {version} no longer starts.{clients}"
         ),
         None if version == own => "No further step is needed.".to_owned(),
         None => format!("The cluster version rises to {own} after the last member is replaced."),

@@ -1,6 +1,6 @@
 //! The verdict, and the report in the `simple` and `json` formats.
 
-use super::facts::{Cluster, Member, Quota, State};
+use super::facts::{Certificate, Cluster, Member, Quota, State};
 use super::findings::{self, Check, Status};
 use super::plan::{Plan, Step};
 use crate::print::{Json as _, JsonFields, Lines, Object, Printable};
@@ -41,15 +41,20 @@ impl Report {
         }
     }
 
-    /// Reports that not even the members could be listed.
-    pub fn without_cluster(error: String) -> Self {
-        let check = Check {
+    /// Reports that not even the members could be listed. The `certificates` of the given endpoints
+    /// are mentioned if Stele rejects them, because they may be the cause.
+    pub fn without_cluster(error: String, certificates: &[Certificate]) -> Self {
+        let mut checks = vec![Check {
             name: "members",
             finding: Status::Unknown.because(error),
-        };
+        }];
+        let (name, finding) = ("tls", findings::tls(certificates, true));
+        if matches!(finding.status, Status::Warning | Status::Failed) {
+            checks.push(Check { name, finding });
+        }
         Self {
             cluster: None,
-            checks: vec![check],
+            checks,
             plan: None,
         }
     }
@@ -95,7 +100,7 @@ impl Printable for Report {
         for Check { name, finding } in &self.checks {
             let label = format!("{:<9}{name:<11}", finding.status.name());
             paragraph(lines, &label, &finding.message);
-            paragraph(lines, &" ".repeat(label.len()), finding.advice);
+            paragraph(lines, &" ".repeat(label.len()), &finding.advice);
         }
         lines.line("");
         paragraph(lines, "Verdict: ", &self.summary());
@@ -229,7 +234,7 @@ impl JsonFields for Check {
         object.always("name", &self.name.to_owned());
         object.always("status", &self.finding.status.name().to_owned());
         object.always("message", &self.finding.message);
-        object.field("advice", &self.finding.advice.to_owned());
+        object.field("advice", &self.finding.advice);
     }
 }
 

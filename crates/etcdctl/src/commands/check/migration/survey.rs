@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{self as pb, StatusResponse};
+use client::Endpoint;
 use futures_util::future::join_all;
 
 use super::access::{Access, Connection, describe, is_denied};
-use super::facts::{Cluster, Member, Quota, Release, Server, State, V2};
+use super::certificates::Inspector;
+use super::facts::{Acceptance, Certificate, Cluster, Member, Quota, Release, Server, State, V2};
 use super::{history, v2};
 use crate::commands::check::http;
 
 /// The largest member list that is accepted. All members are queried concurrently.
 const MAX_MEMBERS: usize = 64;
-/// How many of a member's client URLs are tried.
-const MAX_URLS_PER_MEMBER: usize = 8;
+/// How many of a member's client or peer URLs are tried.
+pub const MAX_URLS_PER_MEMBER: usize = 8;
 
 /// A responding member with its connection.
 pub struct Target<'a> {
@@ -24,7 +26,11 @@ pub struct Target<'a> {
 }
 
 /// Surveys the cluster behind the given endpoints. Fails if its members cannot be listed.
-pub async fn cluster(access: &Access, hash_timeout: Duration) -> Result<Cluster, String> {
+pub async fn cluster(
+    access: &Access,
+    inspector: &Inspector,
+    hash_timeout: Duration,
+) -> Result<Cluster, String> {
     let (given, dead_endpoints) = connect_all(access, &access.endpoints()).await;
     let Some((id, _)) = given.first().map(Connection::ids) else {
         return Err(dead_endpoints.join("; "));
@@ -47,6 +53,10 @@ pub async fn cluster(access: &Access, hash_timeout: Duration) -> Result<Cluster,
         })
         .collect();
     let (alarms, downgrade) = tokio::join!(alarms(&targets), downgrade(&targets));
+    let inspections = listed.iter().zip(&members);
+    let inspections = inspections.map(|(listed, one)| certificates(access, inspector, listed, one));
+    let mut certificates = join_all(inspections).await.concat();
+    certificates.extend(inspector.own_certificate());
     let history = history::compare(&members, &targets, hash_timeout).await;
     Ok(Cluster {
         id,
@@ -55,6 +65,7 @@ pub async fn cluster(access: &Access, hash_timeout: Duration) -> Result<Cluster,
         alarms,
         downgrade,
         history,
+        certificates,
     })
 }
 
@@ -181,6 +192,38 @@ async fn server(access: &Access, connection: &Connection) -> Result<Server, Stri
         quota: quota(status, &metrics),
         v2,
     })
+}
+
+async fn certificates(
+    access: &Access,
+    inspector: &Inspector,
+    listed: &pb::Member,
+    member: &Member,
+) -> Vec<Certificate> {
+    let Some(server) = member.server() else {
+        return Vec::new();
+    };
+    // The endpoint is known to work from this host, but an advertised URL may be the one with TLS.
+    let endpoint = access.url(&server.endpoint);
+    let client_urls = if Endpoint::parse(&endpoint).wants_tls() == Some(true) {
+        std::slice::from_ref(&endpoint)
+    } else {
+        &listed.client_urls
+    };
+    let (mut all, client) = tokio::join!(
+        inspector.peer_urls(&listed.peer_urls, server),
+        inspector.client_urls(client_urls),
+    );
+    if let Some(mut certificate) = client {
+        if certificate.acceptance == Acceptance::Accepted
+            && server.has_optional_client_certificates()
+            && access.admits_anonymous(&certificate.location).await
+        {
+            certificate.acceptance = Acceptance::MayRequireClients;
+        }
+        all.push(certificate);
+    }
+    all
 }
 
 /// A linearizable read proves that the member reaches a quorum and has caught up.

@@ -39,6 +39,7 @@ fn judge(release: Release, change: impl Fn(&mut Server)) -> Report {
             hashed: 3,
             compared: 3,
         }),
+        certificates: Vec::new(),
     })
 }
 

@@ -1,5 +1,7 @@
 //! `etcdctl check migration` against clusters of every release, healthy and not.
 
+mod certificates;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -213,6 +215,31 @@ fn the_text_report_has_the_verdict_and_the_steps() {
         assert!(text.contains(expected), "{expected}: {text}");
     }
     assert_eq!(etcdctl.run(["check", "migration", "-w=table"]).code, 4);
+}
+
+#[test]
+fn a_replaced_member_without_the_flag_gets_a_warning() {
+    let binary = need!(interop::etcd(Version::V34));
+    let mut cluster = Cluster::start(&[&binary; 3], &[]);
+    let report = await_report(
+        &cluster.servers[0],
+        &[],
+        SAFE,
+        &[["versions", "passed", ""]],
+    );
+    assert!(report.0["plan"].to_string().contains("snapshot save"));
+
+    let server = &mut cluster.servers[0];
+    server.restart_as(own::etcd()).unwrap();
+    let warning = ["versions", "warning", "without --act-as-release=3.4: m1"];
+    let plan = await_report(server, &[], SAFE, &[warning]).0["plan"].to_string();
+    assert!(plan.contains("Restart m1 with Stele and --act-as-release=3.4"));
+    // The snapshot from before the migration must survive the steps of a second run.
+    assert!(!plan.contains("snapshot save"), "{plan}");
+
+    server.add_arg("--act-as-release=3.4");
+    server.restart().unwrap();
+    await_report(server, &[], SAFE, &[["versions", "passed", ""]]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
