@@ -4,7 +4,8 @@
 //!
 //! Each page in the list below runs in one `bash`, in a temporary directory, against the built
 //! binaries. To add a page, add a line to the list. Only `console` blocks run; use `sh` for
-//! commands that need systemd or several hosts.
+//! commands that need systemd or several hosts. `migration` and `patroni` run those of the
+//! migration on simulated hosts.
 //!
 //! * A command starts with `$ `. It continues after a trailing `\` or `|`, up to the end of a
 //!   `<<'END'` here-document, or from a trailing `{` up to a line that holds only `}`.
@@ -32,10 +33,13 @@
 //! waits until all endpoints have applied them. If an election or a timeout leaves the outcome of a
 //! write unknown, the whole page starts again. `run.rs` lists these commands and errors.
 
+mod hosts;
 mod links;
 mod markdown;
+mod migration;
 mod output;
 mod page;
+mod patroni;
 mod run;
 mod shell;
 

@@ -45,6 +45,18 @@ pub fn steps(path: &Path, anchor: Option<&str>) -> Vec<Step> {
     found
 }
 
+/// The `sh` blocks in the section `anchor` of a page, given by its path in the repository.
+pub fn scripts<const N: usize>(page: &str, anchor: &str) -> [String; N] {
+    let text = std::fs::read_to_string(testkit::cache::workspace().join(page)).unwrap();
+    let lines = section(markdown::lines(&text), anchor);
+    let blocks = lines.chunk_by(|a, b| a.kind == b.kind);
+    let blocks = blocks.filter(|block| block[0].kind == Kind::Code("sh"));
+    let join = |block: &[Line]| block.iter().flat_map(|line| [line.text, "\n"]).collect();
+    let blocks: Vec<String> = blocks.map(join).collect();
+    let wrong_count = |blocks| panic!("{page}#{anchor}: expected {N} blocks: {blocks:#?}");
+    blocks.try_into().unwrap_or_else(wrong_count)
+}
+
 fn section<'a>(lines: Vec<Line<'a>>, anchor: &str) -> Vec<Line<'a>> {
     lines
         .into_iter()

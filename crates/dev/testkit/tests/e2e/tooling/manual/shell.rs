@@ -72,6 +72,11 @@ impl Shell {
         shell
     }
 
+    /// The shell's home and initial working directory.
+    pub fn home(&self) -> PathBuf {
+        self.root.path().join("work")
+    }
+
     /// Runs a command to completion and returns its output.
     pub fn run(&mut self, command: &str) -> String {
         let output = self.send(command);
