@@ -75,8 +75,8 @@ impl Inspector {
             let acceptance = match fetched {
                 Ok(Ok((chain, host))) => judge(&chain, &host),
                 Ok(Err(NotPresented::Incompatible(error))) => Acceptance::Rejected(format!(
-                    "it offers no TLS version, cipher suite or key type that Stele supports \
-                     ({error})"
+                    "its key is too weak, such as RSA below 2048 bits, or it offers no cipher \
+                     suite that Stele supports ({error})"
                 )),
                 Ok(Err(NotPresented::Failed(error))) => Acceptance::Unseen(error),
                 Err(_) => Acceptance::Unseen("the connection timed out".to_owned()),
