@@ -129,6 +129,9 @@ pub(super) fn open(
     })
 }
 
+/// The peer listeners, their TLS files, and the dialer that uses the same files.
+type PeerSide = (Vec<PeerPort>, TlsFiles, Arc<dyn Dialer>);
+
 struct PortOpener<'a> {
     fs: &'a dyn Fs,
     config: &'a Config,
@@ -142,7 +145,7 @@ struct PortOpener<'a> {
 }
 
 impl PortOpener<'_> {
-    fn peers(&mut self) -> Result<(Vec<PeerPort>, TlsFiles, Arc<dyn Dialer>), StartError> {
+    fn peers(&mut self) -> Result<PeerSide, StartError> {
         let config = self.config;
         tracing::info!(
             "listen-peer-urls" = %logging::Json(url_strings(&config.listen_peer_urls)),

@@ -104,7 +104,7 @@ fn peer_certificates_that_stele_rejects_are_not_safe() {
         (
             changed(|r| {
                 r.extensions =
-                    "subjectAltName=DNS:localhost,IP:127.0.0.1\\nextendedKeyUsage=serverAuth"
+                    "subjectAltName=DNS:localhost,IP:127.0.0.1\\nextendedKeyUsage=serverAuth";
             }),
             "lacks clientAuth",
         ),
