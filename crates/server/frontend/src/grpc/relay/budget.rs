@@ -198,8 +198,8 @@ mod tests {
         assert_eq!(congested(Method::Range, 5, 1000, 10), (false, vec![5]));
     }
 
-    #[test]
-    fn lists_wait_and_are_fetched_whole_only_once() {
+    #[tokio::test]
+    async fn lists_wait_and_are_fetched_whole_only_once() {
         assert_eq!(congested(Method::Range, 0, 65, 10), (true, vec![64, 0]));
         assert_eq!(
             congested(Method::Range, 500, 1000, 10),
@@ -223,8 +223,8 @@ mod tests {
         assert!(budget.has_room());
     }
 
-    #[test]
-    fn few_large_values_wait() {
+    #[tokio::test]
+    async fn few_large_values_wait() {
         assert!(congested(Method::Range, 0, 2, LARGE_MESSAGE_BYTES).0);
     }
 }
