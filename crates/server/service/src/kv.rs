@@ -8,6 +8,12 @@ use api::{Error, RawKv};
 use super::partial::{fill_list, fill_txn};
 use super::{Caller, DeferredRange, Partial};
 
+/// Returns whether both branches of a transaction contain only ranges.
+pub fn is_read_only(txn: &pb::TxnRequest) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.all(|op| matches!(op.request, Some(pb::request_op::Request::RequestRange(_))))
+}
+
 /// The KV service.
 pub trait Kv: Sync {
     /// Reads keys. The read is linearizable unless the request is marked serializable.

@@ -23,7 +23,7 @@ pub use auth::Auth;
 pub use caller::{Caller, Requirement};
 pub use cluster::Cluster;
 pub use inspect::Inspect;
-pub use kv::Kv;
+pub use kv::{Kv, is_read_only};
 pub use lease::Lease;
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
 pub use mvcc::{DeferredRange, is_placeholder};

@@ -84,6 +84,12 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
         None
     }
 
+    /// Returns whether the stream must be reset with `REFUSED_STREAM` in place of the trailers that
+    /// the body has just returned. The client may then repeat the request.
+    fn is_refused(&self) -> bool {
+        false
+    }
+
     /// Returns whether the frame just returned by [`http_body::Body::poll_frame`] is the last one
     /// until the waker of that poll is woken.
     fn is_idle(&self) -> bool {

@@ -335,6 +335,9 @@ impl Sender {
                 Some(trailers) => self.static_trailers(stream, trailers),
                 None => return false,
             },
+            AfterData::Trailers(_) if sending.body.is_refused() => {
+                self.reset(stream, Reason::RefusedStream);
+            }
             AfterData::Trailers(trailers) => {
                 self.scratch.clear();
                 self.encoder.trailers(trailers, &mut self.scratch);

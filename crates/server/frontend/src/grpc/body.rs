@@ -39,6 +39,8 @@ enum Kind {
     TextStream(Box<Stream>),
     /// Only the OK trailers remain.
     Ok,
+    /// Like `Done`, after chunks that [want a reset](Chunks::resetting_if_unavailable).
+    Refused,
 }
 
 impl ResponseBody {
@@ -287,11 +289,17 @@ impl Body for ResponseBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let (frame, next) = match std::mem::take(&mut self.0) {
-            Kind::Done => return Poll::Ready(None),
+            Kind::Done | Kind::Refused => return Poll::Ready(None),
             Kind::Text(bytes) => (Frame::data(bytes), Kind::Done),
             Kind::Message(bytes) => (Frame::data(bytes), Kind::Ok),
             Kind::Chunks(mut chunks) => {
                 let next = chunks.poll_next(cx);
+                if let Poll::Ready(Err(status)) = &next
+                    && chunks.resets_on(status)
+                {
+                    self.0 = Kind::Refused;
+                    return Poll::Ready(Some(Ok(Frame::trailers(trailers(status)))));
+                }
                 return self.stream_frame(next, Kind::Chunks(chunks));
             }
             Kind::Stream(mut stream) => {
@@ -363,7 +371,7 @@ impl http2::Content for ResponseBody {
     fn static_headers(&self) -> http2::StaticHeaders {
         match self.0 {
             // A Trailers-Only or plain HTTP response sets all its headers itself.
-            Kind::Done | Kind::Text(_) | Kind::TextStream(_) => &[],
+            Kind::Done | Kind::Refused | Kind::Text(_) | Kind::TextStream(_) => &[],
             Kind::Message(_)
             | Kind::Chunks(_)
             | Kind::Stream(_)
@@ -378,6 +386,10 @@ impl http2::Content for ResponseBody {
             self.0 = Kind::Done;
             OK_TRAILERS
         })
+    }
+
+    fn is_refused(&self) -> bool {
+        matches!(self.0, Kind::Refused)
     }
 
     fn is_idle(&self) -> bool {

@@ -12,7 +12,7 @@ use futures_util::stream::BoxStream;
 use in_flight::{Charge, InFlight};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use service::{Kv, Partial};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::frame;
 use super::layout::{HasPairs, Layout, Piece, field_len};
@@ -179,6 +179,7 @@ pub struct Chunks {
     chunks: BoxStream<'static, Result<Bytes, Status>>,
     /// Whether a chunk has been produced since the last yield.
     must_yield: bool,
+    resets_if_unavailable: bool,
 }
 
 impl std::fmt::Debug for Chunks {
@@ -200,7 +201,20 @@ impl Chunks {
         Self {
             chunks,
             must_yield: false,
+            resets_if_unavailable: false,
         }
+    }
+
+    /// Ends the call with `REFUSED_STREAM` if it fails with `Unavailable`. grpc-go maps that reset to
+    /// `Unavailable`, but reports any status inside a message as `Internal`. It may repeat a refused
+    /// call, so the call must not have written anything.
+    pub(super) const fn resetting_if_unavailable(mut self, resets: bool) -> Self {
+        self.resets_if_unavailable = resets;
+        self
+    }
+
+    pub(super) fn resets_on(&self, status: &Status) -> bool {
+        self.resets_if_unavailable && status.code() == Code::Unavailable
     }
 
     /// Polls for the next chunk, or for the call's final status. Yields to the thread's other

@@ -34,8 +34,14 @@ impl<F: Frontend> Services<F> {
             .await
     }
 
-    /// Returns the body for a response, which is sent in chunks if it is large.
-    fn body(&self, partial: Partial<impl HasPairs>, tally: &Tally) -> Result<ResponseBody, Status> {
+    /// Returns the body for a response, which is sent in chunks if it is large. `read` is the call,
+    /// unless it may have written.
+    fn body(
+        &self,
+        partial: Partial<impl HasPairs>,
+        tally: &Tally,
+        read: Option<&Call>,
+    ) -> Result<ResponseBody, Status> {
         if partial.deferred.is_empty() && partial.response.encoded_len() <= CHUNK_BYTES {
             let encoded = frame::encode(&partial.response);
             tally.sent(encoded.len() - frame::HEADER_BYTES);
@@ -43,10 +49,10 @@ impl<F: Frontend> Services<F> {
         }
         let encoder = Encoder::new(partial)?;
         tally.sent(encoder.message_length());
-        Ok(ResponseBody::chunks(Chunks::new(
-            encoder,
-            Arc::clone(&self.member),
-        )))
+        let agent = read.and_then(|call| call.header("user-agent"));
+        let is_go = agent.is_some_and(|agent| agent.windows(8).any(|part| part == b"grpc-go/"));
+        let chunks = Chunks::new(encoder, Arc::clone(&self.member));
+        Ok(ResponseBody::chunks(chunks.resetting_if_unavailable(is_go)))
     }
 
     async fn range_body(&self, call: &mut Call, tally: &Tally) -> Result<ResponseBody, Status> {
@@ -64,7 +70,7 @@ impl<F: Frontend> Services<F> {
         let partial = self.member.begin_range(&call.caller(), request).await?;
         drop(span);
         tally.record_counts(partial.response.count, false);
-        self.body(partial, tally)
+        self.body(partial, tally, Some(call))
     }
 
     pub(super) async fn put(
@@ -96,7 +102,7 @@ impl<F: Frontend> Services<F> {
         trace::finish(span);
         let partial = result?;
         tally.record_counts(partial.response.deleted, false);
-        self.body(partial, tally)
+        self.body(partial, tally, None)
     }
 
     async fn txn_body(&self, call: &mut Call, tally: &Tally) -> Result<ResponseBody, Status> {
@@ -104,11 +110,12 @@ impl<F: Frontend> Services<F> {
         self.member.check_quota(apply::txn_cost(&request))?;
         validate::txn(&request, self.settings.max_txn_ops)?;
         let span = trace::txn(tally, &request);
+        let is_read = service::is_read_only(&request);
         let result = self.member.begin_txn(&call.caller(), request).await;
         trace::finish(span);
         let partial = result?;
         tally.record_counts(0, partial.response.succeeded);
-        self.body(partial, tally)
+        self.body(partial, tally, is_read.then_some(call))
     }
 
     pub(super) async fn compact(

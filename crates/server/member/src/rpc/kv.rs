@@ -91,7 +91,7 @@ impl Kv for Member {
         caller: &Caller,
         request: pb::TxnRequest,
     ) -> Result<Partial<pb::TxnResponse>, api::Error> {
-        let mut partial = if is_read_only(&request) {
+        let mut partial = if service::is_read_only(&request) {
             let started = self.runtime.now();
             let read = || self.read_only_txn(caller, &request);
             let mut result = Box::pin(read()).await;
@@ -441,11 +441,6 @@ fn size(partial: &Partial<impl Message>) -> usize {
         .iter()
         .map(|range| range.encoded_len() - PLACEHOLDER_BYTES);
     partial.response.encoded_len() + deferred.sum::<usize>()
-}
-
-/// Returns whether both branches of a transaction contain only ranges.
-fn is_read_only(txn: &pb::TxnRequest) -> bool {
-    ranges(txn).all(|range| range.is_some())
 }
 
 /// Returns whether all ranges of a transaction are serializable, which includes having none.

@@ -8,8 +8,9 @@ use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request as Op;
 use prost::Message;
 use testkit::grpc::Clients;
+use testkit::raw::call::message;
 use testkit::raw::http::{Until, exchange, request};
-use testkit::raw::{END_STREAM, RawConnection, Received, kind};
+use testkit::raw::{END_HEADERS, END_STREAM, RawConnection, Received, call_headers, frame, kind};
 use testkit::{Server, Version, interop, need, own};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -84,16 +85,25 @@ struct PausedCall(RawConnection);
 
 impl PausedCall {
     async fn start(server: &Server, path: &str, request: &impl Message) -> Self {
+        Self::start_as("test", server, path, request).await
+    }
+
+    async fn start_as(agent: &str, server: &Server, path: &str, request: &impl Message) -> Self {
         let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
-        let request = request.encode_to_vec();
-        raw.call(1, path, Some(&request), true).await.unwrap();
+        let head = call_headers(path, &[("user-agent", agent)]);
+        let data = message(0, &request.encode_to_vec());
+        let call = [
+            frame(kind::HEADERS, END_HEADERS, 1, &head),
+            frame(kind::DATA, END_STREAM, 1, &data),
+        ];
+        raw.send(&call.concat()).await.unwrap();
         let headers = raw.next_of(kind::HEADERS, TIMEOUT).await;
         assert!(matches!(headers, Received::Frame(frame) if frame.flags & END_STREAM == 0));
         Self(raw)
     }
 
-    /// Reads the rest of the call. Returns `None` if it ends before its message does.
-    async fn resume<M: Message + Default>(mut self) -> Option<M> {
+    /// Reads the rest of the call. If it ends before its message, returns the last frame's type.
+    async fn resume<M: Message + Default>(mut self) -> Result<M, u8> {
         for stream in [0, 1] {
             let more = (1_u32 << 30).to_be_bytes();
             self.0
@@ -102,17 +112,23 @@ impl PausedCall {
                 .unwrap();
         }
         let mut data = Vec::new();
-        loop {
+        let end = loop {
             match self.0.next(TIMEOUT).await {
                 Received::Frame(frame) if frame.kind == kind::DATA => data.extend(frame.payload),
-                Received::Frame(frame) if frame.kind == kind::HEADERS => break,
+                Received::Frame(frame)
+                    if matches!(frame.kind, kind::HEADERS | kind::RST_STREAM) =>
+                {
+                    break frame.kind;
+                }
                 Received::Frame(_) => {}
                 other => panic!("{other:?}"),
             }
-        }
+        };
         let length = u32::from_be_bytes(data[1..5].try_into().unwrap()) as usize;
         assert!(data.len() <= 5 + length);
-        (data.len() == 5 + length).then(|| M::decode(&data[5..]).unwrap())
+        (data.len() == 5 + length)
+            .then(|| M::decode(&data[5..]).unwrap())
+            .ok_or(end)
     }
 }
 
@@ -274,10 +290,15 @@ async fn paused_response_ends_before_its_view_fills_the_quota() {
     let mut clients = Clients::new(&server.url());
     fill(&mut clients, 1000, 10_000).await;
     let list = PausedCall::start(&server, RANGE, &all()).await;
-    clients.kv.delete_range(delete_all()).await.unwrap();
+    let go = "client grpc-go/1.0";
+    let go_list = PausedCall::start_as(go, &server, RANGE, &all()).await;
+    let go_delete = PausedCall::start_as(go, &server, DELETE, &delete_all()).await;
     let revision = clients.revision().await.unwrap();
     clients.compact(revision, true).await.unwrap();
     fill(&mut clients, 2200, 10_000).await;
     server.wait_for_log("the database is approaching its quota");
-    assert!(list.resume::<pb::RangeResponse>().await.is_none());
+    assert_eq!(list.resume::<()>().await, Err(kind::HEADERS));
+    // Go understands only a reset inside a message, but would repeat a write after it.
+    assert_eq!(go_list.resume::<()>().await, Err(kind::RST_STREAM));
+    assert_eq!(go_delete.resume::<()>().await, Err(kind::HEADERS));
 }
