@@ -29,7 +29,7 @@ const NOTE: &str = "Each row is a new member. Sizes are anonymous resident memor
 const BUDGETS_MIB: [u64; 2] = [64, 256];
 
 /// Returns one table for each budget, and one for etcd, which has none. `--filter` sees names such
-/// as `slow lists, 64 MiB` and `together, etcd`.
+/// as `slow lists, 64 MiB` and `all together, etcd`.
 pub fn run(args: &Args, binaries: &Binaries) -> Vec<Table> {
     let ours = BUDGETS_MIB.map(|mib| (Side::Ours, format!("{mib} MiB"), Some(mib << 20)));
     let configurations = ours
@@ -40,7 +40,14 @@ pub fn run(args: &Args, binaries: &Binaries) -> Vec<Table> {
         let title = format!("Memory under pressure: {label}");
         let mut table = Table::with_subjects(&title, NOTE.to_owned(), &COLUMNS, &[side.label()]);
         let single = Load::ALL.map(|load| (load.name(), vec![load]));
-        for (name, loads) in single.into_iter().chain([("together", Load::ALL.to_vec())]) {
+        // The smallest budget has no room for all loads at once; see the manual's limits.
+        let is_smallest = budget == Some(BUDGETS_MIB[0] << 20);
+        let has_all = !is_smallest || args.filter.contains("all together");
+        let all = has_all.then(|| ("all together", Load::ALL.to_vec()));
+        let combined = [("first ten together", Load::COMBINED.to_vec())]
+            .into_iter()
+            .chain(all);
+        for (name, loads) in single.into_iter().chain(combined) {
             let name = format!("{name}, {label}");
             if !args.matches_filter(&name) {
                 continue;

@@ -249,7 +249,8 @@ impl Store {
     }
 
     /// Loads the uncached values from the backend and offers them to the cache. A scan that reads
-    /// each value once therefore leaves the cache as it is, unless that is nearly empty.
+    /// each value once therefore leaves the cache as it is, unless that is nearly empty. So do reads
+    /// while responses need the memory.
     pub(crate) fn load(
         &self,
         epoch: u64,
@@ -259,7 +260,7 @@ impl Store {
         let mut loaded = rows::load(self, epoch, values, rows)?;
         // Take the write lock only if there is something to cache. Large ranges run on low-priority
         // threads, and one that is preempted while holding it would block every write.
-        if loaded.is_empty() {
+        if loaded.is_empty() || in_flight::InFlight::responses().is_busy() {
             return Ok(());
         }
         let state = self.read();

@@ -33,8 +33,10 @@ impl Charge {
         let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
         if bytes > before {
             pool.charged.fetch_add(bytes - before, Relaxed);
+            pool.track_usage();
         } else if bytes < before {
             pool.charged.fetch_sub(before - bytes, Relaxed);
+            pool.track_usage();
             // A waiter that this check misses is served when the next reservation ends.
             if pool.waiting.load(Relaxed) > 0 {
                 pool.update(|_| ());

@@ -18,7 +18,7 @@ mod reservation;
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -31,6 +31,15 @@ pub const READER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The budget of a process that sets none.
 const DEFAULT_BUDGET_BYTES: u64 = 1 << 30;
+
+/// The number of this process's pools that are [busy](InFlight::is_busy).
+static BUSY_POOLS: AtomicIsize = AtomicIsize::new(0);
+
+/// Returns whether any pool of this process is [busy](InFlight::is_busy). It neither locks nor
+/// allocates, so an allocator may call it.
+pub fn is_any_pool_busy() -> bool {
+    BUSY_POOLS.load(Relaxed) > 0
+}
 
 /// A pool of memory. Clones refer to the same pool.
 #[derive(Clone, Debug)]
@@ -45,6 +54,7 @@ struct Pool {
     waiting: AtomicUsize,
     deferred: AtomicUsize,
     evictions: AtomicU64,
+    is_busy: AtomicBool,
     queue: Mutex<queue::Queue>,
 }
 
@@ -129,6 +139,12 @@ impl InFlight {
         Reservation::new(self.clone(), client, bytes, true)
     }
 
+    /// Returns whether more than a quarter of the pool is used. Memory that is kept only for speed
+    /// should then not grow.
+    pub fn is_busy(&self) -> bool {
+        self.0.is_busy.load(Relaxed)
+    }
+
     /// Returns whether the limit is exceeded. Work that can wait should then do so.
     pub fn is_full(&self) -> bool {
         self.0.used() > self.0.limit.load(Relaxed)
@@ -168,6 +184,14 @@ impl InFlight {
 impl Pool {
     fn used(&self) -> usize {
         self.charged.load(Relaxed) + self.reserved.load(Relaxed)
+    }
+
+    /// Updates `is_busy` after a change. If two changes race, the next one corrects the result.
+    fn track_usage(&self) {
+        let is_busy = self.used() > self.limit.load(Relaxed) / 4;
+        if self.is_busy.load(Relaxed) != is_busy && self.is_busy.swap(is_busy, Relaxed) != is_busy {
+            BUSY_POOLS.fetch_add(if is_busy { 1 } else { -1 }, Relaxed);
+        }
     }
 
     /// Returns whether a reservation of `bytes` can be granted. Half of the pool is available

@@ -201,6 +201,7 @@ impl Pool {
         queue.prefers_newest &= !queue.line.is_empty();
         self.waiting.store(queue.line.len(), Relaxed);
         self.deferred.store(queue.deferred, Relaxed);
+        self.track_usage();
         let woken = std::mem::take(&mut queue.woken);
         drop(queue);
         woken.into_iter().for_each(Waker::wake);

@@ -130,3 +130,18 @@ fn each_server_has_its_own_pools() {
     };
     assert_eq!((limit(Some(64 << 20)), limit(None)), (16 * MIB, 256 * MIB));
 }
+
+#[test]
+fn pool_is_busy_while_a_quarter_is_charged_or_reserved() {
+    let pool = InFlight::new(8 * MIB);
+    let mut charge = pool.charge(2 * MIB);
+    assert!(!pool.is_busy());
+    let reservation = enqueue(&pool, 1, 1);
+    assert!(pool.is_busy());
+    drop(reservation);
+    assert!(!pool.is_busy());
+    charge.set(3 * MIB);
+    assert!(pool.is_busy());
+    drop(charge);
+    assert!(!pool.is_busy());
+}

@@ -72,6 +72,10 @@ impl Load {
         Self::UnreadSmallResponses,
     ];
 
+    /// The loads that `bench --only memory` also runs at the same time. The others check who is
+    /// evicted.
+    pub const COMBINED: &[Self] = Self::ALL.split_at(10).0;
+
     /// Returns the name used in reports.
     pub fn name(self) -> &'static str {
         match self {

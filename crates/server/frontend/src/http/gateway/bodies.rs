@@ -7,10 +7,10 @@ use std::task::{Context, Poll, ready};
 
 use ::json_gateway::{MessageId, Schema, SplitError, Splitter};
 use bytes::{Bytes, BytesMut};
-use futures_util::Stream;
+use futures_channel::mpsc;
+use futures_util::{Stream, StreamExt as _};
 use http_body::Body;
 use net::Incoming;
-use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
 use super::super::drain::drain;
@@ -40,7 +40,7 @@ impl RequestBody {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let body = match self {
             Self::Http(body, _) => body,
-            Self::Socket(receiver) => return receiver.poll_recv(cx).map(|data| data.map(Ok)),
+            Self::Socket(receiver) => return receiver.poll_next_unpin(cx).map(|data| data.map(Ok)),
         };
         loop {
             match ready!(Pin::new(&mut *body).poll_frame(cx)) {

@@ -11,8 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
-/// Maximum size of a chunk of payload.
-const CHUNK_BYTES: u64 = 16 * 1024;
+/// Maximum size of a chunk of payload. A socket that waits for memory holds two.
+const CHUNK_BYTES: u64 = 6 * 1024;
 /// Maximum payload of a control frame.
 const MAX_CONTROL_BYTES: u64 = 125;
 

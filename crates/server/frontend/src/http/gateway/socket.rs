@@ -8,6 +8,8 @@ use ::json_gateway::Route;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_channel::mpsc;
+use futures_util::{SinkExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -16,7 +18,6 @@ use hyper_util::rt::TokioIo;
 use net::Incoming;
 use service::Frontend;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
-use tokio::sync::mpsc;
 use tungstenite::handshake::derive_accept_key;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
@@ -122,8 +123,10 @@ fn protocol(headers: &HeaderMap) -> &str {
 fn forwarded(headers: &HeaderMap) -> HeaderMap {
     let mut forwarded = HeaderMap::new();
     for name in FORWARDED_HEADERS {
-        if let Some(value) = headers.get(&name) {
-            forwarded.insert(name, value.clone());
+        // A clone would keep the connection's whole read buffer alive.
+        let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
+        if let Some(value) = headers.get(&name).and_then(copy) {
+            forwarded.insert(name, value);
         }
     }
     let protocols = protocol(headers);
@@ -168,8 +171,9 @@ async fn serve<F: Frontend>(
     };
     let (input, mut output) = tokio::io::split(TokioIo::new(upgraded));
     let input = Reader::new(BufReader::with_capacity(READ_BUFFER_BYTES, input));
-    let (requests, body) = mpsc::channel(1);
-    let (controls, replies) = mpsc::channel(1);
+    // Each holds one item. Tokio's channels would cost an idle socket 2 KiB each.
+    let (requests, body) = mpsc::channel(0);
+    let (controls, replies) = mpsc::channel(0);
     let body = RequestBody::Socket(body);
     // Boxed, so that its memory is freed once the response has started.
     let reply = Box::pin(gateway.respond(route, &Method::POST, (&headers, remote), body, style));
@@ -187,20 +191,20 @@ async fn serve<F: Frontend>(
 /// `replies`, until it closes the socket.
 async fn read(
     mut input: Reader<impl AsyncRead + Unpin>,
-    requests: mpsc::Sender<Bytes>,
-    replies: mpsc::Sender<(Control, Bytes)>,
+    mut requests: mpsc::Sender<Bytes>,
+    mut replies: mpsc::Sender<(Control, Bytes)>,
 ) -> io::Result<()> {
     loop {
         // The call may finish before all input is consumed, so a closed channel is not an error.
         match input.next().await? {
-            Received::Chunk(chunk) => drop(requests.send(chunk).await),
+            Received::Chunk(chunk) => drop(requests.feed(chunk).await),
             // The newline terminates a trailing number.
-            Received::EndOfMessage => drop(requests.send(Bytes::from_static(b"\n")).await),
+            Received::EndOfMessage => drop(requests.feed(Bytes::from_static(b"\n")).await),
             Received::Control(Control::Ping, data) => {
-                drop(replies.send((Control::Pong, data)).await);
+                drop(replies.feed((Control::Pong, data)).await);
             }
             Received::Control(Control::Close, data) => {
-                drop(replies.send((Control::Close, data)).await);
+                drop(replies.feed((Control::Close, data)).await);
                 return Ok(());
             }
             Received::Control(..) => {}
@@ -247,7 +251,7 @@ async fn replying<T>(
     loop {
         let (kind, data) = tokio::select! {
             biased;
-            Some(reply) = replies.recv() => reply,
+            Some(reply) = replies.next() => reply,
             result = &mut work => return Ok(Some(result)),
         };
         frames::write(output, OpCode::Control(kind), true, &data).await?;
