@@ -2,7 +2,7 @@
 //!
 //! Other crates log through the `tracing` macros. This crate renders the events as etcd's JSON or
 //! console lines and writes them to the configured outputs. See `docs/operating/logging.md` for the
-//! rules and for how to log lists, durations and IDs.
+//! rules, and `docs/internals/telemetry.md` for how to log lists, durations and IDs.
 //!
 //! Architecture invariant: only the binaries configure logging; libraries only emit events.
 //! Until [`init`] is called, [`emit`] passes records to the `tracing` subscriber, if there is one. A

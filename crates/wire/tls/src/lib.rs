@@ -3,8 +3,8 @@
 //! `ServerTls` accepts connections and [`ClientTls`] opens them. Both are built from [`TlsFiles`]
 //! (paths and verification rules from the flags) and a [`Protocol`] (versions and cipher suites).
 //! The files are checked for changes at every handshake. If a changed file is invalid, that is
-//! logged and the previous version stays in use. `docs/reference/tls.md` lists the checks, their
-//! error messages and the differences from etcd.
+//! logged and the previous version stays in use. `docs/reference/tls.md` lists the checks and
+//! the differences from etcd.
 //!
 //! Error messages match Go's, because operators and their scripts search for them.
 //!
