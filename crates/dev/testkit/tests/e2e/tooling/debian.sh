@@ -180,12 +180,28 @@ find_the_data_through_all_settings() {
   reconfigure
   grep '^{"act-as-release": "3.4","data-dir"' config
   expect_setting 0
+}
 
-  : >/etc/default/etcd
-  mkdir /run/systemd/system
-  echo garbage >/srv/data/member/snap/db
+expect_no_start() {
+  touch /test/enabled
   reconfigure 2>&1 | grep 'was not started'
   [ ! -e /test/pid ] && [ ! -e /test/enabled ] || exit 1
+}
+
+stay_stopped_if_the_data_cannot_be_found_or_read() {
+  mkdir /run/systemd/system
+  echo 'name: mine' >config
+  local setting units=/etc/systemd/system/etcd.service.d
+  for setting in 'ETCD_DATA_DIR=/srv/${NAME}' ETCD_DATA_DIR=/srv/%H ETCD_DATA_DIR=srv/data \
+    ETCD_WAL_DIR=wal ETCD_CONFIG_FILE=/test/config 'ETCD_CONFIG_FILE=/test/$NAME'; do
+    echo "$setting" >/etc/default/etcd
+    expect_no_start
+  done
+  : >/etc/default/etcd
+  echo garbage >/srv/data/member/snap/db
+  expect_no_start
+  echo 'ExecStart=/usr/bin/etcd $OPTIONS' >$units/mine.conf
+  expect_no_start
   dpkg --purge stele
   [ -d /srv/data/member ]
 }
@@ -200,3 +216,4 @@ install_systemctl
 publish_old_packages
 replace_purge_and_roll_back
 find_the_data_through_all_settings
+stay_stopped_if_the_data_cannot_be_found_or_read
