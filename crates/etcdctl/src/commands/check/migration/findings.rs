@@ -397,12 +397,14 @@ fn certificate(certificate: &Certificate, has_peers: bool) -> Finding {
     match &certificate.acceptance {
         Acceptance::Accepted => Status::Passed.because(""),
         Acceptance::UnknownCa if !has_peers => Status::Passed.because(""),
+        // The members trust the CA, and its key type and size show in the signature. The plan has
+        // the one step that remains.
         Acceptance::UnknownCa => Status::Warning
             .because(format!("the CA of {place} is unknown"))
             .advise(
                 "The certificates and their signatures are acceptable. To verify the CA too, pass \
-                 the members' --peer-trusted-ca-file as --peer-cacert. Otherwise, stop after the \
-                 first member if it logs a warning about its peer certificate.",
+                 the members' --peer-trusted-ca-file as --peer-cacert. Otherwise, stop as soon as \
+                 a replaced member logs a warning about its peer certificate.",
             ),
         Acceptance::Doubtful(reason) => Status::Warning
             .because(format!("{place}: {reason}"))

@@ -1,6 +1,6 @@
 //! The steps that replace the members of one particular cluster.
 
-use super::facts::{Cluster, Member, Release, Server, V2};
+use super::facts::{Acceptance, Certificate, Cluster, Member, Release, Server, V2};
 
 /// The procedure for a cluster.
 #[derive(Clone, Debug)]
@@ -44,7 +44,16 @@ impl Plan {
                 commands: Vec::new(),
             });
         }
-        steps.extend(pending.iter().map(|one| replacement(*one, flag.as_deref())));
+        // A replaced member verifies its own certificate, where the check could not.
+        let is_unverified = |one: &Certificate| {
+            matches!(
+                one.acceptance,
+                Acceptance::UnknownCa | Acceptance::Unseen(_)
+            )
+        };
+        let reads_log = cluster.members.len() > 1 && cluster.certificates.iter().any(is_unverified);
+        let replace = |one: &Running<'_>| replacement(*one, flag.as_deref(), reads_log);
+        steps.extend(pending.iter().map(replace));
         Self {
             order: pending.iter().map(|(m, _)| m.name.clone()).collect(),
             steps,
@@ -97,7 +106,7 @@ fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
     steps
 }
 
-fn replacement((member, server): Running<'_>, flag: Option<&str>) -> Step {
+fn replacement((member, server): Running<'_>, flag: Option<&str>, reads_log: bool) -> Step {
     let mut commands = Vec::new();
     // Even a served v2 API omits hidden keys from its listings.
     let inspect = if server.v2 == Ok(V2::Absent) {
@@ -114,9 +123,14 @@ fn replacement((member, server): Running<'_>, flag: Option<&str>) -> Step {
     };
     commands.push(etcdctl(server, &format!("endpoint {probe}")));
     let flag = flag.map(|flag| format!(" plus {flag}")).unwrap_or_default();
+    let log = if reads_log {
+        " Do not continue if it logs \"other Stele members will reject this member's peer certificate\"."
+    } else {
+        ""
+    };
     Step {
         text: format!(
-            "Stop {}{inspect} and start Stele with the same flags{flag}. Wait until it is healthy.",
+            "Stop {}{inspect} and start Stele with the same flags{flag}. Wait until it is healthy.{log}",
             member.name
         ),
         commands,

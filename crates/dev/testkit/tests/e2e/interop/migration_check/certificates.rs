@@ -145,13 +145,12 @@ fn good_certificates_pass_as_far_as_they_can_be_seen() {
     need!(GOOD.issue(other.path(), ""));
     let ca = |dir: &Path| format!("--peer-cacert={}", dir.join("ca.crt").display());
     let server = &mut servers[0];
-    await_report(server, &[], SAFE, &[["tls", "warning", "--peer-cacert"]]);
-    await_report(
-        server,
-        &[&ca(dir.path())],
-        SAFE,
-        &[["tls", "passed", "accepts"]],
-    );
+    // Without the CA, the plan has each replaced member verify its own certificate.
+    let report = await_report(server, &[], SAFE, &[["tls", "warning", "--peer-cacert"]]);
+    assert_eq!(report.0["plan"].to_string().matches(WARNING).count(), 2);
+    let passed = [["tls", "passed", "accepts"]];
+    let report = await_report(server, &[&ca(dir.path())], SAFE, &passed);
+    assert!(!report.0["plan"].to_string().contains(WARNING));
     let untrusted = [["tls", "failed", "unknown authority"]];
     await_report(server, &[&ca(other.path())], NOT_SAFE, &untrusted);
     assert!(!startup_log(server).contains(WARNING));
