@@ -43,10 +43,8 @@ fn client_of_kubernetes_1_22_passes_scenario() {
 }
 
 #[test]
+#[ignore = "builds four client releases: just clients"]
 fn clients_from_3_3_to_3_7_pass_scenario() {
-    if !third_party::all_clients_required() {
-        return println!("skipped: run by `just clients`");
-    }
     run_scenario("3.3.27", "github.com/coreos/etcd/clientv3");
     run_scenario("3.4.15", "go.etcd.io/etcd/clientv3");
     run_scenario("3.5.35", LIBRARY);

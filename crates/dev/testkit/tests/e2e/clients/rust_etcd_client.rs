@@ -46,7 +46,9 @@ fn run(parts: &[&str]) {
 
 fn run_in(fixture: fn(Builder) -> Fixture, parts: &[&str]) {
     if !third_party::all_clients_required() && std::env::var("CI").as_deref() != Ok("true") {
-        return println!("skipped: run by `just clients` and in CI");
+        return testkit::skip::report(&Skip::new(
+            "the Rust client runs in `just clients` and in CI",
+        ));
     }
     let binary = need!(build_scenario());
     let setting = fixture(Server::builder(own::etcd()));

@@ -1,5 +1,5 @@
 //! Debian's Patroni and PostgreSQL keep running while they move to the v3 API, and while etcd is
-//! replaced. These tests take minutes, and run only with `STELE_CLIENTS=1`.
+//! replaced.
 
 use std::process::Command;
 
@@ -146,10 +146,8 @@ impl Drop for Site {
 }
 
 #[test]
+#[ignore = "takes minutes and installs packages: just clients"]
 fn the_procedure_moves_patroni_from_v2_to_stele() {
-    if !third_party::all_clients_required() {
-        return;
-    }
     let mut site = need!(Site::new(Version::V34, &["ETCD_ENABLE_V2=true"]));
     site.start_node(1, "etcd:");
     site.start_node(2, "etcd:");
@@ -178,9 +176,6 @@ fn the_procedure_moves_patroni_from_v2_to_stele() {
 }
 
 fn survives_the_replacement(version: Version, has_auth: bool) {
-    if !third_party::all_clients_required() {
-        return;
-    }
     let mut site = need!(Site::new(version, &[]));
     let mut store = "etcd3:".to_owned();
     if has_auth {
@@ -202,17 +197,20 @@ fn survives_the_replacement(version: Version, has_auth: bool) {
 }
 
 #[test]
+#[ignore = "takes minutes and installs packages: just clients"]
 fn patroni_keeps_its_primary_on_3_2() {
     // Patroni supports authentication from 3.3 on.
     survives_the_replacement(Version::V32, false);
 }
 
 #[test]
+#[ignore = "takes minutes and installs packages: just clients"]
 fn patroni_keeps_its_primary_on_3_3_with_authentication() {
     survives_the_replacement(Version::V33, true);
 }
 
 #[test]
+#[ignore = "takes minutes and installs packages: just clients"]
 fn patroni_keeps_its_primary_on_3_4_with_authentication() {
     survives_the_replacement(Version::V34, true);
 }
