@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use backup::{History, Id, Manifest, Name};
+use backup::{History, Id, Manifest, Name, Origin, Target};
 
 use crate::Error;
 use crate::backups::{Backups, Source, ends};
@@ -14,10 +14,24 @@ pub struct Outline {
     pub id: Id,
     /// The history that its data came from, if that is known.
     pub parent: Option<Id>,
+    /// Its first moment, if that is known. Retention may have deleted it.
+    pub origin: Option<Origin>,
     /// Its first manifest.
     pub first: Name,
     /// The last manifest of its main line.
     pub last: Name,
+}
+
+impl Outline {
+    /// Returns whether the history had `target` until retention deleted it.
+    pub(crate) fn has_pruned(&self, target: Target) -> bool {
+        self.origin.is_some_and(|origin| match target {
+            Target::Latest => false,
+            // The first revision is the parent's.
+            Target::Revision(at) => origin.revision < at && at < self.first.revision,
+            Target::Time(at) => (origin.time..self.first.time).contains(&at),
+        })
+    }
 }
 
 /// The outlines of all histories, in the order of [`Backups::histories`].
@@ -28,11 +42,11 @@ impl Lineage {
     pub fn read(backups: &Backups<'_>) -> Result<Self, Error> {
         let outline = |history: &History| {
             let (first, last) = ends(history);
-            let mut parent = None;
+            let (mut parent, mut origin) = (None, history.origin());
             for name in [last, first] {
                 match Manifest::read(backups.reader.store.as_ref(), &name) {
                     Ok(manifest) => {
-                        parent = manifest.parent;
+                        (parent, origin) = (manifest.parent, origin.or(manifest.origin));
                         break;
                     }
                     Err(error) if error.damaged_object().is_some() => {}
@@ -42,6 +56,7 @@ impl Lineage {
             Ok(Outline {
                 id: history.id,
                 parent,
+                origin,
                 first,
                 last,
             })
@@ -60,6 +75,15 @@ impl Lineage {
         // Forged manifests can form a cycle.
         let mut ancestors = ancestors.take(self.0.len());
         history.id != ancestor && ancestors.any(|id| id == ancestor)
+    }
+
+    /// Returns whether `time` may have been in backups of which no trace is left: the beginning of
+    /// a history, or all of its parent.
+    pub fn may_have_lost(&self, time: i64) -> bool {
+        self.0.iter().any(|history| {
+            let lacks_parent = history.parent.is_some_and(|id| self.get(id).is_none());
+            time < history.first.time && (history.origin.is_none() || lacks_parent)
+        })
     }
 
     /// Returns whether `history` may have writes from after the end of `other`.

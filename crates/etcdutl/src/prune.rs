@@ -1,7 +1,8 @@
 //! `etcdutl backup prune`: deletes whole histories that have ended.
 //!
-//! The store does not say whether a cluster still runs, because an idle one writes nothing. A
-//! history therefore counts as ended only if an intact one began after its last backup.
+//! A history has ended if an intact descendant began after its last backup, and that backup is old.
+//! The descendant alone proves nothing, because it may be a drill next to an idle cluster. Such a
+//! cluster still writes once a day.
 
 use std::time::Duration;
 
@@ -87,47 +88,28 @@ impl Prune {
                 "history {id} has not ended: a cluster has just written to it"
             )));
         }
-        let (manifests, data) = (format!("{id}/manifests"), format!("{id}/data"));
-        let last = history.last.object();
-        let mut names = own_objects(store, &manifests)?;
-        names.retain(|name| *name != last);
-        for names in [names, own_objects(store, &data)?, vec![last]] {
+        let ([mut manifests, pieces], last) = (current.objects(), history.last.object());
+        manifests.retain(|name| *name != last);
+        for names in [manifests, pieces, vec![last]] {
             for chunk in names.chunks(MAX_DELETIONS_PER_CALL) {
                 interrupt.check()?;
                 store.delete(chunk)?;
             }
         }
         if let Some(root) = self.source.directory() {
-            for dir in [manifests, data, id.to_string()] {
+            for dir in ["manifests", "data", ""] {
                 // This fails for a directory with foreign files, which stays.
-                let _ = std::fs::remove_dir(root.join(dir));
+                let _ = std::fs::remove_dir(root.join(id.to_string()).join(dir));
             }
         }
         Ok(())
     }
 }
 
-/// Returns the objects below `dir` that a writer has created, oldest first.
-fn own_objects(store: &dyn Store, dir: &str) -> Result<Vec<String>, Error> {
-    let has_sequence = |name: &String| {
-        let file = name.rsplit('/').next().unwrap_or(name);
-        file.split_once('-').is_some_and(|(sequence, _)| {
-            sequence.len() == 12 && sequence.bytes().all(|byte| byte.is_ascii_digit())
-        })
-    };
-    let mut names = Vec::new();
-    for group in store.children(dir)?.iter().filter(|child| child.is_dir) {
-        let objects = store.list(&group.name, "")?.into_iter();
-        names.extend(objects.map(|object| object.name).filter(has_sequence));
-    }
-    names.sort_unstable();
-    Ok(names)
-}
-
 impl Planner<'_> {
     fn decide_all(&mut self) -> Result<Vec<Decision>, Error> {
         let positions = 0..self.lineage.0.len();
-        positions.map(|at| self.decide(at, false)).collect()
+        positions.map(|at| self.decide(at)).collect()
     }
 
     /// Fails unless the history that the operator has named can be deleted.
@@ -142,7 +124,7 @@ impl Planner<'_> {
         if self.options.force {
             return Ok(self.decision(at, true, "--force".to_owned()));
         }
-        let decision = self.decide(at, true)?;
+        let decision = self.decide(at)?;
         if !decision.is_pruned {
             return Err(Error::Other(format!(
                 "history {chosen} is kept: {}. If no cluster writes to it and you do not need it, pass --force",
@@ -152,9 +134,8 @@ impl Planner<'_> {
         Ok(decision)
     }
 
-    /// Unless the operator has chosen a history, its successor must descend from it: unrelated
-    /// clusters may share a URL.
-    fn decide(&mut self, at: usize, is_chosen: bool) -> Result<Decision, Error> {
+    /// A successor must descend from the history, because unrelated clusters may share a URL.
+    fn decide(&mut self, at: usize) -> Result<Decision, Error> {
         let history = self.lineage.0[at];
         let later = (0..self.lineage.0.len()).rev();
         let mut later: Vec<usize> = later
@@ -164,12 +145,9 @@ impl Planner<'_> {
         if later.is_empty() {
             return kept(self, "no history began after its last backup");
         }
-        later.retain(|other| {
-            is_chosen || self.lineage.descends(&self.lineage.0[*other], history.id)
-        });
+        later.retain(|other| self.lineage.descends(&self.lineage.0[*other], history.id));
         if later.is_empty() {
-            let reason = "no later history descends from it; select it with --history to delete it";
-            return kept(self, reason);
+            return kept(self, "no later history descends from it");
         }
         let older_than = self.options.older_than;
         if !older_than.is_zero() && age(&history.last) < older_than {

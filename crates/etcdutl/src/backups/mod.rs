@@ -10,6 +10,7 @@ use backup::store::{Location, OpenOptions};
 use backup::{History, Id, Identities, Line, Name, Target, format_time};
 
 pub use self::restore::{Bump, Outcome};
+use crate::lineage::{Lineage, Outline};
 use crate::{Error, Interrupt, Progress, clock};
 
 /// A time counts as in the future if it is this many microseconds ahead of the clock.
@@ -33,6 +34,7 @@ pub struct Backups<'i> {
     pub reader: Reader,
     /// All histories, or the chosen one. It is never empty.
     pub histories: Vec<History>,
+    url: String,
     branch: Option<Id>,
     interrupt: &'i Interrupt,
 }
@@ -71,6 +73,7 @@ impl<'i> Backups<'i> {
         Ok(Self {
             reader,
             histories,
+            url: source.url.clone(),
             branch,
             interrupt,
         })
@@ -91,27 +94,32 @@ impl<'i> Backups<'i> {
         if self.histories.len() == 1 {
             return Ok(0);
         }
-        // The history that had the time may have pruned it, and the end of an older one is no
-        // substitute.
-        let may_be_pruned = |time| {
-            let mut pruned = self.histories.iter().filter(|history| history.is_pruned());
-            pruned.any(|history| time < ends(history).0.time)
+        let lineage = match targets {
+            [Target::Latest] => Lineage::default(),
+            _ => Lineage::read(self)?,
         };
         let may_have = |history: &History| {
             let (first, last) = ends(history);
             targets.iter().all(|target| match *target {
                 Target::Latest => true,
                 Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
+                // The end of an older history is no substitute for one that was deleted.
                 Target::Time(time) => {
-                    first.time <= time && (time <= last.time || !may_be_pruned(time))
+                    first.time <= time && (time <= last.time || !lineage.may_have_lost(time))
                 }
             })
         };
         let mut candidates = (0..self.histories.len()).filter(|at| may_have(&self.histories[*at]));
-        let problem = match (candidates.next(), candidates.next()) {
-            (Some(only), None) => return Ok(only),
-            (Some(_), Some(_)) => "several histories match; choose one",
-            (None, _) => "no history has that moment; there are",
+        // Another history can have the same time or revision, but with other data.
+        let has_pruned = |history: &&Outline| targets.iter().any(|at| history.has_pruned(*at));
+        let pruned = lineage.0.iter().find(has_pruned);
+        let problem = match (pruned, candidates.next(), candidates.next()) {
+            (Some(Outline { id, .. }), ..) => {
+                format!("retention has deleted that moment from history {id}; there are")
+            }
+            (None, Some(only), None) => return Ok(only),
+            (None, Some(_), Some(_)) => "several histories match; choose one".to_owned(),
+            (None, None, _) => "no history has that moment; there are".to_owned(),
         };
         let choices = self.histories.iter().map(|history| {
             let (first, last) = ends(history);

@@ -122,6 +122,7 @@ impl Backups<'_> {
         let moment = self.moment(at, target)?;
         let fs = disk::for_member(&options.data_dir, options.wal_dir.as_deref());
         let (interrupt, history) = (self.interrupt, self.histories[at].id);
+        let marker = Marker::restored_from(&self.url, moment.manifest());
         let outcome = options.run_with(&fs, wal::Options::for_tools(), interrupt, |path| {
             let file = fs
                 .open(path, OpenOptions::create())
@@ -138,13 +139,9 @@ impl Backups<'_> {
             };
             Ok((filled, outcome))
         })?;
-        // It only names the parent of the next history, so the directory is complete without it.
-        let marker = options.data_dir.join("member").join(MARKER_FILE);
-        if let Err(error) = crate::files::write_durably(
-            fs.as_ref(),
-            &marker,
-            &Marker::descended_from(history).encode(),
-        ) {
+        // It only concerns the next history, so the directory is complete without it.
+        let path = options.data_dir.join("member").join(MARKER_FILE);
+        if let Err(error) = crate::files::write_durably(fs.as_ref(), &path, &marker.encode()) {
             tracing::warn!(%error, "failed to record the restored history");
         }
         Ok(outcome)

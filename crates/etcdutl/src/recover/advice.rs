@@ -166,7 +166,9 @@ impl Recovery {
         ));
         needs.extend(match restrictions.login {
             Login::None => None,
-            Login::Password => Some("root's password as ETCDCTL_PASSWORD, or type it when asked"),
+            Login::Password => Some(
+                "root's password as ETCDCTL_PASSWORD (or type it when asked), or another administrator as ETCDCTL_USER",
+            ),
             Login::Certificate => Some("root's certificate as ETCDCTL_CERT and ETCDCTL_KEY"),
         });
         if !steps.is_empty() && !needs.is_empty() {
@@ -244,12 +246,15 @@ impl Recovery {
             urls => shell_word(&urls.join(",")),
         };
         // `etcdctl` fails if a flag is also set as a variable.
-        let (variable, user) = match self.restrictions().login {
-            Login::Password => (" ETCDCTL_USER", " --user root"),
+        let (prepare, user) = match self.restrictions().login {
+            Login::Password => (
+                r#"set -- --user root; [ -z "${ETCDCTL_USER-}" ] || set --; "#,
+                r#" "$@""#,
+            ),
             Login::None | Login::Certificate => ("", ""),
         };
         format!(
-            "(unset ETCDCTL_ENDPOINTS{variable}; for try in $(seq {MAX_ATTEMPTS}); do \
+            "(unset ETCDCTL_ENDPOINTS; {prepare}for try in $(seq {MAX_ATTEMPTS}); do \
              etcdctl --endpoints {endpoints}{user} {args} && exit; sleep 1; done; exit 1)"
         )
     }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use api::raftpb::{Entry, EntryType, HardState};
 use backup::read::Leases;
-use backup::write::{MARKER_FILE, Marker};
+use backup::write::MARKER_FILE;
 use disk::{Fs, OpenOptions};
 use membership::{Change, Member};
 use prost::Message as _;
 
 use super::advice::{DATABASE_BUMP, initial_cluster};
 use super::keep::STAGING_DIR;
-use super::{Method, Recovery, keep, own_history};
+use super::{Method, Recovery, keep, origin};
 use crate::backups::{Backups, Bump};
 use crate::check::Data;
 use crate::files::{self, Layout};
@@ -105,20 +105,17 @@ impl Recovery {
                 copy_files(fs.as_ref(), &old.snap, &new.snap, interrupt)?;
                 copy_files(fs.as_ref(), &old.wal, &new.wal, interrupt)?;
                 stand_alone(fs, &new, data)?;
-                if let Some(history) = own_history(home) {
-                    let path = staging.join("member").join(MARKER_FILE);
-                    files::write_durably(
-                        fs.as_ref(),
-                        &path,
-                        &Marker::descended_from(history).encode(),
-                    )?;
-                }
             }
             _ => {
                 return Err(Error::Other(
                     "the directories form a quorum and need no change".to_owned(),
                 ));
             }
+        }
+        // A restore from the backup has written its own marker.
+        if let Some(marker) = origin::marker(home).filter(|_| self.method != Method::Backup) {
+            let path = staging.join("member").join(MARKER_FILE);
+            files::write_durably(fs.as_ref(), &path, &marker.detached().encode())?;
         }
         files::chown_like(staging, &old.root.join("member"))
             .or_else(|_| files::chown_like(staging, &old.root))

@@ -31,6 +31,8 @@ pub struct BackupEnd {
     pub problem: Option<String>,
     /// The other histories that may have later writes.
     pub newer: Vec<Newer>,
+    /// Whether the other histories could be listed, so that `newer` is complete.
+    pub knows_others: bool,
     /// Whether the operator has chosen a history that follows that of the directories.
     pub supersedes_directories: bool,
 }
@@ -58,10 +60,11 @@ impl BackupEnd {
         let lineage = if source.history.is_empty() {
             let lineage = Lineage::read(&backups)?;
             narrow(&mut backups, &own, &lineage, &source)?;
-            lineage
+            Some(lineage)
         } else {
             read_other_histories(&source, interrupt)?
         };
+        let (knows_others, lineage) = (lineage.is_some(), lineage.unwrap_or_default());
         let at = backups.select(&[Target::Latest])?;
         let (history, id) = (&backups.histories[at], backups.histories[at].id);
         if own.is_empty() && survivors.iter().any(|survivor| survivor.data.is_some()) {
@@ -91,6 +94,7 @@ impl BackupEnd {
             restrictions: Restrictions::default(),
             problem: None,
             newer: newer_than(id, &lineage),
+            knows_others,
             supersedes_directories: !own.is_empty() && own.iter().all(follows),
             source,
         };
@@ -156,12 +160,13 @@ fn narrow(
 }
 
 /// A history that cannot be listed must not prevent the recovery from the chosen one.
-fn read_other_histories(source: &Source, interrupt: &Interrupt) -> Result<Lineage, Error> {
+fn read_other_histories(source: &Source, interrupt: &Interrupt) -> Result<Option<Lineage>, Error> {
     let all = Backups::open(&source.with_all_histories(), interrupt);
-    all.and_then(|all| Lineage::read(&all)).or_else(|error| {
+    let lineage = all.and_then(|all| Lineage::read(&all));
+    lineage.map(Some).or_else(|error| {
         interrupt.check()?;
         tracing::warn!(%error, "failed to list the other histories, which may have later writes");
-        Ok(Lineage::default())
+        Ok(None)
     })
 }
 

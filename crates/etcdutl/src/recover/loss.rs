@@ -49,6 +49,18 @@ impl Recovery {
         }
     }
 
+    /// Returns the backups that may hold more, but were not read.
+    fn uncompared_backups(&self) -> Option<String> {
+        let Some(backup) = &self.backup else {
+            let history = self.survivors.iter().find_map(own_history)?;
+            return Some(format!(
+                "any later writes in the backups of history {history}, which were not compared (pass --backup)"
+            ));
+        };
+        let unlisted = "any later writes in the other histories, which could not be listed";
+        (!backup.knows_others).then(|| unlisted.to_owned())
+    }
+
     fn lost_in_backups(&self) -> Vec<String> {
         let newer = self.newer().iter().map(|Newer { history, .. }| {
             format!(
@@ -56,7 +68,7 @@ impl Recovery {
                 history.id, history.last.revision
             )
         });
-        let mut parts: Vec<String> = newer.collect();
+        let mut parts: Vec<String> = newer.chain(self.uncompared_backups()).collect();
         let (_, kept) = self.kept_by(self.method);
         let is_damaged =
             |backup: &&BackupEnd| backup.last_revision > backup.manifest.end.revision.max(kept);
@@ -115,19 +127,13 @@ impl Recovery {
 
     /// Returns what else the operator should know.
     pub fn notes(&self) -> Vec<String> {
-        let uncompared = self.survivors.iter().find_map(own_history);
-        let uncompared = uncompared.filter(|_| self.backup.is_none()).map(|history| {
-            format!(
-                "the cluster wrote backups to history {history}, which may hold more; pass --backup to compare them"
-            )
-        });
         let locked = self.backup.iter().filter(|backup| backup.lacks_key());
         let locked = locked.filter(|_| self.method == Method::Backup).map(|_| {
             "the backup is encrypted; pass --identity to read its members, its users and its alarms"
                 .to_owned()
         });
         let alarms = self.restrictions().alarms().map(str::to_owned);
-        uncompared.into_iter().chain(locked).chain(alarms).collect()
+        locked.chain(alarms).collect()
     }
 }
 

@@ -14,7 +14,8 @@ use crate::check::Survivor;
 /// The end of the errors about copies from different logs.
 const ADVICE: &str = "their entries cannot be compared, as after a restore. Pass only the copies from after the restore";
 
-fn marker(survivor: &Survivor) -> Option<Marker> {
+/// Returns what a directory knows about its backups.
+pub(super) fn marker(survivor: &Survivor) -> Option<Marker> {
     let content = std::fs::read(survivor.dir.join("member").join(MARKER_FILE)).ok()?;
     Marker::decode(&content)
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use crate::format::{self, MAX_MANIFEST_BYTES};
 use crate::store::{Child, Object, Store};
-use crate::{Digest, Error, Id, Kind, Line, Manifest, Name};
+use crate::{Digest, Error, Id, Kind, Line, Manifest, Name, Origin};
 
 /// Number of unknown manifests that are read to find out whether a newer release wrote them.
 const MAX_UNKNOWN_CHECKED: usize = 4;
@@ -147,9 +147,36 @@ impl History {
         }
     }
 
-    /// Returns whether retention has deleted the beginning.
-    pub fn is_pruned(&self) -> bool {
-        (self.entries.first()).is_some_and(|entry| entry.name.sequence > 1)
+    /// Returns the names of the manifests and of the pieces, both with their temporary files and
+    /// oldest first. Foreign objects are left out.
+    pub fn objects(&self) -> [Vec<String>; 2] {
+        let is_own = |name: &&String| format::own_sequence(self.id, name).is_some();
+        let entries = self.entries.iter().map(|entry| entry.name.object());
+        let manifests = entries.chain(self.strays.iter().filter(is_own).cloned());
+        let pieces = self.pieces.iter().map(|piece| piece.name.clone());
+        [manifests.collect(), pieces.collect()].map(|mut names: Vec<String>| {
+            names.sort_unstable();
+            names
+        })
+    }
+
+    /// Returns the first moment, unless retention has deleted it.
+    pub fn origin(&self) -> Option<Origin> {
+        let Name {
+            sequence,
+            revision,
+            time,
+            ..
+        } = self.entries.first()?.name;
+        (sequence == 1).then_some(Origin { revision, time })
+    }
+
+    /// Returns the uploads that have an encrypted piece.
+    pub(crate) fn encrypted_uploads(&self) -> HashSet<Id> {
+        let names = self.pieces.iter().map(|piece| &piece.name);
+        let encrypted = names.filter(|name| name.strip_suffix(".age").is_some());
+        let uploads = encrypted.filter_map(|name| format::parse_piece(self.id, name));
+        uploads.collect()
     }
 
     /// Returns whether the end is encrypted, or `None` if the history is empty. If the last
@@ -160,8 +187,7 @@ impl History {
         };
         match Manifest::read(store, &tip) {
             Err(error) if error.damaged_object().is_some() => {
-                let is_encrypted = |piece: &Object| piece.name.strip_suffix(".age").is_some();
-                Ok(Some(self.pieces.iter().any(is_encrypted)))
+                Ok(Some(!self.encrypted_uploads().is_empty()))
             }
             manifest => Ok(Some(manifest?.encrypted)),
         }

@@ -15,7 +15,7 @@ use crate::prune::{Decision, Prune};
 const OLDER_THAN: Flag<Duration> = Flag::duration(
     "older-than",
     Duration::from_hours(168),
-    "Keep histories whose last backup is more recent than this; the default does not apply with --history",
+    "Keep histories whose last backup is more recent than this; an idle cluster writes once a day",
 );
 const DRY_RUN: Flag<bool> =
     Flag::switch("dry-run", "Print what would be deleted, and delete nothing");
@@ -31,7 +31,7 @@ pub(super) fn command() -> Command {
     )
     .long(
         "Deletes the histories at a backup URL that have ended: an intact history descends from them, and began after \
-         their last backup. With --history, deletes only that one, if any intact history began after its last backup.",
+         their last backup. With --history, considers only that one.",
     )
     .flag(&OLDER_THAN)
     .flag(&DRY_RUN)
@@ -50,11 +50,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     }
     let prune = Prune {
         source,
-        older_than: if is_chosen && !flags.is_given(&OLDER_THAN) {
-            Duration::ZERO
-        } else {
-            flags.get(&OLDER_THAN)
-        },
+        older_than: flags.get(&OLDER_THAN),
         force: flags.get(&FORCE),
         dry_run: flags.get(&DRY_RUN),
     };

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::Id;
-use backup::write::{Lineage, Report, elect};
+use backup::write::{Lineage, Report, elect, url_id};
 
-use super::marker::{self, url_id};
 use super::requests::{REPORT, ask};
-use super::{Backups, Shared};
+use super::{Backups, Shared, marker};
 use crate::Member;
 
 /// Until there is a history and a writer, reports are exchanged this many times per election

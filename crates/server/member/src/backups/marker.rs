@@ -3,15 +3,10 @@
 use std::sync::Arc;
 
 use backup::Id;
-use backup::write::Marker;
+use backup::write::{Marker, url_id};
 
 use super::{Backups, Shared};
 use crate::Member;
-
-/// Returns what identifies a backup URL.
-pub(super) fn url_id(url: &str) -> Id {
-    Id::of(&[url.trim_end_matches('/').as_bytes()])
-}
 
 fn directory(member: &Member) -> Option<u64> {
     member.fs.id(&member.dirs.member).ok().map(|id| id.inode)

@@ -3,7 +3,7 @@
 //!
 //! * [`coordinate`] chooses the writer and the history together with the peers.
 //! * [`write`](mod@write) drives the writer, and limits the space that its views pin.
-//! * [`health`] reports problems, and detects a store that hangs.
+//! * [`health`] reports problems, and detects a store that hangs or trickles.
 //! * [`marker`] keeps the history across restarts.
 //! * [`requests`] serves `etcdctl backup`.
 //!

@@ -290,6 +290,7 @@ impl Driver {
         }
         shared.status.error.clear();
         shared.failing_until = Duration::ZERO;
+        shared.watchdog.reset(self.member.now());
     }
 
     fn failed(&mut self, error: &Error) {

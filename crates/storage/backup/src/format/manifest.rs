@@ -23,6 +23,15 @@ pub struct Point {
     pub revision: i64,
 }
 
+/// The first moment of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Its revision.
+    pub revision: i64,
+    /// Its time, in microseconds since the Unix epoch.
+    pub time: i64,
+}
+
 /// The description of a full copy or an increment. Readers ignore fields that they do not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -34,6 +43,9 @@ pub struct Manifest {
     pub history: Id,
     /// The history from which the cluster's data came, if that is known.
     pub parent: Option<Id>,
+    /// Where the history began, which no other object shows after retention. Absent if an earlier
+    /// release has deleted the beginning.
+    pub origin: Option<Origin>,
     /// Its position in the history.
     pub sequence: u64,
     /// The ID of its predecessor.

@@ -11,7 +11,7 @@ pub(crate) use dating::CLOCK_TOLERANCE_MICROS;
 pub use dating::{ClockReading, Dating};
 pub use id::{Digest, Id};
 pub(crate) use manifest::{Content, MAX_MANIFEST_BYTES, Piece};
-pub use manifest::{FORMAT, Manifest, Point};
+pub use manifest::{FORMAT, Manifest, Origin, Point};
 pub use name::{Kind, Name};
 pub(crate) use name::{
     data_dir, is_group, manifest_dir, may_be_manifest, own_sequence, parse_piece, sequence_prefix,

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use disk::{DirEntry, FileId, Fs, OpenOptions};
 
-use super::{Child, Object, Store, check_size};
+use super::{BYTES_PER_ACTIVITY, Child, Object, Store, check_size};
 use crate::{Error, Id};
 
 /// Backups contain password hashes, so only their owner may read them.
@@ -32,7 +32,7 @@ pub struct Directory {
     /// The separate WAL directory of that member.
     wal_dir: Option<PathBuf>,
     volume: Mutex<Volume>,
-    /// The number of files that were listed, and of chunks that were written.
+    /// Counts the files that were listed or deleted, and the data that was written.
     activity: AtomicU64,
 }
 
@@ -44,7 +44,7 @@ struct Volume {
     history: Option<Id>,
     /// The directory that the root was at the last successful check.
     root: Option<FileId>,
-    /// Whether the root was missing since. An operator who then creates it means it to be used.
+    /// Whether the root was missing since. A new directory can get the same inode number.
     was_missing: bool,
 }
 
@@ -95,16 +95,17 @@ impl Directory {
             disk::create_dir_durably(self.fs.as_ref(), &self.root, DIR_MODE)
                 .map_err(failed("mkdir", &self.root))?;
         }
+        let history_dir = known.history.map(|id| self.root.join(id.to_string()));
         let root = match self.fs.id(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.data_dir.is_some() => {
                 self.volume().was_missing = true;
-                return Err(unmounted(&failed("stat", &self.root)(error), &self.root));
+                let needed = history_dir.as_ref().unwrap_or(&self.root);
+                return Err(unmounted(&failed("stat", &self.root)(error), needed));
             }
             root => root.map_err(failed("stat", &self.root))?,
         };
-        let is_accepted = known.root == Some(root) || known.was_missing;
-        if let Some(history) = known.history.filter(|_| !is_accepted) {
-            let dir = self.root.join(history.to_string());
+        let is_same = known.root == Some(root) && !known.was_missing;
+        if let Some(dir) = history_dir.filter(|_| !is_same) {
             let found = self.fs.id(&dir);
             found.map_err(|error| unmounted(&failed("stat", &dir)(error), &dir))?;
         }
@@ -168,7 +169,8 @@ impl Directory {
                 file.write_back(offset, chunk.len() as u64)?;
             }
             offset += chunk.len() as u64;
-            self.activity.fetch_add(1, Ordering::Relaxed);
+            let activity = (chunk.len() as u64).div_ceil(BYTES_PER_ACTIVITY);
+            self.activity.fetch_add(activity, Ordering::Relaxed);
         }
         file.sync_all()
     }

@@ -17,6 +17,10 @@ pub use self::location::{Location, OpenOptions};
 pub use self::memory::{Fault, Memory};
 use crate::{Error, Id};
 
+/// This many transferred bytes are one unit of [`Store::activity`]. The headers of retried requests
+/// alone are less.
+const BYTES_PER_ACTIVITY: u64 = 16 << 10;
+
 /// Returns whether the caller has lost interest. Waiting operations poll it.
 pub type Cancel = Arc<dyn Fn() -> bool + Send + Sync>;
 
@@ -57,8 +61,8 @@ pub trait Store: Send + Sync + std::fmt::Debug {
     /// Deletes objects, roughly in order. Missing objects are ignored.
     fn delete(&self, names: &[String]) -> Result<(), Error>;
 
-    /// Returns a number that grows while data moves, also during a call. It distinguishes a slow
-    /// store from one that hangs, and never blocks.
+    /// Returns a number that grows with the operations and the bytes, also during a call. It
+    /// distinguishes a slow store from one that hangs or trickles, and never blocks.
     fn activity(&self) -> u64 {
         0
     }

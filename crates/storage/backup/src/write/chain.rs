@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use super::Lineage;
 use super::witness::{Capture, Relation};
 use crate::store::Store;
-use crate::{ClockReading, Digest, Error, History, Kind, Manifest, Name, Point, Target, format};
+use crate::{
+    ClockReading, Digest, Error, History, Kind, Manifest, Name, Origin, Point, Target, format,
+};
 
 /// The last start or increment of the main line.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +32,8 @@ pub(super) enum Verdict {
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     pub head: Option<Head>,
+    /// The first moment of the history, if it is known.
+    pub origin: Option<Origin>,
     /// The full copy from which the head is restored. `None` if it cannot be restored.
     pub base: Option<Name>,
     /// The size of the increments since `base`, in bytes.
@@ -38,6 +42,8 @@ pub(super) struct Chain {
     pub has_damaged_copy: bool,
     /// Whether the head is encrypted. `None` if the history was never seen to have one.
     pub is_encrypted: Option<bool>,
+    /// Whether `base` or an increment since is encrypted, so that a restore needs a key.
+    pub needs_key: bool,
     /// Whether the head was written by another process. Only its keys can be compared, so the next
     /// increment repeats the small buckets.
     pub is_adopted: bool,
@@ -132,6 +138,8 @@ impl Chain {
             self.authors
                 .extend(manifest.map(|manifest| manifest.member.0));
         }
+        let recorded = manifest.and_then(|manifest| manifest.origin);
+        self.origin = recorded.or(history.origin()).or(self.origin);
         let unknown_clock = self.head.map(|head| head.clock).unwrap_or_default();
         self.head = Some(Head {
             name: *tip,
@@ -146,6 +154,8 @@ impl Chain {
         if let (Some(_), Ok(plan)) = (manifest, history.line().plan(Target::Latest)) {
             self.base = plan.steps.first().copied();
             self.bytes_since_base = plan.steps.iter().skip(1).map(|step| step.bytes).sum();
+            let encrypted = history.encrypted_uploads();
+            self.needs_key = (plan.steps.iter()).any(|step| encrypted.contains(&step.upload));
         }
         let base = self.base.map_or(0, |base| base.sequence);
         self.has_damaged_copy = history.entries.iter().any(|entry| {
@@ -158,15 +168,16 @@ impl Chain {
     pub fn add(&mut self, name: Name, manifest: &Manifest, bytes_since: u64) {
         if name.kind == Kind::Increment {
             self.bytes_since_base += name.bytes;
+            self.needs_key |= manifest.encrypted;
         } else {
             (self.base, self.bytes_since_base) = (Some(name), bytes_since);
             self.authors.clear();
-            self.has_damaged_copy = false;
+            (self.has_damaged_copy, self.needs_key) = (false, manifest.encrypted);
         }
         if name.kind != Kind::Full {
             let (end, clock) = (manifest.end, manifest.dating().clock);
             (self.head, self.is_adopted) = (Some(Head { name, end, clock }), false);
-            self.is_encrypted = Some(manifest.encrypted);
+            (self.is_encrypted, self.origin) = (Some(manifest.encrypted), manifest.origin);
             self.recent.clear();
         }
         self.recent.insert(name.id);

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, Id};
+use crate::{Digest, Id, Manifest};
 
 /// The name of the marker file in a data directory's `member` directory.
 pub const MARKER_FILE: &str = "backup-history";
@@ -50,6 +50,11 @@ impl Lineage {
     }
 }
 
+/// Returns what identifies a backup URL.
+pub fn url_id(url: &str) -> Id {
+    Id::of(&[url.trim_end_matches('/').as_bytes()])
+}
+
 /// The content of the marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
@@ -66,12 +71,13 @@ pub struct Marker {
 }
 
 impl Marker {
-    /// Returns the marker for a directory with data from `history`, which it must not continue.
-    pub fn descended_from(history: Id) -> Self {
+    /// Returns the marker for a directory that was restored from `manifest` at `url`. It must not
+    /// continue that history.
+    pub fn restored_from(url: &str, manifest: &Manifest) -> Self {
         let lineage = Lineage {
             generation: 0,
             index: 0,
-            history,
+            history: manifest.history,
             parent: None,
             secret: Digest::default(),
         };
@@ -79,8 +85,8 @@ impl Marker {
         Self {
             directory: 0,
             lineage,
-            stored: None,
-            is_encrypted: false,
+            stored: Some((url_id(url), manifest.history)),
+            is_encrypted: manifest.encrypted,
         }
     }
 

@@ -58,7 +58,7 @@ pub struct Settings {
     pub poll_interval: Duration,
     /// A backup is overdue when it is this much older than the interval.
     pub grace: Duration,
-    /// The writer of an overdue backup hands over after this long without activity of its store.
+    /// The writer of an overdue backup hands over once its store has delayed it for this long.
     pub stall_timeout: Duration,
 }
 

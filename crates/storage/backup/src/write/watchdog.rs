@@ -4,49 +4,55 @@ use std::time::Duration;
 
 /// A store that has proven slow is allowed to be so for this long.
 const SLOWNESS_MEMORY: Duration = Duration::from_hours(1);
+/// This many units of activity make up for one timeout: 16 KiB per second if that is ten seconds.
+const ACTIVITY_PER_TIMEOUT: u32 = 10;
 
-/// Measures how long a writer has been without activity. Times are on the monotonic clock.
+/// Measures a writer's delay: the time that it has worked, minus an allowance for each unit of its
+/// store's activity. Times are on the monotonic clock.
 #[derive(Debug)]
 pub struct Watchdog {
     timeout: Duration,
     activity: u64,
-    quiet_since: Duration,
-    /// The longest silence of the call in progress.
+    /// The time up to which the activity has made up for the work.
+    excused_until: Duration,
+    /// The longest delay during the call in progress.
     longest: Duration,
     /// A longer timeout, and when it expires.
     extended: (Duration, Duration),
 }
 
 impl Watchdog {
-    /// Creates a watchdog that tolerates `timeout` without activity.
+    /// Creates a watchdog that tolerates a delay of `timeout`.
     pub fn new(timeout: Duration) -> Self {
         Self {
             timeout,
             activity: 0,
-            quiet_since: Duration::ZERO,
+            excused_until: Duration::ZERO,
             longest: Duration::ZERO,
             extended: (Duration::ZERO, Duration::ZERO),
         }
     }
 
-    /// Starts the measurement again, after a time in which no activity was expected.
+    /// Starts the measurement again, after a backup or a time in which no activity was expected.
     pub fn reset(&mut self, now: Duration) {
-        self.quiet_since = now;
+        self.excused_until = now;
     }
 
-    /// Takes a sample of the store's activity, and returns whether the writer is stalled. Silence
+    /// Takes a sample of the store's activity, and returns whether the writer is stalled. Time
     /// counts only while `is_expected`.
     pub fn is_stalled(&mut self, now: Duration, activity: u64, is_expected: bool) -> bool {
-        if std::mem::replace(&mut self.activity, activity) != activity || !is_expected {
-            self.quiet_since = now;
-        }
-        let quiet = now.saturating_sub(self.quiet_since);
-        self.longest = self.longest.max(quiet);
+        let units = activity.saturating_sub(std::mem::replace(&mut self.activity, activity));
+        let units = u32::try_from(units).unwrap_or(u32::MAX);
+        let allowance = (self.timeout / ACTIVITY_PER_TIMEOUT).saturating_mul(units);
+        let excused = self.excused_until.saturating_add(allowance);
+        self.excused_until = if is_expected { excused.min(now) } else { now };
+        let delay = now.saturating_sub(self.excused_until);
+        self.longest = self.longest.max(delay);
         let (extended, until) = self.extended;
-        quiet > if now < until { extended } else { self.timeout }
+        delay > if now < until { extended } else { self.timeout }
     }
 
-    /// Notes the end of a call. If it has succeeded after a long silence, the store is slow, and
+    /// Notes the end of a call. If it has succeeded after a long delay, the store is slow, and
     /// probably for every member. Handing over again would abort each upload before it completes.
     pub fn call_ended(&mut self, now: Duration, has_succeeded: bool) {
         let longest = std::mem::take(&mut self.longest);
@@ -80,5 +86,13 @@ mod tests {
         assert!(stalls(dog, (200, 260), false, true));
         assert!(!stalls(dog, (300, 370), false, true));
         assert!(stalls(dog, (9000, 9020), false, false));
+    }
+
+    #[test]
+    fn a_trickle_is_given_up_whatever_came_before() {
+        let mut dog = Watchdog::new(10 * SECOND);
+        let activity = |at: u32| 1_000_000 + u64::from(at / 5);
+        let first = (0..100).find(|at| dog.is_stalled(*at * SECOND, activity(*at), true));
+        assert_eq!(first, Some(13));
     }
 }

@@ -101,3 +101,33 @@ fn foreign_files_are_neither_read_nor_deleted() {
     assert!(rig.oldest() > oldest && history.line().gaps().is_empty());
     assert!(foreign.iter().all(|name| left.contains_key(name)));
 }
+
+#[test]
+fn an_idle_cluster_shows_once_a_day_that_its_history_has_not_ended() {
+    let mut rig = Rig::on(&Memory::default(), "a");
+    rig.save();
+    let mut writes_after = |hours: u64| {
+        let before = rig.history().tips();
+        rig.tick(hours * 3600 * SECOND);
+        // The second round makes the full copy that has become due.
+        (0..2).for_each(|_| rig.save());
+        rig.history().tips() != before
+    };
+    let writes = [23, 1, 23, 1].map(&mut writes_after);
+    assert_eq!(writes, [false, true, false, true]);
+}
+
+#[test]
+fn the_origin_of_a_history_outlives_retention_and_restarts() {
+    let mut rig = Rig::aged(Arc::new(Memory::default()));
+    for _ in 0..6 {
+        rig.tick(10 * SECOND);
+        rig.restart();
+        rig.put("k", "v", 0);
+        rig.save();
+    }
+    let history = rig.history();
+    assert_eq!(history.origin(), None, "nothing was pruned");
+    let last = backup::Manifest::read(rig.store.as_ref(), &history.tips()[0]).unwrap();
+    assert_eq!(last.origin.map(|origin| origin.revision), Some(2));
+}

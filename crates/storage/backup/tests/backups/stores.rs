@@ -99,7 +99,30 @@ fn an_empty_mount_point_is_not_taken_for_an_emptied_store() {
     std::fs::remove_dir(&root).unwrap();
     assert!(restarted.children("").is_err() && !root.exists());
     std::fs::create_dir(&root).unwrap();
+    assert!(restarted.put(&piece, "x".into()).is_err());
+    std::fs::create_dir(root.join(history.to_string())).unwrap();
     restarted.put(&piece, "x".into()).unwrap();
+    store.put(&piece, "x".into()).unwrap();
+}
+
+#[test]
+fn a_directory_that_reappears_without_its_history_is_rejected() {
+    let home = tempfile::tempdir().unwrap();
+    let (root, history) = (home.path().join("mnt"), backup::Id(7));
+    let store = Directory::new(Arc::new(RealFs), &root, Some(&home.path().join("data")));
+    let (piece, dir) = (format!("{history}/piece"), root.join(history.to_string()));
+    store.put(&piece, "x".into()).unwrap();
+    store.expect_history(history);
+    let assert_rejected = || {
+        let error = store.put(&piece, "x".into()).unwrap_err().to_string();
+        let advice = format!("create {} to continue", dir.display());
+        assert!(error.contains(&advice), "{error}");
+    };
+    std::fs::remove_dir_all(&root).unwrap();
+    assert_rejected();
+    std::fs::create_dir(&root).unwrap();
+    assert_rejected();
+    std::fs::create_dir(&dir).unwrap();
     store.put(&piece, "x".into()).unwrap();
 }
 

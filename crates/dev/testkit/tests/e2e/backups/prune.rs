@@ -40,7 +40,9 @@ fn deletes_only_what_has_ended(backup: &Backup) {
         actions(&["--older-than=0", "--dry-run"]),
         ["delete", "keep"]
     );
-    assert_eq!(actions(&["--history", &ended, "--dry-run"]), ["delete"]);
+    backup.fails("prune", &["--history", &ended], "more recent than");
+    let chosen = ["--history", &ended, "--older-than=0", "--dry-run"];
+    assert_eq!(actions(&chosen), ["delete"]);
     backup.fails("prune", &["--history", &live], "pass --force");
     backup.fails("prune", &["--force"], "requires --history");
     assert_eq!(each(backup, "list", &[], "id"), [&*ended, &live]);
@@ -78,10 +80,32 @@ fn a_drill_or_an_unrelated_cluster_does_not_end_a_history() {
 
     let actions = each(&backup, "prune", &["--older-than=0"], "action");
     assert_eq!(actions, ["keep"; 3]);
-    let foreign = backup.path("backups").join(&drill).join("notes.txt");
-    std::fs::write(&foreign, "mine").unwrap();
-    backup.run("prune", &["--history", &drill]).ok();
-    assert_eq!(backup.files(&drill), [foreign]);
+    for history in [own, drill] {
+        let chosen = ["--history", &history, "--older-than=0"];
+        backup.fails("prune", &chosen, "no later history descends from it");
+    }
+}
+
+#[test]
+fn foreign_files_stay_even_if_their_names_start_like_backups() {
+    let backup = Backup::directory();
+    let history = write(&backup.member().start().unwrap(), "v");
+    let [piece, manifest] = [".zst", ".json"].map(|part| backup.files(part).remove(0));
+    let mut foreign = vec![
+        backup.path("backups").join(&history).join("notes.txt"),
+        piece.with_file_name("000000000001-notes.txt"),
+        piece.with_extension("zst.bak"),
+        manifest.with_extension("json.orig"),
+    ];
+    let temporary = manifest.with_extension("json.tmp");
+    for file in foreign.iter().chain([&temporary]) {
+        std::fs::write(file, "mine").unwrap();
+    }
+    backup
+        .run("prune", &["--history", &history, "--force"])
+        .ok();
+    foreign.sort();
+    assert_eq!(backup.files(&history), foreign);
 }
 
 #[test]
@@ -97,7 +121,7 @@ fn a_history_stays_while_its_descendant_is_damaged() {
 
     let reasons = each(&backup, "prune", &["--older-than=0"], "reason");
     assert!(reasons[0].contains("damaged"), "{reasons:?}");
-    backup.fails("prune", &["--history", &ended], "damaged");
+    backup.fails("prune", &["--history", &ended, "--older-than=0"], "damaged");
     backup.run("prune", &["--history", &ended, "--force"]).ok();
     assert_eq!(each(&backup, "list", &[], "id"), [new]);
 }

@@ -29,6 +29,11 @@ fn plan(backup: &Backup, args: &[&str]) -> Value {
 /// Runs every command of `plan` without a pause, in the shell of an operator who has exported the
 /// variables of `etcdctl`.
 fn follow(backup: &Backup, plan: &Value) -> Started {
+    follow_with(backup, plan, ("ETCDCTL_PASSWORD", "secret"))
+}
+
+/// Like [`follow`], with this variable for the login.
+fn follow_with(backup: &Backup, plan: &Value, login: (&str, &str)) -> Started {
     let dirs = [own::etcd(), own::etcdctl(), own::etcdutl()];
     let dirs = dirs.map(|binary| binary.parent().unwrap().display().to_string());
     let path = format!("{}:{}", dirs.join(":"), std::env::var("PATH").unwrap());
@@ -37,7 +42,7 @@ fn follow(backup: &Backup, plan: &Value) -> Started {
     sh.env = vec![
         ("PATH".into(), path),
         ("ETCDCTL_ENDPOINTS".into(), "unused.invalid:1".into()),
-        ("ETCDCTL_PASSWORD".into(), "secret".into()),
+        (login.0.into(), login.1.into()),
     ];
     let steps = plan["steps"].as_array().unwrap().iter();
     let mut started = Started(Vec::new());
@@ -75,12 +80,14 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn a_survivor_with_authentication_grows_back_to_three_members() {
+fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
     let backup = Backup::directory();
     let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--bcrypt-cost=4"]);
     let first = &cluster.servers[0];
     eventually(first, &["put", "k", "v"]);
     ctl(first).ok(&["user", "add", "root:secret"]);
+    ctl(first).ok(&["user", "add", "admin:other"]);
+    ctl(first).ok(&["user", "grant-role", "admin", "root"]);
     ctl(first).ok(&["auth", "enable"]);
     // The next entry records in the WAL that the last one is committed.
     eventually(first, &["--user=root:secret", "put", "k", "last"]);
@@ -88,7 +95,7 @@ fn a_survivor_with_authentication_grows_back_to_three_members() {
 
     let plan = plan(&backup, &[text(cluster.servers[0].data_dir())]);
     assert_eq!(plan["method"], "force-new-cluster");
-    let _started = follow(&backup, &plan);
+    let _started = follow_with(&backup, &plan, ("ETCDCTL_USER", "admin:other"));
     for server in &cluster.servers {
         let members = eventually(server, &["--user=root:secret", "member", "list"]);
         assert_eq!(members.matches(", false").count(), 3, "{members}");
@@ -178,11 +185,6 @@ fn a_newer_history_counts_as_lost_and_can_be_chosen() {
     let old = text(server.data_dir()).to_owned();
     let alone = plan(&backup, &[&old, "--backup", &backup.url]);
     assert_eq!([&alone["method"], &alone["lost"]], ["restart", "nothing"]);
-    assert!(
-        plan(&backup, &[&old])["notes"]
-            .to_string()
-            .contains("--backup")
-    );
 
     // Each copy of the directory starts a history that descends from the last.
     let (mut from, mut newest) = (server.data_dir().to_path_buf(), String::new());
@@ -211,6 +213,25 @@ fn a_newer_history_counts_as_lost_and_can_be_chosen() {
     let _started = follow(&backup, &chosen);
     eventually(server, &["get", "k"]);
     assert_eq!(value(server, "k"), "grandchild");
+}
+
+#[test]
+fn backups_that_were_not_compared_or_listed_count_as_lost() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    let history = back_up(&server, &[])["history"].clone();
+    server.stop();
+    let dir = text(server.data_dir());
+    let lost = |args: &[&str]| plan(&backup, args)["lost"].to_string();
+    assert!(lost(&[dir]).contains("were not compared (pass --backup)"));
+
+    let history = history.as_str().unwrap();
+    let chosen = [dir, "--backup", &backup.url, "--history", history];
+    assert_eq!(lost(&chosen), r#""nothing""#);
+    let other = backup.path("backups/0000000000000001/manifests");
+    std::fs::create_dir_all(&other).unwrap();
+    std::fs::write(other.join("newer.json"), r#"{"format":2}"#).unwrap();
+    assert!(lost(&chosen).contains("could not be listed"));
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Response};
@@ -24,7 +25,8 @@ const PAGE_ENTRIES: usize = 3;
 #[derive(Default)]
 struct Gateway {
     objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
-    hangs: AtomicBool,
+    /// The delay of each response, in seconds.
+    delay: AtomicU64,
     ignores_marker: AtomicBool,
 }
 
@@ -61,9 +63,7 @@ impl Gateway {
     async fn respond(&self, request: Request<Incoming>) -> hyper::Result<Response<Full<Bytes>>> {
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        if self.hangs.load(Ordering::SeqCst) {
-            std::future::pending::<()>().await;
-        }
+        tokio::time::sleep(Duration::from_secs(self.delay.load(Ordering::SeqCst))).await;
         let path = head.uri.path().strip_prefix("/backups").unwrap();
         let key = path.trim_start_matches('/').to_owned();
         let mut objects = self.objects.lock().unwrap();
@@ -214,8 +214,8 @@ async fn a_self_signed_certificate_in_the_bundle_is_trusted_also_through_a_proxy
     backup.run("list", &[]).ok();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_hangs_for_the_writer_is_left_to_another_member() {
+/// Delays each response to the writer by `seconds`, and waits until another member has taken over.
+async fn is_left_to_another_member(seconds: u64) {
     let (objects, mut gateways) = (Arc::default(), Vec::new());
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     for server in &mut cluster.servers {
@@ -232,10 +232,21 @@ async fn a_store_that_hangs_for_the_writer_is_left_to_another_member() {
     }
     back_up(&cluster.servers[0], &[]);
     let stuck = writer(&cluster);
-    gateways[stuck].hangs.store(true, Ordering::SeqCst);
+    gateways[stuck].delay.store(seconds, Ordering::SeqCst);
     let server = &cluster.servers[stuck];
     ctl(server).ok(&["put", "k", "v", "--command-timeout=30s"]);
+    let has_moved = || (writer(&cluster) != stuck).then_some(());
+    wait::until(wait::TIMEOUT, has_moved).unwrap();
     let is_saved = || status(server).filter(|status| status["revision"] == 2);
     wait::until(wait::TIMEOUT, is_saved).unwrap();
-    assert_ne!(writer(&cluster), stuck);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_hangs_for_the_writer_is_left_to_another_member() {
+    is_left_to_another_member(3600).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_trickles_for_the_writer_is_left_to_another_member() {
+    is_left_to_another_member(7).await;
 }

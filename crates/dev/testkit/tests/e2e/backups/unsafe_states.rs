@@ -1,9 +1,9 @@
 //! States in which backups are not safe: each is reported, and none is made worse.
 
 use serde_json::Value;
-use testkit::{Cluster, Server, own, scrape, wait};
+use testkit::{Cluster, Server, files, own, scrape, wait};
 
-use super::{Backup, back_up, ctl, wait_for_metric};
+use super::{Backup, IDENTITY, back_up, ctl, wait_for_metric};
 
 /// The public key of `backup-format-1/test.key`.
 const RECIPIENT: &str =
@@ -93,13 +93,13 @@ fn only_none_turns_encryption_off() {
     let backup = Backup::directory();
     let empty = "--backup-encryption-recipient=";
     let assert_yields = |server: &Server, part: &str| {
-        let files = backup.files("");
+        let before = backup.files("");
         ctl(server).ok(&["put", "k", "secret"]);
         assert_no_backup(server, part);
         wait_for_problem(server, "encryption", part);
         wait_for_metric(server, "stele_backup_writer", |writer| writer < 1.0);
         server.wait_for_log("because they would not be encrypted");
-        assert_eq!(backup.files(""), files);
+        assert_eq!(backup.files(""), before);
     };
     std::fs::create_dir(backup.path("backups")).unwrap();
     let variable = backup.member().env("ETCD_BACKUP_ENCRYPTION_RECIPIENT", "");
@@ -125,6 +125,54 @@ fn only_none_turns_encryption_off() {
         assert_eq!(back_up(&server, &[])["encrypted"], false);
     }
     server.wait_for_log("continues an unencrypted backup history");
+}
+
+#[test]
+fn turning_encryption_off_makes_the_backup_restorable_without_the_key() {
+    let backup = Backup::directory();
+    let mut server = backup.member().arg(RECIPIENT).start().unwrap();
+    let history = back_up(&server, &[])["history"].clone();
+    server.set_args(&backup.flags().each_ref().map(String::as_str));
+    server.add_arg("--backup-encryption-recipient=none");
+    server.restart().unwrap();
+    assert_eq!(back_up(&server, &[])["history"], history);
+    let restores = || (backup.run("restore", &["--output=out.db"]).code == 0).then_some(());
+    wait::until(wait::TIMEOUT, restores).unwrap();
+}
+
+#[test]
+fn a_recovered_or_restored_member_remembers_the_encryption_and_the_volume() {
+    let backup = Backup::directory();
+    let mut server = backup.member().arg(RECIPIENT).start().unwrap();
+    back_up(&server, &[]);
+    server.stop();
+    let key = testkit::cache::workspace().join("crates/dev/testkit/tests/backup-format-1/test.key");
+    let key = format!("--identity={}", key.display());
+    let flags = [&IDENTITY[..], &["--data-dir=restored", &key]].concat();
+    backup.run("restore", &flags).ok();
+    // A second voter that never starts costs the quorum.
+    server.restart().unwrap();
+    ctl(&server).ok(&["member", "add", "m2", "--peer-urls=http://127.0.0.1:1"]);
+    server.stop();
+    for name in ["forced", "database"] {
+        files::copy_dir(server.data_dir(), &backup.path(name));
+    }
+    std::fs::remove_dir_all(backup.path("database/member/wal")).unwrap();
+    for name in ["forced", "database"] {
+        let args = ["recover", name, "--apply", "--name=m1"];
+        backup.etcdutl().ok(&args);
+    }
+
+    std::fs::remove_dir_all(backup.path("backups")).unwrap();
+    let elsewhere = format!("--backup-url=file://{}", backup.path("new").display());
+    for name in ["restored", "forced", "database"] {
+        let member = || backup.member().data_dir(backup.path(name));
+        let mut server = member().start().unwrap();
+        assert_no_backup(&server, "mount the backup volume");
+        server.stop();
+        let server = member().arg(&elsewhere).start().unwrap();
+        assert_no_backup(&server, "the backups are encrypted");
+    }
 }
 
 #[test]
@@ -175,26 +223,52 @@ fn a_cluster_that_was_forced_without_a_backup_url_starts_a_new_history() {
 }
 
 #[test]
-fn a_pruned_time_is_not_taken_from_an_ancestor() {
+fn a_pruned_moment_is_not_taken_from_an_ancestor() {
     let backup = Backup::directory();
-    let mut server = backup.member().start().unwrap();
-    back_up(&server, &[]);
-    server.add_arg("--force-new-cluster");
-    server.add_arg("--backup-retention=300ms");
-    server.restart().unwrap();
+    let mut ancestor = backup.member().start().unwrap();
+    let before = back_up(&ancestor, &[]);
+    ancestor.stop();
+    files::copy_dir(ancestor.data_dir(), &backup.path("copy"));
+    let server = backup.member().data_dir(backup.path("copy"));
+    let mut server = server.arg("--backup-retention=300ms").start().unwrap();
     let first = back_up(&server, &[]);
     let is_pruned = || {
         ctl(&server).ok(&["put", "k", "v"]);
         let list = backup.json("list", &[]);
         let oldest = list["histories"][1]["spans"][0]["first_revision"].as_i64();
-        oldest.filter(|oldest| *oldest > 1)
+        oldest.filter(|oldest| *oldest > 2)
     };
     wait::until(wait::TIMEOUT, is_pruned).unwrap();
     server.stop();
-    let flags = [
-        "--to-time",
-        first["time"].as_str().unwrap(),
-        "--output=out.db",
-    ];
+    let at = |status: &Value| format!("--to-time={}", status["time"].as_str().unwrap());
+    let assert_pruned = |target: &str| {
+        let flags = [target, "--output=out.db"];
+        backup.fails("restore", &flags, "retention has deleted that moment");
+    };
+    assert_pruned(&at(&first));
+
+    // The ancestor now has that time and revision too, with other data.
+    ancestor.restart().unwrap();
+    ctl(&ancestor).ok(&["put", "k", "other"]);
+    back_up(&ancestor, &[]);
+    assert_pruned(&at(&first));
+    assert_pruned("--to-revision=2");
+    let own = backup.json("restore", &[&at(&before), "--output=out.db"]);
+    assert_eq!(own["history"], before["history"]);
+}
+
+#[test]
+fn the_time_of_a_deleted_history_is_not_taken_from_its_ancestor() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    server.add_arg("--force-new-cluster");
+    let [middle, _] = [(); 2].map(|()| {
+        server.restart().unwrap();
+        back_up(&server, &[])
+    });
+    let [history, time] = ["history", "time"].map(|field| middle[field].as_str().unwrap());
+    backup.run("prune", &["--history", history, "--force"]).ok();
+    let flags = ["--to-time", time, "--output=out.db"];
     backup.fails("restore", &flags, "no history has that moment");
 }

@@ -36,8 +36,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_KEY_BYTES: usize = 1024;
 /// A request that has taken this long is not retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// This many transferred bytes count as activity. The headers of retried requests alone do not.
-const BYTES_PER_ACTIVITY: u64 = 16 << 10;
 /// Length to which an error message is truncated.
 const MAX_ERROR_CHARS: usize = 600;
 
@@ -298,6 +296,6 @@ impl Store for S3 {
     }
 
     fn activity(&self) -> u64 {
-        self.transferred.load(Ordering::Relaxed) / BYTES_PER_ACTIVITY
+        self.transferred.load(Ordering::Relaxed) / super::BYTES_PER_ACTIVITY
     }
 }

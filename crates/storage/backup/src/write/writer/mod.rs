@@ -25,6 +25,9 @@ use crate::{Error, History, Point};
 /// Times in a history never decrease, so a history whose end is more than this many microseconds
 /// ahead of the clock cannot record the times of further changes.
 const MAX_HEAD_LEAD_MICROS: i64 = 3_600_000_000;
+/// An idle cluster writes an empty increment after this many microseconds, so that its history
+/// cannot be mistaken for one that has ended.
+const MAX_IDLE_MICROS: i64 = 24 * 3_600_000_000;
 
 /// The components of a [`Writer`].
 pub struct WriterParts {
@@ -275,6 +278,7 @@ impl Writer {
         let is_saved = |head: Head| {
             head.end.revision == point.revision
                 && !self.parts.journal.has_changes(head.end, point)
+                && self.parts.journal.now() - head.name.time < MAX_IDLE_MICROS
                 && head.clock.error(self.parts.journal.clocks().read().0) == 0
                 && self.chain.is_encrypted == Some(self.parts.settings.encrypts())
         };
@@ -296,7 +300,9 @@ impl Writer {
             .suspects
             .iter()
             .any(|id| self.chain.authors.contains(id));
-        let is_unsound = is_tainted || self.chain.has_damaged_copy;
+        // An operator who turns encryption off may have lost the key.
+        let needs_old_key = self.chain.needs_key && !settings.encrypts();
+        let is_unsound = is_tainted || self.chain.has_damaged_copy || needs_old_key;
         round.wants_full || (is_old || is_long || is_unsound) && self.next_copy <= self.now()
     }
 

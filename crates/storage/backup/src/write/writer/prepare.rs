@@ -10,7 +10,7 @@ use crate::write::chain::Head;
 use crate::write::chunks::{Chunks, dump_state};
 use crate::write::upload::Upload;
 use crate::write::witness::Capture;
-use crate::{ClockReading, Dating, Error, FORMAT, Id, Kind, Manifest, Recipients};
+use crate::{ClockReading, Dating, Error, FORMAT, Id, Kind, Manifest, Origin, Recipients};
 
 impl Writer {
     /// Returns the manifest that follows the head, without pieces.
@@ -22,19 +22,22 @@ impl Writer {
     ) -> Result<Manifest, Error> {
         let head = self.chain.head.map(|head| head.name);
         let version = capture.view.get(Bucket::Meta, b"storageVersion")?;
+        // The previous writer's clock may have been ahead.
+        let time = clock.time.max(head.map_or(0, |head| head.time) + 1);
+        let revision = capture.point.revision;
         Ok(Manifest {
             format: FORMAT,
             kind,
             history: lineage.history,
             parent: lineage.parent,
+            origin: head.map_or(Some(Origin { revision, time }), |_| self.chain.origin),
             sequence: head.map_or(1, |head| head.sequence + 1),
             previous: head.map(|head| head.id),
             upload: self.ids.id(),
             cluster: Id(self.parts.cluster),
             member: Id(self.parts.member),
             end: capture.point,
-            // The previous writer's clock may have been ahead.
-            time: clock.time.max(head.map_or(0, |head| head.time) + 1),
+            time,
             exact_from: 0,
             dating: Some(Dating {
                 clock,
