@@ -235,13 +235,10 @@ fn users_see_and_change_only_what_their_roles_allow() {
         (Some(()), json!({ "count": 0, "watchers": [] }))
     );
 
-    let secret = |reveal| {
-        root.ok(
-            "value",
-            json!({ "key": "/registry/secrets/a", "reveal": reveal }),
-        )
-    };
-    assert!(secret(false)["pair"]["value"].is_null() && secret(true)["pair"]["value"].is_string());
+    // Revealing a Secret needs the permission to read it.
+    let reveal = json!({ "key": "/registry/secrets/a", "reveal": true });
+    assert_eq!(ann.status("value", reveal.clone()), 403);
+    assert!(root.ok("value", reveal)["pair"]["value"].is_string());
 
     let edit = |revision| json!({ "key": "/app/key", "value": "new", "mod_revision": revision });
     assert_eq!(
@@ -268,6 +265,77 @@ fn users_see_and_change_only_what_their_roles_allow() {
             .to_string()
             .contains("\"name\"")
     );
+}
+
+#[test]
+fn the_value_of_a_secret_is_sent_only_when_revealed() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let server = Server::builder(own::etcd()).args(&FLAGS).start().unwrap();
+    let api = Api::new(&server);
+    let late_kind = json!({ "data": "hunter2".repeat(100), "kind": "Secret" });
+    let (compact, indented) = (late_kind.to_string(), format!("{late_kind:#}"));
+    for (key, value, is_secret) in [
+        ("/registry/secrets/a", "hunter2", true),
+        (
+            "/other/protobuf",
+            "k8s\0\n\x0c\n\x02v1\x12\x06Secret\x12\x07hunter2",
+            true,
+        ),
+        ("/other/json", &compact, true),
+        ("/other/indented", &indented, true),
+        (
+            "/registry/secretstores/a",
+            r#"{"kind":"SecretStore"}"#,
+            false,
+        ),
+        (
+            "/registry/pods/a",
+            "k8s\0\n\x09\n\x02v1\x12\x03Pod\x12\x0dmounts Secret",
+            false,
+        ),
+    ] {
+        let encoded = BASE64_STANDARD.encode(value);
+        let put = |value, revision| {
+            api.ok(
+                "put",
+                json!({ "key": key, "value": value, "mod_revision": revision }),
+            )
+        };
+        let check = |revision: &Value| {
+            let request = json!({ "key": key, "revision": revision });
+            let pair = api.ok("value", request)["pair"].take();
+            assert_eq!(pair["is_secret"], is_secret, "{key}");
+            assert_eq!(pair["bytes"], value.len(), "{key}");
+            assert_eq!(
+                pair["value"].as_str(),
+                (!is_secret).then_some(&*encoded),
+                "{key}"
+            );
+            let request = json!({ "key": key, "revision": revision, "reveal": true });
+            assert_eq!(api.ok("value", request)["pair"]["value"], encoded, "{key}");
+            pair
+        };
+        put(value, json!(0));
+        let written = check(&Value::Null)["mod_revision"].take();
+        // No other route sends values.
+        for (route, request) in [
+            ("children", json!({ "prefix": key })),
+            ("search", json!({ "text": key })),
+            ("history", json!({ "key": key })),
+            ("changes", json!({ "from": 1 })),
+        ] {
+            let body = api.ok(route, request).to_string();
+            assert!(
+                !body.contains(&encoded) && !body.contains("hunter2"),
+                "{route}: {body}"
+            );
+        }
+        // An old version stays hidden after the key has stopped being a Secret.
+        put("replaced", written.clone());
+        check(&written);
+    }
 }
 
 #[test]
