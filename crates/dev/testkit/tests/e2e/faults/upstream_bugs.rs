@@ -1,5 +1,6 @@
 //! Regression tests for bugs from etcd's issue tracker. Each test is named after its issue.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -740,6 +741,19 @@ async fn save_slowly(clients: &mut Clients) -> Vec<String> {
     errors.iter().map(|error| format!("{error:?}")).collect()
 }
 
+/// Returns the store's revision, and the keys of a [`Load`] at `revision` (0 for the latest).
+async fn read_load(clients: &mut Clients, revision: i64) -> (i64, Vec<api::mvccpb::KeyValue>) {
+    let request = pb::RangeRequest {
+        key: "load/".into(),
+        range_end: "load0".into(),
+        revision,
+        ..Default::default()
+    };
+    let response = clients.kv.range(request).await.unwrap().into_inner();
+    let pairs = response.kvs.iter().map(api::RawKv::to_kv).collect();
+    (response.header.unwrap().revision, pairs)
+}
+
 /// 20271: reads of the database file concurrent with writes, defragmentation and snapshots found
 /// pages of the wrong type.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -756,27 +770,38 @@ async fn issue_20271_reads_concurrent_with_page_moves() {
     for number in 0..80 {
         clients.put(&format!("big{number}"), &value).await.unwrap();
     }
+    let mut reader = Clients::new(&server.url());
     for iteration in 0..8 {
-        tokio::time::sleep(Duration::from_millis(60)).await;
-        let revision = clients.revision().await.unwrap();
-        // Old revisions come from the file, not from memory.
-        for back in [1, 10, 40] {
-            let request = pb::RangeRequest {
-                key: "load/".into(),
-                range_end: "load0".into(),
-                revision: (revision - back).max(1),
-                ..Default::default()
-            };
-            let _ = clients.kv.range(request).await;
+        let (revision, expected) = read_load(&mut reader, 0).await;
+        assert!(!expected.is_empty(), "the load has written nothing");
+        // Once overwritten, the records come from the file, not from memory.
+        let overwritten = load.acknowledged() + 200;
+        let start = Instant::now();
+        while load.acknowledged() < overwritten {
+            assert!(start.elapsed() < wait::TIMEOUT, "the load has stalled");
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        if iteration % 2 == 0 {
-            clients.compact((revision - 50).max(1), false).await.ok();
-            let request = pb::DefragmentRequest {};
-            clients.maintenance.defragment(request).await.unwrap();
-        } else {
-            let errors = save_slowly(&mut clients).await;
-            assert!(errors.is_empty(), "{errors:#?}");
-        }
+        let is_done = Cell::new(false);
+        let moves = async {
+            if iteration % 2 == 0 {
+                clients.compact(revision, false).await.unwrap();
+                let request = pb::DefragmentRequest {};
+                clients.maintenance.defragment(request).await.unwrap();
+            } else {
+                let errors = save_slowly(&mut clients).await;
+                assert!(errors.is_empty(), "{errors:#?}");
+            }
+            is_done.set(true);
+        };
+        let reads = async {
+            let mut is_last = false;
+            while !is_last {
+                is_last = is_done.get();
+                assert_eq!(read_load(&mut reader, revision).await.1, expected);
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::join!(moves, reads);
     }
     load.stop(&mut ledger).await;
     let violations = ledger.check(&server.url()).await;
