@@ -1,21 +1,18 @@
 //! Tests on data directories written by old etcd releases: the report of `check`, the result of
 //! `migrate-v2`, and that both Stele and etcd 3.7 serve that result.
 
-#![allow(clippy::disallowed_methods)] // tests may use the real clock and file system
+#![allow(clippy::disallowed_methods)] // tests may use the real file system
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use testkit::interop::{self, Version};
 use testkit::{Etcdctl, Server, need, old, own};
 
 const ETCDUTL: &str = env!("CARGO_BIN_EXE_etcdutl");
-
-/// A Unix time at or shortly before the expiry of `/ttl` in all archives.
-const TTL_EXPIRY_UNIX_SECS: u64 = 1_797_890_000;
 
 struct RunOutput {
     code: i32,
@@ -54,18 +51,15 @@ fn line<'r>(report: &'r str, heading: &str) -> &'r str {
     lines.next().map_or("", str::trim_start)
 }
 
-fn has_ttl() -> bool {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.unwrap() < Duration::from_secs(TTL_EXPIRY_UNIX_SECS)
-}
-
-/// Returns the expected report line for the v2 keys.
-fn v2_line() -> &'static str {
-    if has_ttl() {
-        "14 keys of the v2 API, 1 of them with a time to live"
-    } else {
-        "13 keys of the v2 API"
+/// Removes `/ttl` from a report of `check`, which counts it only while the clock is before its
+/// expiry. A unit test covers both sides of that moment.
+fn without_ttl_key(report: &str) -> String {
+    let counted = "14 keys of the v2 API, 1 of them with a time to live";
+    if !report.contains(counted) {
+        return report.to_owned();
     }
+    let report = report.replace(counted, "13 keys of the v2 API");
+    report.replace("the 14 keys", "the 13 keys")
 }
 
 /// Returns the length, modification time and inode of every file.
@@ -101,10 +95,9 @@ fn check_explains_every_directory() {
             "{name}: {report}"
         );
         let has_v2 = name.ends_with("-mixed") || name.ends_with("-v2only");
-        let keys = v2_line();
         assert_eq!(
-            line(&report, "v2 store"),
-            if has_v2 { keys } else { "" },
+            line(&without_ttl_key(&report), "v2 store"),
+            if has_v2 { "13 keys of the v2 API" } else { "" },
             "{name}"
         );
         let start = line(&report, "A start");
@@ -144,15 +137,13 @@ Members     1: m1 8f59cd1760a9c05d at http://127.0.0.1:24380
 Written by  release 3.4, in a cluster of version 3.4
 Database    25 kB, revision 31, compacted at 20, 20 keys in 31 records, 2 leases, 0 users; applied up to entry 55 of term 0
 Log         entries 1 to 55, committed up to 55 in term 2; latest snapshot at entry 55
-v2 store    {v2}
-A start     is refused, since 3.6 and later do not serve the {n} keys of the v2 API: 'etcdutl migrate-v2 {dir}' converts them to v3, --v2-deprecation=write-only-drop-data drops them
+v2 store    13 keys of the v2 API
+A start     is refused, since 3.6 and later do not serve the 13 keys of the v2 API: 'etcdutl migrate-v2 {dir}' converts them to v3, --v2-deprecation=write-only-drop-data drops them
 Verdict     sound
 ",
-        v2 = v2_line(),
-        n = if has_ttl() { 14 } else { 13 },
         dir = dir.display()
     );
-    assert_eq!(report, want);
+    assert_eq!(without_ttl_key(&report), want);
 }
 
 /// Returns the v2 keys in the archives, except `/ttl`.

@@ -3,7 +3,7 @@
 
 use disk::Fs;
 use membership::{StoredMembers, Version};
-use v2store::Cluster;
+use v2store::{Cluster, Store};
 
 use crate::Error;
 use crate::files::Layout;
@@ -30,8 +30,12 @@ impl V2Summary {
         stored: Option<&StoredMembers>,
     ) -> Result<Self, Error> {
         let store = History::read(fs, layout)?.store(stored)?;
+        Self::at(&store, crate::clock::now())
+    }
+
+    /// Summarizes `store` at `now`, in nanoseconds since the Unix epoch.
+    fn at(store: &Store, now: i64) -> Result<Self, Error> {
         let cluster = store.cluster()?;
-        let now = crate::clock::now();
         let unexpired = || {
             store
                 .keys()
@@ -66,5 +70,25 @@ impl V2Summary {
                 "{keys} keys of the v2 API{with_ttl}, and {users} users"
             )),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_counts_until_it_expires() {
+        let unpacked = testkit::old::unpack("3.4.15-mixed");
+        let layout = Layout::new(&unpacked.member("m1"), None);
+        let history = History::read(&disk::RealFs, &layout).unwrap();
+        let store = history.store(None).unwrap();
+        let expiry = store.keys().find_map(|key| key.expires).unwrap();
+        let describe = |now| V2Summary::at(&store, now).unwrap().describe().unwrap();
+        assert_eq!(
+            describe(expiry - 1),
+            "14 keys of the v2 API, 1 of them with a time to live"
+        );
+        assert_eq!(describe(expiry), "13 keys of the v2 API");
     }
 }
