@@ -10,8 +10,6 @@ pub type Labels = BTreeMap<String, String>;
 /// A metric family.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Family {
-    /// The `# HELP` text.
-    pub help: String,
     /// The `# TYPE` value.
     pub kind: String,
     /// Values by the full name of the sample (with `_bucket`, `_sum`, `_count`) and its labels.
@@ -59,15 +57,11 @@ pub fn parse(text: &str) -> BTreeMap<String, Family> {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let mut current = String::new();
     for line in text.lines() {
-        if let Some(rest) = line.strip_prefix("# HELP ") {
-            let (name, help) = rest.split_once(' ').unwrap_or((rest, ""));
-            name.clone_into(&mut current);
-            help.clone_into(&mut families.entry(current.clone()).or_default().help);
-        } else if let Some(rest) = line.strip_prefix("# TYPE ") {
+        if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ').expect("a type has a name");
             name.clone_into(&mut current);
             kind.clone_into(&mut families.entry(current.clone()).or_default().kind);
-        } else if !line.is_empty() {
+        } else if !line.is_empty() && !line.starts_with("# HELP ") {
             let (series, value) = line.rsplit_once(' ').expect("a sample has a value");
             let value = value.parse().expect("a value is a number");
             let (name, labels) = match series.split_once('{') {

@@ -18,7 +18,7 @@ impl ApplyMetrics {
     pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let family = factory.histogram_vec(
             "etcd_server_apply_duration_seconds",
-            "The latency distributions of v2 apply called by backend.",
+            "Time to apply one committed request to the state machine.",
             &["version", "op", "success"],
             COMMIT,
         );

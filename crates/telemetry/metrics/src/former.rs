@@ -3,6 +3,7 @@
 use prometheus::proto::{Counter, MetricFamily, MetricType};
 
 use super::factory::MetricFactory;
+use super::go::NO_GO_RUNTIME;
 
 /// The last minor release that had a former name, that name, and the current one.
 const RENAMED: [(u32, &str, &str); 6] = [
@@ -33,14 +34,8 @@ const RENAMED: [(u32, &str, &str); 6] = [
 /// Registers the Go runtime metrics of the release with this minor number. They stay at 0.
 pub(super) fn register(factory: &MetricFactory<'_>, minor: u32) {
     if minor <= 5 {
-        factory.counter(
-            "go_memstats_lookups_total",
-            "Total number of pointer lookups.",
-        );
-        factory.gauge(
-            "go_memstats_gc_cpu_fraction",
-            "The fraction of this program's available CPU time used by the GC since the program started.",
-        );
+        factory.counter("go_memstats_lookups_total", NO_GO_RUNTIME);
+        factory.gauge("go_memstats_gc_cpu_fraction", NO_GO_RUNTIME);
     }
 }
 

@@ -31,172 +31,146 @@ struct Sample {
 /// A single-value family: its name without `go_`, help, type and value function.
 type Row = (&'static str, &'static str, MetricType, fn(&Sample) -> f64);
 
+/// The help of a metric that has no equivalent.
+pub(super) const NO_GO_RUNTIME: &str = "Always 0: Stele has no Go runtime.";
+const HEAP: &str = "Resident memory that is not file-backed, in place of Go's heap size.";
+
 const GC: (&str, &str) = (
     "go_gc_duration_seconds",
-    "A summary of the wall-time pause (stop-the-world) duration in garbage collection cycles.",
+    "Always empty: Stele has no garbage collector.",
 );
-const INFO: (&str, &str) = ("go_info", "Information about the Go environment.");
+const INFO: (&str, &str) = ("go_info", "Always 1; the label holds the Rust version.");
 
 const ROWS: &[Row] = &[
-    (
-        "gc_gogc_percent",
-        "Heap size target percentage configured by the user, otherwise 100. This value is set by the GOGC environment variable, and the runtime/debug.SetGCPercent function. Sourced from /gc/gogc:percent.",
-        MetricType::GAUGE,
-        none,
-    ),
+    ("gc_gogc_percent", NO_GO_RUNTIME, MetricType::GAUGE, none),
     (
         "gc_gomemlimit_bytes",
-        "Go runtime memory limit configured by the user, otherwise math.MaxInt64. This value is set by the GOMEMLIMIT environment variable, and the runtime/debug.SetMemoryLimit function. Sourced from /gc/gomemlimit:bytes.",
+        "Always the largest 64-bit integer, which in Go means no limit.",
         MetricType::GAUGE,
         |_| i64::MAX as f64,
     ),
     (
         "goroutines",
-        "Number of goroutines that currently exist.",
+        "Threads, plus the tasks for client connections and calls.",
         MetricType::GAUGE,
         |now| now.tasks as f64,
     ),
-    (
-        "memstats_alloc_bytes",
-        "Number of bytes allocated in heap and currently in use. Equals to /memory/classes/heap/objects:bytes.",
-        MetricType::GAUGE,
-        heap,
-    ),
+    ("memstats_alloc_bytes", HEAP, MetricType::GAUGE, heap),
     (
         "memstats_alloc_bytes_total",
-        "Total number of bytes allocated in heap until now, even if released already. Equals to /gc/heap/allocs:bytes.",
+        NO_GO_RUNTIME,
         MetricType::COUNTER,
         none,
     ),
     (
         "memstats_buck_hash_sys_bytes",
-        "Number of bytes used by the profiling bucket hash table. Equals to /memory/classes/profiling/buckets:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_frees_total",
-        "Total number of heap objects frees. Equals to /gc/heap/frees:objects + /gc/heap/tiny/allocs:objects.",
+        NO_GO_RUNTIME,
         MetricType::COUNTER,
         none,
     ),
     (
         "memstats_gc_sys_bytes",
-        "Number of bytes used for garbage collection system metadata. Equals to /memory/classes/metadata/other:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
-    (
-        "memstats_heap_alloc_bytes",
-        "Number of heap bytes allocated and currently in use, same as go_memstats_alloc_bytes. Equals to /memory/classes/heap/objects:bytes.",
-        MetricType::GAUGE,
-        heap,
-    ),
+    ("memstats_heap_alloc_bytes", HEAP, MetricType::GAUGE, heap),
     (
         "memstats_heap_idle_bytes",
-        "Number of heap bytes waiting to be used. Equals to /memory/classes/heap/released:bytes + /memory/classes/heap/free:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
-    (
-        "memstats_heap_inuse_bytes",
-        "Number of heap bytes that are in use. Equals to /memory/classes/heap/objects:bytes + /memory/classes/heap/unused:bytes",
-        MetricType::GAUGE,
-        heap,
-    ),
+    ("memstats_heap_inuse_bytes", HEAP, MetricType::GAUGE, heap),
     (
         "memstats_heap_objects",
-        "Number of currently allocated objects. Equals to /gc/heap/objects:objects.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_heap_released_bytes",
-        "Number of heap bytes released to OS. Equals to /memory/classes/heap/released:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
-    (
-        "memstats_heap_sys_bytes",
-        "Number of heap bytes obtained from system. Equals to /memory/classes/heap/objects:bytes + /memory/classes/heap/unused:bytes + /memory/classes/heap/released:bytes + /memory/classes/heap/free:bytes.",
-        MetricType::GAUGE,
-        heap,
-    ),
+    ("memstats_heap_sys_bytes", HEAP, MetricType::GAUGE, heap),
     (
         "memstats_last_gc_time_seconds",
-        "Number of seconds since 1970 of last garbage collection.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_mallocs_total",
-        "Total number of heap objects allocated, both live and gc-ed. Semantically a counter version for go_memstats_heap_objects gauge. Equals to /gc/heap/allocs:objects + /gc/heap/tiny/allocs:objects.",
+        NO_GO_RUNTIME,
         MetricType::COUNTER,
         none,
     ),
     (
         "memstats_mcache_inuse_bytes",
-        "Number of bytes in use by mcache structures. Equals to /memory/classes/metadata/mcache/inuse:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_mcache_sys_bytes",
-        "Number of bytes used for mcache structures obtained from system. Equals to /memory/classes/metadata/mcache/inuse:bytes + /memory/classes/metadata/mcache/free:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_mspan_inuse_bytes",
-        "Number of bytes in use by mspan structures. Equals to /memory/classes/metadata/mspan/inuse:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_mspan_sys_bytes",
-        "Number of bytes used for mspan structures obtained from system. Equals to /memory/classes/metadata/mspan/inuse:bytes + /memory/classes/metadata/mspan/free:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_next_gc_bytes",
-        "Number of heap bytes when next garbage collection will take place. Equals to /gc/heap/goal:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_other_sys_bytes",
-        "Number of bytes used for other system allocations. Equals to /memory/classes/other:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_stack_inuse_bytes",
-        "Number of bytes obtained from system for stack allocator in non-CGO environments. Equals to /memory/classes/heap/stacks:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
     (
         "memstats_stack_sys_bytes",
-        "Number of bytes obtained from system for stack allocator. Equals to /memory/classes/heap/stacks:bytes + /memory/classes/os-stacks:bytes.",
+        NO_GO_RUNTIME,
         MetricType::GAUGE,
         none,
     ),
-    (
-        "memstats_sys_bytes",
-        "Number of bytes obtained from system. Equals to /memory/classes/total:byte.",
-        MetricType::GAUGE,
-        heap,
-    ),
+    ("memstats_sys_bytes", HEAP, MetricType::GAUGE, heap),
     (
         "sched_gomaxprocs_threads",
-        "The current runtime.GOMAXPROCS setting, or the number of operating system threads that can execute user-level Go code simultaneously. Sourced from /sched/gomaxprocs:threads.",
+        "Processors available to the process.",
         MetricType::GAUGE,
         |now| now.processors as f64,
     ),
     (
         "threads",
-        "Number of OS threads created.",
+        "Threads that the process has now.",
         MetricType::GAUGE,
         |now| now.threads as f64,
     ),

@@ -96,29 +96,28 @@ impl Families {
         Self {
             started: vec(
                 "started",
-                "Total number of RPCs started on the server.",
+                "gRPC calls that clients have begun, by method.",
                 &labels,
             ),
             received: vec(
                 "msg_received",
-                "Total number of RPC stream messages received on the server.",
+                "Request messages from clients, by method.",
                 &labels,
             ),
             sent: vec(
                 "msg_sent",
-                "Total number of gRPC stream messages sent by the server.",
+                "Response messages to clients, by method.",
                 &labels,
             ),
             handled: vec(
                 "handled",
-                "Total number of RPCs completed on the server, regardless of success or failure.",
+                "gRPC calls that have ended, by method and status code.",
                 &with_code,
             ),
             handling: extensive.then(|| {
                 factory.histogram_vec(
                     "grpc_server_handling_seconds",
-                    "Histogram of response latency (seconds) of gRPC that had been application-level \
-                     handled by the server.",
+                    "Time from the start of a gRPC call to its status, by method.",
                     &labels,
                     CALL,
                 )
@@ -163,11 +162,11 @@ impl GrpcMetrics {
             counts: ShardedCounters::new(SENT_BYTES_INDEX + 1),
             received_bytes: factory.counter(
                 "etcd_network_client_grpc_received_bytes_total",
-                "The total number of bytes received from grpc clients.",
+                "Cumulative size of the gRPC request messages from clients.",
             ),
             sent_bytes: factory.counter(
                 "etcd_network_client_grpc_sent_bytes_total",
-                "The total number of bytes sent to grpc clients.",
+                "Cumulative size of the gRPC response messages to clients.",
             ),
         }
     }

@@ -17,24 +17,24 @@ impl LegacyMetrics {
     pub(super) fn new(factory: &MetricFactory<'_>, is_old_release: bool) -> Self {
         factory.counter(
             "etcd_debugging_store_expires_total",
-            "Total number of expired keys.",
+            "Always 0: Stele does not serve v2 keys.",
         );
         factory.counter(
             "etcd_debugging_store_watch_requests_total",
-            "Total number of incoming watch requests (new or reestablished).",
+            "Always 0: Stele does not serve v2 watches.",
         );
         factory.gauge(
             "etcd_debugging_store_watchers",
-            "Count of currently active watchers.",
+            "Always 0: Stele does not serve v2 watches.",
         );
         let reads = factory.counter_vec(
             "etcd_debugging_store_reads_total",
-            "Total number of reads action by (get/getRecursive), local to this member.",
+            "Reads of the v2 store that etcd would count for this member's Raft snapshots.",
             &["action"],
         );
         let writes = factory.counter_vec(
             "etcd_debugging_store_writes_total",
-            "Total number of writes (e.g. set/compareAndDelete) seen by this member.",
+            "Writes to the v2 store that etcd would count for this member's Raft snapshots.",
             &["action"],
         );
         let metrics = Self {

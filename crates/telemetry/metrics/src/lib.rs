@@ -122,13 +122,13 @@ impl Metrics {
             memory: MemoryMetrics::new(&factory),
             features: factory.gauge_vec(
                 "etcd_server_feature_enabled",
-                "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
+                "State of each feature gate: 1 for on, 0 for off.",
                 &["name", "stage"],
             ),
             scrapes: scrapes(&factory),
             scrapes_in_flight: factory.gauge(
                 "promhttp_metric_handler_requests_in_flight",
-                "Current number of scrapes being served.",
+                "Requests for this page that are in progress.",
             ),
             scraped: ScrapedGauges::new(&factory, id),
             registry,
@@ -187,19 +187,19 @@ fn constants(factory: &MetricFactory<'_>, server_version: &str, id: &str) {
     };
     one(
         "etcd_server_version",
-        "Which version is running. 1 for 'server_version' label with current version.",
+        "Always 1; the label holds the etcd release that this server reports.",
         "server_version",
         server_version,
     );
     one(
         "etcd_server_go_version",
-        "Which Go version server is running with. 1 for 'server_go_version' label with current version.",
+        "Always 1; the label holds the Rust version.",
         "server_go_version",
         COMPILER,
     );
     one(
         "etcd_server_id",
-        "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
+        "Always 1; the label holds this member's ID in hexadecimal.",
         "server_id",
         id,
     );
@@ -210,7 +210,7 @@ fn constants(factory: &MetricFactory<'_>, server_version: &str, id: &str) {
 fn scrapes(factory: &MetricFactory<'_>) -> IntCounter {
     let all = factory.counter_vec(
         "promhttp_metric_handler_requests_total",
-        "Total number of scrapes by HTTP status code.",
+        "Completed requests for this page, by response status.",
         &["code"],
     );
     for code in ["500", "503"] {

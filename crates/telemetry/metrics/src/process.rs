@@ -36,39 +36,42 @@ impl ProcessMetrics {
         Self {
             cpu_seconds: factory.float_counter(
                 "process_cpu_seconds_total",
-                "Total user and system CPU time spent in seconds.",
+                "Processor time that the process has used, in user and kernel mode.",
             ),
             start_time: factory.float_gauge(
                 "process_start_time_seconds",
-                "Start time of the process since unix epoch in seconds.",
+                "When the process was launched, as a Unix timestamp.",
             ),
             resident: gauge(
                 "process_resident_memory_bytes",
-                "Resident memory size in bytes.",
+                "Physical memory that the process occupies, including mapped database pages.",
             ),
             virtual_bytes: gauge(
                 "process_virtual_memory_bytes",
-                "Virtual memory size in bytes.",
+                "Address space that the process has mapped.",
             ),
             virtual_max: factory.float_gauge(
                 "process_virtual_memory_max_bytes",
-                "Maximum amount of virtual memory available in bytes.",
+                "Soft limit on the address space (RLIMIT_AS).",
             ),
-            open_fds: gauge("process_open_fds", "Number of open file descriptors."),
+            open_fds: gauge(
+                "process_open_fds",
+                "Files and sockets that the process holds open.",
+            ),
             max_fds: gauge(
                 "process_max_fds",
-                "Maximum number of open file descriptors.",
+                "Soft limit on open files and sockets (RLIMIT_NOFILE).",
             ),
             network_received: factory.counter(
                 "process_network_receive_bytes_total",
-                "Number of bytes received by the process over the network.",
+                "Inbound traffic on all interfaces of the process's network namespace.",
             ),
             network_sent: factory.counter(
                 "process_network_transmit_bytes_total",
-                "Number of bytes sent by the process over the network.",
+                "Outbound traffic on all interfaces of the process's network namespace.",
             ),
-            os_fd_used: gauge("os_fd_used", "The number of used file descriptors."),
-            os_fd_limit: gauge("os_fd_limit", "The file descriptor limit."),
+            os_fd_used: gauge("os_fd_used", "Same as process_open_fds."),
+            os_fd_limit: gauge("os_fd_limit", "Same as process_max_fds."),
             threads: gauge("stele_process_threads", "Number of threads in the process."),
         }
     }

@@ -19,16 +19,16 @@ impl ProxyMetrics {
     pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let gauge = |name: &str, help| factory.gauge(&format!("etcd_grpc_proxy_{name}"), help);
         Self {
-            cache_hits: gauge("cache_hits_total", "Total number of cache hits"),
-            cache_keys: gauge("cache_keys_total", "Total number of keys/ranges cached"),
-            cache_misses: gauge("cache_misses_total", "Total number of cache misses"),
+            cache_hits: gauge("cache_hits_total", "Reads that the gRPC proxy served from its cache."),
+            cache_keys: gauge("cache_keys_total", "Responses in the gRPC proxy's read cache."),
+            cache_misses: gauge("cache_misses_total", "Cache lookups of the gRPC proxy that found no usable response."),
             watchers_coalescing: gauge(
                 "watchers_coalescing_total",
-                "Total number of current watchers coalescing",
+                "Client watchers of the gRPC proxy that share another one's upstream watcher.",
             ),
             events_coalescing: factory.counter(
                 "etcd_grpc_proxy_events_coalescing_total",
-                "Total number of events coalescing",
+                "Event batches that the gRPC proxy did not have to fetch because watchers are shared.",
             ),
         }
     }

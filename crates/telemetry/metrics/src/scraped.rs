@@ -32,21 +32,21 @@ impl ScrapedGauges {
         let server = |name: &str, help| factory.gauge(&format!("etcd_server_{name}"), help);
         Self {
             member_id,
-            has_leader: server("has_leader", "Whether or not a leader exists. 1 is existence, 0 is not."),
-            is_leader: server("is_leader", "Whether or not this member is a leader. 1 if is, 0 otherwise."),
-            is_learner: server("is_learner", "Whether or not this member is a learner. 1 if is, 0 otherwise."),
+            has_leader: server("has_leader", "1 while this member knows a leader, otherwise 0."),
+            is_leader: server("is_leader", "1 on the Raft leader, 0 on all other members."),
+            is_learner: server("is_learner", "1 on a learner, 0 on a voting member."),
             leader_changes: factory.counter(
                 "etcd_server_leader_changes_seen_total",
-                "The number of leader changes seen.",
+                "Times that this member has learned of a new leader.",
             ),
             events: factory.counter(
                 "etcd_debugging_mvcc_events_total",
-                "Total number of events sent by this member.",
+                "Watch events delivered to this member's watchers.",
             ),
             plain: plain_gauges(factory),
             cluster_version: factory.gauge_vec(
                 "etcd_cluster_version",
-                "Which version is running. 1 for 'cluster_version' label with current cluster version",
+                "1 for the minor version that the cluster has agreed on, 0 for earlier ones.",
                 &["cluster_version"],
             ),
             last_version: Mutex::default(),
@@ -119,75 +119,77 @@ fn plain_gauges(factory: &MetricFactory<'_>) -> Vec<PlainGauge> {
     let table: [Row; 15] = [
         (
             "server_proposals_committed_total",
-            "The total number of consensus proposals committed.",
+            "Index of the last Raft entry that this member knows to be committed.",
             |g| g.committed as i64,
         ),
         (
             "server_proposals_applied_total",
-            "The total number of consensus proposals applied.",
+            "Index of the last Raft entry that this member has applied.",
             |g| g.applied as i64,
         ),
         (
             "server_proposals_pending",
-            "The current number of pending proposals to commit.",
+            "Requests proposed by this member that await their result.",
             |g| g.proposals_pending as i64,
         ),
         (
             "server_quota_backend_bytes",
-            "Current backend storage quota size in bytes.",
+            "Database size above which the NOSPACE alarm is raised.",
             |g| g.quota_bytes,
         ),
         (
             "debugging_auth_revision",
-            "The current revision of auth store.",
+            "Version of the users, roles and permissions; rises with each change.",
             |g| g.auth_revision as i64,
         ),
         (
             "mvcc_db_total_size_in_bytes",
-            "Total size of the underlying database physically allocated in bytes.",
+            "Space that the database's pages take, including free ones.",
             |g| g.db_size as i64,
         ),
         (
             "mvcc_db_total_size_in_use_in_bytes",
-            "Total size of the underlying database logically in use in bytes.",
+            "Space that the database's pages take, excluding free ones.",
             |g| g.db_size_in_use as i64,
         ),
         (
             "mvcc_db_open_read_transactions",
-            "The number of currently open read transactions",
+            "Readers that hold a view of the database file.",
             |g| g.open_reads as i64,
         ),
         (
             "debugging_mvcc_current_revision",
-            "The current revision of store.",
+            "Revision of the latest change to the keys.",
             |g| g.current_revision,
         ),
         (
             "debugging_mvcc_compact_revision",
-            "The revision of the last compaction in store.",
+            "Revision below which the history has been discarded.",
             |g| g.compact_revision,
         ),
-        ("debugging_mvcc_keys_total", "Total number of keys.", |g| {
-            g.keys as i64
-        }),
+        (
+            "debugging_mvcc_keys_total",
+            "Keys in the index, including deleted ones that await compaction.",
+            |g| g.keys as i64,
+        ),
         (
             "debugging_mvcc_watch_stream_total",
-            "Total number of watch streams.",
+            "Watch calls that are open on this member.",
             |g| g.watch_streams as i64,
         ),
         (
             "debugging_mvcc_watcher_total",
-            "Total number of watchers.",
+            "Keys and ranges being watched, summed over all watch streams.",
             |g| g.watchers as i64,
         ),
         (
             "debugging_mvcc_slow_watcher_total",
-            "Total number of unsynced slow watchers.",
+            "Watchers that are still catching up with the current revision.",
             |g| g.slow_watchers as i64,
         ),
         (
             "debugging_mvcc_pending_events_total",
-            "Total number of pending events to be sent.",
+            "Always 0: an unsynced watcher rereads events instead of queuing them.",
             |g| g.pending_events as i64,
         ),
     ];

@@ -47,84 +47,82 @@ impl ServerMetrics {
         let counter = |name: &str, help| factory.counter(&format!("etcd_server_{name}"), help);
         let range_duration = factory.histogram_vec(
             "etcd_server_range_duration_seconds",
-            "The latency distributions of txn.Range",
+            "Time to read a range from the local store.",
             &["success"],
             COMMIT,
         );
         let request_duration = factory.histogram_vec(
             "etcd_server_request_duration_seconds",
-            "Response latency distribution in seconds for each type.",
+            "Time that this member takes for a read or a proposal, by request type.",
             &["type", "success"],
             DISK,
         );
         Self {
             proposals_failed: counter(
                 "proposals_failed_total",
-                "The total number of failed proposals seen.",
+                "Proposals of this member that timed out.",
             ),
             read_indexes_failed: counter(
                 "read_indexes_failed_total",
-                "The total number of failed read indexes seen.",
+                "ReadIndex rounds that a change of leader aborted.",
             ),
             slow_read_indexes: counter(
                 "slow_read_indexes_total",
-                "The total number of pending read indexes not in sync with leader's or timed out read index \
-                 requests.",
+                "Linearizable reads that timed out waiting for their read index.",
             ),
             slow_apply: counter(
                 "slow_apply_total",
-                "The total number of slow apply requests (likely overloaded from slow disk).",
+                "Requests that took longer than --warning-apply-duration to execute.",
             ),
             heartbeat_send_failures: counter(
                 "heartbeat_send_failures_total",
-                "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
+                "Heartbeats that this member sent late as the leader.",
             ),
             lease_expired: factory.counter(
                 "etcd_debugging_server_lease_expired_total",
-                "The total number of expired leases.",
+                "Leases that this member revoked as the leader because their TTL ran out.",
             ),
             health_success: counter(
                 "health_success",
-                "The total number of successful health checks",
+                "Requests to /health that reported healthy.",
             ),
             health_failures: counter(
                 "health_failures",
-                "The total number of failed health checks",
+                "Requests to /health that reported unhealthy.",
             ),
             learner_promote_successes: counter(
                 "learner_promote_successes",
-                "The total number of successful learner promotions while this member is leader.",
+                "Learners that this member made voters as the leader.",
             ),
             learner_promote_failures: factory.counter_vec(
                 "etcd_server_learner_promote_failures",
-                "The total number of failed learner promotions (likely learner not ready) while this member is \
-                 leader.",
+                "Requests to promote a learner that this member rejected, by reason.",
                 &["Reason"],
             ),
             snapshot_apply_in_progress: factory.gauge(
                 "etcd_server_snapshot_apply_in_progress_total",
-                "1 if the server is applying the incoming snapshot. 0 if none.",
+                "1 while this member installs a snapshot from the leader, otherwise 0.",
             ),
             stream_failures: factory.counter_vec(
                 "etcd_network_server_stream_failures_total",
-                "The total number of stream failures from the local server.",
+                "Watch and keep-alive streams that broke for a reason other than cancellation.",
                 &["Type", "API"],
             ),
             request_duration: ByOperation::new(request_duration, None),
             healthcheck: factory.gauge_vec(
                 "etcd_server_healthcheck",
-                "The result of each kind of healthcheck.",
+                "1 if the named check of /livez or /readyz passed its last run, otherwise 0.",
                 &["type", "name"],
             ),
             healthchecks: factory.counter_vec(
                 "etcd_server_healthchecks_total",
-                "The total number of each kind of healthcheck.",
+                "Runs of each check of /livez and /readyz, by outcome.",
                 &["type", "name", "status"],
             ),
             range_duration: ["false", "true"].map(|ok| Lazy::new(&range_duration, &[ok])),
             client_requests: factory.counter_vec(
                 "etcd_server_client_requests_total",
-                "The total number of client requests per client version.",
+                "Unary and streaming calls, by the API version that the client announces.",
                 &["type", "client_api_version"],
             ),
             client_versions: RwLock::default(),

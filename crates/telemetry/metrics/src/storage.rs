@@ -74,29 +74,24 @@ pub struct LeaseMetrics {
 
 impl MvccMetrics {
     pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
-        let seen = |what: &str| {
-            factory.counter(
-                &format!("etcd_mvcc_{what}_total"),
-                &format!("Total number of {what}s seen by this member."),
-            )
-        };
+        let counter = |name: &str, help| factory.counter(&format!("etcd_mvcc_{name}_total"), help);
         Self {
-            puts: seen("put"),
-            deletes: seen("delete"),
-            ranges: seen("range"),
-            txns: seen("txn"),
+            puts: counter("put", "Put operations executed by the local store."),
+            deletes: counter("delete", "Delete operations executed by the local store."),
+            ranges: counter("range", "Range reads executed by the local store."),
+            txns: counter("txn", "Transactions with more than one operation."),
             total_put_size: factory.gauge(
                 "etcd_debugging_mvcc_total_put_size_in_bytes",
-                "The total size of put kv pairs seen by this member.",
+                "Bytes of keys and values that puts have written since startup.",
             ),
             hash_duration: factory.histogram(
                 "etcd_mvcc_hash_duration_seconds",
-                "The latency distribution of storage hash operation.",
+                "Time to hash the whole database for a Hash request.",
                 HASH,
             ),
             hash_rev_duration: factory.histogram(
                 "etcd_mvcc_hash_rev_duration_seconds",
-                "The latency distribution of storage hash by revision operation.",
+                "Time to hash the key history for a HashKV request.",
                 HASH,
             ),
             compaction: CompactionMetrics::new(factory),
@@ -132,32 +127,36 @@ impl MvccMetrics {
 
 impl CompactionMetrics {
     fn new(factory: &MetricFactory<'_>) -> Self {
-        let milliseconds = |name: &str, what: &str, bounds| {
+        let milliseconds = |name: &str, help, bounds| {
             factory.histogram(
                 &format!("etcd_debugging_mvcc_{name}_duration_milliseconds"),
-                &format!("Bucketed histogram of {what} duration."),
+                help,
                 bounds,
             )
         };
         Self {
             index_pause: milliseconds(
                 "index_compaction_pause",
-                "index compaction pause",
+                "Time that a compaction spends on the in-memory index.",
                 INDEX_PAUSE,
             ),
             pause: milliseconds(
                 "db_compaction_pause",
-                "db compaction pause",
+                "Time for one step of deleting compacted records from the database.",
                 COMPACTION_PAUSE,
             ),
-            total: milliseconds("db_compaction_total", "db compaction total", COMPACTION),
+            total: milliseconds(
+                "db_compaction_total",
+                "Time to delete all records of one compaction from the database.",
+                COMPACTION,
+            ),
             keys: factory.counter(
                 "etcd_debugging_mvcc_db_compaction_keys_total",
-                "Total number of db keys compacted.",
+                "Records that compactions have deleted from the database.",
             ),
             last: factory.gauge(
                 "etcd_debugging_mvcc_db_compaction_last",
-                "The unix time of the last db compaction. Resets to 0 on start.",
+                "Unix time at which the latest compaction finished; 0 after a restart.",
             ),
         }
     }
@@ -186,85 +185,77 @@ fn milliseconds(time: Duration) -> f64 {
 
 impl DiskMetrics {
     pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
-        let latency = |name: &str, what: &str, buckets| {
-            factory.histogram(
-                &format!("etcd_{name}_duration_seconds"),
-                &format!("The {what}"),
-                buckets,
-            )
+        let latency = |name: &str, help, buckets| {
+            factory.histogram(&format!("etcd_{name}_duration_seconds"), help, buckets)
         };
         Self {
-            wal_fsync_duration: latency(
-                "disk_wal_fsync",
-                "latency distributions of fsync called by WAL.",
-                DISK,
-            ),
+            wal_fsync_duration: latency("disk_wal_fsync", "Time to sync the WAL to disk.", DISK),
             wal_write_duration: latency(
                 "disk_wal_write",
-                "latency distributions of write called by WAL.",
+                "Time for one write to the WAL, without the sync.",
                 DISK,
             ),
             wal_write_bytes: factory.gauge(
                 "etcd_disk_wal_write_bytes_total",
-                "Total number of bytes written in WAL.",
+                "Bytes appended to the WAL since startup.",
             ),
             backend_commit_duration: latency(
                 "disk_backend_commit",
-                "latency distributions of commit called by backend.",
+                "Time to commit a batch of changes to the database file.",
                 DISK,
             ),
             backend_commit_rebalance_duration: latency(
                 "debugging_disk_backend_commit_rebalance",
-                "latency distributions of commit.rebalance called by bboltdb backend.",
+                "Part of a database commit that merges underfull pages.",
                 DISK,
             ),
             backend_commit_spill_duration: latency(
                 "debugging_disk_backend_commit_spill",
-                "latency distributions of commit.spill called by bboltdb backend.",
+                "Part of a database commit that splits nodes and assigns pages to them.",
                 DISK,
             ),
             backend_commit_write_duration: latency(
                 "debugging_disk_backend_commit_write",
-                "latency distributions of commit.write called by bboltdb backend.",
+                "Part of a database commit that writes and syncs the pages.",
                 DISK,
             ),
             backend_defrag_duration: latency(
                 "disk_backend_defrag",
-                "latency distribution of backend defragmentation.",
+                "Time to defragment the database.",
                 DEFRAG,
             ),
             backend_snapshot_duration: latency(
                 "disk_backend_snapshot",
-                "latency distribution of backend snapshots.",
+                "Time to stream a database snapshot to a client.",
                 SNAPSHOT,
             ),
             defrag_inflight: factory.gauge(
                 "etcd_disk_defrag_inflight",
-                "Whether or not defrag is active on the member. 1 means active, 0 means not.",
+                "1 while the database is being defragmented, otherwise 0.",
             ),
             snap_fsync_duration: latency(
                 "snap_fsync",
-                "latency distributions of fsync called by snap.",
+                "Time to sync a Raft snapshot (.snap) file to disk.",
                 DISK,
             ),
             snap_db_fsync_duration: latency(
                 "snap_db_fsync",
-                "latency distributions of fsyncing .snap.db file",
+                "Time to sync a database received from the leader to disk.",
                 DISK,
             ),
             snap_db_save_duration: latency(
                 "snap_db_save_total",
-                "total latency distributions of v3 snapshot save",
+                "Time to store a database received from the leader, including the sync.",
                 SNAPSHOT_SAVE,
             ),
             snap_save_duration: latency(
                 "debugging_snap_save_total",
-                "total latency distributions of save called by snapshot.",
+                "Time to encode, write and sync a Raft snapshot (.snap) file.",
                 DISK,
             ),
             snap_marshalling_duration: latency(
                 "debugging_snap_save_marshalling",
-                "marshalling cost distributions of save called by snapshot.",
+                "Time to encode a Raft snapshot (.snap) file.",
                 DISK,
             ),
             sync_nanos: AtomicU64::new(0),
@@ -289,16 +280,22 @@ impl LeaseMetrics {
         let counter =
             |name: &str, help| factory.counter(&format!("etcd_debugging_lease_{name}"), help);
         Self {
-            granted: counter("granted_total", "The total number of granted leases."),
-            revoked: counter("revoked_total", "The total number of revoked leases."),
+            granted: counter(
+                "granted_total",
+                "Lease grants that this member has applied.",
+            ),
+            revoked: counter(
+                "revoked_total",
+                "Lease revocations that this member has applied, including expiries.",
+            ),
             renewed: counter(
                 "renewed_total",
-                "The number of renewed leases seen by the leader.",
+                "Keep-alive requests from this member's clients that renewed a lease.",
             ),
             renewals: ShardedCounters::new(1),
             ttl: factory.histogram(
                 "etcd_debugging_lease_ttl_total",
-                "Bucketed histogram of lease TTLs.",
+                "TTL of each granted lease, in seconds.",
                 TTL,
             ),
         }

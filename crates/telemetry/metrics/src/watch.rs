@@ -36,19 +36,19 @@ impl WatchMetrics {
         Self {
             events: seconds(
                 "watch_stream_duration",
-                "The total duration in seconds of running through the send loop watch stream response all events.",
+                "Time to pass a watch response with events to the transport.",
             ),
             per_event: seconds(
                 "watch_stream_duration_per_event",
-                "The average duration in seconds of running through the send loop watch stream response, per event.",
+                "Time to pass a watch response to the transport, divided by its number of events.",
             ),
             control: seconds(
                 "control_stream_duration",
-                "The total duration in seconds of running through the send loop control stream response.",
+                "Time to pass a watcher's creation or cancellation response to the transport.",
             ),
             progress: seconds(
                 "progress_duration",
-                "The total duration in seconds of running through the progress loop control stream response.",
+                "Time to pass a progress notification to the transport.",
             ),
         }
     }

@@ -1,6 +1,6 @@
 //! Metrics compared with etcd 3.7.3. Each etcd metric has a counterpart with the same name, type,
-//! help, labels and buckets, which counts the same events. The queries of etcd's dashboard find
-//! their series.
+//! labels and buckets, which counts the same events. The queries of etcd's dashboard find their
+//! series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -65,7 +65,6 @@ fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) ->
                 let _ = writeln!(out, "{name}: {aspect}\n  ours {ours}\n  real {real}");
             }
         };
-        compare("help", ours.help.clone(), real.help.clone());
         compare("type", ours.kind.clone(), real.kind.clone());
         compare(
             "buckets",
