@@ -8,13 +8,17 @@ use super::arguments::exactly;
 use crate::{Ctl, online};
 
 pub(super) fn command() -> Command {
-    Command::new(
-        "alarm <subcommand>",
-        "Alarm related commands. Use `etcdctl alarm --help` to see subcommands",
-    )
-    .long("Alarm related commands")
-    .command(Command::new("disarm", "Disarms all alarms").run(online(disarm)))
-    .command(Command::new("list", "Lists all alarms").run(online(list)))
+    Command::new("alarm <subcommand>", "Lists and clears alarms")
+        .command(
+            Command::new("disarm", "Clears the active alarms of all members").run(online(disarm)),
+        )
+        .command(
+            Command::new(
+                "list",
+                "Shows the active alarms, such as NOSPACE and CORRUPT",
+            )
+            .run(online(list)),
+        )
 }
 
 async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

@@ -16,12 +16,29 @@ const ROOT: &str = "root";
 pub(super) fn command() -> Command {
     Command::new(
         "auth <enable or disable>",
-        "Enable or disable authentication. Use `etcdctl auth --help` to see subcommands",
+        "Turns authentication on or off, and shows its state",
     )
-    .long("Enable or disable authentication")
-    .command(Command::new("enable", "Enables authentication").run(online(enable)))
-    .command(Command::new("disable", "Disables authentication").run(online(disable)))
-    .command(Command::new("status", "Returns authentication status").run(online(status)))
+    .command(
+        Command::new(
+            "enable",
+            "Turns authentication on; the user root must exist",
+        )
+        .run(online(enable)),
+    )
+    .command(
+        Command::new(
+            "disable",
+            "Turns authentication off; users and roles are kept",
+        )
+        .run(online(disable)),
+    )
+    .command(
+        Command::new(
+            "status",
+            "Shows whether authentication is on, and the auth revision",
+        )
+        .run(online(status)),
+    )
 }
 
 async fn enable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ const PHYSICAL: Flag<bool> = Flag::switch(
 pub(super) fn command() -> Command {
     Command::new(
         "compaction [options] <revision>",
-        "Compacts the event history in etcd",
+        "Discards the key versions that were superseded up to a revision",
     )
     .flag(&PHYSICAL)
     .run(online(compact))

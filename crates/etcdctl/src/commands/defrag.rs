@@ -13,7 +13,7 @@ use crate::{Ctl, online};
 pub(super) fn command() -> Command {
     Command::new(
         "defrag",
-        "Defragments the storage of the etcd members with given endpoints",
+        "Rewrites each endpoint's database to return its free space to the file system",
     )
     .flag(&CLUSTER)
     .run(online(defrag))

@@ -12,10 +12,8 @@ use crate::{Ctl, online};
 
 const PREFIX: Flag<bool> = Flag::switch("prefix", "delete all keys with the given prefix");
 const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "print the deleted key-value pairs");
-const FROM_KEY: Flag<bool> = Flag::switch(
-    "from-key",
-    "delete all keys greater than or equal to the given key",
-);
+const FROM_KEY: Flag<bool> =
+    Flag::switch("from-key", "delete from <key> to the end of the key space");
 const RANGE: Flag<bool> = Flag::switch(
     "range",
     "delete a key range without the 2-second safety delay",
@@ -27,7 +25,7 @@ const RANGE_DELETE_DELAY: Duration = Duration::from_secs(2);
 pub(super) fn command() -> Command {
     Command::new(
         "del [options] <key> [range_end]",
-        "Removes the specified key or range of keys [key, range_end)",
+        "Deletes one key, or all keys from <key> up to but excluding range_end",
     )
     .flag(&PREFIX)
     .flag(&PREV_KV)

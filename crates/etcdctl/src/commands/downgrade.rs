@@ -10,27 +10,23 @@ use crate::{Ctl, online};
 pub(super) fn command() -> Command {
     Command::new(
         "downgrade <TARGET_VERSION>",
-        "Downgrade related commands. Use `etcdctl downgrade --help` to see subcommands",
+        "Moves the cluster to the previous minor version",
     )
-    .long("Downgrade related commands")
     .command(
         Command::new(
             "validate <TARGET_VERSION>",
-            "Validate downgrade capability before starting downgrade",
+            "Checks whether the cluster can move to a version, without changing it",
         )
         .run(online(validate)),
     )
     .command(
         Command::new(
             "enable <TARGET_VERSION>",
-            "Start a downgrade action to cluster",
+            "Lowers the cluster version, so that older binaries can replace the members",
         )
         .run(online(enable)),
     )
-    .command(
-        Command::new("cancel", "Cancel the ongoing downgrade action to cluster")
-            .run(online(cancel)),
-    )
+    .command(Command::new("cancel", "Aborts a downgrade that is in progress").run(online(cancel)))
 }
 
 async fn validate(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ const LISTEN: Flag<bool> =
 pub(super) fn command() -> Command {
     Command::new(
         "elect <election-name> [proposal]",
-        "Observes and participates in leader election",
+        "Campaigns in a named election, or follows its leaders with --listen",
     )
     .flag(&LISTEN)
     .run(online(elect))

@@ -24,21 +24,20 @@ const REV: Flag<i64> = Flag::int(
 pub(super) fn command() -> Command {
     Command::new(
         "endpoint <subcommand>",
-        "Endpoint related commands. Use `etcdctl endpoint --help` to see subcommands",
+        "Queries the health, status, hash or activity of individual members",
     )
-    .long("Endpoint related commands")
     .shared_flag(&CLUSTER)
     .command(
         Command::new(
             "health",
-            "Checks the healthiness of endpoints specified in `--endpoints` flag",
+            "Tests whether each endpoint can serve a read and has no alarm",
         )
         .run(online(health)),
     )
     .command(
         Command::new(
             "status",
-            "Prints out the status of endpoints specified in `--endpoints` flag",
+            "Shows each endpoint's version, database size and Raft state",
         )
         .long(
             "Prints the status of each endpoint. In the simple format, each line has the \
@@ -49,7 +48,7 @@ pub(super) fn command() -> Command {
     .command(
         Command::new(
             "hashkv",
-            "Prints the KV history hash for each endpoint in --endpoints",
+            "Hashes each endpoint's keys and their history, for comparing members",
         )
         .flag(&REV)
         .run(online(hash_kv)),

@@ -29,10 +29,8 @@ const LIMIT: Flag<i64> = Flag::int(
     "maximum number of keys to return; 0 means no limit",
 );
 const PREFIX: Flag<bool> = Flag::switch("prefix", "get all keys with the given prefix");
-const FROM_KEY: Flag<bool> = Flag::switch(
-    "from-key",
-    "get all keys greater than or equal to the given key",
-);
+const FROM_KEY: Flag<bool> =
+    Flag::switch("from-key", "read from <key> to the end of the key space");
 const REV: Flag<i64> = Flag::int("rev", 0, "revision to read at; 0 means the latest");
 const KEYS_ONLY: Flag<bool> = Flag::switch("keys-only", "return keys without their values");
 const COUNT_ONLY: Flag<bool> = Flag::switch(
@@ -76,7 +74,7 @@ pub(super) const ONE_KEY_ONLY: &str =
 pub(super) fn command() -> Command {
     Command::new(
         "get [options] <key> [range_end]",
-        "Gets the key or a range of keys",
+        "Reads one key, or all keys from <key> up to but excluding range_end",
     )
     .flag(&CONSISTENCY)
     .flag(&ORDER)

@@ -28,21 +28,27 @@ const FAILOVER_GRACE: Duration = Duration::from_secs(5);
 pub(super) fn command() -> Command {
     Command::new(
         "lease <subcommand>",
-        "Lease related commands. Use `etcdctl lease --help` to see subcommands",
+        "Manages leases, which delete their keys when they expire",
     )
-    .long("Lease related commands")
-    .command(Command::new("grant <ttl>", "Creates leases").run(online(grant)))
-    .command(Command::new("revoke <leaseID>", "Revokes leases").run(online(revoke)))
     .command(
-        Command::new("timetolive <leaseID> [options]", "Get lease information")
-            .flag(&KEYS)
-            .run(online(time_to_live)),
+        Command::new("grant <ttl>", "Creates a lease with a TTL in seconds").run(online(grant)),
     )
-    .command(Command::new("list", "List all active leases").run(online(list)))
+    .command(
+        Command::new("revoke <leaseID>", "Ends a lease and deletes its keys").run(online(revoke)),
+    )
+    .command(
+        Command::new(
+            "timetolive <leaseID> [options]",
+            "Shows the granted and the remaining TTL of a lease",
+        )
+        .flag(&KEYS)
+        .run(online(time_to_live)),
+    )
+    .command(Command::new("list", "Shows the ID of every lease").run(online(list)))
     .command(
         Command::new(
             "keep-alive [options] <leaseID>",
-            "Keeps leases alive (renew)",
+            "Renews a lease until interrupted",
         )
         .flag(&ONCE)
         .run(online(keep_alive)),

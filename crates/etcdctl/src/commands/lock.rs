@@ -25,7 +25,7 @@ const RELEASE_GRACE: Duration = Duration::from_secs(2);
 pub(super) fn command() -> Command {
     Command::new(
         "lock <lockname> [exec-command arg1 arg2 ...]",
-        "Acquires a named lock",
+        "Waits for a lock, and holds it until interrupted or while a command runs",
     )
     .flag(&TTL)
     .run(online(lock))

@@ -72,7 +72,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) fn command() -> Command {
     Command::new(
         "make-mirror [options] <destination>",
-        "Makes a mirror at the destination etcd cluster",
+        "Copies keys to another cluster and keeps forwarding their changes",
     )
     .flag(&PREFIX)
     .flag(&REV)

@@ -26,28 +26,28 @@ const CONSISTENCY: Flag<String> = Flag::text(
 pub(super) fn command() -> Command {
     Command::new(
         "member <subcommand>",
-        "Membership related commands. Use `etcdctl member --help` to see subcommands",
+        "Shows and changes the members of the cluster",
     )
-    .long("Membership related commands")
     .command(
-        Command::new("add <memberName> [options]", "Adds a member into the cluster")
+        Command::new("add <memberName> [options]", "Registers a new member and prints the settings to start it with")
             .flag(&PEER_URLS)
             .flag(&LEARNER)
             .run(online(add)),
     )
     .command(
-        Command::new("remove <memberID>", "Removes a member from the cluster").run(online(remove)),
+        Command::new("remove <memberID>", "Takes a member out of the cluster permanently").run(online(remove)),
     )
     .command(
-        Command::new("update <memberID> [options]", "Updates a member in the cluster")
+        Command::new("update <memberID> [options]", "Changes the peer URLs of a member")
             .flag(&PEER_URLS)
             .run(online(update)),
     )
     .command(
-        Command::new("list", "Lists all members in the cluster")
+        Command::new("list", "Shows the members with their IDs and URLs")
             .long(
-                "Lists all members in the cluster. In the simple format, each line has the ID, status \
-                 (started or unstarted), name, peer URLs, client URLs, and whether the member is a learner.",
+                "Shows the members with their IDs and URLs. In the simple format, each line has \
+                 the ID, status (started or unstarted), name, peer URLs, client URLs, and \
+                 whether the member is a learner.",
             )
             .flag(&CONSISTENCY)
             .run(online(list)),
@@ -55,7 +55,7 @@ pub(super) fn command() -> Command {
     .command(
         Command::new(
             "promote <memberID>",
-            "Promotes a non-voting member in the cluster",
+            "Turns a learner into a voting member",
         )
         .long("Promotes a learner to a voting member. The learner must have caught up with the leader.")
         .run(online(promote)),

@@ -42,7 +42,10 @@ const UTILITY: &str = "Utility commands";
 
 /// Builds the `etcdctl` command tree.
 pub fn program() -> Program {
-    let root = Command::new("etcdctl", "A simple command line client for etcd3.");
+    let root = Command::new(
+        "etcdctl",
+        "Reads and writes keys, and administers a running Stele or etcd cluster.",
+    );
     // Suggestions for a mistyped command are listed in this order.
     let root = globals::add_to(root)
         .command(get::command().group(KEYS))
@@ -83,7 +86,7 @@ pub fn program() -> Program {
         groups: &[KEYS, CLUSTER, CONCURRENCY, USERS, UTILITY],
         hides_program_flags: true,
         describes: true,
-        footer: "Use \"etcdctl options\" for a list of global command-line options (applies to all commands).\n",
+        footer: "Use \"etcdctl options\" to see the flags that all commands accept.\n",
     };
     Program::new(root, layout)
 }

@@ -14,7 +14,7 @@ use crate::{Ctl, online};
 pub(super) fn command() -> Command {
     Command::new(
         "move-leader <transferee-member-id>",
-        "Transfers leadership to another etcd cluster member.",
+        "Makes the given member the leader; the endpoints must include the current leader",
     )
     .run(online(move_leader))
 }

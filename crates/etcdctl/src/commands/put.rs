@@ -19,11 +19,12 @@ const IGNORE_LEASE: Flag<bool> = Flag::switch("ignore-lease", "keep the key's cu
 pub(super) fn command() -> Command {
     Command::new(
         "put [options] <key> <value> (<value> can also be given from stdin)",
-        "Puts the given key into the store",
+        "Creates a key or replaces its value",
     )
     .long(
-        "Puts the given key into the store. If no value is given, it is read from standard input, including any trailing \
-         newline.\n\nUse '--' before a key or value that begins with '-':\n\n$ etcdctl put -- <key> <value>",
+        "Creates a key or replaces its value. If no value is given, it is read from standard \
+         input, including any trailing newline.\n\nUse '--' before a key or value that begins \
+         with '-':\n\n$ etcdctl put -- <key> <value>",
     )
     .flag(&LEASE)
     .flag(&PREV_KV)

@@ -13,27 +13,34 @@ use crate::print::{Acknowledged, RoleInfo, permission_revoked};
 use crate::{Ctl, online};
 
 const PREFIX: Flag<bool> = Flag::switch("prefix", "apply to all keys with the given prefix");
-const FROM_KEY: Flag<bool> = Flag::switch(
-    "from-key",
-    "apply to all keys greater than or equal to the given key",
-);
+const FROM_KEY: Flag<bool> =
+    Flag::switch("from-key", "apply from <key> to the end of the key space");
 
 pub(super) fn command() -> Command {
     Command::new(
         "role <subcommand>",
-        "Role related commands. Use `etcdctl role --help` to see subcommands",
+        "Manages roles and their permissions on keys",
     )
-    .long("Role related commands")
-    .command(Command::new("add <role name>", "Adds a new role").run(online(add)))
-    .command(Command::new("delete <role name>", "Deletes a role").run(online(delete)))
+    .command(Command::new("add <role name>", "Creates a role without permissions").run(online(add)))
     .command(
-        Command::new("get <role name>", "Gets detailed information of a role").run(online(get)),
+        Command::new(
+            "delete <role name>",
+            "Removes a role, also from the users that have it",
+        )
+        .run(online(delete)),
     )
-    .command(Command::new("list", "Lists all roles").run(online(list)))
+    .command(
+        Command::new(
+            "get <role name>",
+            "Shows the key ranges that a role may read and write",
+        )
+        .run(online(get)),
+    )
+    .command(Command::new("list", "Shows the name of every role").run(online(list)))
     .command(
         Command::new(
             "grant-permission [options] <role name> <permission type> <key> [endkey]",
-            "Grants a key to a role",
+            "Gives a role read, write or readwrite access to a key or range",
         )
         .flag(&PREFIX)
         .flag(&FROM_KEY)
@@ -42,7 +49,7 @@ pub(super) fn command() -> Command {
     .command(
         Command::new(
             "revoke-permission <role name> <key> [endkey]",
-            "Revokes a key from a role",
+            "Removes a role's permission for a key or range",
         )
         .flag(&PREFIX)
         .flag(&FROM_KEY)

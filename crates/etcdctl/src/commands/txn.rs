@@ -23,7 +23,7 @@ const TRAILING_INPUT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) fn command() -> Command {
     Command::new(
         "txn [options]",
-        "Txn processes all the requests in one transaction",
+        "Reads conditions and requests from standard input and executes them atomically",
     )
     .long(
         "Reads a transaction from standard input and executes it atomically. An empty line terminates each of its three sections:\n\n\

@@ -31,45 +31,47 @@ const DETAIL: Flag<bool> = Flag::switch("detail", "also show the permissions of 
 pub(super) fn command() -> Command {
     Command::new(
         "user <subcommand>",
-        "User related commands. Use `etcdctl user --help` to see subcommands",
+        "Manages users, their passwords and their roles",
     )
-    .long("User related commands")
     .command(
         Command::new(
             "add <user name or user:password> [options]",
-            "Adds a new user",
+            "Creates a user without roles",
         )
         .flag(&INTERACTIVE)
         .flag(&NEW_USER_PASSWORD)
         .flag(&NO_PASSWORD)
         .run(online(add)),
     )
-    .command(Command::new("delete <user name>", "Deletes a user").run(online(delete)))
+    .command(Command::new("delete <user name>", "Removes a user account").run(online(delete)))
     .command(
         Command::new(
             "get <user name> [options]",
-            "Gets detailed information of a user",
+            "Shows the roles that a user has",
         )
         .flag(&DETAIL)
         .run(online(get)),
     )
-    .command(Command::new("list", "Lists all users").run(online(list)))
+    .command(Command::new("list", "Shows the name of every user").run(online(list)))
     .command(
-        Command::new("passwd <user name> [options]", "Changes password of user")
-            .flag(&INTERACTIVE)
-            .run(online(passwd)),
+        Command::new(
+            "passwd <user name> [options]",
+            "Sets a new password for a user",
+        )
+        .flag(&INTERACTIVE)
+        .run(online(passwd)),
     )
     .command(
         Command::new(
             "grant-role <user name> <role name>",
-            "Grants a role to a user",
+            "Adds a role to a user's roles",
         )
         .run(online(grant_role)),
     )
     .command(
         Command::new(
             "revoke-role <user name> <role name>",
-            "Revokes a role from a user",
+            "Takes a role away from a user",
         )
         .run(online(revoke_role)),
     )

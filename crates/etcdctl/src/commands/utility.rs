@@ -5,7 +5,11 @@ use cli::{Command, flag_lines};
 use crate::globals;
 
 pub(super) fn version() -> Command {
-    Command::new("version", "Prints the version of etcdctl").run(|call| {
+    Command::new(
+        "version",
+        "Shows the release and API version of this binary",
+    )
+    .run(|call| {
         use std::io::Write as _;
         let release = api::RELEASE;
         let (api, _) = release.rsplit_once('.').unwrap_or_default();
@@ -19,14 +23,11 @@ pub(super) fn completion() -> Command {
 }
 
 pub(super) fn options() -> Command {
-    Command::new("options", "Show the global command-line flags").run(|call| {
+    Command::new("options", "Lists the flags that all commands accept").run(|call| {
         use std::io::Write as _;
         let root = globals::add_to(Command::new("etcdctl", ""));
         let flags = flag_lines(root.shared_flags(), "");
-        write!(
-            call.out,
-            "The following options can be passed to any command:\n\n{flags}"
-        )?;
+        write!(call.out, "These flags work with every command:\n\n{flags}")?;
         Ok(())
     })
 }

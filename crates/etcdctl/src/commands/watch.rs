@@ -37,7 +37,7 @@ const RANGE_END_VAR: &str = "ETCDCTL_WATCH_RANGE_END";
 pub(super) fn command() -> Command {
     Command::new(
         "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-        "Watches events stream on keys or prefixes",
+        "Prints changes to a key or range as they happen, or runs a command for each",
     )
     .flag(&INTERACTIVE)
     .flag(&PREFIX)

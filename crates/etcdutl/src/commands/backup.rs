@@ -11,16 +11,20 @@ use super::migrate_v2::{WAL_DIR, path};
 use super::{interruptible, lock_timeout};
 use crate::legacy::Backup;
 
-const DATA_DIR: Flag<String> = Flag::text("data-dir", "", "Path to the etcd data dir")
-    .required()
-    .directory();
-const BACKUP_DIR: Flag<String> = Flag::text("backup-dir", "", "Path to the backup dir")
+const DATA_DIR: Flag<String> = Flag::text(
+    "data-dir",
+    "",
+    "Data directory of the stopped member to copy",
+)
+.required()
+.directory();
+const BACKUP_DIR: Flag<String> = Flag::text("backup-dir", "", "Directory that receives the copy")
     .required()
     .directory();
 const BACKUP_WAL_DIR: Flag<String> = Flag::text(
     "backup-wal-dir",
     "",
-    "Path to the WAL directory of the backup (use --backup-dir if none given)",
+    "Separate directory for the copy's WAL; inside --backup-dir if empty",
 )
 .directory();
 const WITH_V3: Flag<bool> = Flag::boolean("with-v3", true, "Also copy the v3 keys");

@@ -17,14 +17,14 @@ const FORMATS: &[&str] = &["auto", "ascii-encoded", "hex", "bytes", "redacted"];
 const FORMAT: Flag<String> = Flag::text(
     "format",
     "auto",
-    "Output format one of: auto|ascii-encoded|hex|bytes|redacted",
+    "Encoding of the output: auto, ascii-encoded, hex, bytes or redacted",
 )
 .short('f')
 .values(FORMATS);
 const PARSE_FORMAT: Flag<String> = Flag::text(
     "parse-format",
     "ascii-encoded",
-    "Input format one of: ascii-encoded|hex",
+    "Encoding of the key argument: ascii-encoded or hex",
 )
 .values(&["ascii-encoded", "hex"]);
 const OUTPUT: Flag<String> = Flag::text("output", "", "path to the new file")
@@ -41,79 +41,85 @@ fn file_command(
 }
 
 pub(super) fn command() -> Command {
-    Command::new("bbolt <subcommand>", "Inspects and repairs bbolt database files")
-        .command(bench::command())
-        .command(file_command(
-            "buckets <bbolt-file>",
-            "print a list of buckets in bbolt database",
-            buckets,
-        ))
-        .command(file_command(
-            "check <bbolt-file>",
-            "verify integrity of bbolt database data",
-            check,
-        ))
-        .command(
-            file_command(
-                "compact [options] -o <dst-bbolt-file> <src-bbolt-file>",
-                "creates a compacted copy of the database from source path to the destination path, preserving the original.",
-                compact,
-            )
-            .flag(&OUTPUT),
+    Command::new(
+        "bbolt <subcommand>",
+        "Inspects and repairs bbolt database files",
+    )
+    .command(bench::command())
+    .command(file_command(
+        "buckets <bbolt-file>",
+        "Lists the top-level buckets",
+        buckets,
+    ))
+    .command(file_command(
+        "check <bbolt-file>",
+        "Checks all pages and reports each inconsistency",
+        check,
+    ))
+    .command(
+        file_command(
+            "compact [options] -o <dst-bbolt-file> <src-bbolt-file>",
+            "Copies all records into a new file without free space",
+            compact,
         )
-        .command(
-            Command::new(
-                "dump <bbolt-file> pageid [pageid...]",
-                "prints a hexadecimal dump of one or more pages of bbolt database.",
-            )
-            .run(dump),
+        .flag(&OUTPUT),
+    )
+    .command(
+        Command::new(
+            "dump <bbolt-file> pageid [pageid...]",
+            "Shows the raw bytes of pages in hexadecimal",
         )
-        .command(
-            Command::new(
-                "get PATH [BUCKET..] KEY",
-                "get the value of a key from a (sub)bucket in a bbolt database",
-            )
-            .flag(&FORMAT)
-            .flag(&PARSE_FORMAT)
-            .run(get),
+        .run(dump),
+    )
+    .command(
+        Command::new(
+            "get PATH [BUCKET..] KEY",
+            "Reads one value from a bucket, which may be nested",
         )
-        .command(file_command(
-            "info <bbolt-file>",
-            "prints basic information about the bbolt database.",
-            info,
-        ))
-        .command(file_command(
-            "inspect <bbolt-file>",
-            "inspect the structure of the database",
-            inspect,
-        ))
-        .command(
-            Command::new(
-                "keys <bbolt-file> <buckets>",
-                "print a list of keys in the given (sub)bucket in bbolt database",
-            )
-            .flag(&FORMAT)
-            .run(keys),
+        .flag(&FORMAT)
+        .flag(&PARSE_FORMAT)
+        .run(get),
+    )
+    .command(file_command(
+        "info <bbolt-file>",
+        "Shows the page size",
+        info,
+    ))
+    .command(file_command(
+        "inspect <bbolt-file>",
+        "Shows the tree of buckets with their key counts",
+        inspect,
+    ))
+    .command(
+        Command::new(
+            "keys <bbolt-file> <buckets>",
+            "Lists the keys of a bucket, which may be nested",
         )
-        .command(page::command())
-        .command(page::item_command())
-        .command(file_command(
-            "pages <bbolt-file>",
-            "print a list of pages in bbolt database",
-            pages,
-        ))
-        .command(
-            Command::new(
-                "stats <bbolt-file> [bucket prefix]",
-                "print stats of bbolt database",
-            )
-            .run(stats),
+        .flag(&FORMAT)
+        .run(keys),
+    )
+    .command(page::command())
+    .command(page::item_command())
+    .command(file_command(
+        "pages <bbolt-file>",
+        "Lists every page with its type, item count and overflow",
+        pages,
+    ))
+    .command(
+        Command::new(
+            "stats <bbolt-file> [bucket prefix]",
+            "Sums up the pages, keys and space use of buckets",
         )
-        .command(surgery::command())
-        .command(
-            Command::new("version", "print the versions of the file format and of etcdutl")
-                .run(version),
+        .run(stats),
+    )
+    .command(surgery::command())
+    .command(
+        Command::new(
+            "version",
+            "Shows the versions of the file format and of etcdutl",
         )
+        .run(version),
+    )
 }
 
 /// Fails with bbolt's message if the file does not exist.

@@ -10,15 +10,18 @@ use crate::Error;
 const DATA_DIR: Flag<String> = Flag::text(
     "data-dir",
     "",
-    "Required. Defragments a data directory not in use by etcd.",
+    "Data directory of the stopped member (required)",
 )
 .required()
 .directory();
 
 pub(super) fn command() -> Command {
-    Command::new("defrag", "Defragments the storage of the etcd")
-        .flag(&DATA_DIR)
-        .run(run)
+    Command::new(
+        "defrag",
+        "Rewrites a stopped member's database to release its free space",
+    )
+    .flag(&DATA_DIR)
+    .run(run)
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {

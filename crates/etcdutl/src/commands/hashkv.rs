@@ -10,13 +10,13 @@ use super::{interruptible, lock_timeout};
 const REV: Flag<i64> = Flag::int(
     "rev",
     0,
-    "maximum revision to hash (default: latest revision)",
+    "Hash the history up to this revision; 0 means the latest",
 );
 
 pub(super) fn command() -> Command {
     Command::new(
         "hashkv <filename>",
-        "Prints the KV history hash of a given file",
+        "Hashes the keys and their history in a database or snapshot file",
     )
     .flag(&REV)
     .exactly(1)

@@ -6,30 +6,30 @@ use cli::{Command, Failure, Flag, Invocation};
 
 use super::lock_timeout;
 
-const DATA_DIR: Flag<String> = Flag::text("data-dir", "", "Path to the etcd data dir")
+const DATA_DIR: Flag<String> = Flag::text("data-dir", "", "Data directory of the stopped member")
     .required()
     .directory();
 const WAL_DIR: Flag<String> = Flag::text(
     "wal-dir",
     "",
-    "Path to the WAL directory (use --data-dir if none given)",
+    "Separate directory for the WAL; inside --data-dir if empty",
 )
 .directory();
 const TARGET: Flag<String> = Flag::text(
     "target-version",
     "",
-    "Target etcd version to migrate contents of data dir. Minimal value 3.5. Format \"X.Y\" for example 3.6.",
+    "Release that will open the directory, as MAJOR.MINOR; 3.5 or later",
 )
 .required();
 const FORCE: Flag<bool> = Flag::switch(
     "force",
-    "Ignore migration failure and forcefully override storage version. Not recommended.",
+    "Set the storage version even if the migration fails (unsafe)",
 );
 
 pub(super) fn command() -> Command {
     Command::new(
         "migrate",
-        "Migrates schema of etcd data dir files to make them compatible with different etcd version",
+        "Changes the storage version of a stopped member, for another release",
     )
     .flag(&DATA_DIR)
     .flag(&WAL_DIR)

@@ -25,30 +25,36 @@ use crate::{Error, Interrupt};
 const TIMEOUT: Flag<Duration> = Flag::duration(
     "timeout",
     Duration::from_secs(10),
-    "time to wait to obtain a file lock on db file, 0 to block indefinitely",
+    "Timeout for locking the database; 0 waits indefinitely",
 );
 
 /// Builds the `etcdutl` command tree.
 pub fn program() -> Program {
-    let snapshot = Command::new("snapshot <subcommand>", "Manages etcd node snapshots")
-        .command(restore::command())
-        .command(status::command());
-    let root = Command::new("etcdutl", "An administrative command line tool for etcd3.")
-        .shared_flag(&TIMEOUT)
-        .shared_flag(&print::WRITE_OUT)
-        .command(defrag::command())
-        .command(snapshot)
-        .command(hashkv::command())
-        .command(version::command())
-        .command(migrate::command())
-        .command(cli::completion("etcdutl"))
-        .command(migrate_v2::command())
-        .command(kubernetes::command())
-        .command(backups::add_to(backup::command()))
-        .command(recover::command())
-        .command(check::command())
-        .command(dump::command())
-        .command(bbolt::command());
+    let snapshot = Command::new(
+        "snapshot <subcommand>",
+        "Inspects and restores snapshot files",
+    )
+    .command(restore::command())
+    .command(status::command());
+    let root = Command::new(
+        "etcdutl",
+        "Works offline on the data directories, snapshots and backups of Stele and etcd.",
+    )
+    .shared_flag(&TIMEOUT)
+    .shared_flag(&print::WRITE_OUT)
+    .command(defrag::command())
+    .command(snapshot)
+    .command(hashkv::command())
+    .command(version::command())
+    .command(migrate::command())
+    .command(cli::completion("etcdutl"))
+    .command(migrate_v2::command())
+    .command(kubernetes::command())
+    .command(backups::add_to(backup::command()))
+    .command(recover::command())
+    .command(check::command())
+    .command(dump::command())
+    .command(bbolt::command());
     let mut program = Program::new(root, Layout::default());
     program.echo = Echo::Error;
     program

@@ -9,7 +9,7 @@ const FORMATS: &[&str] = &["fields", "json", "protobuf", "simple", "table"];
 pub(super) const WRITE_OUT: Flag<String> = Flag::text(
     "write-out",
     "simple",
-    "set the output format (fields, json, protobuf, simple, table)",
+    "Result format: simple, table, json, fields or protobuf",
 )
 .short('w')
 .values(FORMATS);

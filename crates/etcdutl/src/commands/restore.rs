@@ -7,54 +7,62 @@ use cli::{Command, Failure, Flag, Invocation};
 use super::interruptible;
 use crate::Restore;
 
-pub(super) const DATA_DIR: Flag<String> =
-    Flag::text("data-dir", "", "Path to the output data directory").directory();
+pub(super) const DATA_DIR: Flag<String> = Flag::text(
+    "data-dir",
+    "",
+    "Data directory to create; NAME.etcd if empty",
+)
+.directory();
 const WAL_DIR: Flag<String> = Flag::text(
     "wal-dir",
     "",
-    "Path to the WAL directory (use --data-dir if none given)",
+    "Separate directory for the WAL; inside --data-dir if empty",
 )
 .directory();
 const CLUSTER: Flag<String> = Flag::text(
     "initial-cluster",
     "default=http://localhost:2380",
-    "Initial cluster configuration for restore bootstrap",
+    "All members of the restored cluster, as name=url,name=url",
 );
 const TOKEN: Flag<String> = Flag::text(
     "initial-cluster-token",
     "etcd-cluster",
-    "Initial cluster token for the etcd cluster during restore bootstrap",
+    "Token from which the new cluster and member IDs are derived",
 );
 const PEER_URLS: Flag<String> = Flag::text(
     "initial-advertise-peer-urls",
     "http://localhost:2380",
-    "List of this member's peer URLs to advertise to the rest of the cluster",
+    "Comma-separated peer URLs of the restored member, as in --initial-cluster",
 );
-const NAME: Flag<String> = Flag::text("name", "default", "Human-readable name for this member");
+const NAME: Flag<String> = Flag::text(
+    "name",
+    "default",
+    "Name of the restored member in --initial-cluster",
+);
 const SKIP_HASH_CHECK: Flag<bool> = Flag::switch(
     "skip-hash-check",
-    "Ignore snapshot integrity hash value (required if copied from data directory)",
+    "Do not verify the file's checksum; a db file from a data directory has none",
 );
 const MEMORY_MAP: Flag<u64> = Flag::uint(
     "initial-memory-map-size",
     10 << 30,
-    "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0",
+    "Accepted for compatibility; has no effect",
 );
 pub(super) const BUMP: Flag<u64> = Flag::uint(
     "bump-revision",
     0,
-    "How much to increase the latest revision after restore",
+    "Advance the revision by this amount, so that clients never see it decrease",
 );
 pub(super) const MARK_COMPACTED: Flag<bool> = Flag::switch(
     "mark-compacted",
-    "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, \
-     disallowed otherwise)",
+    "Compact at the new revision, so that watchers must list again; use it if and only if \
+     --bump-revision is set",
 );
 
 pub(super) fn command() -> Command {
     add_flags(Command::new(
         "restore <filename> --data-dir {output dir} [options]",
-        "Restores an etcd member snapshot to an etcd directory",
+        "Creates the data directory of a new cluster's member from a snapshot file",
     ))
     .run(run)
 }

@@ -11,11 +11,11 @@ use crate::files;
 pub(super) fn command() -> Command {
     Command::new(
         "status <filename>",
-        "Gets backend snapshot status of a given file",
+        "Shows the hash, revision, key count and size of a snapshot file",
     )
     .long(
-        "When --write-out is set to simple, this command prints hash, revision, total keys, total size and version, \
-         separated by commas.",
+        "Describes a snapshot file. The simple format is one comma-separated line with its hash, \
+         revision, key count, size and storage version.",
     )
     .run(run)
 }

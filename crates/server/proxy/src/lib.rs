@@ -32,7 +32,7 @@ pub fn main() -> i32 {
     if let Err(error) = process::exit_on_signals() {
         tracing::error!(%error, "cannot watch for signals");
     }
-    let root = Command::new("etcd", "etcd server")
+    let root = Command::new("etcd", "Runs a proxy between clients and members")
         .command(gateway::command())
         .command(grpc::command());
     let layout = Layout {

@@ -64,7 +64,7 @@ impl Layout {
         if !command.commands.is_empty() {
             let _ = writeln!(
                 out,
-                "\nUse \"{name} [command] --help\" for more information about a command."
+                "\nUse \"{name} [command] --help\" to see the arguments and flags of a command."
             );
         }
         out

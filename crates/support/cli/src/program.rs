@@ -54,7 +54,7 @@ impl Invocation {
 impl Program {
     /// Creates a program from its root command, and adds the `help` subcommand.
     pub fn new(root: Command, layout: Layout) -> Self {
-        let help = Command::new("help [command]", "Help about any command")
+        let help = Command::new("help [command]", "Explains a command and its flags")
             .long("Shows the help for a command, given by its full path.");
         let help = match layout.groups.last() {
             Some(last) => help.group(last),

@@ -9,7 +9,7 @@ use crate::{Command, Failure, Invocation, text};
 pub fn completion(program: &'static str) -> Command {
     Command::new(
         "completion [bash|zsh|fish|powershell]",
-        "Generate completion script",
+        "Prints a script for tab completion in a shell",
     )
     .long(LONG_HELP.replace("PROGRAM", program).leak())
     .bare_usage()

@@ -4,39 +4,63 @@
 /// The start of the line that lists `check migration`, which etcd does not have.
 const OWN_COMMAND: &str = "  migration ";
 
-/// Removes the description before the usage line, the examples, the flag descriptions and Stele's
-/// own commands.
+/// Reduces help or usage output to its structure, and returns any other output unchanged.
+pub fn help_structure(text: &str) -> String {
+    if text.lines().any(|line| line == "Usage:") {
+        without_prose(text)
+    } else {
+        text.to_owned()
+    }
+}
+
+/// Removes the description before the usage line, the examples, the descriptions of commands and
+/// flags, and Stele's own commands.
 pub(super) fn without_prose(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let usage = lines.iter().position(|line| *line == "Usage:");
     let usage = usage.unwrap_or_default();
     let mut kept = Vec::new();
-    let mut is_example = false;
+    // Shell completion prints `name<TAB>description` lines, then a directive such as `:4`.
+    let directive = lines.last().and_then(|line| line.strip_prefix(':'));
+    let is_completion = directive.is_some_and(|number| number.parse::<u8>().is_ok());
+    let mut heading = "";
     for (at, line) in lines.iter().enumerate() {
         let is_error = line.starts_with("Error:") || line.starts_with("Unknown");
-        let is_heading = line.ends_with(':') && !line.starts_with(' ');
-        if is_heading {
-            is_example = *line == "Examples:";
+        if line.ends_with(':') && !line.starts_with(' ') {
+            heading = line;
         }
-        if (at >= usage && !is_example && !line.starts_with(OWN_COMMAND)) || is_error {
-            kept.push(flag(line));
+        // `etcdctl options` introduces its list with a sentence.
+        let is_prose = at < usage || heading == "Examples:" || line.ends_with(" command:");
+        if (is_prose || line.starts_with(OWN_COMMAND)) && !is_error {
+            continue;
         }
+        kept.push(if is_completion {
+            before(line, '\t').to_owned()
+        } else if let Some(hint) = line.strip_prefix("Use \"") {
+            format!("Use \"{}\"", before(hint, '"'))
+        } else if heading == "Available Commands:" && line.starts_with("  ") {
+            format!("  {}", before(line.trim_start(), ' '))
+        } else {
+            flag(line)
+        });
     }
     kept.join("\n")
 }
 
+fn before(text: &str, end: char) -> &str {
+    text.split_once(end).map_or(text, |(start, _)| start)
+}
+
 /// Removes the description from a flag line such as `      --limit int   …  (default 5)`.
 fn flag(line: &str) -> String {
-    // Shell completion output has the form `name<TAB>description`.
-    if let Some((name, _)) = line.split_once('\t').filter(|_| line.starts_with('-')) {
-        return name.to_owned();
-    }
     let body = line.trim_start();
     let is_flag = line.starts_with("  ") && body.starts_with('-');
     let Some(help) = body.find("   ").filter(|_| is_flag) else {
         return line.to_owned();
     };
-    let default = body.rfind(" (default ").map_or("", |at| &body[at..]);
+    // Some of etcd's descriptions mention a default in a sentence of their own.
+    let default = body.rfind(" (default ").filter(|_| body.ends_with(')'));
+    let default = default.map_or("", |at| &body[at..]);
     format!("{}{default}", &line[..line.len() - body.len() + help])
 }
 
@@ -50,5 +74,14 @@ mod tests {
         let want = "Usage:\n  x [flags]\n\nFlags:\n  -l, --limit int (default 5)\n      --on";
         assert_eq!(without_prose(help), want);
         assert_eq!(without_prose("Error: x"), "Error: x");
+    }
+
+    #[test]
+    fn keeps_the_names_of_commands() {
+        let help = "Usage:\n  x [command]\n\nAvailable Commands:\n  add   Adds it\n\nUse \"x -h\" for more.\n";
+        let want = "Usage:\n  x [command]\n\nAvailable Commands:\n  add\n\nUse \"x -h\"";
+        assert_eq!(without_prose(help), want);
+        assert_eq!(without_prose("add\tAdds it\n:4\n"), "add\n:4");
+        assert_eq!(without_prose("key\tvalue"), "key\tvalue");
     }
 }

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 
 pub use compare::{Difference, compare};
 pub use execute::{Record, execute, execute_at};
+pub use help::help_structure;
 pub use normalize::Normaliser;
 pub use script::{Format, Script, ScriptError, Step};
 

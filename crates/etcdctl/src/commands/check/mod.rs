@@ -34,11 +34,10 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) fn command() -> Command {
     Command::new(
         "check <subcommand>",
-        "commands for checking properties of the etcd cluster. Use `etcdctl check --help` to see subcommands",
+        "Tests a cluster's speed, memory use or readiness for a migration",
     )
-    .long("commands for checking properties of the etcd cluster")
     .command(
-        Command::new("perf [options]", "Check the performance of the etcd cluster")
+        Command::new("perf [options]", "Writes keys for a minute and rates the throughput and latency")
             .flag(&LOAD)
             .flag(&perf::PREFIX)
             .flag(&AUTO_COMPACT)
@@ -48,7 +47,7 @@ pub(super) fn command() -> Command {
     .command(
         Command::new(
             "datascale [options]",
-            "Check the memory usage of holding data for different workloads on a given server endpoint.",
+            "Writes keys and reports how much memory they take",
         )
         .long("Measures how much memory a member needs to store a workload. Only the first endpoint is measured.")
         .flag(&LOAD)

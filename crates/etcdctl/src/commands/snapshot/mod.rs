@@ -40,21 +40,24 @@ const EXAMPLES: &str = "  # Save a snapshot of the local member
   etcdutl snapshot status backup.db -w table";
 
 pub(super) fn command() -> Command {
-    Command::new("snapshot <subcommand>", "Manages etcd node snapshots")
+    Command::new(
+        "snapshot <subcommand>",
+        "Saves a member's database to a file",
+    )
+    .examples(EXAMPLES)
+    .command(
+        Command::new(
+            "save <filename>",
+            "Downloads a consistent copy of one member's database",
+        )
         .examples(EXAMPLES)
-        .command(
-            Command::new(
-                "save <filename>",
-                "Stores an etcd node backend snapshot to a given file",
-            )
-            .examples(EXAMPLES)
-            .run(online(save)),
-        )
-        .retired("status", "Use `etcdutl snapshot status FILE` instead.")
-        .retired(
-            "restore",
-            "Use `etcdutl snapshot restore FILE --data-dir DIR` instead.",
-        )
+        .run(online(save)),
+    )
+    .retired("status", "Use `etcdutl snapshot status FILE` instead.")
+    .retired(
+        "restore",
+        "Use `etcdutl snapshot restore FILE --data-dir DIR` instead.",
+    )
 }
 
 async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

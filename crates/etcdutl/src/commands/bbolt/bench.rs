@@ -25,13 +25,13 @@ const GOBENCH: Flag<bool> = Flag::switch(
 const MMAP_SIZE: Flag<u64> = Flag::uint(
     "initial-mmap-size",
     0,
-    "Set initial mmap size in bytes for database file.",
+    "bytes of address space to map when the file is opened",
 );
 const KEY_SIZE: Flag<u64> = Flag::uint("key-size", 8, "key size in bytes, at least 4");
 const MEMORY_PROFILE: Flag<String> =
     Flag::text("memprofile", "", "write a memory profile to this file");
 const NO_SYNC: Flag<bool> = Flag::switch("no-sync", "skip fsync on commit");
-const PAGE_SIZE: Flag<u64> = Flag::uint("page-size", 4096, "Set page size in bytes.");
+const PAGE_SIZE: Flag<u64> = Flag::uint("page-size", 4096, "bytes per page of a new file");
 const PATH: Flag<String> = Flag::text("path", "", "database file; a temporary file by default");
 const PROFILE_MODE: Flag<String> = Flag::text(
     "profile-mode",
@@ -51,7 +51,7 @@ const WRITE_MODE: Flag<String> = Flag::text(
 .values(&["seq", "rnd", "seq-nest", "rnd-nest"]);
 
 pub(super) fn command() -> Command {
-    Command::new("bench", "run synthetic benchmark against bbolt")
+    Command::new("bench", "Measures write and read speed with generated keys")
         .flag(&BATCH_SIZE)
         .flag(&BLOCK_PROFILE)
         .flag(&COUNT)

@@ -9,22 +9,22 @@ use super::{FORMAT, FORMATS, must_exist};
 use crate::bolt;
 use crate::bolt::page::Pages;
 
-const ALL: Flag<bool> = Flag::switch("all", "List all pages.");
+const ALL: Flag<bool> = Flag::switch("all", "Show every page of the file");
 const VALUE_FORMAT: Flag<String> = Flag::text(
     "format-value",
     "auto",
-    "Output format one of: auto|ascii-encoded|hex|bytes|redacted. Applies to values on the leaf page.",
+    "Encoding of the values on leaf pages: auto, ascii-encoded, hex, bytes or redacted",
 )
 .values(FORMATS);
-const KEY_ONLY: Flag<bool> = Flag::switch("key-only", "Print only the key");
-const VALUE_ONLY: Flag<bool> = Flag::switch("value-only", "Print only the value");
+const KEY_ONLY: Flag<bool> = Flag::switch("key-only", "Omit the item's value");
+const VALUE_ONLY: Flag<bool> = Flag::switch("value-only", "Omit the item's key");
 
 const SEPARATOR: &str = "===============================================";
 
 pub(super) fn command() -> Command {
     Command::new(
         "page <bbolt-file> [pageid...]",
-        "page prints one or more pages in human readable format.",
+        "Decodes pages and shows their headers and items",
     )
     .flag(&ALL)
     .flag(&VALUE_FORMAT)
@@ -34,7 +34,7 @@ pub(super) fn command() -> Command {
 pub(super) fn item_command() -> Command {
     Command::new(
         "page-item [options] <bbolt-file> pageid itemid",
-        "print a page item key and value in a bbolt database",
+        "Shows one item of a leaf page",
     )
     .flag(&FORMAT)
     .flag(&KEY_ONLY)

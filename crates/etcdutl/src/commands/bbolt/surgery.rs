@@ -10,58 +10,52 @@ use super::{OUTPUT, file_command, must_exist};
 use crate::Error;
 use crate::bolt::surgery;
 
-const FROM_PAGE: Flag<u64> = Flag::uint("from-page", 0, "source page Id").required();
-const TO_PAGE: Flag<u64> = Flag::uint("to-page", 0, "destination page Id").required();
-const PAGE: Flag<u64> = Flag::uint("pageId", 0, "page Id").required();
-const FROM_INDEX: Flag<i64> = Flag::int(
-    "from-index",
-    0,
-    "start element index (included) to clear, starting from 0",
-)
-.required();
+const FROM_PAGE: Flag<u64> = Flag::uint("from-page", 0, "Page to read").required();
+const TO_PAGE: Flag<u64> = Flag::uint("to-page", 0, "Page to overwrite").required();
+const PAGE: Flag<u64> = Flag::uint("pageId", 0, "Page to change").required();
+const FROM_INDEX: Flag<i64> =
+    Flag::int("from-index", 0, "First element to remove, counted from 0").required();
 const TO_INDEX: Flag<i64> = Flag::int(
     "to-index",
     0,
-    "end element index (excluded) to clear, starting from 0, -1 means to the end of page",
+    "First element to keep after the removed ones; -1 removes all the rest",
 )
 .required();
 const FIELDS: Flag<Vec<String>> = Flag::list(
     "fields",
     &[],
-    "comma separated list of fields (supported fields: pageSize, root, freelist and pgid) to be updated, and each item \
-     is a colon-separated key-value pair",
+    "New values as name:value,name:value; the names are pageSize, root, freelist and pgid",
 );
-const META_PAGE: Flag<u32> = Flag::uint32(
-    "meta-page",
-    0,
-    "the meta page ID to operate on, valid values are 0 and 1",
-);
+const META_PAGE: Flag<u32> = Flag::uint32("meta-page", 0, "Meta page to change: 0 or 1");
 
 const ADVICE: &str = "Please consider executing `etcdutl bbolt surgery freelist abandon ...`";
 
 pub(super) fn command() -> Command {
-    let freelist = Command::new("freelist <subcommand>", "freelist related surgery commands")
-        .command(
-            file_command(
-                "abandon <bbolt-file>",
-                "Abandon the freelist from both meta pages",
-                abandon_freelist,
-            )
-            .flag(&OUTPUT),
+    let freelist = Command::new(
+        "freelist <subcommand>",
+        "Drops or recreates the stored list of free pages",
+    )
+    .command(
+        file_command(
+            "abandon <bbolt-file>",
+            "Drops the stored freelist, so that the next open scans for free pages",
+            abandon_freelist,
         )
-        .command(
-            file_command(
-                "rebuild <bbolt-file>",
-                "Rebuild the freelist",
-                rebuild_freelist,
-            )
-            .flag(&OUTPUT),
-        );
-    let meta = Command::new("meta <subcommand>", "meta page related surgery commands")
+        .flag(&OUTPUT),
+    )
+    .command(
+        file_command(
+            "rebuild <bbolt-file>",
+            "Scans for free pages and stores a freelist in a file that has none",
+            rebuild_freelist,
+        )
+        .flag(&OUTPUT),
+    );
+    let meta = Command::new("meta <subcommand>", "Checks or edits the two meta pages")
         .command(
             file_command(
                 "update <bbolt-file>",
-                "Update fields in meta pages",
+                "Overwrites values in one meta page",
                 update_meta,
             )
             .flag(&OUTPUT)
@@ -70,50 +64,53 @@ pub(super) fn command() -> Command {
         )
         .command(file_command(
             "validate <bbolt-file>",
-            "Validate both meta pages",
+            "Reports for each meta page whether it is intact",
             validate_metas,
         ));
-    Command::new("surgery <subcommand>", "surgery related commands")
-        .command(
-            file_command(
-                "clear-page <bbolt-file>",
-                "Clears all elements from the given page, which can be a branch or leaf page",
-                clear_page,
-            )
-            .flag(&OUTPUT)
-            .flag(&PAGE),
+    Command::new(
+        "surgery <subcommand>",
+        "Edits the pages of a corrupt file, in a copy",
+    )
+    .command(
+        file_command(
+            "clear-page <bbolt-file>",
+            "Empties a branch or leaf page",
+            clear_page,
         )
-        .command(
-            file_command(
-                "clear-page-elements <bbolt-file>",
-                "Clears elements from the given page, which can be a branch or leaf page",
-                clear_elements,
-            )
-            .flag(&OUTPUT)
-            .flag(&PAGE)
-            .flag(&FROM_INDEX)
-            .flag(&TO_INDEX),
+        .flag(&OUTPUT)
+        .flag(&PAGE),
+    )
+    .command(
+        file_command(
+            "clear-page-elements <bbolt-file>",
+            "Removes a range of elements from a branch or leaf page",
+            clear_elements,
         )
-        .command(
-            file_command(
-                "copy-page <bbolt-file>",
-                "Copy page from the source page Id to the destination page Id",
-                copy_page,
-            )
-            .flag(&OUTPUT)
-            .flag(&FROM_PAGE)
-            .flag(&TO_PAGE),
+        .flag(&OUTPUT)
+        .flag(&PAGE)
+        .flag(&FROM_INDEX)
+        .flag(&TO_INDEX),
+    )
+    .command(
+        file_command(
+            "copy-page <bbolt-file>",
+            "Overwrites one page with the content of another",
+            copy_page,
         )
-        .command(freelist)
-        .command(meta)
-        .command(
-            file_command(
-                "revert-meta-page <bbolt-file>",
-                "Revert the meta page to revert the changes performed by the latest transaction",
-                revert_meta_page,
-            )
-            .flag(&OUTPUT),
+        .flag(&OUTPUT)
+        .flag(&FROM_PAGE)
+        .flag(&TO_PAGE),
+    )
+    .command(freelist)
+    .command(meta)
+    .command(
+        file_command(
+            "revert-meta-page <bbolt-file>",
+            "Undoes the last commit by making the older meta page current",
+            revert_meta_page,
         )
+        .flag(&OUTPUT),
+    )
 }
 
 /// Runs an operation with the input file and the `--output` path.

@@ -27,7 +27,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "initial-advertise-peer-urls",
         Kind::Urls,
         "http://localhost:2380",
-        "Peer URLs that this member advertises to the rest of the cluster.",
+        "URLs at which the other members reach this one.",
     ),
     clustering(
         "initial-cluster",
@@ -73,7 +73,7 @@ pub(super) static FLAGS: &[Flag] = &[
         Kind::Duration,
         "2s",
         &["discovery-config", "client", "dial-timeout"],
-        "Discovery: dial timeout.",
+        "Discovery: time limit for connecting to the service.",
     ),
     discovery(
         "discovery-request-timeout",
@@ -148,7 +148,7 @@ pub(super) static FLAGS: &[Flag] = &[
         Kind::Text,
         "",
         &["discovery-config", "client", "auth", "password"],
-        "Discovery: password for authentication.",
+        "Discovery: password of --discovery-user.",
     ),
     clustering(
         "discovery-fallback",

@@ -7,21 +7,36 @@ const fn member(name: &'static str, kind: Kind, default: &'static str, help: &'s
 }
 
 pub(super) static FLAGS: &[Flag] = &[
-    member("name", Kind::Text, "default", "Human-readable name of this member; must be unique in the cluster."),
+    member(
+        "name",
+        Kind::Text,
+        "default",
+        "Human-readable name of this member; must be unique in the cluster.",
+    ),
     member(
         "data-dir",
         Kind::Text,
         "",
         "Path of the data directory; '${name}.etcd' if empty.",
     ),
-    member("wal-dir", Kind::Text, "", "Dedicated directory for the write-ahead log, to put it on another disk."),
+    member(
+        "wal-dir",
+        Kind::Text,
+        "",
+        "Dedicated directory for the write-ahead log, to put it on another disk.",
+    ),
     member(
         "snapshot-count",
         Kind::Unsigned,
         "10000",
         "Number of applied entries that triggers a snapshot to disk. So do 256 MiB of entries.",
     ),
-    member("heartbeat-interval", Kind::Unsigned, "100", "Interval between leader heartbeats, in milliseconds."),
+    member(
+        "heartbeat-interval",
+        Kind::Unsigned,
+        "100",
+        "Interval between leader heartbeats, in milliseconds.",
+    ),
     member(
         "election-timeout",
         Kind::Unsigned,
@@ -38,29 +53,41 @@ pub(super) static FLAGS: &[Flag] = &[
         "listen-peer-urls",
         Kind::Urls,
         "http://localhost:2380",
-        "URLs to listen on for peer traffic.",
+        "Local URLs at which this member accepts connections from other members.",
     ),
     member(
         "listen-client-urls",
         Kind::Urls,
         "http://localhost:2379",
-        "URLs to listen on for client traffic: gRPC, and HTTP unless --listen-client-http-urls is set.",
+        "Local URLs at which this member serves clients: gRPC, and HTTP unless \
+         --listen-client-http-urls is set.",
     ),
     member(
         "listen-client-http-urls",
         Kind::Urls,
         "",
-        "URLs to listen on for HTTP client traffic only; disables HTTP on --listen-client-urls.",
+        "Local URLs that serve only HTTP to clients; disables HTTP on --listen-client-urls.",
     ),
     member(
         "max-snapshots",
         Kind::Unsigned,
         "5",
-        "Maximum number of snapshot files to retain (0 is unlimited). Deprecated since v3.6, will be decommissioned in v3.8.",
+        "Older snapshot files beyond this count are deleted; 0 keeps all. Deprecated: etcd plans \
+         to remove it in 3.8.",
     )
     .deprecated("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."),
-    member("max-wals", Kind::Unsigned, "5", "Maximum number of WAL files to retain (0 is unlimited)."),
-    member("memory-mlock", Kind::Bool, "false", "Lock the database pages in memory with mlock."),
+    member(
+        "max-wals",
+        Kind::Unsigned,
+        "5",
+        "Older WAL segments beyond this count are deleted once they are not needed; 0 keeps all.",
+    ),
+    member(
+        "memory-mlock",
+        Kind::Bool,
+        "false",
+        "Lock the database pages in memory with mlock.",
+    ),
     member(
         "quota-backend-bytes",
         Kind::Signed,
@@ -85,8 +112,18 @@ pub(super) static FLAGS: &[Flag] = &[
         "0",
         "Maximum number of operations before a database commit; 0 means 10000.",
     ),
-    member("max-txn-ops", Kind::Unsigned, "128", "Maximum number of operations in a transaction."),
-    member("max-request-bytes", Kind::Unsigned, "1572864", "Maximum size of a client request in bytes."),
+    member(
+        "max-txn-ops",
+        Kind::Unsigned,
+        "128",
+        "Maximum number of operations in a transaction.",
+    ),
+    member(
+        "max-request-bytes",
+        Kind::Unsigned,
+        "1572864",
+        "Maximum size of a client request in bytes.",
+    ),
     member(
         "max-concurrent-streams",
         Kind::Unsigned32,
@@ -125,7 +162,12 @@ pub(super) static FLAGS: &[Flag] = &[
         "Listen with SO_REUSEADDR, so that an address in TIME_WAIT can be reused.",
     )
     .in_file(FileKey::Path(&["socket-options", "reuse-address"])),
-    member("enable-grpc-gateway", Kind::Bool, "true", "Serve the JSON API over HTTP."),
+    member(
+        "enable-grpc-gateway",
+        Kind::Bool,
+        "true",
+        "Serve the JSON API over HTTP.",
+    ),
     member(
         "legacy-gateway-prefixes",
         Kind::Bool,

@@ -49,7 +49,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "listen-metrics-urls",
         Kind::Urls,
         "",
-        "URLs to listen on for metrics and health checks only; https uses the client TLS settings.",
+        "Local URLs that serve only metrics and health checks; https uses the client TLS settings.",
     ),
     logging(
         "logger",

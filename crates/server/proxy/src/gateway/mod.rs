@@ -15,32 +15,39 @@ use net::Listener;
 use crate::members::{self, Domain};
 use picker::{Picker, Remote};
 
-const LISTEN: Flag<String> = Flag::text("listen-addr", "127.0.0.1:23790", "listen address");
+const LISTEN: Flag<String> = Flag::text(
+    "listen-addr",
+    "127.0.0.1:23790",
+    "host:port on which to accept clients",
+);
 const DOMAIN: Flag<String> = Flag::text(
     "discovery-srv",
     "",
-    "DNS domain used to bootstrap initial cluster",
+    "domain whose SRV records list the members; they replace --endpoints",
 );
 const SERVICE: Flag<String> = Flag::text(
     "discovery-srv-name",
     "",
-    "service name to query when using DNS discovery",
+    "suffix of the SRV service name queried with --discovery-srv",
 );
-const INSECURE: Flag<bool> = Flag::switch("insecure-discovery", "accept insecure SRV records");
+const INSECURE: Flag<bool> = Flag::switch(
+    "insecure-discovery",
+    "use discovered members without requiring TLS or verifying their certificates",
+);
 const CA: Flag<String> = Flag::text(
     "trusted-ca-file",
     "",
-    "path to the client server TLS CA file for verifying the discovered endpoints when discovery-srv is provided.",
+    "CA bundle file for verifying the members that --discovery-srv finds",
 );
 const ENDPOINTS: Flag<Vec<String>> = Flag::list(
     "endpoints",
     &["127.0.0.1:2379"],
-    "comma separated etcd cluster endpoints",
+    "client addresses of the members to forward to, separated by commas",
 );
 const RETRY: Flag<Duration> = Flag::duration(
     "retry-delay",
     Duration::from_mins(1),
-    "duration of delay before retrying failed endpoints",
+    "interval between attempts to reach a deactivated member; 0 means 5m",
 );
 
 /// The delay that applies if `--retry-delay` is zero.
@@ -48,16 +55,23 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_mins(5);
 
 /// Returns the `gateway` command and its subcommands.
 pub fn command() -> Command {
-    let start = Command::new("start", "start the gateway")
-        .flag(&LISTEN)
-        .flag(&DOMAIN)
-        .flag(&SERVICE)
-        .flag(&INSECURE)
-        .flag(&CA)
-        .flag(&ENDPOINTS)
-        .flag(&RETRY)
-        .run(start);
-    Command::new("gateway <subcommand>", "gateway related command").command(start)
+    let start = Command::new(
+        "start",
+        "Forwards TCP connections to the members until stopped",
+    )
+    .flag(&LISTEN)
+    .flag(&DOMAIN)
+    .flag(&SERVICE)
+    .flag(&INSECURE)
+    .flag(&CA)
+    .flag(&ENDPOINTS)
+    .flag(&RETRY)
+    .run(start);
+    Command::new(
+        "gateway <subcommand>",
+        "TCP proxy that gives clients one address for all members",
+    )
+    .command(start)
 }
 
 fn start(call: &mut Invocation) -> Result<(), Failure> {

@@ -20,71 +20,82 @@ macro_rules! flags {
 }
 
 flags! {
-    LISTEN: String = text("listen-addr", "127.0.0.1:23790", "listen address");
-    DOMAIN: String = text("discovery-srv", "", "domain name to query for SRV records describing cluster endpoints");
-    SERVICE: String = text("discovery-srv-name", "", "service name to query when using DNS discovery");
-    METRICS: String = text("metrics-addr", "", "listen for endpoint /metrics requests on an additional interface");
-    INSECURE_DISCOVERY: bool = switch("insecure-discovery", "accept insecure SRV records");
-    ENDPOINTS: Vec<String> = list("endpoints", &["127.0.0.1:2379"], "comma separated etcd cluster endpoints");
+    LISTEN: String = text("listen-addr", "127.0.0.1:23790", "host:port on which to accept clients");
+    DOMAIN: String = text("discovery-srv", "", "domain whose SRV records list the members; they replace --endpoints");
+    SERVICE: String = text("discovery-srv-name", "", "suffix of the SRV service name queried with --discovery-srv");
+    METRICS: String = text("metrics-addr", "", "URL of a separate port for metrics and health checks");
+    INSECURE_DISCOVERY: bool = switch("insecure-discovery",
+        "use discovered members without requiring TLS or verifying their certificates");
+    ENDPOINTS: Vec<String> = list("endpoints", &["127.0.0.1:2379"],
+        "client addresses of the members to forward to, separated by commas");
     SYNC: Duration = duration("endpoints-auto-sync-interval", Duration::ZERO,
-        "etcd endpoints auto sync interval (disabled by default)");
+        "how often to refresh the endpoints from the member list; 0 means never");
     DIAL_KEEPALIVE: Duration = duration("dial-keepalive-time", Duration::ZERO,
-        "keepalive time for client(grpc-proxy) connections (default 0, disable).");
+        "interval between pings to a member, raised to at least 10s; 0 disables them");
     DIAL_TIMEOUT: Duration = duration("dial-keepalive-timeout", Duration::from_secs(20),
-        "keepalive timeout for client(grpc-proxy) connections (default 20s).");
+        "time for a member to respond to a ping before its connection is closed");
     WITHOUT_STREAM: bool = switch("permit-without-stream",
-        "Enable client(grpc-proxy) to send keepalive pings even with no active RPCs.");
+        "also ping members on connections that have no call in flight");
     ADVERTISE: String = text("advertise-client-url", "127.0.0.1:23790",
-        "advertise address to register (must be reachable by client)");
+        "address that clients get for this proxy in the member list; empty shows the real members");
     RESOLVER: String = text("resolver-prefix", "",
-        "prefix to use for registering proxy (must be shared with other grpc-proxy members)");
-    TTL: i64 = int("resolver-ttl", 0, "specify TTL, in seconds, when registering proxy endpoints");
-    NAMESPACE: String = text("namespace", "", "string to prefix to all keys for namespacing requests");
+        "key prefix under which proxies list each other; requires --resolver-ttl");
+    TTL: i64 = int("resolver-ttl", 0, "seconds after which a dead proxy's entry under --resolver-prefix expires");
+    NAMESPACE: String = text("namespace", "",
+        "store the keys of KV, Watch and Lease calls under this prefix, hidden from clients");
     PPROF: bool = switch("enable-pprof",
-        "Enable runtime profiling data via HTTP server. Address is at client URL + \"/debug/pprof/\"");
-    DATA_DIR: String = text("data-dir", "default.proxy", "Data directory for persistent data");
-    MAX_SEND: i64 = int("max-send-bytes", 1_572_864, "message send limits in bytes (default value is 1.5 MiB)");
+        "serve profiles under /debug/pprof/");
+    DATA_DIR: String = text("data-dir", "default.proxy", "directory for the certificate and key of --auto-tls");
+    MAX_SEND: i64 = int("max-send-bytes", 1_572_864, "largest request to forward to a member, in bytes");
     MAX_RECEIVE: i64 = int("max-recv-bytes", 2_147_483_647,
-        "message receive limits in bytes (default value is math.MaxInt32)");
+        "largest response to accept from a member, in bytes");
     MIN_PING: Duration = duration("grpc-keepalive-min-time", Duration::from_secs(5),
-        "Minimum interval duration that a client should wait before pinging proxy.");
+        "clients that ping more often than this are disconnected");
     PING: Duration = duration("grpc-keepalive-interval", Duration::from_hours(2),
-        "Frequency duration of server-to-client ping to check if a connection is alive (0 to disable).");
+        "idle time before the proxy pings a client; 0 disables pings");
     PING_TIMEOUT: Duration = duration("grpc-keepalive-timeout", Duration::from_secs(20),
-        "Additional duration of wait before closing a non-responsive connection (0 to disable).");
-    CERT: String = text("cert", "", "identify secure connections with etcd servers using this TLS certificate file");
-    KEY: String = text("key", "", "identify secure connections with etcd servers using this TLS key file");
-    CA: String = text("cacert", "", "verify certificates of TLS-enabled secure etcd servers using this CA bundle");
+        "time for a client to respond to a ping before it is disconnected; 0 disables pings");
+    CERT: String = text("cert", "", "certificate file that the proxy presents to members; must have no common name");
+    KEY: String = text("key", "", "private key file for --cert");
+    CA: String = text("cacert", "", "CA bundle file that the members' certificates must chain to");
     SKIP_VERIFY: bool = switch("insecure-skip-tls-verify",
-        "skip authentication of etcd server TLS certificates (CAUTION: this option should be enabled only for testing \
-         purposes)");
+        "trust any certificate that a member presents (insecure; for testing only)");
     LISTEN_CERT: String = text("cert-file", "",
-        "identify secure connections to the proxy using this TLS certificate file");
-    LISTEN_KEY: String = text("key-file", "", "identify secure connections to the proxy using this TLS key file");
+        "certificate file that the proxy presents to clients");
+    LISTEN_KEY: String = text("key-file", "", "private key file for --cert-file");
     LISTEN_CA: String = text("trusted-ca-file", "",
-        "verify certificates of TLS-enabled secure proxy using this CA bundle");
+        "CA bundle file that the clients' certificates must chain to");
     SUITES: Vec<String> = list("listen-cipher-suites", &[],
-        "Comma-separated list of supported TLS cipher suites between client/proxy (empty will be auto-populated by Go).");
-    AUTO_TLS: bool = switch("auto-tls", "proxy TLS using generated certificates");
-    CRL: String = text("client-crl-file", "", "proxy client certificate revocation list file.");
-    YEARS: u64 = uint("self-signed-cert-validity", 1, "The validity period of the proxy certificates, unit is year");
+        "TLS 1.2 cipher suites that clients may use; secure defaults if empty");
+    AUTO_TLS: bool = switch("auto-tls", "serve clients with a self-signed certificate, unless one is configured");
+    CRL: String = text("client-crl-file", "", "CRL file; clients with a certificate listed in it are rejected");
+    YEARS: u64 = uint("self-signed-cert-validity", 1, "years until a certificate from --auto-tls expires");
     TLS_MIN: String = text("tls-min-version", "TLS1.2",
-        "Minimum TLS version supported by grpc proxy. Possible values: TLS1.2, TLS1.3.");
+        "oldest protocol that clients may use: TLS1.2 or TLS1.3");
     TLS_MAX: String = text("tls-max-version", "",
-        "Maximum TLS version supported by grpc proxy. Possible values: TLS1.2, TLS1.3 (empty defers to Go).");
+        "newest protocol that clients may use: TLS1.2 or TLS1.3; no limit if empty");
     ORDERING: bool = switch("experimental-serializable-ordering",
-        "Ensure serializable reads have monotonically increasing store revisions across endpoints.");
-    LEASING: String = text("experimental-leasing-prefix", "", "leasing metadata prefix for disconnected linearized reads.");
-    LOGGING: bool = switch("experimental-enable-grpc-logging", "logging all grpc requests and responses");
-    DEBUG: bool = switch("debug", "Enable debug-level logging for grpc-proxy.");
+        "never return a revision older than one returned before; query other members instead");
+    LEASING: String = text("experimental-leasing-prefix", "",
+        "key prefix that records which proxy owns a key; owners serve linearizable reads from memory");
+    LOGGING: bool = switch("experimental-enable-grpc-logging", "write a log line for each call");
+    DEBUG: bool = switch("debug", "include debug messages in the log");
     STREAMS: u32 = uint32("max-concurrent-streams", u32::MAX,
-        "Maximum concurrent streams that each client can open at a time.");
+        "limit on the calls in flight on one client connection");
 }
 
 /// Returns the `grpc-proxy` command and its subcommands.
 pub fn command() -> Command {
-    let start = with_flags(Command::new("start", "start the grpc proxy")).run(run);
-    Command::new("grpc-proxy <subcommand>", "grpc-proxy related command").command(start)
+    let start = with_flags(Command::new(
+        "start",
+        "Serves the client API by forwarding calls to the members, until stopped",
+    ))
+    .run(run);
+    Command::new(
+        "grpc-proxy <subcommand>",
+        "Proxy for the client API that shares watchers and caches reads",
+    )
+    .command(start)
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {

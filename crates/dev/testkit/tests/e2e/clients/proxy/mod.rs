@@ -23,14 +23,14 @@ use testkit::scrape::scrape;
 use testkit::server::Server;
 use testkit::{need, own, wait};
 
-/// Returns the exit code, stdout and stderr of a command, without log lines.
+/// Returns the exit code, stdout and stderr of a command, without log lines and the prose of help.
 fn outcome(binary: &Path, args: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(binary);
     let output = command.args(args).stdin(Stdio::null()).output().unwrap();
     let text = |bytes: Vec<u8>| {
         let text = String::from_utf8(bytes).unwrap();
         let lines = text.lines().filter(|line| !line.starts_with('{'));
-        lines.fold(String::new(), |all, line| all + line + "\n")
+        diff::help_structure(&lines.fold(String::new(), |all, line| all + line + "\n"))
     };
     (
         output.status.code(),
