@@ -12,6 +12,11 @@ const GUARANTEED_BYTES: usize = 1 << 20;
 /// Memory that a running call is assumed to use apart from its request.
 const CALL_OVERHEAD_BYTES: usize = 2048;
 
+/// Number of streams whose windows together fit into the pool for requests.
+const WINDOWS_PER_POOL: usize = 1536;
+/// The smallest stream window: one frame.
+const MIN_WINDOW: usize = 16 << 10;
+
 /// The request bytes of one connection.
 #[derive(Debug)]
 pub(crate) struct Backlog {
@@ -28,6 +33,13 @@ impl Backlog {
             running: 0,
             charge: InFlight::requests().charge(0),
         }
+    }
+
+    /// Returns the largest stream window that suits the pool. Each request that waits for memory
+    /// holds its window.
+    pub fn max_stream_window(&self) -> u32 {
+        let window = self.pool().usage().limit / WINDOWS_PER_POOL;
+        u32::try_from(window.max(MIN_WINDOW)).unwrap_or(u32::MAX)
     }
 
     pub const fn bytes(&self) -> usize {

@@ -30,7 +30,7 @@ use crate::wake::ReadyQueue;
 use crate::{ReceivedData, Service};
 pub(crate) use stalls::STALL_CHECK_INTERVAL;
 
-/// The protocol's initial connection window.
+/// The protocol's initial window of a connection and of a stream.
 const DEFAULT_WINDOW: u32 = 65_535;
 /// The protocol's maximum window size.
 const MAX_WINDOW: i64 = (1 << 31) - 1;
@@ -122,7 +122,9 @@ pub(crate) struct Connection<S: Service> {
 }
 
 impl<S: Service> Connection<S> {
-    pub fn new(service: S, options: Options, trace: Trace) -> Self {
+    pub fn new(service: S, mut options: Options, trace: Trace) -> Self {
+        let backlog = Backlog::new();
+        options.stream_window = options.stream_window.min(backlog.max_stream_window());
         let mut connection = Self {
             service,
             options,
@@ -143,7 +145,7 @@ impl<S: Service> Connection<S> {
             state: State::Open,
             ready: Arc::default(),
             woken: Vec::new(),
-            backlog: Backlog::new(),
+            backlog,
             credit: 0,
             idle_frames: 0,
             data_frames: 0,
@@ -513,7 +515,8 @@ impl<S: Service> Connection<S> {
             slot
         });
         let stream = &mut self.streams[slot];
-        stream.open(id, opening, self.options.stream_window);
+        // A client may use the default window until it has seen our settings.
+        stream.open(id, opening, self.options.stream_window.max(DEFAULT_WINDOW));
         self.slots.insert(id, slot);
         self.unstarted.push_back((slot, id));
         if end_stream {

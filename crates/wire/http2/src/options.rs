@@ -8,7 +8,7 @@ pub struct Options {
     /// Maximum number of open streams; `None` means no limit.
     pub max_concurrent_streams: Option<u32>,
     /// Bytes that a client may send ahead of the reader of one request, unless the reader
-    /// [expects](crate::Body::expect) more.
+    /// [expects](crate::Body::expect) more. A small memory budget lowers it.
     pub stream_window: u32,
     /// Bytes a client may have in flight on the connection. The window is returned on receipt.
     pub connection_window: u32,

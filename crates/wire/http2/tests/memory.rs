@@ -157,7 +157,7 @@ fn stalled_response_ends_only_while_others_need_its_memory() {
 fn stream_window_grows_only_by_what_the_reader_expects() {
     run(async {
         let client = connect(0).await;
-        for (path, window) in [("/", 65_536), ("/expect", 65_536 + MIB)] {
+        for (path, window) in [("/", 16_384), ("/expect", 16_384 + MIB)] {
             let request = Request::post(format!("http://localhost{path}")).body(());
             let mut ready = client.clone().ready().await.unwrap();
             let (response, mut body) = ready.send_request(request.unwrap(), false).unwrap();
