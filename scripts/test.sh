@@ -64,6 +64,6 @@ else
   cat "$scratch/simulations"
 fi
 
-echo "Tests skipped for a missing tool or download: $(wc -l <"$STELE_SKIP_LOG")"
+echo "Tests skipped: $(wc -l <"$STELE_SKIP_LOG")"
 sort "$STELE_SKIP_LOG" | uniq -c
 exit "$status"
