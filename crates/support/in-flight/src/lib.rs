@@ -17,7 +17,7 @@ mod queue;
 mod reservation;
 
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -186,11 +186,15 @@ impl Pool {
         self.charged.load(Relaxed) + self.reserved.load(Relaxed)
     }
 
-    /// Updates `is_busy` after a change. If two changes race, the next one corrects the result.
+    /// Updates `is_busy` after a change.
     fn track_usage(&self) {
-        let is_busy = self.used() > self.limit.load(Relaxed) / 4;
-        if self.is_busy.load(Relaxed) != is_busy && self.is_busy.swap(is_busy, Relaxed) != is_busy {
-            BUSY_POOLS.fetch_add(if is_busy { 1 } else { -1 }, Relaxed);
+        // Check again after each update, because a concurrent change may have seen the old state.
+        while let is_busy = self.used() > self.limit.load(Relaxed) / 4
+            && self.is_busy.load(Relaxed) != is_busy
+        {
+            if self.is_busy.swap(is_busy, SeqCst) != is_busy {
+                BUSY_POOLS.fetch_add(if is_busy { 1 } else { -1 }, Relaxed);
+            }
         }
     }
 

@@ -85,7 +85,7 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
     }
 
     /// Returns whether the stream must be reset with `REFUSED_STREAM` in place of the trailers that
-    /// the body has just returned. The client may then repeat the request.
+    /// the body has just returned, or of its stall trailers. The client may then repeat the request.
     fn is_refused(&self) -> bool {
         false
     }

@@ -115,7 +115,7 @@ impl Sender {
     pub fn admit<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) -> bool {
         // A call with a large request holds memory that others may wait for, until it has responded.
         let is_uploading =
-            stream.received > MAX_PAYLOAD_BYTES && matches!(stream.phase, Phase::Handling(_));
+            stream.received >= MAX_PAYLOAD_BYTES && matches!(stream.phase, Phase::Handling(_));
         if stream.is_urgent || is_uploading || (self.unsent.parked.is_empty() && self.has_memory())
         {
             return true;

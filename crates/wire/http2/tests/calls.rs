@@ -552,7 +552,7 @@ fn hpack_bomb_resets_only_its_stream() {
 /// Other tasks each read a little, too little to wake the connection.
 #[test]
 fn readers_in_other_tasks_do_not_stall_the_connection() {
-    const STREAMS: u32 = 400;
+    const STREAMS: u32 = 1600;
     run(async {
         let (client, server) = tokio::io::duplex(1 << 16);
         let service = SpawnedReader::default();
@@ -571,9 +571,9 @@ fn readers_in_other_tasks_do_not_stall_the_connection() {
         }
         // Each stream stays below its wake threshold, but the total exceeds the connection window.
         for (_, body) in &mut bodies {
-            body.send_data(vec![1; 12_000].into(), false).unwrap();
+            body.send_data(vec![1; 3000].into(), false).unwrap();
         }
-        while read.load(Ordering::Relaxed) < STREAMS as usize * 12_000 {
+        while read.load(Ordering::Relaxed) < STREAMS as usize * 3000 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
@@ -591,7 +591,7 @@ async fn stall(
         let mut ready = client.clone().ready().await.unwrap();
         let request = Request::post("http://localhost/silent").body(()).unwrap();
         let (response, mut body) = ready.send_request(request, false).unwrap();
-        body.send_data(vec![1; 64 << 10].into(), false).unwrap();
+        body.send_data(vec![1; 16 << 10].into(), false).unwrap();
         streams.push((response, body));
     }
     streams
@@ -602,7 +602,7 @@ fn stalled_streams_do_not_block_their_connection() {
     run(async {
         let echo = Echo::default();
         let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
-        let _stalled = stall(&client, 160).await;
+        let _stalled = stall(&client, 640).await;
         let request = Bytes::from(vec![2; 3 << 20]);
         let (response, _) = call(&client, "/", vec![request.clone()]).await.unwrap();
         assert!(response == request);
@@ -619,7 +619,7 @@ fn stalled_streams_are_reset_when_they_exceed_the_memory_bound() {
     run(async {
         let echo = Echo::default();
         let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
-        let _stalled = stall(&client, 800).await;
+        let _stalled = stall(&client, 3200).await;
         // One completed call, and those of the 50 MiB that do not fit into 36 MiB.
         while echo.dropped.load(Ordering::Relaxed) < 1 + 200 {
             tokio::time::sleep(Duration::from_millis(5)).await;

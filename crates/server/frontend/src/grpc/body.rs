@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http2::{Class, ReceivedData};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::chunks::Chunks;
 use super::outbox::{Outbox, OutboxReceiver, new_outbox};
@@ -295,7 +295,7 @@ impl Body for ResponseBody {
             Kind::Chunks(mut chunks) => {
                 let next = chunks.poll_next(cx);
                 if let Poll::Ready(Err(status)) = &next
-                    && chunks.resets_on(status)
+                    && chunks.resets_on(status.code())
                 {
                     self.0 = Kind::Refused;
                     return Poll::Ready(Some(Ok(Frame::trailers(trailers(status)))));
@@ -389,7 +389,10 @@ impl http2::Content for ResponseBody {
     }
 
     fn is_refused(&self) -> bool {
-        matches!(self.0, Kind::Refused)
+        match &self.0 {
+            Kind::Chunks(chunks) => chunks.resets_on(Code::Unavailable),
+            kind => matches!(kind, Kind::Refused),
+        }
     }
 
     fn is_idle(&self) -> bool {

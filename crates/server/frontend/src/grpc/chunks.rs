@@ -213,8 +213,8 @@ impl Chunks {
         self
     }
 
-    pub(super) fn resets_on(&self, status: &Status) -> bool {
-        self.resets_if_unavailable && status.code() == Code::Unavailable
+    pub(super) fn resets_on(&self, code: Code) -> bool {
+        self.resets_if_unavailable && code == Code::Unavailable
     }
 
     /// Polls for the next chunk, or for the call's final status. Yields to the thread's other

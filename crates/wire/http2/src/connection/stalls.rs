@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::{Connection, ConnectionError, connection_error};
-use crate::Service;
 use crate::frame::Reason;
+use crate::stream::Phase;
+use crate::{Content as _, Service};
 
 /// The interval of [`Connection::evict_stalled`] while the connection has unsent data.
 pub(crate) const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,7 +57,10 @@ impl<S: Service> Connection<S> {
 
     fn evict(&mut self, slot: usize) {
         self.sender.unsent.pool().record_eviction();
-        if self.sender.send_stall_trailers(&self.streams[slot]) {
+        if matches!(&self.streams[slot].phase, Phase::Sending(sending) if sending.body.is_refused())
+        {
+            self.reset_stream(slot, Reason::RefusedStream);
+        } else if self.sender.send_stall_trailers(&self.streams[slot]) {
             self.finish_call(slot);
         } else {
             self.reset_stream(slot, Reason::Cancel);
