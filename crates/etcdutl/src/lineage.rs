@@ -23,6 +23,12 @@ pub struct Outline {
 }
 
 impl Outline {
+    /// Returns whether the history is known to have begun after `time`. Its first manifest proves
+    /// nothing, because retention moves that forward.
+    pub(crate) fn began_after(&self, time: i64) -> bool {
+        self.origin.is_some_and(|origin| origin.time > time)
+    }
+
     /// Returns whether the history had `target` until retention deleted it.
     pub(crate) fn has_pruned(&self, target: Target) -> bool {
         self.origin.is_some_and(|origin| match target {
@@ -101,6 +107,16 @@ impl Source {
             history: String::new(),
             ..self.clone()
         }
+    }
+
+    /// Returns the URL as a member's `--backup-url` would have it, also for a plain path.
+    pub(crate) fn member_url(&self) -> String {
+        let path = self.directory().filter(|_| !self.url.starts_with("file:"));
+        let absolute = path.and_then(|path| std::path::absolute(path).ok());
+        absolute.map_or_else(
+            || self.url.clone(),
+            |path| format!("file://{}", path.display()),
+        )
     }
 
     /// Returns the directory of the backups, unless they are in a bucket.

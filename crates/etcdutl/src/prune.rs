@@ -139,7 +139,7 @@ impl Planner<'_> {
         let history = self.lineage.0[at];
         let later = (0..self.lineage.0.len()).rev();
         let mut later: Vec<usize> = later
-            .filter(|other| self.lineage.0[*other].first.time > history.last.time)
+            .filter(|other| self.lineage.0[*other].began_after(history.last.time))
             .collect();
         let kept = |planner: &Self, reason: &str| Ok(planner.decision(at, false, reason.into()));
         if later.is_empty() {

@@ -73,7 +73,7 @@ impl<'i> Backups<'i> {
         Ok(Self {
             reader,
             histories,
-            url: source.url.clone(),
+            url: source.member_url(),
             branch,
             interrupt,
         })

@@ -248,7 +248,7 @@ impl Recovery {
         // `etcdctl` fails if a flag is also set as a variable.
         let (prepare, user) = match self.restrictions().login {
             Login::Password => (
-                r#"set -- --user root; [ -z "${ETCDCTL_USER-}" ] || set --; "#,
+                r#"set --; [ -n "${ETCDCTL_USER-}" ] || { unset ETCDCTL_USER; set -- --user root; }; "#,
                 r#" "$@""#,
             ),
             Login::None | Login::Certificate => ("", ""),

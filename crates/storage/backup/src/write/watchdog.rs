@@ -56,7 +56,9 @@ impl Watchdog {
     /// probably for every member. Handing over again would abort each upload before it completes.
     pub fn call_ended(&mut self, now: Duration, has_succeeded: bool) {
         let longest = std::mem::take(&mut self.longest);
-        if has_succeeded && longest > self.timeout {
+        let (extended, until) = self.extended;
+        // A shorter call must not take back what a longer one has shown.
+        if has_succeeded && longest > self.timeout && (now >= until || 2 * longest > extended) {
             self.extended = (2 * longest, now + SLOWNESS_MEMORY);
         }
     }
@@ -86,6 +88,14 @@ mod tests {
         assert!(stalls(dog, (200, 260), false, true));
         assert!(!stalls(dog, (300, 370), false, true));
         assert!(stalls(dog, (9000, 9020), false, false));
+    }
+
+    #[test]
+    fn a_shorter_slow_call_keeps_the_extension() {
+        let dog = &mut Watchdog::new(10 * SECOND);
+        assert!(stalls(dog, (0, 50), false, true));
+        assert!(!stalls(dog, (50, 61), false, true));
+        assert!(!stalls(dog, (100, 150), false, true));
     }
 
     #[test]

@@ -150,6 +150,9 @@ fn a_recovered_or_restored_member_remembers_the_encryption_and_the_volume() {
     let key = format!("--identity={}", key.display());
     let flags = [&IDENTITY[..], &["--data-dir=restored", &key]].concat();
     backup.run("restore", &flags).ok();
+    let path = backup.path("backups").display().to_string();
+    let by_path = ["backup", "restore", &path, "--data-dir=by-path", &key];
+    backup.etcdutl().ok(&[&by_path[..], &IDENTITY].concat());
     // A second voter that never starts costs the quorum.
     server.restart().unwrap();
     ctl(&server).ok(&["member", "add", "m2", "--peer-urls=http://127.0.0.1:1"]);
@@ -165,7 +168,7 @@ fn a_recovered_or_restored_member_remembers_the_encryption_and_the_volume() {
 
     std::fs::remove_dir_all(backup.path("backups")).unwrap();
     let elsewhere = format!("--backup-url=file://{}", backup.path("new").display());
-    for name in ["restored", "forced", "database"] {
+    for name in ["restored", "by-path", "forced", "database"] {
         let member = || backup.member().data_dir(backup.path(name));
         let mut server = member().start().unwrap();
         assert_no_backup(&server, "mount the backup volume");
@@ -232,13 +235,15 @@ fn a_pruned_moment_is_not_taken_from_an_ancestor() {
     let server = backup.member().data_dir(backup.path("copy"));
     let mut server = server.arg("--backup-retention=300ms").start().unwrap();
     let first = back_up(&server, &[]);
-    let is_pruned = || {
-        ctl(&server).ok(&["put", "k", "v"]);
+    let is_pruned = |server: &Server| {
+        ctl(server).ok(&["put", "k", "v"]);
         let list = backup.json("list", &[]);
-        let oldest = list["histories"][1]["spans"][0]["first_revision"].as_i64();
+        let histories = list["histories"].as_array().unwrap();
+        let own = histories.iter().find(|it| it["id"] == first["history"])?;
+        let oldest = own["spans"][0]["first_revision"].as_i64();
         oldest.filter(|oldest| *oldest > 2)
     };
-    wait::until(wait::TIMEOUT, is_pruned).unwrap();
+    wait::until(wait::TIMEOUT, || is_pruned(&server)).unwrap();
     server.stop();
     let at = |status: &Value| format!("--to-time={}", status["time"].as_str().unwrap());
     let assert_pruned = |target: &str| {
@@ -255,6 +260,17 @@ fn a_pruned_moment_is_not_taken_from_an_ancestor() {
     assert_pruned("--to-revision=2");
     let own = backup.json("restore", &[&at(&before), "--output=out.db"]);
     assert_eq!(own["history"], before["history"]);
+
+    // The copy's oldest backup moves past the ancestor's end, but it lacks the ancestor's last write.
+    ancestor.stop();
+    server.restart().unwrap();
+    let head = back_up(&server, &[])["revision"].as_i64().unwrap();
+    let is_past = || is_pruned(&server).filter(|oldest| *oldest > head + 1);
+    wait::until(wait::TIMEOUT, is_past).unwrap();
+    server.stop();
+    let decisions = backup.json("prune", &["--older-than=0"]);
+    let mut histories = decisions["histories"].as_array().unwrap().iter();
+    assert!(histories.all(|it| it["action"] == "keep"), "{decisions}");
 }
 
 #[test]

@@ -202,6 +202,8 @@ stay_stopped_if_the_data_cannot_be_found_or_read() {
   expect_no_start
   echo 'ExecStart=/usr/bin/etcd $OPTIONS' >$units/mine.conf
   expect_no_start
+  echo ETCD_DATA_DIR=/srv/unused >/etc/default/etcd
+  expect_no_start
   dpkg --purge stele
   [ -d /srv/data/member ]
 }
