@@ -99,9 +99,11 @@ impl Budget {
     }
 
     /// Returns whether large revisions fill the pool, so that no further one may be read from the
-    /// store. The largest does not count: one slow client must not hold up all others.
+    /// store. The largest does not count: one slow client must not hold up all others. In a full pool
+    /// they get only their share, because its stalled holders are then evicted.
     pub fn is_exhausted(&self) -> bool {
-        let limit = self.pool.usage().limit;
+        let divisor = if self.pool.is_full() { POOL_DIVISOR } else { 1 };
+        let limit = self.pool.usage().limit / divisor;
         if self.retained.load(Ordering::Relaxed) <= limit {
             return false;
         }

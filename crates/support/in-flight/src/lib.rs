@@ -68,9 +68,9 @@ impl Pools {
     /// Each pool can exceed its limit by what clients send or hold before they are throttled, so the
     /// limits leave a part of the budget free.
     fn set_budget(&self, bytes: u64) {
-        let eighth = usize::try_from(bytes / 8).unwrap_or(usize::MAX / 8);
-        self.requests.0.limit.store(3 * eighth, Relaxed);
-        self.responses.0.limit.store(2 * eighth, Relaxed);
+        let quarter = usize::try_from(bytes / 4).unwrap_or(usize::MAX / 4);
+        self.requests.0.limit.store(quarter, Relaxed);
+        self.responses.0.limit.store(quarter, Relaxed);
     }
 }
 

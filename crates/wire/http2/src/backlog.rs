@@ -13,7 +13,7 @@ const GUARANTEED_BYTES: usize = 1 << 20;
 const CALL_OVERHEAD_BYTES: usize = 2048;
 
 /// Number of streams whose windows together fit into the pool for requests.
-const WINDOWS_PER_POOL: usize = 1536;
+const WINDOWS_PER_POOL: usize = 1024;
 /// The smallest stream window: one frame.
 const MIN_WINDOW: usize = 16 << 10;
 

@@ -620,8 +620,8 @@ fn stalled_streams_are_reset_when_they_exceed_the_memory_bound() {
         let echo = Echo::default();
         let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
         let _stalled = stall(&client, 3200).await;
-        // One completed call, and those of the 50 MiB that do not fit into 36 MiB.
-        while echo.dropped.load(Ordering::Relaxed) < 1 + 200 {
+        // One completed call, and those of the 50 MiB that do not fit into 24 MiB.
+        while echo.dropped.load(Ordering::Relaxed) < 1 + 1000 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let (response, _) = call(&client, "/", vec!["ping".into()]).await.unwrap();

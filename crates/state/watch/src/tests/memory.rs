@@ -112,6 +112,21 @@ fn a_large_revision_counts_once_for_all_streams_even_if_they_come_later() {
 }
 
 #[test]
+fn large_revisions_take_only_their_share_of_a_pool_that_others_fill() {
+    let (mut sim, pool) = small_member();
+    let _others = pool.charge(16 * MIB);
+    write(&sim, "a", 50, MIB);
+    let _frozen: Vec<_> = (2..42)
+        .map(|start| open(&mut sim, watch(0, "a", start)))
+        .collect();
+    for _ in 0..100 {
+        sim.run_pass();
+        sim.read_history();
+    }
+    assert!(pool.usage().used < (16 + 8) * MIB, "{:?}", pool.usage());
+}
+
+#[test]
 fn large_revisions_wait_for_room_and_small_ones_do_not() {
     let (mut sim, pool) = small_member();
     write(&sim, "a", 50, MIB);
