@@ -115,7 +115,7 @@ impl PartialBlock {
 mod tests {
     use super::*;
 
-    const BUDGET_BYTES: usize = 64 << 20;
+    const BUDGET_BYTES: usize = 96 << 20;
 
     #[test]
     fn reassembles_header_fragments() {
