@@ -41,11 +41,16 @@ impl World {
 
         let (mut meter, before) = (Meter::start(self), self.report.transfers);
         let snapshots = |world: &World| world.report.transfers - before;
-        let is_over = |world: &World, _: &Meter| {
-            world.lag(follower) <= CATCHUP_ENTRIES / 2 || snapshots(world) > MAX_SNAPSHOTS
+        // A follower without pre-vote may force an election, which voids the snapshot on its way.
+        let has_too_many = |world: &World, meter: &Meter| {
+            let leaders = 1 + usize::from(meter.new_terms(world) > 0);
+            snapshots(world) > leaders * MAX_SNAPSHOTS
+        };
+        let is_over = |world: &World, meter: &Meter| {
+            world.lag(follower) <= CATCHUP_ENTRIES / 2 || has_too_many(world, meter)
         };
         let is_in_time = meter.drive_until(self, &load, timeout, is_over);
-        if !is_in_time || snapshots(self) > MAX_SNAPSHOTS {
+        if !is_in_time || has_too_many(self, &meter) {
             return Err(format!(
                 "member {follower} lags by {} entries after {} snapshots",
                 self.lag(follower),

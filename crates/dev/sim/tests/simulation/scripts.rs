@@ -147,3 +147,12 @@ fn leader_sends_a_snapshot_before_it_has_replayed_its_log() {
 fn purge_keeps_a_database_that_waits_for_a_stalled_apply() {
     assert_passes(&sim::generate::degraded(8_001_735).to_string());
 }
+
+/// The follower has no pre-vote and forces an election while its snapshot fills the link.
+#[test]
+fn follower_on_a_thin_link_catches_up_after_its_own_election() {
+    assert_passes(
+        "seed 43000703 founders 5 broken nothing
+        0 try-thin-link 4 150 0",
+    );
+}
