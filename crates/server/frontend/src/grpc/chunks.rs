@@ -176,7 +176,7 @@ impl Encoder {
 
 /// The chunks of a unary call's response.
 pub struct Chunks {
-    chunks: BoxStream<'static, Result<Bytes, Status>>,
+    stream: BoxStream<'static, Result<Bytes, Status>>,
     /// Whether a chunk has been produced since the last yield.
     must_yield: bool,
     resets_if_unavailable: bool,
@@ -197,9 +197,9 @@ impl Chunks {
         Self::from_stream(futures_util::stream::try_unfold((encoder, member), next).boxed())
     }
 
-    pub(super) fn from_stream(chunks: BoxStream<'static, Result<Bytes, Status>>) -> Self {
+    pub(super) fn from_stream(stream: BoxStream<'static, Result<Bytes, Status>>) -> Self {
         Self {
-            chunks,
+            stream,
             must_yield: false,
             resets_if_unavailable: false,
         }
@@ -224,7 +224,7 @@ impl Chunks {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let chunk = ready!(self.chunks.poll_next_unpin(cx));
+        let chunk = ready!(self.stream.poll_next_unpin(cx));
         self.must_yield = true;
         Poll::Ready(chunk.unwrap_or_else(|| Err(Status::ok(""))))
     }
