@@ -49,7 +49,8 @@ impl World {
         let is_over = |world: &World, meter: &Meter| {
             world.lag(follower) <= CATCHUP_ENTRIES / 2 || has_too_many(world, meter)
         };
-        let is_in_time = meter.drive_until(self, &load, timeout, is_over);
+        let is_in_time = meter.drive_until(self, &load, timeout, is_over)
+            || meter.new_terms(self) > 0 && meter.drive_until(self, &load, timeout, is_over);
         if !is_in_time || has_too_many(self, &meter) {
             return Err(format!(
                 "member {follower} lags by {} entries after {} snapshots",

@@ -9,6 +9,8 @@ use super::Core;
 
 /// How long the entries after a snapshot are kept for a follower that acknowledges none of them.
 const RETENTION_TIMEOUT: Duration = Duration::from_mins(1);
+/// Number of consecutive snapshots for which the entries after the first one are kept.
+const MAX_OVERLAPPING_SNAPSHOTS: u32 = 4;
 /// Size of the entries that stay in memory although no member is known to need them. A follower
 /// that becomes the leader sends them to the followers that are slightly behind it.
 const RECENT_ENTRY_BYTES: usize = 4 << 20;
@@ -21,6 +23,8 @@ pub(super) struct Retention {
     after: u64,
     /// The tick at which the follower last made progress.
     advanced_at: u64,
+    /// The number of snapshots that were requested since `after` was set.
+    snapshots: u32,
 }
 
 impl Core {
@@ -91,12 +95,22 @@ impl Core {
     }
 
     /// Keeps the entries after the snapshot that `message` requests.
+    ///
+    /// A transfer outlasts an election, and its end is then taken for that of the next one. That
+    /// starts a further transfer, and so on, unless the follower can continue from an earlier one.
     pub(super) fn retain_for(&mut self, message: &Message) {
-        if let Some(snapshot) = &message.snapshot {
-            let (after, advanced_at) = (snapshot.metadata.index, self.ticks);
-            self.retained
-                .insert(message.to, Retention { after, advanced_at });
-        }
+        let Some(snapshot) = &message.snapshot else {
+            return;
+        };
+        let (index, first) = (snapshot.metadata.index, self.node.store().first());
+        let earlier = (self.retained.get(&message.to))
+            .filter(|it| it.snapshots < MAX_OVERLAPPING_SNAPSHOTS && it.after + 1 >= first);
+        let retention = Retention {
+            after: earlier.map_or(index, |it| it.after.min(index)),
+            advanced_at: self.ticks,
+            snapshots: earlier.map_or(1, |it| it.snapshots + 1),
+        };
+        self.retained.insert(message.to, retention);
     }
 
     /// Releases the entries that followers have acknowledged, and ends the retention for those that
