@@ -418,7 +418,7 @@ fn browser_script() -> Result<Command, Skip> {
     }
     let (home, source) = (
         cache::dir("console-browser"),
-        cache::workspace().join("crates/server/console"),
+        cache::workspace().join("crates/extensions/console"),
     );
     let copy = |from: &str, to: &str| std::fs::copy(source.join(from), home.join(to)).unwrap();
     if std::fs::read(home.join(".stamp")).ok()
