@@ -1,9 +1,9 @@
 //! A tour of the client: keys, a transaction, a watch, a lock and an election.
 //!
-//! Run it with `cargo run -p client --example tour -- 127.0.0.1:2379`.
+//! Run it with `cargo run -p stele-client --example tour -- 127.0.0.1:2379`.
 
-use client::api::etcdserverpb::WatchCreateRequest;
-use client::{Client, Config, Error, Session, Txn, get, key, put};
+use stele_client::api::etcdserverpb::WatchCreateRequest;
+use stele_client::{Client, Config, Error, Session, Txn, get, key, put};
 
 /// Runs the tour against one server and returns the values that the watch received.
 pub async fn run(endpoint: &str) -> Result<Vec<String>, Error> {

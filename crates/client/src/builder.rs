@@ -9,10 +9,10 @@ use crate::{Client, Config, ConfigError, Error, Observer, Tls};
 /// A builder for a [`Client`], with the defaults of [`Config::new`].
 ///
 /// ```no_run
-/// # async fn example() -> Result<(), client::Error> {
+/// # async fn example() -> Result<(), stele_client::Error> {
 /// use std::time::Duration;
 ///
-/// let client = client::Client::builder(["https://10.0.0.1:2379", "https://10.0.0.2:2379"])
+/// let client = stele_client::Client::builder(["https://10.0.0.1:2379", "https://10.0.0.2:2379"])
 ///     .ca_file("ca.crt")
 ///     .client_certificate("app.crt", "app.key")
 ///     .credentials("app", "secret")

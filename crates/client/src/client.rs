@@ -1,9 +1,10 @@
 //! The [`Client`] type: construction, endpoints and per-call options.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use locks::RwLock;
 use tokio::time::Instant;
 
 use crate::endpoint::{Endpoint, TlsMode, redact_credentials};
@@ -19,9 +20,9 @@ use crate::{Config, Error, Tls};
 /// such as timeouts and metadata, are set on a clone:
 ///
 /// ```no_run
-/// # async fn example(client: client::Client) -> Result<(), client::Error> {
+/// # async fn example(client: stele_client::Client) -> Result<(), stele_client::Error> {
 /// use std::time::Duration;
-/// use client::api::etcdserverpb::RangeRequest;
+/// use stele_client::api::etcdserverpb::RangeRequest;
 ///
 /// let quick = client.with_timeout(Duration::from_secs(1)).with_leader();
 /// quick.range(RangeRequest { key: "name".into(), ..Default::default() }).await?;
@@ -117,7 +118,7 @@ impl Client {
     /// Returns the current endpoints.
     pub fn endpoints(&self) -> Vec<String> {
         let endpoints = self.shared.endpoints.read();
-        endpoints.unwrap_or_else(PoisonError::into_inner).clone()
+        endpoints.clone()
     }
 
     /// Replaces the endpoints, unless the list is empty. In-flight calls are not affected.
@@ -126,11 +127,7 @@ impl Client {
             return;
         }
         self.shared.balancer.set_endpoints(&endpoints);
-        let mut current = self
-            .shared
-            .endpoints
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.shared.endpoints.write();
         *current = endpoints;
     }
 

@@ -16,7 +16,7 @@ impl Tls {
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// use client::{Endpoint, Tls};
+    /// use stele_client::{Endpoint, Tls};
     ///
     /// let connector = Tls { ca_file: "ca.crt".into(), ..Tls::default() }.connector()?;
     /// let stream = Endpoint::parse("https://127.0.0.1:2379").connect(Some(&connector)).await?;

@@ -5,10 +5,10 @@
 //! fail over when a member becomes unavailable.
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), client::Error> {
+//! # async fn example() -> Result<(), stele_client::Error> {
 //! use std::time::Duration;
 //!
-//! use client::{Client, put};
+//! use stele_client::{Client, put};
 //!
 //! let client = Client::builder(["127.0.0.1:2379"]).timeout(Duration::from_secs(5)).build().await?;
 //! let response = client.put(put("name", "value")).await?;

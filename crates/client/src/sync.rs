@@ -43,7 +43,7 @@ impl Client {
                     ..Default::default()
                 };
                 if let Err(error) = (Client { shared, options }).sync().await {
-                    tracing::info!(%error, "Auto sync endpoints failed.");
+                    tracing::info!(target: "client::sync", %error, "Auto sync endpoints failed.");
                 }
             }
         });

@@ -1,11 +1,11 @@
 //! Auth token: obtained by logging in, and renewed when a server rejects it.
 
 use std::pin::Pin;
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use http::HeaderValue;
+use locks::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -59,13 +59,13 @@ impl Token {
 
     fn current(&self) -> CurrentToken {
         let current = self.current.read();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        current.clone()
     }
 
     /// Makes the next stream log in first.
     pub(crate) fn invalidate(&self) {
-        let current = self.current.write();
-        current.unwrap_or_else(PoisonError::into_inner).since = None;
+        let mut current = self.current.write();
+        current.since = None;
     }
 
     /// Whether a rejected call can succeed when it is retried with a new or the same token.
@@ -150,10 +150,7 @@ impl Client {
                 Err(error) if error.is(&api::Error::AuthNotEnabled) => None,
                 Err(error) => return Err(error),
             };
-            let mut current = token
-                .current
-                .write()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut current = token.current.write();
             *current = CurrentToken {
                 value,
                 since: Some(Instant::now()),

@@ -10,8 +10,8 @@ use crate::{Client, Error};
 /// A transaction: runs one list of operations if all comparisons hold, and another list otherwise.
 ///
 /// ```no_run
-/// # async fn example(client: client::Client) -> Result<(), client::Error> {
-/// use client::{Txn, get, key, put};
+/// # async fn example(client: stele_client::Client) -> Result<(), stele_client::Error> {
+/// use stele_client::{Txn, get, key, put};
 ///
 /// let response = Txn::new()
 ///     .when(key("owner").version().equals(0))

@@ -17,7 +17,7 @@ const SERVER_LIBRARIES: [&str; 6] = [
 /// Returns a line for each package that an application compiles for the client.
 fn tree() -> String {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--offline", "--locked", "--package=client"])
+        .args(["tree", "--offline", "--locked", "--package=stele-client"])
         .args(["--edges=normal,build", "--prefix=none"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
@@ -37,11 +37,13 @@ fn the_dependency_tree_has_no_server_crate() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let is_own = |line: &&str| line.contains(crates.to_str().unwrap());
     let own: BTreeSet<_> = tree.lines().filter(is_own).map(name).collect();
-    assert_eq!(own, BTreeSet::from(["api", "client", "go-compat", "tls"]));
+    let expected =
+        ["api", "client", "go-compat", "locks", "tls"].map(|name| format!("stele-{name}"));
+    assert!(own.iter().eq(&expected), "{own:?}");
     for package in tree.lines().map(name) {
         assert!(
             !SERVER_LIBRARIES.contains(&package),
-            "see `cargo tree -p client -e normal,build -i {package}`"
+            "see `cargo tree -p stele-client -e normal,build -i {package}`"
         );
     }
 }

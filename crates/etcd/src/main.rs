@@ -7,7 +7,7 @@ use config::{Input, Outcome, Version};
 
 /// The version that `--version` and the startup log line report.
 const VERSION: Version<'static> = Version {
-    release: process::SERVER_VERSION,
+    release: api::RELEASE,
     commit: match option_env!("STELE_COMMIT") {
         Some(commit) => commit,
         None => "Not provided (set STELE_COMMIT when building)",

@@ -1,7 +1,8 @@
 //! The server as a process: signals, the file limit, systemd and exit codes.
 
+use bootstrap::StartError;
 use config::{Config, Version};
-use process::{RESERVED_FILES, SignalWatch, StartError, reraise_signal};
+use process::{RESERVED_FILES, SignalWatch, reraise_signal};
 use signal_hook::consts::SIGINT;
 use stele::StopReason;
 use stele::standalone::{self, Hooks};
@@ -83,8 +84,8 @@ fn log_fatal(error: &StartError) {
                 "do not reuse discovery token; generate a new one to bootstrap a cluster"
             );
         }
-        StartError::FileLimitTooLow { limit } => {
-            let record = record.field("limit", *limit);
+        StartError::FileLimitTooLow(error) => {
+            let record = record.field("limit", error.limit);
             logging::emit(&record.field("recommended-limit", RESERVED_FILES));
         }
         _ => logging::emit(&record.field("error", error.cause().to_owned())),

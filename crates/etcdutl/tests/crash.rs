@@ -119,7 +119,7 @@ impl Scenario {
             variables: &[],
             read_file: &|path| std::fs::read(path),
             version: config::Version {
-                release: process::SERVER_VERSION,
+                release: api::RELEASE,
                 commit: "",
                 compiler: "",
             },

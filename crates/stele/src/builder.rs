@@ -8,15 +8,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use config::{Config, Input, Version};
-use startup::Options;
 use tempfile::TempDir;
 
+use crate::running::Options;
 use crate::supervisor::{Owner, Plan};
 use crate::{Cluster, Error, Server};
 
 /// The version in the startup log line.
 const VERSION: Version<'static> = Version {
-    release: process::SERVER_VERSION,
+    release: api::RELEASE,
     commit: "embedded",
     compiler: concat!("rust", env!("CARGO_PKG_RUST_VERSION")),
 };

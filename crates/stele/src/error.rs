@@ -1,6 +1,6 @@
 //! Start errors and stop reasons.
 
-use process::StartError;
+use bootstrap::StartError;
 
 /// Why a server could not be started.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

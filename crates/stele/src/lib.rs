@@ -35,6 +35,7 @@ mod builder;
 mod cluster;
 mod error;
 mod leadership;
+mod running;
 mod server;
 #[doc(hidden)]
 pub mod standalone;
@@ -45,9 +46,8 @@ pub use client;
 pub use cluster::Cluster;
 pub use error::{Error, StopReason};
 pub use leadership::{Leadership, LeadershipWatch};
+pub use running::Addresses;
 pub use server::Server;
-#[doc(inline)]
-pub use startup::Addresses;
 
 /// Runs the examples of the README as tests.
 #[cfg(doctest)]

@@ -1,10 +1,10 @@
 //! The handle of a running server.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use client::{Client, Endpoint};
+use locks::Mutex;
 use tokio::sync::watch;
 
 use crate::supervisor::{self, Control, Plan, Started, Status};
@@ -182,7 +182,7 @@ impl ServerThread {
     }
 
     fn join(&self) {
-        let mut handle = self.handle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handle = self.handle.lock();
         if let Some(handle) = handle.take() {
             // A panic is reported through the status.
             let _ = handle.join();

@@ -1,7 +1,7 @@
 //! The entry point of the `etcd` binary, whose server owns the process. Not a stable interface.
 
+use bootstrap::StartError;
 use config::{Config, Version};
-use process::StartError;
 
 use crate::supervisor::{Owner, Plan};
 use crate::{Error, Server};
@@ -26,7 +26,7 @@ pub async fn start(
 ) -> Result<Server, Error> {
     let plan = Plan {
         config,
-        options: startup::Options::new(version),
+        options: crate::running::Options::new(version),
         owner: Owner::Process(hooks),
     };
     Server::start(plan).await

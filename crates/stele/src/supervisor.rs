@@ -6,14 +6,15 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
+use bootstrap::StartError;
 use config::Config;
-use process::{Event, StartError};
-use startup::{Addresses, Options, Server};
+use member::Event;
 use tempfile::TempDir;
 use threads::{Group, Panic};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::running::{Addresses, Options, RunningServer};
 use crate::standalone::Hooks;
 use crate::{LeadershipWatch, StopReason};
 
@@ -195,10 +196,10 @@ impl Supervisor {
             .iter()
             .chain(&config.listen_client_urls);
         if hooks.is_some() || listeners.any(|url| url.hostname() == "0.0.0.0") {
-            startup::advertise_default_host(&mut config);
+            crate::running::advertise_default_host(&mut config);
         }
         let Control { events, abort } = &self.control;
-        let mut server = match Server::start(config, options, events, abort) {
+        let mut server = match RunningServer::start(config, options, events, abort) {
             Ok(server) => server,
             Err(error) => return failed(&error),
         };
@@ -221,7 +222,11 @@ impl Supervisor {
     }
 
     /// Handles events until one stops the server.
-    fn serve(&self, server: &mut Server, on_ready: Option<fn()>) -> Result<StopReason, StartError> {
+    fn serve(
+        &self,
+        server: &mut RunningServer,
+        on_ready: Option<fn()>,
+    ) -> Result<StopReason, StartError> {
         loop {
             // `self.control` has a sender, so the channel cannot close.
             match self.events.recv().unwrap_or(Event::Stop) {
@@ -247,7 +252,7 @@ impl Supervisor {
         }
     }
 
-    fn serve_clients(&self, server: &mut Server) -> Result<(), StartError> {
+    fn serve_clients(&self, server: &mut RunningServer) -> Result<(), StartError> {
         match server.serve_clients() {
             Err(error) if !self.control.abort.is_cancelled() => Err(StartError::Fatal {
                 message: "listener failed",
@@ -258,7 +263,7 @@ impl Supervisor {
     }
 }
 
-fn describe(server: &Server) -> Started {
+fn describe(server: &RunningServer) -> Started {
     let (member, config) = (server.member(), server.config());
     Started {
         name: config.name.clone(),

@@ -12,8 +12,8 @@ use crate::{Client, Error, Observed, Session, Txn, get, key, put};
 /// A named election.
 ///
 /// ```no_run
-/// # async fn example(client: client::Client) -> Result<(), client::Error> {
-/// let session = client::Session::new(&client, 10).await?;
+/// # async fn example(client: stele_client::Client) -> Result<(), stele_client::Error> {
+/// let session = stele_client::Session::new(&client, 10).await?;
 /// let leadership = client.election("captain").campaign(&session, "me").await?;
 /// leadership.proclaim("still me").await?;
 /// leadership.resign().await?;

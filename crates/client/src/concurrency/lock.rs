@@ -12,8 +12,8 @@ use crate::{Error, Session, Txn, get, key, put};
 /// A held lock. It is released by [`Lock::unlock`] or when the session expires, but not on drop.
 ///
 /// ```no_run
-/// # async fn example(client: client::Client) -> Result<(), client::Error> {
-/// let session = client::Session::new(&client, 10).await?;
+/// # async fn example(client: stele_client::Client) -> Result<(), stele_client::Error> {
+/// let session = stele_client::Session::new(&client, 10).await?;
 /// let lock = session.lock("printer").await?;
 /// // Stop working when `session.expired()` or `lock.deleted()` completes.
 /// lock.unlock().await?;

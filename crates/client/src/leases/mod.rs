@@ -17,8 +17,8 @@ use crate::{Client, Error};
 /// reopened if it breaks.
 ///
 /// ```no_run
-/// # async fn example(client: client::Client) -> Result<(), client::Error> {
-/// use client::api::etcdserverpb::LeaseGrantRequest;
+/// # async fn example(client: stele_client::Client) -> Result<(), stele_client::Error> {
+/// use stele_client::api::etcdserverpb::LeaseGrantRequest;
 ///
 /// let keeper = client.lease_keeper();
 /// let granted = client.lease_grant(LeaseGrantRequest { ttl: 10, ..Default::default() }).await?;

@@ -4,10 +4,11 @@
 //! call needs only one connection, so the others are opened only if that one is slow or when more
 //! calls follow.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use locks::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -94,7 +95,7 @@ impl Balancer {
     /// Replaces the endpoints. Connections to retained endpoints are kept, and in-flight calls to
     /// removed ones complete.
     pub(crate) fn set_endpoints(&self, endpoints: &[String]) {
-        let mut slots = self.slots.write().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.write();
         let mut old = std::mem::take(&mut *slots);
         for text in endpoints {
             let kept = old.iter().position(|slot| slot.endpoint.text == *text);
@@ -126,7 +127,7 @@ impl Balancer {
         tokio::select! {
             connection = self.wait(first_call) => Ok(connection),
             () = timeout => {
-                let error = self.events.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+                let error = self.events.last_error.lock();
                 Err(match &*error {
                     Some(error) => format!("latest balancer error: {error}"),
                     None => "context deadline exceeded while waiting for connections to become ready".to_owned(),
@@ -161,7 +162,7 @@ impl Balancer {
 
     /// Returns an open connection, if there is one.
     fn ready(&self, strategy: PickStrategy) -> Option<Connection> {
-        let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.slots.read();
         let step = usize::from(strategy == PickStrategy::RoundRobin);
         let cursor = self.cursor.fetch_add(step, Ordering::Relaxed);
         let mut open = (0..slots.len()).filter_map(|offset| {
@@ -177,7 +178,7 @@ impl Balancer {
 
     pub(crate) fn endpoint_count(&self) -> usize {
         let slots = self.slots.read();
-        slots.unwrap_or_else(PoisonError::into_inner).len()
+        slots.len()
     }
 
     /// Waits until a connection has stalled and another one can take over.
@@ -202,7 +203,7 @@ impl Balancer {
 
     /// Ensures that at least `count` endpoints have a connection task.
     fn start(&self, count: usize) {
-        let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.slots.read();
         let cursor = self.cursor.load(Ordering::Relaxed);
         for offset in 0..slots.len().min(count) {
             let slot = &slots[cursor.wrapping_add(offset) % slots.len()];
@@ -225,7 +226,7 @@ impl Balancer {
 impl Slot {
     fn open_connection(&self) -> Option<Connection> {
         let connection = self.connection.lock();
-        let connection = connection.unwrap_or_else(PoisonError::into_inner).clone();
+        let connection = connection.clone();
         connection.filter(|connection| !connection.is_closed())
     }
 
@@ -254,9 +255,7 @@ async fn keep_connected(
     removed: CancellationToken,
 ) {
     let set = |connection: Option<Connection>| {
-        *shared_connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = connection;
+        *shared_connection.lock() = connection;
     };
     let mut backoff = MIN_BACKOFF;
     loop {
@@ -297,10 +296,7 @@ async fn keep_connected(
                     error: &error,
                 });
                 let error = format!("connection error: desc = {}", go_compat::quote(&error));
-                let mut last = events
-                    .last_error
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut last = events.last_error.lock();
                 *last = Some(error);
             }
         }

@@ -6,10 +6,10 @@
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use locks::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
@@ -54,8 +54,8 @@ impl Liveness {
 
     /// Records that bytes arrived.
     pub(crate) fn record_read(&self) {
-        let last_read = self.last_read.lock();
-        *last_read.unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        let mut last_read = self.last_read.lock();
+        *last_read = Instant::now();
         self.is_urgent.store(false, Ordering::Relaxed);
         if self.suspect.swap(false, Ordering::Relaxed) {
             self.stalled.send_replace(false);
@@ -69,7 +69,7 @@ impl Liveness {
 
     pub(crate) fn last_read(&self) -> Instant {
         let last_read = self.last_read.lock();
-        *last_read.unwrap_or_else(PoisonError::into_inner)
+        *last_read
     }
 
     pub(crate) fn is_suspect(&self) -> bool {

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use locks::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// The result of a lookup; `None` while it runs.
@@ -14,7 +14,7 @@ type Pending = watch::Receiver<Option<Vec<SocketAddr>>>;
 
 fn in_flight() -> MutexGuard<'static, BTreeMap<String, Pending>> {
     static IN_FLIGHT: Mutex<BTreeMap<String, Pending>> = Mutex::new(BTreeMap::new());
-    IN_FLIGHT.lock().unwrap_or_else(PoisonError::into_inner)
+    IN_FLIGHT.lock()
 }
 
 /// Returns the addresses of a host name or IP literal, with `port`; none if the lookup fails.

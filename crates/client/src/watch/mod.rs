@@ -2,11 +2,12 @@
 
 pub(crate) mod task;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use api::Code;
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use locks::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::retry::final_error;
@@ -19,8 +20,8 @@ use crate::{Client, Error, Status};
 /// watch resumes after the last revision it received, without gaps or duplicates.
 ///
 /// ```no_run
-/// # async fn example(client: client::Client) -> Result<(), client::Error> {
-/// use client::api::etcdserverpb::WatchCreateRequest;
+/// # async fn example(client: stele_client::Client) -> Result<(), stele_client::Error> {
+/// use stele_client::api::etcdserverpb::WatchCreateRequest;
 ///
 /// let watcher = client.watcher();
 /// let mut names = watcher.watch(WatchCreateRequest { key: "name".into(), ..Default::default() }).await?;
@@ -126,11 +127,7 @@ impl Watch {
         if let Some(response) = self.responses.recv().await {
             return Ok(Some(response));
         }
-        let mut final_error = self
-            .state
-            .final_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut final_error = self.state.final_error.lock();
         final_error.take().map_or(Ok(None), Err)
     }
 

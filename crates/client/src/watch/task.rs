@@ -2,8 +2,8 @@
 //! the watches after a failure.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
@@ -393,11 +393,7 @@ impl Entry {
             // The send fails only if the caller has stopped waiting.
             Some((created, _)) => drop(created.send(Err(error))),
             None => {
-                let mut final_error = self
-                    .state
-                    .final_error
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut final_error = self.state.final_error.lock();
                 *final_error = Some(error);
             }
         }

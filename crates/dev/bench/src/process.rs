@@ -1,8 +1,9 @@
 //! Process statistics from `/proc`.
 
 use std::sync::mpsc::RecvTimeoutError;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use locks::Mutex;
 
 use crate::Error;
 
@@ -90,7 +91,7 @@ fn cpu_time(pid: u32) -> Option<Duration> {
 /// meanwhile, in bytes. `pids` can gain processes while `work` runs.
 pub fn with_peak_heap<T>(pids: &Mutex<Vec<u32>>, work: impl FnOnce() -> T) -> (T, u64) {
     let heap = || {
-        let pids = pids.lock().unwrap_or_else(PoisonError::into_inner);
+        let pids = pids.lock();
         let samples = pids.iter().filter_map(|pid| sample(Some(*pid)).ok());
         samples.map(|sample| sample.anonymous).max().unwrap_or(0)
     };

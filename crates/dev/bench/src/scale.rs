@@ -3,10 +3,10 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{CompactionRequest, DefragmentRequest};
+use locks::Mutex;
 use testkit::{Cluster, Etcdctl, Server};
 use tokio::runtime::Runtime;
 
@@ -306,9 +306,7 @@ impl Subject {
 }
 
 fn watch_heap(pids: &Mutex<Vec<u32>>, server: &Server) {
-    pids.lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .extend(server.pid());
+    pids.lock().extend(server.pid());
 }
 
 fn under_load(

@@ -8,7 +8,7 @@ use member::Runtime as _;
 use transport::SnapshotToSend;
 
 use crate::network::{Packet, TransportEvent};
-use crate::node::{Outgoing, Request, Respond, lock};
+use crate::node::{Outgoing, Request, Respond};
 use crate::oracle::hash;
 use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
@@ -41,7 +41,7 @@ impl World {
             let Some(process) = &self.hosts[member].process else {
                 return;
             };
-            let (id, mut active) = (self.hosts[other].id, lock(&process.peers.active));
+            let (id, mut active) = (self.hosts[other].id, process.peers.active.lock());
             if !is_reachable {
                 active.remove(&id);
                 continue;
@@ -92,7 +92,7 @@ impl World {
             let peers = std::sync::Arc::clone(&process.peers);
             process.executor.handle.spawn(Box::pin(async move {
                 let respond = response.await;
-                lock(&peers.outbox).push(Outgoing::Response(from, respond));
+                peers.outbox.lock().push(Outgoing::Response(from, respond));
             }));
             self.settle(to);
         }

@@ -2,13 +2,13 @@
 //! the reference against which client responses are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::RawKv;
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, Snapshot, SnapshotMetadata,
 };
 use backend::{Bucket, Position};
+use locks::Mutex;
 use membership::Membership;
 use mvcc::{Event, EventKind};
 use prost::Message as _;
@@ -44,28 +44,24 @@ struct Observations {
 pub struct Oracle(Mutex<Observations>);
 
 impl Oracle {
-    fn observed(&self) -> MutexGuard<'_, Observations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a violation.
     pub fn report_violation(&self, violation: String) {
-        self.observed().violations.push(violation);
+        self.0.lock().violations.push(violation);
     }
 
     /// Returns the violations found so far.
     pub fn violations(&self) -> Vec<String> {
-        self.observed().violations.clone()
+        self.0.lock().violations.clone()
     }
 
     /// Returns whether no violation has been found so far.
     pub fn is_clean(&self) -> bool {
-        self.observed().violations.is_empty()
+        self.0.lock().violations.is_empty()
     }
 
     /// Records that a member applies `entry`. All members must apply the same entry at each index.
     pub fn record_entry(&self, member: usize, entry: &Entry) {
-        let mut observed = self.observed();
+        let mut observed = self.0.lock();
         let found = (entry.term, hash(&entry.data) ^ entry.r#type as u64);
         let first = *observed.entries.entry(entry.index).or_insert(found);
         if first != found {
@@ -84,7 +80,7 @@ impl Oracle {
 
     /// Records a member's membership at position `at`. All members must agree on it.
     pub fn record_membership(&self, member: usize, at: Position, membership: &Membership) {
-        let mut observed = self.observed();
+        let mut observed = self.0.lock();
         let conf_state = membership.conf_state();
         let (other, first) = observed.snapshots.entry(at.index).or_insert_with(|| {
             let snapshot = Snapshot {
@@ -108,12 +104,12 @@ impl Oracle {
 
     /// Returns the snapshot of the state after entry `index`.
     pub fn snapshot(&self, index: u64) -> Option<Snapshot> {
-        Some(self.observed().snapshots.get(&index)?.1.clone())
+        Some(self.0.lock().snapshots.get(&index)?.1.clone())
     }
 
     /// Returns the newest membership that any member has applied.
     pub fn conf_state(&self) -> ConfState {
-        let observed = self.observed();
+        let observed = self.0.lock();
         let newest = observed.snapshots.values().next_back();
         newest
             .map(|(_, snapshot)| snapshot.metadata.conf_state.clone())
@@ -122,7 +118,7 @@ impl Oracle {
 
     /// Returns the number of applied entries that add a learner, and the index of the last one.
     pub fn additions(&self) -> (usize, u64) {
-        let observed = self.observed();
+        let observed = self.0.lock();
         (
             observed.additions.len(),
             observed.additions.last().copied().unwrap_or(0),
@@ -131,12 +127,12 @@ impl Oracle {
 
     /// Returns the number of terms that had a leader.
     pub fn elections(&self) -> usize {
-        self.observed().leaders.len()
+        self.0.lock().leaders.len()
     }
 
     /// Records a member's bucket checksums after entry `index`. All members must agree on them.
     pub fn record_content(&self, member: usize, index: u64, content: &[(Bucket, u32)]) {
-        let mut observed = self.observed();
+        let mut observed = self.0.lock();
         let first = observed.contents.entry(index);
         let (other, expected) = first.or_insert_with(|| (member, content.to_vec()));
         let pairs = content.iter().zip(expected.iter());
@@ -151,13 +147,13 @@ impl Oracle {
 
     /// Records the revision and the checksum of the leases after entry `index`.
     pub fn record_moment(&self, index: u64, revision: i64, leases: u32) {
-        self.observed().moments.insert(index, (revision, leases));
+        self.0.lock().moments.insert(index, (revision, leases));
     }
 
     /// Returns the checksums that the leases had at `revision`, oldest first, and whether the state
     /// just before the first is known too.
     pub fn leases_at(&self, revision: i64) -> (Vec<u32>, bool) {
-        let observed = self.observed();
+        let observed = self.0.lock();
         let moments = observed.moments.iter();
         let moments: Vec<_> = moments.filter(|(_, (at, _))| *at == revision).collect();
         let has_previous = |(index, _): &(&u64, _)| observed.moments.contains_key(&(**index - 1));
@@ -170,7 +166,7 @@ impl Oracle {
 
     /// Records the leader of a term. There must be only one.
     pub fn record_leader(&self, term: u64, id: u64) {
-        let mut observed = self.observed();
+        let mut observed = self.0.lock();
         let first = *observed.leaders.entry(term).or_insert(id);
         if first != id {
             observed
@@ -188,7 +184,7 @@ impl Oracle {
                 (key, event.kind == EventKind::Delete, event.kv.clone())
             })
             .collect();
-        let mut observed = self.observed();
+        let mut observed = self.0.lock();
         let first = observed
             .revisions
             .entry(revision)
@@ -202,7 +198,7 @@ impl Oracle {
 
     /// Returns all records that were ever stored, oldest first.
     pub fn records(&self) -> Vec<RawKv> {
-        let observed = self.observed();
+        let observed = self.0.lock();
         let changes = observed.revisions.values().flatten();
         let stored = changes.filter(|(_, deleted, _)| !deleted);
         stored.map(|(_, _, record)| record.clone()).collect()
@@ -210,7 +206,7 @@ impl Oracle {
 
     /// Returns all changes, as the log of a watcher that has watched every key from the start.
     pub fn reference_log(&self) -> WatchLog {
-        let observed = self.observed();
+        let observed = self.0.lock();
         let mut stored: BTreeMap<&String, KeyState> = BTreeMap::new();
         let mut changes = Vec::new();
         for (revision, list) in &observed.revisions {

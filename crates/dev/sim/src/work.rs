@@ -3,10 +3,9 @@
 
 use std::mem;
 
+use bootstrap::StartError;
 use consensus::{Job, Role};
-use process::StartError;
 
-use crate::node::lock;
 use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
 
@@ -124,8 +123,8 @@ impl World {
         };
         process.executor.run();
         let events: Vec<_> = process.events.try_iter().collect();
-        let outgoing = mem::take(&mut *lock(&process.peers.outbox));
-        let outcomes = mem::take(&mut *lock(&process.outcomes));
+        let outgoing = mem::take(&mut *process.peers.outbox.lock());
+        let outcomes = mem::take(&mut *process.outcomes.lock());
         self.check_process(member);
         // The process was killed at its last disk access, so discard what it produced after that.
         if self.hosts[member].disk.killed() {
@@ -235,22 +234,22 @@ impl World {
     }
 
     /// Handles an event as the `server` thread does.
-    fn handle_event(&mut self, member: usize, event: process::Event) {
+    fn handle_event(&mut self, member: usize, event: member::Event) {
         let Some(process) = &mut self.hosts[member].process else {
             return;
         };
         match event {
-            process::Event::Published => process.serves = true,
-            process::Event::Removed if !process.scheduled.contains(&Work::Leave) => {
+            member::Event::Published => process.serves = true,
+            member::Event::Removed if !process.scheduled.contains(&Work::Leave) => {
                 process.scheduled.push(Work::Leave);
                 self.schedule_work(member, Work::Leave, MS);
             }
-            process::Event::Fatal(StartError::Fatal { message, .. })
+            member::Event::Fatal(StartError::Fatal { message, .. })
                 if message == bootstrap::DATA_DIVERGED =>
             {
                 self.shut_down(member);
             }
-            process::Event::Fatal(error) => drop(self.survives(member, Err(format!("{error:?}")))),
+            member::Event::Fatal(error) => drop(self.survives(member, Err(format!("{error:?}")))),
             _ => {}
         }
     }

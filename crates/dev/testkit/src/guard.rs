@@ -12,7 +12,8 @@
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+
+use locks::Mutex;
 
 /// Reads `+ <pid>` and `- <pid>` lines, and kills the remaining PIDs at EOF. It survives Ctrl-C and
 /// a closed terminal.
@@ -45,7 +46,7 @@ pub fn release(pid: u32) {
 }
 
 fn notify_guard(operation: char, pid: u32) {
-    let mut guard = GUARD.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut guard = GUARD.lock();
     if let Some(pipe) = &mut guard.get_or_insert_with(start).stdin {
         // A killed guard is no reason to fail the test.
         let _ = writeln!(pipe, "{operation} {pid}");

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Mutex;
+
+use locks::Mutex;
 
 use crate::cache;
 use crate::skip::{self, Skip};
@@ -60,9 +61,7 @@ static BUILT: Mutex<Option<HashMap<&'static str, Result<(), Skip>>>> = Mutex::ne
 
 fn build(target: &'static str) -> Result<(), Skip> {
     skip::require_online()?;
-    let mut guard = BUILT
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut guard = BUILT.lock();
     guard
         .get_or_insert_default()
         .entry(target)
@@ -132,9 +131,7 @@ pub fn build_go_binary(name: &str) -> Result<PathBuf, Skip> {
     skip::require_online()?;
     // Serialize builds within this process. Other processes use a different temporary file name.
     static BUILD_LOCK: Mutex<()> = Mutex::new(());
-    let _guard = BUILD_LOCK
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
+    let _guard = BUILD_LOCK.lock();
     let interop = cache::workspace().join("interop");
     let bin = interop.join("bin");
     std::fs::create_dir_all(&bin).expect("the interop directory is writable");

@@ -1,7 +1,7 @@
 //! Offline WAL replay: applies the remaining entries to a database, as a member would at startup.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Entry, EntryType};
@@ -10,6 +10,7 @@ use auth::{AuthStore, AuthView, Cost, TokenProvider};
 use backend::{Backend, Position};
 use disk::Fs;
 use lease::Lessor;
+use locks::{Mutex, RwLock};
 use membership::{Membership, Settings, Version};
 
 use crate::{Error, Interrupt};

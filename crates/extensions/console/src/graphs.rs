@@ -1,10 +1,11 @@
 //! The last hour of the member's request rate, latency and database size.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use activity::Activity;
+use locks::Mutex;
 use member::Member;
 use serde::Serialize;
 use service::State as _;
@@ -53,7 +54,7 @@ impl Graphs {
 
     /// Adds a sample, and returns how many there are.
     fn push(&self, sample: Sample) -> usize {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.0.lock();
         // The time axis must ascend, even if the clock was set back.
         samples.retain(|earlier| earlier.time < sample.time);
         if samples.len() == MAX_SAMPLES {
@@ -65,10 +66,7 @@ impl Graphs {
 
     /// Returns the samples, oldest first.
     pub fn samples(&self) -> VecDeque<Sample> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Consensus throughput benchmark: one voter, a log that discards writes, and a state machine that
 //! only counts.
 //!
-//! Run `cargo run --release -p consensus --example throughput [entries] [batch] [bytes] [in flight]
+//! Run `cargo run --release -p stele-consensus --example throughput [entries] [batch] [bytes] [in flight]
 //! [directory]`. If a directory is given, a real WAL is written there.
 
 // Measures time.

@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
+use locks::Mutex;
 
 use crate::inbox::{Control, Inbox, Queue};
 use crate::log_thread::{Job, JobQueue, LogWriter};
@@ -306,11 +307,7 @@ impl Driver {
 
     /// Writes on the current thread. On failure, reports the fatal error and returns false.
     fn write_now(&self, write: impl FnOnce(&mut LogWriter) -> Result<(), StoreError>) -> bool {
-        let mut writer = self
-            .sinks
-            .writer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.sinks.writer.lock();
         let Err(error) = write(&mut writer) else {
             return true;
         };

@@ -6,10 +6,10 @@
 
 use std::mem;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
+use locks::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::{ConfChangeError, LogRead, MemberProgress, Proposal, Stopped};
@@ -122,8 +122,7 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // No update panics halfway, so a poisoned lock is still consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Adds input and wakes the consensus thread if needed. Returns [`Stopped`] if the inbox is
@@ -164,7 +163,6 @@ impl Inbox {
             state = self
                 .wake
                 .wait_timeout_while(state, timeout, |state| state.asleep)
-                .unwrap_or_else(PoisonError::into_inner)
                 .0;
             state.asleep = false;
         }

@@ -1,10 +1,11 @@
 //! Log thread: writes all queued jobs, syncs once, and reports the last one.
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use api::raftpb::{Entry, HardState, Snapshot};
+use locks::{Condvar, Mutex};
 use threads::{BusyLoad, LoadMeter};
 use tokio::sync::oneshot;
 
@@ -59,7 +60,7 @@ pub(crate) struct JobQueue {
 
 impl JobQueue {
     pub fn push(&self, jobs: impl IntoIterator<Item = Job>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let before = state.0.len();
         state.0.extend(jobs);
         self.unfinished
@@ -78,29 +79,22 @@ impl JobQueue {
 
     /// Blocks until a job is queued.
     fn wait(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         while state.0.is_empty() {
             state.1 = true;
-            state = self
-                .wake
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            state = self.wake.wait(state);
         }
         state.1 = false;
     }
 
     /// Moves all queued jobs into `into`, which must be empty.
     pub fn take(&self, into: &mut Vec<Job>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         mem::swap(&mut state.0, into);
     }
 
     pub fn is_empty(&self) -> bool {
-        self.state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .0
-            .is_empty()
+        self.state.lock().0.is_empty()
     }
 }
 
@@ -299,7 +293,7 @@ impl LogThread {
     }
 
     fn write(&self, jobs: &mut Vec<Job>) -> Result<(), StoreError> {
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         if writer.failed {
             // The consensus thread hit the error and has reported it.
             jobs.clear();
@@ -334,11 +328,11 @@ mod tests {
 
     impl RecordingStore {
         fn record(&self, what: String) {
-            self.0.lock().unwrap().push(what);
+            self.0.lock().push(what);
         }
 
         fn take(&self) -> Vec<String> {
-            mem::take(&mut *self.0.lock().unwrap())
+            mem::take(&mut *self.0.lock())
         }
     }
 

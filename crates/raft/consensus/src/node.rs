@@ -3,11 +3,12 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use api::raftpb::{ConfChange, ConfState, Message, Snapshot};
+use locks::Mutex;
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Sinks};
@@ -153,11 +154,7 @@ impl Node {
             spawn("log", guard(), Box::new(move || log.run()))?,
             spawn("consensus", guard(), Box::new(move || ready_loop.run()))?,
         ];
-        *node
-            .inner
-            .threads
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = threads;
+        *node.inner.threads.lock() = threads;
         Ok(node)
     }
 
@@ -492,13 +489,7 @@ impl Node {
             .inner
             .inbox
             .push(|queue| queue.controls.push(Control::Stop));
-        let threads = std::mem::take(
-            &mut *self
-                .inner
-                .threads
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+        let threads = std::mem::take(&mut *self.inner.threads.lock());
         for thread in threads {
             // `ExitGuard` has already reported a panic.
             let _ = thread.join();

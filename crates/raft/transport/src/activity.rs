@@ -1,9 +1,10 @@
 //! Peer reachability tracking.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use go_compat::Hex;
+use locks::Mutex;
 
 use crate::Observer;
 
@@ -33,13 +34,9 @@ impl Activity {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Marks the peer as active, after a successful connection or message.
     pub fn activate(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.since.is_none() {
             state.since = Some(Instant::now());
             drop(state);
@@ -52,7 +49,7 @@ impl Activity {
     pub fn deactivate(&self, action: &str, place: &str, cause: &str) {
         let id = Hex(self.id);
         let error = format!("failed to {action} {id} on {place} ({cause})");
-        let was_active = self.lock().since.take().is_some();
+        let was_active = self.state.lock().since.take().is_some();
         if was_active {
             tracing::warn!("peer-id" = %id, error, "peer became inactive (message send to peer failed)");
             self.observer.active(self.id, false);
@@ -63,12 +60,12 @@ impl Activity {
 
     /// Returns when the peer became active, or `None` if it is inactive.
     pub fn since(&self) -> Option<Instant> {
-        self.lock().since
+        self.state.lock().since
     }
 
     /// Rate-limits log lines about dropped messages. Returns whether one may be logged now.
     pub fn may_log_drop(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let now = Instant::now();
         let due = state
             .drop_logged

@@ -1,11 +1,11 @@
 //! Send queue of one stream connection.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
+use locks::{Mutex, MutexGuard};
 
 /// Maximum number of messages in a batch. Each batch is one flush and thus one HTTP chunk.
 const MAX_BATCH_MESSAGES: usize = 2048;
@@ -68,8 +68,7 @@ impl Outbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // No update panics halfway, so a poisoned lock is still consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Queues a message. `now` is called only if the time is needed.

@@ -1,6 +1,6 @@
 //! Peer URL selection.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use locks::Mutex;
 
 use crate::PeerUrl;
 
@@ -27,26 +27,22 @@ impl Picker {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces the URLs and restarts from the first.
     pub fn update(&self, urls: &[String]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.urls = parse(urls);
         state.picked = 0;
     }
 
     /// Returns the current URL.
     pub fn pick(&self) -> Option<PeerUrl> {
-        let state = self.lock();
+        let state = self.state.lock();
         state.urls.get(state.picked).cloned()
     }
 
     /// Advances to the next URL, unless another caller has already moved on from `url`.
     pub fn unreachable(&self, url: &PeerUrl) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.urls.get(state.picked) == Some(url) {
             state.picked = (state.picked + 1) % state.urls.len();
         }

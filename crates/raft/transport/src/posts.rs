@@ -1,9 +1,9 @@
 //! Pipeline queue: messages waiting for their own `POST`.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::raftpb::Message;
+use locks::Mutex;
 
 /// The pipeline's queue and its worker count.
 #[derive(Debug)]
@@ -44,14 +44,9 @@ impl Posts {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // No update panics halfway, so a poisoned lock is still consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Queues a message.
     pub fn push(&self, message: Message) -> Posted {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return Posted::Closed;
         }
@@ -68,7 +63,7 @@ impl Posts {
 
     /// Returns the next message to post. A worker that gets `None` must exit.
     pub fn next(&self) -> Option<Message> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let next = state.queue.pop_front();
         if next.is_none() {
             state.workers -= 1;
@@ -78,7 +73,7 @@ impl Posts {
 
     /// Drops the queued messages and rejects further ones.
     pub fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closed = true;
         state.queue.clear();
     }

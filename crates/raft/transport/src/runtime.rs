@@ -2,9 +2,9 @@
 
 use std::future::Future;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use locks::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
@@ -50,11 +50,7 @@ impl PeerRuntime {
     /// Shuts the runtime down, waiting at most `limit` for blocking tasks. Must not be called from
     /// within a runtime.
     pub fn stop(&self, limit: Duration) {
-        let runtime = self
-            .runtime
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             runtime.shutdown_timeout(limit);
         }
@@ -63,11 +59,7 @@ impl PeerRuntime {
 
 impl Drop for PeerRuntime {
     fn drop(&mut self) {
-        let runtime = self
-            .runtime
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             runtime.shutdown_background();
         }

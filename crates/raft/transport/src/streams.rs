@@ -1,9 +1,10 @@
 //! Channel selection: routes a message to one of a peer's streams or to the pipeline.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
+use locks::{Mutex, MutexGuard};
 
 use crate::kind::StreamKind;
 use crate::outbox::{Outbox, Pushed};
@@ -27,9 +28,7 @@ pub enum Sent {
 
 impl Streams {
     fn outbox(&self, kind: StreamKind) -> MutexGuard<'_, Option<Arc<Outbox>>> {
-        self.outboxes[kind as usize]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.outboxes[kind as usize].lock()
     }
 
     /// Queues a message on the best available stream. Never blocks. `now` is called only if the

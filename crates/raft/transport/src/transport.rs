@@ -1,12 +1,13 @@
 //! The transport and its registry of peers.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use api::raftpb::{Message, MessageType};
 use go_compat::Hex;
+use locks::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::client::HttpPool;
 use crate::io::{Acceptor, Dialer};
@@ -50,11 +51,11 @@ impl PeerRegistry {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Destinations> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
+        self.known.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Destinations> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
+        self.known.write()
     }
 
     pub fn peer(&self, id: u64) -> Option<Arc<Peer>> {

@@ -8,13 +8,13 @@ use config::{ClusterState, Config};
 use consensus::Start;
 use disk::Fs;
 use membership::{Membership, Version};
-use process::StartError;
 use transport::Dialer;
 use wal::snap::Snapshotter;
 
 use super::files::Files;
 use super::wiped::LostVolume;
 use super::{DataDir, DeferredScan};
+use crate::StartError;
 
 /// The inputs of a bootstrap.
 pub struct Bootstrap<'a> {
@@ -151,7 +151,7 @@ impl Bootstrap<'_> {
 
     /// Returns the release that `--act-as-release` selects.
     pub(super) fn release(&self) -> Result<Version, StartError> {
-        process::select_release(&self.config.act_as_release).map_err(StartError::Failed)
+        membership::select_release(&self.config.act_as_release).map_err(StartError::Failed)
     }
 
     /// Decides whether the member restarts or, without a WAL, bootstraps or joins a cluster.

@@ -2,10 +2,10 @@
 
 use backend::Backend;
 use disk::Fs;
-use process::StartError;
 use wal::WalSnapshot;
 
 use super::DataDir;
+use crate::StartError;
 
 /// Fails if the WAL starts at a snapshot and the database is missing, because only the database has
 /// the earlier state. Must be called before the database file is created.

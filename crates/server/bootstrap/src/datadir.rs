@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use disk::{Fs, OpenOptions};
 use go_compat::os_error;
-use process::StartError;
+
+use crate::StartError;
 
 /// The paths of a member's files.
 #[derive(Clone, Debug)]
@@ -234,8 +235,9 @@ fn path_error(operation: &str, path: &Path, error: &io::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use disk::RealFs;
+
+    use super::*;
 
     #[test]
     fn rejects_diverged_directory_with_reason_and_remedy() {

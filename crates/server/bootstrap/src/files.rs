@@ -6,7 +6,7 @@ use std::sync::Arc;
 use backend::Backend;
 use disk::Fs;
 use membership::{Membership, Version};
-use process::{MemoryBudget, StartError};
+use process::MemoryBudget;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
@@ -15,6 +15,7 @@ use super::members::SnapshotFile;
 use super::page_scan::{DeferredScan, MAX_SCAN_AT_OPEN_BYTES, log_recovered, open_failed};
 use super::v2_keys::{LastUser, V2Content};
 use super::{Bootstrap, DataDir, Marker, checks};
+use crate::StartError;
 
 /// Size of the database's initial memory map, unless a custom quota is set.
 const INITIAL_MMAP_BYTES: u64 = 10 << 30;

@@ -3,11 +3,11 @@
 use api::raftpb::{Entry, EntryType};
 use go_compat::Hex;
 use membership::{Change, Membership, Replay};
-use process::StartError;
 use prost::Message as _;
 use wal::{Recovered, Wal};
 
 use super::{DataDir, Marker};
+use crate::StartError;
 
 /// The peer URL that etcd assigns to a member that is missing from its own membership.
 const FALLBACK_PEER_URL: &str = "http://localhost:2380";

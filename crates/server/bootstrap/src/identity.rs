@@ -10,7 +10,6 @@ use config::ClusterState;
 use consensus::Start;
 use go_compat::Hex;
 use membership::{Membership, Settings, Version};
-use process::StartError;
 use prost::Message;
 
 use super::boot::Origin;
@@ -18,6 +17,7 @@ use super::files::Files;
 use super::members::{self, Sources};
 use super::v2_keys::{LastUser, V2Content};
 use super::{Marker, force_new_cluster, old_alarms};
+use crate::StartError;
 
 /// A member's IDs, its WAL, and the initial state for consensus.
 pub(super) struct Identity {

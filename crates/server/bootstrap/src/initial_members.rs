@@ -2,8 +2,9 @@
 
 use config::Config;
 use membership::{InitialCluster, Member};
-use process::StartError;
 use resolve::same_urls;
+
+use crate::StartError;
 
 fn failed(error: impl std::fmt::Display) -> StartError {
     let error = error.to_string();

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use go_compat::Hex;
 use membership::{InitialCluster, Version};
-use process::StartError;
 use resolve::same_urls;
 use transport::{PeerClient, PeerRuntime};
 
 use super::Bootstrap;
 use super::boot::Origin;
 use super::wiped::LostVolume;
+use crate::StartError;
 
 /// Per-member timeout for probes, which is short because most members may not be up yet.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

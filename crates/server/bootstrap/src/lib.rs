@@ -9,6 +9,7 @@
 mod boot;
 mod checks;
 mod datadir;
+mod error;
 mod files;
 mod force_new_cluster;
 mod identity;
@@ -25,6 +26,7 @@ mod wiped;
 
 pub use boot::{Boot, Bootstrap, Observers};
 pub use datadir::{DATA_DIVERGED, DataDir};
+pub use error::StartError;
 pub use initial_members::configured_initial_members;
 pub use markers::Marker;
 pub use members::{members_of, read_store};

@@ -9,11 +9,11 @@ use disk::Fs;
 use membership::{
     Evidence, MemberLog, Membership, Replay, Settings, SnapshotMembers, StoredMembers,
 };
-use process::StartError;
 use v2store::Store;
 use wal::{LogRecord, Recovered, Scan, WalSnapshot};
 
 use super::DataDir;
+use crate::StartError;
 
 /// The fatal log message for a database that has lost voters.
 const LOST_VOTERS: &str = "the membership in the database is corrupt";
@@ -184,9 +184,10 @@ pub(super) fn repair(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use api::raftpb::Entry;
     use membership::LegacyRequest;
+
+    use super::*;
 
     fn file_at(version: Option<&str>) -> SnapshotFile {
         let mut store = Store::new();

@@ -5,10 +5,10 @@ use backend::{Backend, Bucket};
 use config::ClusterState;
 use go_compat::Hex;
 use membership::{InitialCluster, Member, Membership, Replay, Version, is_legacy_entry};
-use process::StartError;
 
 use super::Bootstrap;
 use super::join::{PROBE_TIMEOUT, failed};
+use crate::StartError;
 
 /// The WAL is tagged while the cluster may have members before this release, the first without a v2
 /// store.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use backend::Backend;
-use process::StartError;
+
+use crate::StartError;
 
 /// Size of the largest database that is scanned while it is opened. That rejects a corrupt file
 /// before anything else is read, and takes little time.

@@ -7,12 +7,12 @@
 use api::etcdserverpb::Metadata;
 use backend::Backend;
 use membership::Membership;
-use process::StartError;
 use prost::Message as _;
 
 use super::files::Files;
 use super::page_scan::open_failed;
 use super::{Marker, checks};
+use crate::StartError;
 
 /// Content of [`Marker::IncompleteLog`] after the loss of a volume.
 const LOST_VOLUME: &[u8] = b"lost-volume\n";

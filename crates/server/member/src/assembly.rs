@@ -3,19 +3,21 @@
 //! loops.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bootstrap::Boot;
+use bootstrap::StartError;
 use config::{Config, Feature};
 use consensus::{Events, Node, WalStore, Wiring};
 use go_compat::{GoDuration, Hex};
+use locks::RwLock;
 use membership::{Membership, Version};
 use metrics::Metrics;
-use process::{Event, StartError};
 
+use crate::Event;
 use crate::applying::applier::{Applier, ApplyObserver};
 use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
 use crate::applying::scheduling::{self, ApplyThread};
@@ -299,7 +301,7 @@ impl<'a> Loaded<'a> {
 
 /// Logs the stored cluster version, before Raft can change it. Returns the member's identity.
 fn log_start(membership: &RwLock<Membership>) -> membership::Settings {
-    let membership = membership.read().unwrap_or_else(PoisonError::into_inner);
+    let membership = membership.read();
     let (id, cluster_id) = (membership.settings().local_id, membership.cluster_id());
     match membership.version() {
         None => tracing::info!(

@@ -1,24 +1,26 @@
 //! Startup tests on data directories left by a crash, an operator or another release.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use auth::AuthOp;
 use backend::Bucket;
+use bootstrap::StartError;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use bytes::Bytes;
 use config::{Config, Outcome};
 use consensus::Proposal;
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
+use locks::Mutex;
 use metrics::Metrics;
-use process::{Event, SERVER_VERSION, StartError};
 use service::{Auth as _, Caller, Cluster as _, Kv as _, Lease as _};
 use transport::{Dialer, PlainDialer};
 
+use crate::Event;
 use crate::observers::DiskObserver;
 use crate::propose::pending::Proposed;
 use crate::{Launch, Running};
@@ -48,7 +50,7 @@ fn config(dir: &Path) -> Config {
         variables: &[],
         read_file: &|path| std::fs::read(path),
         version: config::Version {
-            release: SERVER_VERSION,
+            release: api::RELEASE,
             commit: "",
             compiler: "",
         },
@@ -118,7 +120,7 @@ fn start_observed(
     events: Receiver<Event>,
 ) -> Started {
     let boot = boot(&real_fs(), config, observers).unwrap();
-    let metrics = Arc::new(Metrics::new(SERVER_VERSION, boot.member_id));
+    let metrics = Arc::new(Metrics::new(api::RELEASE, boot.member_id));
     let launch = Launch {
         config,
         dialer: &dialer(),
@@ -765,7 +767,7 @@ fn snapshot_waiting_for_commit_does_not_block_requests() {
         wal: observers(&sender).wal,
     };
     let started = start_observed(&config(home.path()), &observers, &sender, events);
-    let stall = disk.0.lock().unwrap();
+    let stall = disk.0.lock();
     started.put("before");
     let message = api::raftpb::Message {
         to: 9,

@@ -8,11 +8,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bootstrap::Boot;
+use bootstrap::StartError;
 use config::Config;
 use metrics::Metrics;
-use process::{Event, MemoryBudget, StartError};
+use process::MemoryBudget;
 use transport::{Dialer, PeerRuntime};
 
+use crate::Event;
 use crate::assembly::failed;
 use crate::observers::PeerObserver;
 use crate::os::{OsRuntime, SocketNetwork};

@@ -1,11 +1,12 @@
 //! Leadership tracking: classifies request timeouts, and confirms that this member is still the
 //! leader.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus::LeadershipChange;
+use locks::{Mutex, MutexGuard};
 use service::State as _;
 use tokio::sync::watch;
 
@@ -38,7 +39,7 @@ struct Times {
 
 impl Leadership {
     fn lock(&self) -> MutexGuard<'_, Times> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock()
     }
 
     /// Reports to the subscribers that the member has stopped.

@@ -18,6 +18,7 @@ mod backups;
 #[cfg(test)]
 mod boot_tests;
 mod compat;
+mod event;
 mod integrity;
 mod launch;
 mod leadership;
@@ -41,6 +42,7 @@ pub use applying::applier::ApplyObserver;
 pub use applying::scheduling::ApplyThread;
 pub use assembly::{Environment, Loaded, StartHub, Started};
 pub use backups::BackupEnvironment;
+pub use event::Event;
 pub use integrity::Scrubber;
 pub use launch::{Launch, Running};
 pub use leadership::LeaderReceiver;

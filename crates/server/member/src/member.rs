@@ -1,19 +1,20 @@
 //! Member state shared by all threads.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use apply::{AlarmView, Digests, Op, Quota, Response};
 use bootstrap::DataDir;
 use lease::Lessor;
+use locks::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use membership::{Membership, Version};
 use metrics::Metrics;
-use process::Event;
 use service::Caller;
 
+use crate::Event;
 use crate::backups::Backups;
 use crate::integrity::Integrity;
 use crate::leadership::Leadership;
@@ -141,7 +142,7 @@ impl Member {
 
     /// Locks the lessor.
     pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
-        self.lessor.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lessor.lock()
     }
 
     /// Returns the view of tokens and permissions, for reloading the token keys.
@@ -151,9 +152,7 @@ impl Member {
 
     /// Returns the membership as of the last applied entry.
     pub fn membership(&self) -> RwLockReadGuard<'_, Membership> {
-        self.membership
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.membership.read()
     }
 
     /// Fills in a response header, keeping the revision if the operation has set one.

@@ -1,12 +1,14 @@
 //! Observers that record storage and transport measurements in the metrics.
 
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bootstrap::StartError;
+use locks::Mutex;
 use metrics::Metrics;
-use process::{Event, StartError};
 
+use crate::Event;
 use crate::space::Space;
 
 /// The message of the fatal error after a failed write to the WAL.
@@ -65,7 +67,7 @@ impl backend::Observer for DiskObserver {
     }
 
     fn fatal(&self, error: &backend::Error) {
-        let stop = self.stop.lock().unwrap_or_else(PoisonError::into_inner);
+        let stop = self.stop.lock();
         // Without a receiver the process is already exiting.
         let _ = stop.send(Event::Fatal(StartError::Fatal {
             message: COMMIT_FAILED,

@@ -2,15 +2,16 @@
 //! handover.
 
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use api::raftpb::Message;
 use consensus::StepError;
 use go_compat::Hex;
+use locks::{Mutex, RwLock};
 use membership::{Effect, Membership, Version};
-use process::Event;
 use service::Maintenance as _;
 
+use crate::Event;
 use crate::Member;
 use crate::snapshot::receive::SnapshotReceiver;
 
@@ -90,10 +91,7 @@ impl transport::Sink for PeerSink {
     }
 
     fn is_removed(&self, id: u64) -> bool {
-        self.membership
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_removed(id)
+        self.membership.read().is_removed(id)
     }
 
     fn receive_snapshot(
@@ -104,14 +102,12 @@ impl transport::Sink for PeerSink {
             return Err("the member is not started yet".into());
         }
         let membership = self.membership.read();
-        let settings = membership
-            .unwrap_or_else(PoisonError::into_inner)
-            .settings();
+        let settings = membership.settings();
         self.receiver.begin(index, settings)
     }
 
     fn removed(&self) {
-        let to_main = self.to_main.lock().unwrap_or_else(PoisonError::into_inner);
+        let to_main = self.to_main.lock();
         // Without a receiver the process is already exiting.
         let _ = to_main.send(Event::Removed);
     }

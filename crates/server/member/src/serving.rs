@@ -1,9 +1,9 @@
 //! Serving status, as reported to clients and health checks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use locks::Mutex;
 use tokio::sync::watch;
 
 use crate::Member;
@@ -45,7 +45,7 @@ impl Default for Serving {
 
 impl Serving {
     fn change(&self, change: impl FnOnce(&mut State)) -> bool {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         change(&mut state);
         let serves = state.published && !state.suspended && !state.quarantined;
         self.serves.send_replace(serves);

@@ -1,12 +1,12 @@
 //! Cluster alarms.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::Bucket;
 use bytes::Bytes;
+use locks::RwLock;
 use prost::Message;
 
 /// The active alarms, as a set of (type, member ID) pairs. Owned by the state machine.
@@ -90,10 +90,7 @@ pub struct AlarmView {
 impl AlarmView {
     /// Returns all active alarms.
     pub fn list(&self) -> Vec<AlarmMember> {
-        self.list
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .clone()
+        self.list.read().clone()
     }
 
     /// Returns whether any member has an active NOSPACE alarm.
@@ -112,9 +109,6 @@ impl AlarmView {
             .store(alarms.any(AlarmType::Nospace), Ordering::Release);
         self.corrupt
             .store(alarms.any(AlarmType::Corrupt), Ordering::Release);
-        *self
-            .list
-            .write()
-            .unwrap_or_else(std::sync::PoisonError::into_inner) = list;
+        *self.list.write() = list;
     }
 }

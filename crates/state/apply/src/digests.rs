@@ -1,7 +1,9 @@
 //! Digests of the key changes made by spans of log entries, for comparison between members.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use locks::{Mutex, MutexGuard};
 
 /// Number of entries that one digest covers. A span starts at a multiple of this number.
 pub const DIGEST_SPAN: u64 = 1024;
@@ -24,7 +26,7 @@ pub struct Digests(Mutex<VecDeque<Digest>>);
 
 impl Digests {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Digest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the digests in log order.

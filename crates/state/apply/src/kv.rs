@@ -1,9 +1,8 @@
 //! Put, DeleteRange and Range inside a write transaction, with their lease bookkeeping.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use api::etcdserverpb as pb;
 use lease::Lessor;
+use locks::{Mutex, MutexGuard};
 use mvcc::{Deferral, RangeOptions};
 
 /// Maximum number of changes that become visible under the lessor's lock, together with their lease
@@ -13,7 +12,7 @@ pub(crate) const MAX_CHANGES_UNDER_LESSOR_LOCK: usize = 512;
 
 /// Locks the lessor. Only the applying thread adds or removes leases, so it may lock it in steps.
 pub(crate) fn lock(lessor: &Mutex<Lessor>) -> MutexGuard<'_, Lessor> {
-    lessor.lock().unwrap_or_else(PoisonError::into_inner)
+    lessor.lock()
 }
 
 /// Converts a range request to the store's range options.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -11,6 +11,7 @@ use auth::AuthStore;
 use backend::Position;
 use bytes::Bytes;
 use lease::Lessor;
+use locks::{Mutex, RwLock};
 use membership::{Change, Membership, Persist, Version};
 use mvcc::Deferral;
 use pb::alarm_request::AlarmAction;
@@ -166,10 +167,7 @@ impl StateMachine {
 
     /// Selects the rules of the cluster version, and returns that version.
     fn update_rules(&mut self) -> Option<Version> {
-        let membership = self
-            .membership
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let membership = self.membership.read();
         self.rules = Rules::of(&membership);
         self.auth.set_rules(self.rules.auth());
         membership.version()
@@ -315,13 +313,13 @@ impl StateMachine {
         // etcd 3.0 logs a user without an auth revision.
         let may_be_3_0 = || {
             let membership = self.membership.read();
-            let membership = membership.unwrap_or_else(PoisonError::into_inner);
+            let membership = membership;
             membership.agreed_version().is_none()
         };
         if caller.revision == 0 && !caller.username.is_empty() && may_be_3_0() {
             caller.revision = permissions.revision();
         }
-        let lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let lessor = self.lessor.lock();
         let keys = |lease| lessor.keys(lease).into_iter().flatten();
         self.rules
             .check_permission(permissions, caller, &request.op, &keys)
@@ -477,7 +475,7 @@ impl StateMachine {
         request: &pb::LeaseGrantRequest,
         now: Duration,
     ) -> Result<pb::LeaseGrantResponse, api::Error> {
-        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lessor = self.lessor.lock();
         let ttl = lessor
             .grant(&mut self.db, request.id, request.ttl, now)
             .map_err(lease_error)?;
@@ -509,13 +507,9 @@ impl StateMachine {
     }
 
     fn lease_checkpoint(&mut self, request: &pb::LeaseCheckpointRequest, now: Duration) {
-        let version = self
-            .membership
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .version();
+        let version = self.membership.read().version();
         let persist = version.is_some_and(|version| version >= Version::V3_6);
-        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lessor = self.lessor.lock();
         for checkpoint in &request.checkpoints {
             lessor.checkpoint(
                 &mut self.db,
@@ -564,10 +558,7 @@ impl StateMachine {
     /// Applies version, attribute and downgrade requests. They update the in-memory state even if
     /// the database already contains the entry.
     fn apply_cluster(&mut self, op: Op, is_new: bool) -> Result<Applied, Fatal> {
-        let mut membership = self
-            .membership
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut membership = self.membership.write();
         let persist = if is_new {
             Persist::Backend(&mut self.db)
         } else {
@@ -618,10 +609,7 @@ impl StateMachine {
         failpoint::pass!(beforeApplyOneConfChange);
         let is_new = at.index > self.consistent.index;
         let decoded = Change::decode(change)?;
-        let mut membership = self
-            .membership
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut membership = self.membership.write();
         if is_new && let Err(error) = membership.validate(&decoded) {
             tracing::error!(%error, "Validation on configuration change failed");
             let rejected = ConfChange {
@@ -666,11 +654,7 @@ impl StateMachine {
         let failed = |error: &dyn std::fmt::Display| Fatal::Restore(error.to_string());
         self.kv.suspend();
         let position = self.backend.replace(database).map_err(|e| failed(&e))?;
-        let settings = self
-            .membership
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .settings();
+        let settings = self.membership.read().settings();
         let membership =
             Membership::load(settings, self.backend.as_ref()).map_err(|e| failed(&e))?;
         // Building the index can take seconds, so other threads must not wait for the lessor
@@ -690,10 +674,7 @@ impl StateMachine {
         self.alarm_view.set(&self.alarms);
         let source = self.backend.as_ref();
         self.auth.recover(source).map_err(|e| failed(&e))?;
-        *self
-            .membership
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = membership;
+        *self.membership.write() = membership;
         self.consistent = position.unwrap_or_default();
         self.adopt_stored_version();
         self.digest_recorder.restored(self.consistent.index);

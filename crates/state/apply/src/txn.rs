@@ -1,17 +1,17 @@
 //! Transactions: branch selection, validation and execution.
 
 use std::cmp::Ordering;
-use std::sync::Mutex;
 
 use api::RawKv;
 use api::etcdserverpb as pb;
+use lease::Lessor;
+use locks::Mutex;
+use mvcc::{Deferral, DeferredRange, KeyMeta, RangeOptions, RangeResult};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as RequestOp;
 use pb::response_op::Response as ResponseOp;
 
 use crate::kv;
-use lease::Lessor;
-use mvcc::{Deferral, DeferredRange, KeyMeta, RangeOptions, RangeResult};
 
 /// The result of the compares of each transaction on the chosen path, in pre-order.
 type Path = Vec<bool>;

@@ -2,7 +2,8 @@
 
 mod support;
 
-use std::sync::{Arc, Mutex};
+use locks::Mutex;
+use std::sync::Arc;
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -143,7 +144,7 @@ fn over_quota_request_is_applied_but_fails_and_proposes_alarm() {
     let applied = host.applied(Op::DeleteRange(delete("a", "")));
     assert!(applied.result.unwrap().is_ok() && applied.effect.is_none());
     let grant = host.applied(Op::LeaseGrant(pb::LeaseGrantRequest { id: 5, ttl: 60 }));
-    assert!(proposes_no_space_alarm(&grant) && host.lessor.lock().unwrap().exists(5));
+    assert!(proposes_no_space_alarm(&grant) && host.lessor.lock().exists(5));
     // The request's own error takes precedence over the quota.
     let applied = host.applied(Op::LeaseGrant(pb::LeaseGrantRequest { id: 5, ttl: 60 }));
     assert_eq!(
@@ -166,7 +167,7 @@ fn revoked_keys_stay_attached_until_the_entry_is_complete() {
     struct Probe(Arc<Mutex<lease::Lessor>>, Mutex<Option<i64>>);
     impl backend::Tap for Probe {
         fn on_entry(&self, _: &backend::Backend, _: Position, _: backend::EntryWrites) {
-            *self.1.lock().unwrap() = self.0.lock().unwrap().lease_of(b"a");
+            *self.1.lock() = self.0.lock().lease_of(b"a");
         }
     }
     let dir = tempfile::tempdir().unwrap();
@@ -181,8 +182,8 @@ fn revoked_keys_stay_attached_until_the_entry_is_complete() {
     host.machine.db().set_tap(probe.clone());
     host.run(Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }))
         .unwrap();
-    assert_eq!(*probe.1.lock().unwrap(), Some(1));
-    assert_eq!(host.lessor.lock().unwrap().lease_of(b"a"), None);
+    assert_eq!(*probe.1.lock(), Some(1));
+    assert_eq!(host.lessor.lock().lease_of(b"a"), None);
 }
 
 #[test]
@@ -329,7 +330,7 @@ fn replayed_entries_do_not_change_the_database() {
     let at = Position { index: 2, term: 2 };
     host.try_apply(at, Op::ClusterMemberAttrSet(attributes), false)
         .unwrap();
-    assert_eq!(host.membership.read().unwrap().local().unwrap().name, "old");
+    assert_eq!(host.membership.read().local().unwrap().name, "old");
     assert_eq!(host.state().buckets, before.buckets);
 }
 
@@ -392,7 +393,7 @@ fn v2_attributes_and_version_are_applied_and_others_skipped() {
             host.machine.apply(at, request, false, NOW).unwrap();
         }
     }
-    let membership = host.membership.read().unwrap();
+    let membership = host.membership.read();
     let local = membership.local().unwrap();
     assert_eq!((local.name.as_str(), local.client_urls.len()), ("m1", 1));
     assert_eq!(membership.version().unwrap().to_string(), "3.5.0");
@@ -423,12 +424,12 @@ fn rejected_conf_change_still_advances_the_index() {
         (moved, Error::PeerUrlExist),
     ];
     for (change, expected) in rejected {
-        let before = host.membership.read().unwrap().clone();
+        let before = host.membership.read().clone();
         let outcome = host.change(&change);
         assert_eq!(outcome.result.unwrap_err().text(), expected.text());
         let for_raft = outcome.for_raft.unwrap();
         assert_eq!(for_raft.node_id, 0, "Raft must not apply a rejected change");
-        assert_eq!(*host.membership.read().unwrap(), before);
+        assert_eq!(*host.membership.read(), before);
         assert_eq!(host.machine.position().index, host.index);
     }
     assert!(host.change(&Change::Promote(3)).result.is_ok());

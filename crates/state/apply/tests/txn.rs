@@ -338,7 +338,7 @@ fn put_honours_ignore_flags_and_lease_zero_detaches() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(&dir);
     host.grant(7);
-    let attached = |host: &Host| host.lessor.lock().unwrap().lease_of(b"k");
+    let attached = |host: &Host| host.lessor.lock().lease_of(b"k");
     let first = pb::PutRequest {
         lease: 7,
         ..put("k", "1")

@@ -20,6 +20,7 @@ mod legacy;
 mod member;
 mod membership;
 mod records;
+mod release;
 mod repair;
 mod replay;
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub use legacy::{LegacyRequest, is_legacy_entry};
 pub use member::{Member, attributes_json, raft_attributes_json};
 pub use membership::{AttributesOutcome, Membership, Settings, VersionChange};
 pub use records::Persist;
+pub use release::select_release;
 pub use repair::{Corrections, Evidence, Review, SnapshotMembers, StoredMembers};
 pub use replay::{MemberLog, Replay, is_read_at_startup};
 pub use storage::{

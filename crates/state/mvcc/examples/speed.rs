@@ -1,4 +1,4 @@
-//! Microbenchmark of the store alone: `cargo run --release -p mvcc --example speed [keys] [value
+//! Microbenchmark of the store alone: `cargo run --release -p stele-mvcc --example speed [keys] [value
 //! bytes]`.
 //!
 //! The results are only comparable between runs on the same machine.

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use backend::Ticket;
+use locks::{Condvar, Mutex};
 
 use crate::{Error, Store, compaction_pass};
 
@@ -53,7 +54,7 @@ pub(crate) struct Compaction {
 
 impl fmt::Debug for Compaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let queue = self.lock();
+        let queue = self.queue.lock();
         f.debug_struct("Compaction")
             .field("scheduled", &queue.scheduled)
             .field("finished", &queue.finished)
@@ -63,14 +64,10 @@ impl fmt::Debug for Compaction {
 }
 
 impl Compaction {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Resets the queue to the state stored in a database. `unfinished` is the revision of an
     /// interrupted compaction.
     pub fn reset(&self, finished: i64, unfinished: Option<i64>) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.scheduled = unfinished.unwrap_or(finished);
         queue.finished = finished;
         queue.failed = None;
@@ -91,7 +88,7 @@ impl Compaction {
     }
 
     pub fn enqueue(&self, mut job: Job) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         // As in etcd, the hash is stored only if the previous compaction finished. One that is
         // still queued or running counts too, because jobs run in order, one at a time.
         job.keep_hash &= queue.failed.is_none();
@@ -109,7 +106,7 @@ impl Compaction {
 
     /// Blocks until a job is available. Returns `None` after a stop request.
     pub fn next(&self) -> Option<Job> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         loop {
             if queue.stop {
                 return None;
@@ -117,20 +114,16 @@ impl Compaction {
             if let Some(job) = queue.jobs.pop_front() {
                 return Some(job);
             }
-            queue = self
-                .changed
-                .wait(queue)
-                .unwrap_or_else(PoisonError::into_inner);
+            queue = self.changed.wait(queue);
         }
     }
 
     /// Sleeps between batches. Returns `false` after a stop request.
     pub fn pause(&self, time: Duration) -> bool {
-        let queue = self.lock();
+        let queue = self.queue.lock();
         let (queue, _) = self
             .changed
-            .wait_timeout_while(queue, time, |queue| !queue.stop)
-            .unwrap_or_else(PoisonError::into_inner);
+            .wait_timeout_while(queue, time, |queue| !queue.stop);
         !queue.stop
     }
 
@@ -141,7 +134,7 @@ impl Compaction {
 
     /// Returns the revision of the last finished compaction, or −1 if there is none.
     pub fn finished(&self) -> i64 {
-        self.lock().finished
+        self.queue.lock().finished
     }
 
     /// Records a failure, after which no further compaction finishes.
@@ -154,20 +147,17 @@ impl Compaction {
     }
 
     fn update_and_notify(&self, update: impl FnOnce(&mut Queue)) {
-        update(&mut self.lock());
+        update(&mut self.queue.lock());
         self.changed.notify_all();
     }
 
     pub fn wait(&self, revision: i64) -> Result<(), Error> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         loop {
             if let Some(outcome) = queue.outcome(revision) {
                 return outcome;
             }
-            queue = self
-                .changed
-                .wait(queue)
-                .unwrap_or_else(PoisonError::into_inner);
+            queue = self.changed.wait(queue);
         }
     }
 }

@@ -5,11 +5,12 @@
 //! compacted. [`Store::repair`] writes back a copy that matches the index's checksum.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use backend::{Bucket, Op, View};
 use bytes::Bytes;
+use locks::{Mutex, MutexGuard};
 
 use crate::index::Entry;
 use crate::{Error, Revision, Store, record};
@@ -115,7 +116,7 @@ pub(crate) struct Registry {
 
 impl Registry {
     fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// Runs `change`, which returns whether it changed anything.

@@ -8,7 +8,9 @@
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use locks::{Mutex, MutexGuard};
 
 use crate::index::{Count, Tree};
 use crate::span::Span;
@@ -60,7 +62,7 @@ pub(crate) struct CountCache(Mutex<VecDeque<Arc<Counted>>>);
 
 impl CountCache {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Counted>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts the keys of a span like [`Tree::count`]. `index` must have been cloned at `epoch`,

@@ -5,7 +5,8 @@
 //! brings its range up to date from the leaves that have changed since the previous read.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use locks::{Mutex, MutexGuard};
 
 use crate::index::{Entry, Leaves, Tree};
 use crate::shortlist::Shortlist;
@@ -188,7 +189,7 @@ pub(crate) struct CreateOrders(Mutex<Orders>);
 
 impl CreateOrders {
     fn lock(&self) -> MutexGuard<'_, Orders> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,11 +5,12 @@
 //! gets a view of the database that still has them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use api::RawKv;
 use backend::View;
 use in_flight::{Charge, InFlight, Reservation};
+use locks::Mutex;
 use prost::encoding::encoded_len_varint;
 
 use crate::collector::{Collector, Query};
@@ -217,10 +218,6 @@ impl Range {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The pairs that a [placeholder](crate::is_placeholder) stands for. [`Store::read_deferred`]
 /// returns them in batches. Clones share the position.
 #[derive(Clone, Debug)]
@@ -240,7 +237,7 @@ impl DeferredRange {
     /// Returns whether the next batch needs neither a sort nor a wait for another thread.
     pub fn is_ready(&self) -> bool {
         let cursor = self.0.cursor.try_lock();
-        cursor.is_ok_and(|cursor| !matches!(cursor.source, Source::Unsorted { .. }))
+        cursor.is_some_and(|cursor| !matches!(cursor.source, Source::Unsorted { .. }))
     }
 
     /// Waits for the memory that the next batch needs to sort the range, if it does.
@@ -253,11 +250,11 @@ impl DeferredRange {
             .0
             .cursor
             .try_lock()
-            .is_ok_and(|cursor| needs_room(&cursor))
+            .is_some_and(|cursor| needs_room(&cursor))
         {
             let bytes = self.0.extent.list_bytes(&self.0.options);
             let reservation = InFlight::responses().reserve(bytes).await;
-            if let Ok(mut cursor) = self.0.cursor.try_lock()
+            if let Some(mut cursor) = self.0.cursor.try_lock()
                 && needs_room(&cursor)
             {
                 cursor.reservation = Some(reservation);
@@ -275,7 +272,7 @@ pub(crate) struct Registry {
 
 /// Adds a range. Those that were dropped are removed whenever the vector would have to grow.
 fn register(ranges: &Mutex<Vec<Weak<Range>>>, range: &Arc<Range>) {
-    let mut ranges = lock(ranges);
+    let mut ranges = ranges.lock();
     if ranges.len() == ranges.capacity() {
         ranges.retain(|range| range.strong_count() > 0);
         let len = ranges.len();
@@ -318,7 +315,7 @@ impl Store {
     /// Fails with [`Error::Closed`] if the range is complete or was abandoned.
     pub fn read_deferred(&self, range: &DeferredRange) -> Result<Vec<RawKv>, Error> {
         let range = &*range.0;
-        let cursor = &mut *lock(&range.cursor);
+        let cursor = &mut *range.cursor.lock();
         range.batches.fetch_add(1, Ordering::Relaxed);
         if matches!(cursor.source, Source::Unsorted { .. }) {
             self.list(range, cursor)?;
@@ -423,13 +420,16 @@ impl Store {
     /// there is no memory. No read below `revision` may be in progress.
     pub(crate) fn detach_below(&self, revision: i64) {
         let mut ranges = Vec::new();
-        lock(&self.deferred.attached).retain(|range| match range.upgrade() {
-            Some(range) if range.at.last_complete() < revision => {
-                ranges.push(range);
-                false
-            }
-            range => range.is_some(),
-        });
+        self.deferred
+            .attached
+            .lock()
+            .retain(|range| match range.upgrade() {
+                Some(range) if range.at.last_complete() < revision => {
+                    ranges.push(range);
+                    false
+                }
+                range => range.is_some(),
+            });
         if ranges.is_empty() {
             return;
         }
@@ -443,7 +443,7 @@ impl Store {
         // Such a view does not count as a long read, so it postpones no defragmentation.
         let view = values.view_until(Revision::end_of(revision));
         for range in ranges {
-            let cursor = &mut *lock(&range.cursor);
+            let cursor = &mut *range.cursor.lock();
             let has_room =
                 matches!(cursor.source, Source::Listed(_)) || !InFlight::responses().is_overdrawn();
             if range.epoch != epoch || !has_room || self.list(&range, cursor).is_err() {
@@ -462,14 +462,17 @@ impl Store {
     /// Abandons the detached ranges for whose view `must_release` returns true, and returns their
     /// number. Meant to be called from a timer.
     pub fn release_views(&self, mut must_release: impl FnMut(PinnedView) -> bool) -> usize {
-        let ranges: Vec<_> = lock(&self.deferred.detached)
+        let ranges: Vec<_> = self
+            .deferred
+            .detached
+            .lock()
             .iter()
             .filter_map(Weak::upgrade)
             .collect();
         let mut released = 0;
         for range in ranges {
             // A range that is being read is checked the next time.
-            let Ok(mut cursor) = range.cursor.try_lock() else {
+            let Some(mut cursor) = range.cursor.try_lock() else {
                 continue;
             };
             let Some(detached) = &mut cursor.detached else {

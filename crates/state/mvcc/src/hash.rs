@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use backend::{Bucket, View};
+use locks::Mutex;
 
 use crate::read::MAX_STEP_LEAVES;
 use crate::span::Span;
@@ -45,10 +45,6 @@ pub struct CompactionHash {
 pub(crate) struct Hashes(Mutex<VecDeque<CompactionHash>>);
 
 impl Hashes {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<CompactionHash>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn push(&self, hash: CompactionHash) {
         tracing::info!(
             hash = hash.hash,
@@ -56,7 +52,7 @@ impl Hashes {
             "compact-revision" = hash.compact_revision,
             "storing new hash"
         );
-        let mut hashes = self.lock();
+        let mut hashes = self.0.lock();
         hashes.push_back(hash);
         hashes.make_contiguous().sort_by_key(|hash| hash.revision);
         while hashes.len() > MAX_COMPACTION_HASHES {
@@ -65,15 +61,16 @@ impl Hashes {
     }
 
     pub fn all(&self) -> Vec<CompactionHash> {
-        self.lock().iter().copied().collect()
+        self.0.lock().iter().copied().collect()
     }
 
     pub fn clear(&self) {
-        self.lock().clear();
+        self.0.lock().clear();
     }
 
     fn at(&self, revision: i64) -> Option<CompactionHash> {
-        self.lock()
+        self.0
+            .lock()
             .iter()
             .find(|hash| hash.revision == revision)
             .copied()

@@ -1,7 +1,8 @@
 //! Revision pins, which keep compaction from removing data that a read still needs.
 
 use std::collections::BTreeMap;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use locks::{Condvar, Mutex, MutexGuard};
 
 /// The revisions that are being read outside the index lock.
 ///
@@ -15,9 +16,7 @@ pub(crate) struct Pins {
 
 impl Pins {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, usize>> {
-        self.revisions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.revisions.lock()
     }
 
     /// Pins a revision. The caller must still hold the index lock (read or write) under which it
@@ -38,10 +37,7 @@ impl Pins {
             .next()
             .is_some_and(|lowest| *lowest < revision)
         {
-            revisions = self
-                .released
-                .wait(revisions)
-                .unwrap_or_else(PoisonError::into_inner);
+            revisions = self.released.wait(revisions);
         }
     }
 }

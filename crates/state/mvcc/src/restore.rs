@@ -6,11 +6,12 @@
 //! chunks are processed in batches, so that only one batch of records is in memory at a time.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 
 use backend::{Backend, Bucket, View};
 use bytes::Bytes;
+use locks::Mutex;
 
 use crate::compaction::{FINISHED, SCHEDULED};
 use crate::index::{Stamp, Tree};
@@ -177,7 +178,7 @@ fn in_parallel<T, R: Send>(
     map: impl Fn(T) -> R + Sync,
 ) -> Result<Vec<R>, Error> {
     let items = Mutex::new(items.into_iter().enumerate());
-    let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let next = || items.lock().next();
     let work = || {
         let results = std::iter::from_fn(next).map(|(i, item)| (i, map(item)));
         results.collect::<Vec<_>>()

@@ -6,10 +6,11 @@
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use api::RawKv;
 use backend::{Bucket, View};
+use locks::{Mutex, MutexGuard};
 
 use crate::index::Stamp;
 use crate::{Error, Revision, Store};
@@ -69,7 +70,7 @@ pub(crate) struct Retentions(Arc<Mutex<Registry>>);
 
 impl Retentions {
     fn lock(&self) -> MutexGuard<'_, Registry> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! The read side of the store.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 
 use api::RawKv;
 use backend::Backend;
+use locks::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::compaction::Compaction;
 use crate::corrupt::Registry;
@@ -114,16 +115,16 @@ impl Store {
     /// Takes the index read lock, ignoring poisoning. Readers change nothing and the writer's steps
     /// do not panic partway, so the state is always consistent.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Takes the write lock only if it is free. For optional work.
     pub(crate) fn try_write(&self) -> Option<RwLockWriteGuard<'_, State>> {
-        self.state.try_write().ok()
+        self.state.try_write()
     }
 
     /// Like [`Store::read`], but waits for a rebuild of the index to end.

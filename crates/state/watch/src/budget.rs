@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use in_flight::{Charge, InFlight};
+use locks::Mutex;
 
-use crate::hub_state::lock;
 use crate::revision::{Revision, RevisionData};
 
 /// The bytes that a stream may queue however much the others retain.
@@ -82,7 +82,7 @@ impl Budget {
         }
         data.charge.get_or_init(|| self.charge(data.bytes));
         if data.bytes > MIN_ALLOWANCE_BYTES {
-            let mut large = lock(&self.large);
+            let mut large = self.large.lock();
             if large.by_revision.len() >= large.prune_at {
                 large.prune();
             }
@@ -93,7 +93,7 @@ impl Budget {
 
     /// Returns a large revision that a stream retains, so that others need not read their own copy.
     pub fn find(&self, revision: i64) -> Option<Revision> {
-        let large = lock(&self.large);
+        let large = self.large.lock();
         let (entry, _) = large.by_revision.get(&revision)?;
         entry.upgrade().map(Revision::from_data)
     }
@@ -107,7 +107,7 @@ impl Budget {
         if self.retained.load(Ordering::Relaxed) <= limit {
             return false;
         }
-        let mut large = lock(&self.large);
+        let mut large = self.large.lock();
         large.prune();
         let sizes = large.by_revision.values().map(|(_, bytes)| *bytes);
         sizes.clone().sum::<usize>() - sizes.max().unwrap_or(0) > limit

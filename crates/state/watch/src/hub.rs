@@ -3,18 +3,19 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use locks::Mutex;
 
 use crate::Event;
 use crate::catch_up::CatchUp;
 use crate::command::Command;
 use crate::dispatcher::Dispatcher;
 use crate::history::History;
-use crate::hub_state::{HubState, lock};
+use crate::hub_state::HubState;
 use crate::log::LogLimits;
 use crate::queue::{Queue, StreamConfig};
 use crate::revision::Revision;
@@ -116,7 +117,7 @@ impl Hub {
             return;
         }
         let dispatcher = self.dispatcher.try_lock();
-        if !dispatcher.is_ok_and(|mut dispatcher| dispatcher.dispatch_if_cheap()) {
+        if !dispatcher.is_some_and(|mut dispatcher| dispatcher.dispatch_if_cheap()) {
             self.shared.wake();
         }
     }
@@ -155,7 +156,7 @@ impl Hub {
         user: Option<&str>,
         limit: usize,
     ) -> (usize, Vec<api::stelepb::Watcher>) {
-        lock(&self.dispatcher).list(user, limit)
+        self.dispatcher.lock().list(user, limit)
     }
 
     /// Closes all streams. Their receivers get the queued responses and then `None`.
@@ -175,7 +176,7 @@ pub struct ManualDriver {
 impl ManualDriver {
     /// Runs one dispatch pass. Returns `true` if more work can be done immediately.
     pub fn run_pass(&mut self) -> bool {
-        let mut dispatcher = lock(&self.dispatcher);
+        let mut dispatcher = self.dispatcher.lock();
         let more = dispatcher.run_pass();
         if self.work.is_none() {
             self.work = dispatcher.take_catch_up();
@@ -255,9 +256,9 @@ pub(crate) fn open_stream(
 }
 
 fn run(dispatcher: &Mutex<Dispatcher>, work: &Sender<CatchUp>) {
-    let shared = Arc::clone(&lock(dispatcher).shared);
+    let shared = Arc::clone(&dispatcher.lock().shared);
     while !shared.is_stopping() {
-        let mut dispatcher = lock(dispatcher);
+        let mut dispatcher = dispatcher.lock();
         let more = dispatcher.run_pass();
         let (catch_up, position) = (dispatcher.take_catch_up(), dispatcher.position);
         drop(dispatcher);
@@ -269,7 +270,7 @@ fn run(dispatcher: &Mutex<Dispatcher>, work: &Sender<CatchUp>) {
             shared.wait_for_work(position);
         }
     }
-    lock(dispatcher).close_all();
+    dispatcher.lock().close_all();
 }
 
 /// Total history read rate for unsynced watchers. These bytes are also encoded, sent and decoded,

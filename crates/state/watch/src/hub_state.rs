@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
 use in_flight::InFlight;
+use locks::{Mutex, MutexGuard};
 
 use crate::budget::Budget;
 use crate::command::Command;
@@ -46,10 +47,6 @@ impl fmt::Debug for HubState {
     }
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl HubState {
     pub(crate) fn new(history: Arc<dyn History>, limits: LogLimits) -> Self {
         Self {
@@ -68,7 +65,7 @@ impl HubState {
     }
 
     pub(crate) fn log(&self) -> MutexGuard<'_, EventLog> {
-        lock(&self.log)
+        self.log.lock()
     }
 
     pub(crate) fn history(&self) -> Arc<dyn History> {
@@ -121,12 +118,12 @@ impl HubState {
         if matches!(command, Command::Create(..)) {
             self.watchers.fetch_add(1, Ordering::SeqCst);
         }
-        lock(&self.commands).push(command);
+        self.commands.lock().push(command);
         self.wake();
     }
 
     pub(crate) fn take_commands(&self, into: &mut Vec<Command>) {
-        std::mem::swap(&mut *lock(&self.commands), into);
+        std::mem::swap(&mut *self.commands.lock(), into);
     }
 
     /// Decrements the watcher count after a watcher was removed or its creation rejected.
@@ -151,7 +148,7 @@ impl HubState {
     pub(crate) fn wait_for_work(&self, position: i64) {
         self.dispatcher.get_or_init(std::thread::current);
         self.is_asleep.store(true, Ordering::SeqCst);
-        let has_commands = !lock(&self.commands).is_empty();
+        let has_commands = !self.commands.lock().is_empty();
         if !has_commands && !self.is_stopping() && !self.has_revisions(position) {
             std::thread::park();
         }

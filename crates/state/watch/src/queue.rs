@@ -1,8 +1,10 @@
 //! The bounded queue between the dispatcher and one stream's receiver.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
+
+use locks::Mutex;
 
 use crate::Origin;
 use crate::budget::{Budget, MIN_ALLOWANCE_BYTES, Retained};
@@ -196,10 +198,6 @@ impl Queue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the maximum number of queued event responses.
     pub(crate) fn capacity(&self) -> usize {
         self.config.items.max(1)
@@ -207,13 +205,13 @@ impl Queue {
 
     /// Returns whether a response did not fit since the receiver last drained the queue.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.lock().blocked
+        self.inner.lock().blocked
     }
 
     /// Returns whether a batch from the store would probably not fit, so that reading it would be
     /// wasted. The receiver then notifies the dispatcher once it has drained the queue.
     pub(crate) fn block_if_backlogged(&self) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let is_tight = || inner.overhead.budget().allowance() == MIN_ALLOWANCE_BYTES;
         let is_full = !inner.allows(self.config, inner.event_bytes.saturating_mul(2));
         let is_backlogged = inner.has_backlog() && (is_full || is_tight());
@@ -223,7 +221,7 @@ impl Queue {
 
     /// Queues an event response if there is room.
     pub(crate) fn push_events(&self, item: WatchItem, bytes: usize) -> Pushed {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.closed {
             return Pushed::Queued(None);
         }
@@ -239,7 +237,7 @@ impl Queue {
     /// Queues the response to a request. There is always room, because outstanding requests are
     /// limited.
     pub(crate) fn push_response(&self, item: WatchItem) -> Option<Waker> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.closed {
             return None;
         }
@@ -251,7 +249,7 @@ impl Queue {
     /// Queues the progress notifications of one tick, unless those of the previous tick are still
     /// queued.
     pub(crate) fn push_ticks(&self, items: impl Iterator<Item = WatchItem>) -> Option<Waker> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.ticks > 0 || inner.closed {
             return None;
         }
@@ -266,7 +264,7 @@ impl Queue {
 
     /// Moves all queued items to `into` and registers the receiver's waker.
     pub(crate) fn take(&self, into: &mut VecDeque<WatchItem>, cx: Option<&Context<'_>>) -> Taken {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.items.is_empty() && inner.closed {
             return Taken::Closed;
         }
@@ -298,7 +296,7 @@ impl Queue {
     /// Reserves a request slot. Returns `false` if too many requests are outstanding or the stream
     /// is closed.
     pub(crate) fn start_request(&self) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.closed || inner.requests >= self.config.requests {
             return false;
         }
@@ -308,14 +306,14 @@ impl Queue {
 
     /// Releases the slot of a request that gets no response.
     pub(crate) fn finish_request(&self) -> Option<Waker> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.requests = inner.requests.saturating_sub(1);
         inner.requester.take()
     }
 
     /// Returns `Ready` when a request may be sent or the stream is closed.
     pub(crate) fn poll_request(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.closed || inner.requests < self.config.requests {
             return Poll::Ready(());
         }
@@ -326,7 +324,7 @@ impl Queue {
     /// Closes the queue and wakes the receiver and the requester.
     pub(crate) fn close(&self) {
         let wakers = {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             inner.closed = true;
             [inner.receiver.take(), inner.requester.take()]
         };
@@ -336,7 +334,7 @@ impl Queue {
     /// Closes the queue and frees its items, after the receiver was dropped.
     pub(crate) fn abandon(&self) {
         let items = {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             inner.closed = true;
             std::mem::take(&mut inner.items)
         };

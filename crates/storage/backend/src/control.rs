@@ -1,8 +1,9 @@
 //! Commit coordination between writers, waiters and the commit thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use locks::{Condvar, Mutex};
 
 use crate::Error;
 use crate::layers::Watermark;
@@ -43,17 +44,13 @@ pub(crate) enum Task {
 }
 
 impl CommitControl {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reports new changes, to be committed within the batch interval, or immediately if `urgent`.
     pub fn changed(&self, watermark: Watermark, urgent: bool) {
         let requested = watermark.entry <= self.requested_entry.load(Ordering::Acquire);
         if !urgent && !requested && self.dirty.swap(true, Ordering::AcqRel) {
             return;
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.urgent |= urgent || requested;
         self.dirty.store(true, Ordering::Release);
         state.dirty_since.get_or_insert_with(Instant::now);
@@ -64,7 +61,7 @@ impl CommitControl {
     /// requested.
     pub fn position_advanced(&self, watermark: Watermark) {
         if watermark.entry <= self.requested_entry.load(Ordering::Acquire) {
-            self.lock().urgent = true;
+            self.state.lock().urgent = true;
             self.wake.notify_one();
         }
     }
@@ -72,7 +69,7 @@ impl CommitControl {
     /// Requests that everything up to `watermark` becomes durable. An entry that is still
     /// incomplete is committed once it completes.
     pub fn request(&self, watermark: Watermark, completed: Watermark) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.durable.covers(watermark) {
             return;
         }
@@ -88,12 +85,12 @@ impl CommitControl {
     }
 
     pub fn is_done(&self, watermark: Watermark) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.durable.covers(watermark) || state.failed.is_some() || state.stopped
     }
 
     pub fn wait(&self, watermark: Watermark) -> Result<(), Error> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             if state.durable.covers(watermark) {
                 return Ok(());
@@ -104,29 +101,23 @@ impl CommitControl {
             if state.stopped {
                 return Err(Error::Closed);
             }
-            state = self
-                .done
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            state = self.done.wait(state);
         }
     }
 
     /// Blocks while `over_limit` returns true and the commit thread is still working.
     pub fn wait_for_capacity(&self, over_limit: &dyn Fn() -> bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while state.failed.is_none() && !state.stopped && over_limit() {
             state.urgent = true;
             self.wake.notify_one();
-            state = self
-                .done
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            state = self.done.wait(state);
         }
     }
 
     /// Blocks the commit thread until it has work to do.
     pub fn next_task(&self, interval: Duration) -> Task {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             if state.shutdown {
                 return Task::Stop;
@@ -141,14 +132,11 @@ impl CommitControl {
                 };
             }
             state = match waited {
-                None => self
-                    .wake
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner),
+                None => self.wake.wait(state),
                 Some(waited) => {
                     let remaining = interval.saturating_sub(waited);
                     let woken = self.wake.wait_timeout(state, remaining);
-                    woken.unwrap_or_else(PoisonError::into_inner).0
+                    woken.0
                 }
             };
         }
@@ -156,7 +144,7 @@ impl CommitControl {
 
     /// Records that everything up to `watermark` is synced.
     pub fn committed(&self, watermark: Watermark) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.durable = state.durable.max(watermark);
         drop(state);
         self.done.notify_all();
@@ -165,33 +153,33 @@ impl CommitControl {
     /// Records a failed commit and fails all current and future waiters.
     pub fn fail(&self, error: Error) {
         self.failed.store(true, Ordering::Release);
-        self.lock().failed = Some(error);
+        self.state.lock().failed = Some(error);
         self.done.notify_all();
     }
 
     /// Returns the error that stopped all commits, if any.
     pub fn failure(&self) -> Option<Error> {
         if self.failed.load(Ordering::Acquire) {
-            self.lock().failed.clone()
+            self.state.lock().failed.clone()
         } else {
             None
         }
     }
 
     pub fn shutdown(&self) {
-        self.lock().shutdown = true;
+        self.state.lock().shutdown = true;
         self.wake.notify_one();
     }
 
     /// Returns whether the backend is closing or closed.
     pub fn is_stopping(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.shutdown || state.stopped
     }
 
     /// Records that the commit thread has exited.
     pub fn stopped(&self) {
-        self.lock().stopped = true;
+        self.state.lock().stopped = true;
         self.done.notify_all();
     }
 }

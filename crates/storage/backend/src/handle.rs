@@ -3,10 +3,11 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use locks::{Mutex, MutexGuard};
 
 use crate::defrag::LongReads;
 use crate::layer::Change;
@@ -376,11 +377,7 @@ impl Backend {
     /// working; later writes stay in memory.
     pub fn close(&self) -> Result<(), Error> {
         self.shared.control.shutdown();
-        let thread = self
-            .thread
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
         {

@@ -1,10 +1,11 @@
 //! Opening a database.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use disk::Fs;
+use locks::Mutex;
 
 use crate::layers::Layers;
 use crate::position::{self, Position};

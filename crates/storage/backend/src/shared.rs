@@ -1,10 +1,11 @@
 //! State shared by the handles and threads of one backend.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use disk::Fs;
+use locks::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::control::CommitControl;
 use crate::defrag_tracker::DefragTracker;
@@ -50,12 +51,6 @@ impl Drop for CancelDefragGuard<'_> {
     }
 }
 
-/// Ignores lock poisoning, so that one thread's panic does not spread to the others. The protected
-/// state is only changed in steps that cannot panic partway.
-fn ignore_poison<T>(result: Result<T, PoisonError<T>>) -> T {
-    result.unwrap_or_else(PoisonError::into_inner)
-}
-
 impl BackendState {
     pub fn new(fs: Arc<dyn Fs>, config: Config, db: bbolt::Db, layers: Layers) -> Self {
         let shared = Self {
@@ -80,19 +75,19 @@ impl BackendState {
     }
 
     pub fn layers(&self) -> RwLockReadGuard<'_, Layers> {
-        ignore_poison(self.layers.read())
+        self.layers.read()
     }
 
     pub fn layers_mut(&self) -> RwLockWriteGuard<'_, Layers> {
-        ignore_poison(self.layers.write())
+        self.layers.write()
     }
 
     pub fn store(&self) -> MutexGuard<'_, Store> {
-        ignore_poison(self.store.lock())
+        self.store.lock()
     }
 
     pub fn maintenance(&self) -> MutexGuard<'_, ()> {
-        ignore_poison(self.maintenance.lock())
+        self.maintenance.lock()
     }
 
     pub fn cancel_defrag(&self) -> CancelDefragGuard<'_> {
@@ -105,11 +100,11 @@ impl BackendState {
     }
 
     pub fn handle(&self) -> bbolt::Db {
-        ignore_poison(self.handle.lock()).clone()
+        self.handle.lock().clone()
     }
 
     pub fn set_handle(&self, db: bbolt::Db) {
-        *ignore_poison(self.handle.lock()) = db;
+        *self.handle.lock() = db;
     }
 
     pub fn size(&self) -> u64 {
@@ -128,7 +123,7 @@ impl BackendState {
     }
 
     pub fn try_reclaim(&self) {
-        if let Ok(store) = self.store.try_lock() {
+        if let Some(store) = self.store.try_lock() {
             store.db.reclaim();
             self.refresh_sizes(&store.db);
         }

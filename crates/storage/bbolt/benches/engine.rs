@@ -1,4 +1,4 @@
-//! Engine benchmark: `cargo bench -p bbolt`. Uses a file in the current directory, or in the one
+//! Engine benchmark: `cargo bench -p stele-bbolt`. Uses a file in the current directory, or in the one
 //! given as an argument. `interop/bin/boltcheck bench FILE N` runs the same workload on Go's bbolt.
 #![allow(clippy::disallowed_methods)] // Benchmarks need the clock.
 

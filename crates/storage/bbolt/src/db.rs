@@ -2,10 +2,11 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use disk::{File, Fs, LockKind, Map, OpenOptions};
+use locks::{Condvar, Mutex, MutexGuard};
 
 use crate::commit::CommitStats;
 use crate::error::Error;
@@ -322,10 +323,7 @@ impl DbInner {
                 self.release(&mut writer.freelist);
                 return Ok(writer);
             }
-            slot = self
-                .writer_returned
-                .wait(slot)
-                .unwrap_or_else(PoisonError::into_inner);
+            slot = self.writer_returned.wait(slot);
         }
     }
 
@@ -388,7 +386,7 @@ impl DbInner {
 /// Locks `mutex`, ignoring poisoning. Every holder updates the data in one step, so a panic cannot
 /// leave it inconsistent.
 fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn lock_kind(options: &Options) -> LockKind {

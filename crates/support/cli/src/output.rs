@@ -1,8 +1,9 @@
 //! Standard output and standard error of a command.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use locks::{Mutex, MutexGuard};
 use signal_hook::consts::SIGPIPE;
 
 /// Standard output or standard error of a command. Clones share the destination.
@@ -115,7 +116,7 @@ impl Write for Output {
 }
 
 fn lock(sink: &Mutex<Sink>) -> MutexGuard<'_, Sink> {
-    sink.lock().unwrap_or_else(PoisonError::into_inner)
+    sink.lock()
 }
 
 impl Sink {

@@ -3,8 +3,9 @@
 #![allow(clippy::disallowed_methods)] // The clock only limits how often progress is shown.
 
 use std::io::{IsTerminal as _, Write as _};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use locks::Mutex;
 
 use crate::Output;
 
@@ -75,7 +76,7 @@ impl Progress {
 
     /// Reports the total amount completed so far. Cheap, since most calls print nothing.
     pub fn reached(&self, done: u64) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.step.done = done.min(state.step.total);
         let interval = if self.log.is_none() {
             REDRAW_INTERVAL
@@ -98,7 +99,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.get_mut();
         if state.is_drawn {
             // A failure to write to standard error cannot be reported.
             let _ = self.err.write_all(b"\r\x1b[K");

@@ -9,10 +9,11 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use locks::Mutex;
 use rustix::fs::fstatvfs;
 
 use crate::real::free_bytes;
@@ -41,13 +42,9 @@ struct Queue {
 }
 
 impl Truncation {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Queues a file. If that is not possible, closes it.
     fn push(self: &Arc<Self>, file: File, len: u64) {
-        let mut queue = self.queue();
+        let mut queue = self.0.lock();
         let this = Arc::clone(self);
         if queue.files.len() < MAX_QUEUED_FILES
             && (queue.bytes > 0 || threads::spawn("free-space", move || this.run()).is_ok())
@@ -58,13 +55,13 @@ impl Truncation {
     }
 
     fn run(&self) {
-        let mut queue = self.queue();
+        let mut queue = self.0.lock();
         while let Some((file, len)) = queue.files.pop_front() {
             drop(queue);
             // After an error, closing the file frees the rest.
-            let _ = truncate_gradually(&file, || self.queue().bytes);
+            let _ = truncate_gradually(&file, || self.0.lock().bytes);
             drop(file);
-            queue = self.queue();
+            queue = self.0.lock();
             queue.bytes -= len;
         }
     }

@@ -3,9 +3,10 @@
 use std::io::{self, BufReader, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
+
+use locks::RwLock;
 
 use crate::registry::{self, RegistryError};
 use crate::request::Request;
@@ -68,7 +69,7 @@ fn exchange(mut client: &TcpStream) -> io::Result<()> {
     client.set_nodelay(true)?;
     let request = Request::read(BufReader::new(client), &mut { client });
     // If this request makes a failpoint panic, the response is sent first.
-    let _guard = RESPONSE_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let _guard = RESPONSE_LOCK.read();
     let response = match request {
         Ok(request) => handle(&request),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Response::error(400, &error),

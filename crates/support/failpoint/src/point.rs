@@ -5,7 +5,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use locks::Mutex;
 
 use crate::endpoint::RESPONSE_LOCK;
 use crate::terms::{Action, Terms};
@@ -47,13 +48,9 @@ impl Point {
         self.name
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the terms for subsequent evaluations, and resets the hit count.
     pub(crate) fn set(&self, terms: Terms) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         *state = State {
             terms: Some(terms),
             hits: 0,
@@ -63,7 +60,7 @@ impl Point {
 
     /// Deactivates the failpoint. Returns false if it was already inactive.
     pub(crate) fn clear(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.active.store(false, Ordering::Release);
         state.terms.take().is_some()
     }
@@ -76,13 +73,13 @@ impl Point {
 
     /// Returns the terms as they were given, or `None` if the failpoint is inactive.
     pub(crate) fn terms(&self) -> Option<String> {
-        let state = self.lock();
+        let state = self.state.lock();
         state.terms.as_ref().map(|terms| terms.text().to_owned())
     }
 
     /// Returns how often a term has fired since the terms were last set.
     pub(crate) fn hits(&self) -> u64 {
-        self.lock().hits
+        self.state.lock().hits
     }
 
     /// Evaluates the terms and returns the action; `panic` and `print` are performed here. Sleeping
@@ -91,7 +88,7 @@ impl Point {
         if !self.active.load(Ordering::Acquire) {
             return None;
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let action = state.terms.as_mut()?.next(random)?;
         state.hits += 1;
         drop(state);

@@ -17,10 +17,12 @@ mod queue;
 mod reservation;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use locks::Mutex;
 
 pub use charge::Charge;
 pub use reservation::{Demand, Rejected, Reservation};

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 
@@ -187,7 +186,7 @@ impl Queue {
 impl Pool {
     /// Changes the queue, and then grants reservations until the next one does not fit.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         let result = change(&mut queue);
         while let Some((key, ticket)) = queue.next()
             && let bytes = queue.entries[&ticket].bytes

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::panic::PanicHookInfo;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, LazyLock, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use locks::RwLock;
 
 use crate::output::Output;
 use crate::sampler::Sampler;
@@ -131,7 +132,7 @@ pub fn reconfigure(config: &Config) -> Result<(), Error> {
     let pipeline = Arc::new(Pipeline::open(config)?);
     // The old and the new pipeline may both write to standard error, from separate threads.
     flush();
-    *PIPELINE.write().unwrap_or_else(PoisonError::into_inner) = pipeline;
+    *PIPELINE.write() = pipeline;
     set_level(config.level);
     Ok(())
 }
@@ -205,7 +206,7 @@ pub fn print_last(text: String) {
 }
 
 fn current() -> Arc<Pipeline> {
-    let pipeline = PIPELINE.read().unwrap_or_else(PoisonError::into_inner);
+    let pipeline = PIPELINE.read();
     Arc::clone(&pipeline)
 }
 

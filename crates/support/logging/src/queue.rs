@@ -1,9 +1,11 @@
 //! Bounded line queue that decouples logging from a slow or stuck output.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
+
+use locks::{Condvar, Mutex, MutexGuard};
 
 use crate::{Level, Record};
 
@@ -96,12 +98,12 @@ impl Drop for Queue {
 
 impl QueueInner {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn wait<'a>(&self, state: MutexGuard<'a, State>, limit: Duration) -> MutexGuard<'a, State> {
         let waited = self.changed.wait_timeout(state, limit);
-        waited.unwrap_or_else(PoisonError::into_inner).0
+        waited.0
     }
 
     fn run(&self, mut output: impl Write) {

@@ -2,17 +2,23 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::StartError;
-
 /// Number of file descriptors that a member reserves for its own use.
 pub const RESERVED_FILES: u64 = 150;
+
+/// The limit on open files leaves no descriptors for clients.
+#[derive(Debug, thiserror::Error)]
+#[error("file descriptor limit of etcd process is too low: {limit}")]
+pub struct FileLimitTooLow {
+    /// The limit.
+    pub limit: u64,
+}
 
 /// Raises the soft limit on open files to the hard limit, and returns the maximum number of
 /// connections for a client listener.
 ///
 /// # Errors
 /// Fails if the limit leaves no descriptors for clients.
-pub fn raise_limit() -> Result<usize, StartError> {
+pub fn raise_limit() -> Result<usize, FileLimitTooLow> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
@@ -27,15 +33,15 @@ pub fn raise_limit() -> Result<usize, StartError> {
 ///
 /// # Errors
 /// Fails if the limit leaves no descriptors for clients.
-pub fn connection_limit() -> Result<usize, StartError> {
+pub fn connection_limit() -> Result<usize, FileLimitTooLow> {
     max_client_connections(getrlimit(Resource::Nofile).current)
 }
 
 /// Returns the share of `limit` that is left for clients. `None` means unlimited.
-fn max_client_connections(limit: Option<u64>) -> Result<usize, StartError> {
+fn max_client_connections(limit: Option<u64>) -> Result<usize, FileLimitTooLow> {
     let limit = limit.unwrap_or(u64::MAX);
     match limit.checked_sub(RESERVED_FILES) {
-        None | Some(0) => Err(StartError::FileLimitTooLow { limit }),
+        None | Some(0) => Err(FileLimitTooLow { limit }),
         Some(left) => Ok(usize::try_from(left)
             .unwrap_or(usize::MAX)
             .min(tokio::sync::Semaphore::MAX_PERMITS)),
@@ -52,6 +58,6 @@ mod tests {
         assert_eq!(max_client_connections(Some(151)).unwrap(), 1);
         assert!(max_client_connections(None).unwrap() > 1_000_000);
         let error = max_client_connections(Some(150)).unwrap_err();
-        assert_eq!((error.exit_code(), error.cause()), (1, ""));
+        assert_eq!(error.limit, 150);
     }
 }

@@ -1,9 +1,10 @@
 //! The thread group, and a thread's membership in it.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use locks::{Condvar, Mutex, MutexGuard};
 use tracing::dispatcher::{self, DefaultGuard};
 use tracing::span::EnteredSpan;
 use tracing::subscriber::NoSubscriber;
@@ -101,7 +102,7 @@ impl Group {
 
     fn running(&self) -> MutexGuard<'_, usize> {
         let running = self.0.running.lock();
-        running.unwrap_or_else(PoisonError::into_inner)
+        running
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::any::{Any, TypeId};
 use std::cell::RefCell;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use locks::Mutex;
 
 use crate::Group;
 
@@ -22,7 +24,7 @@ thread_local! {
 
 impl Locals {
     fn get<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         find(&entries).unwrap_or_else(|| {
             let value = Arc::<T>::default();
             entries.push((TypeId::of::<T>(), value.clone()));

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::hash::BuildHasher as _;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::stelepb::SlowRequest;
 use bytes::Bytes;
 use hashbrown::DefaultHashBuilder;
+use locks::Mutex;
 
 use crate::sketch::{Counts, Sketch};
 use crate::{Latencies, prefix};
@@ -86,10 +86,6 @@ thread_local! {
     static SHARD: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Activity {
     /// Creates an empty record that starts at `now`.
     pub fn new(now: Instant) -> Self {
@@ -111,7 +107,7 @@ impl Activity {
         let next_shard = || self.threads.fetch_add(1, Ordering::Relaxed) % SHARD_COUNT;
         let shard = SHARD.get().unwrap_or_else(next_shard);
         SHARD.set(Some(shard));
-        let shard = &mut *lock(&self.shards[shard]);
+        let shard = &mut *self.shards[shard].lock();
         if !request.is_watch && !request.took.is_zero() {
             shard.latencies.add(request.took, weight);
         }
@@ -191,7 +187,7 @@ impl Activity {
             sync_nanoseconds: sync,
             apply_nanoseconds: apply,
         };
-        let mut recent = lock(&self.slow);
+        let mut recent = self.slow.lock();
         if recent.len() == MAX_SLOW_REQUESTS {
             recent.pop_front();
         }
@@ -202,7 +198,7 @@ impl Activity {
     pub fn take_latencies(&self) -> Latencies {
         let mut all = Latencies::default();
         for shard in &self.shards {
-            all.merge(&std::mem::take(&mut lock(shard).latencies));
+            all.merge(&std::mem::take(&mut shard.lock().latencies));
         }
         all
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use api::stelepb::{SlowRequest, TopRequest, TopResponse, Traffic};
 use bytes::Bytes;
 
-use crate::recorder::{PAST_WINDOWS, WINDOW, Window, lock};
+use crate::recorder::{PAST_WINDOWS, WINDOW, Window};
 use crate::sketch::Counts;
 use crate::{Activity, prefix};
 
@@ -40,7 +40,8 @@ impl Activity {
         for shard in &self.shards {
             for number in first..=self.window_number(now) {
                 // Copy one window at a time, so that the shard's thread hardly waits.
-                let window = lock(shard)
+                let window = shard
+                    .lock()
                     .windows
                     .iter()
                     .find(|w| w.number == number)
@@ -75,7 +76,7 @@ impl Activity {
     }
 
     fn slow_requests(&self, since: Instant, now: Instant, limit: usize) -> Vec<SlowRequest> {
-        let all = lock(&self.slow);
+        let all = self.slow.lock();
         let recent = all.iter().rev().filter(|(at, _)| *at >= since).take(limit);
         let aged = recent.map(|(at, request)| SlowRequest {
             age_millis: now.saturating_duration_since(*at).as_millis() as u64,
@@ -218,7 +219,7 @@ mod tests {
             activity
                 .shards
                 .iter()
-                .all(|shard| lock(shard).windows.len() <= 6)
+                .all(|shard| shard.lock().windows.len() <= 6)
         );
     }
 }

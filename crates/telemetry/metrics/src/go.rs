@@ -3,8 +3,9 @@
 //! (docs/operating/monitoring.md).
 
 use std::fs;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{
     Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType, Quantile, Summary,
@@ -213,7 +214,7 @@ impl GoMetrics {
 
     /// Counts the tasks of these runtimes, too.
     pub(super) fn watch(&self, runtimes: Vec<RuntimeMetrics>) {
-        let mut known = self.runtimes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.runtimes.lock();
         known.extend(runtimes);
     }
 
@@ -222,7 +223,7 @@ impl GoMetrics {
         let mut pages = statm.split(' ').map(|pages| pages.parse().unwrap_or(0));
         let (resident, of_files) = (pages.nth(1).unwrap_or(0), pages.next().unwrap_or(0_u64));
         let threads = fs::read_dir("/proc/self/task").map_or(0, Iterator::count) as u64;
-        let runtimes = self.runtimes.lock().unwrap_or_else(PoisonError::into_inner);
+        let runtimes = self.runtimes.lock();
         let tasks: usize = runtimes.iter().map(RuntimeMetrics::num_alive_tasks).sum();
         Sample {
             heap: resident.saturating_sub(of_files) * PAGE_BYTES,

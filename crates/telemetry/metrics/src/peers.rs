@@ -1,9 +1,10 @@
 //! Peer traffic metrics.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use go_compat::Hex;
+use locks::Mutex;
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
 use super::buckets::{ROUND_TRIP, SNAPSHOT_SAVE};
@@ -209,7 +210,7 @@ impl PeerMetrics {
     }
 
     fn add(&self, id: u64) -> Option<Arc<Peer>> {
-        let _one_at_a_time = self.adding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.adding.lock();
         let peers = self.peers.load();
         if let Some((_, peer)) = peers.iter().find(|(known, _)| *known == id) {
             return Some(Arc::clone(peer));

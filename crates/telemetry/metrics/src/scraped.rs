@@ -1,8 +1,7 @@
 //! Gauges that are read at scrape time.
 
-use std::sync::{Mutex, PoisonError};
-
 use go_compat::Hex;
+use locks::Mutex;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 use service::{Frontend, Gauges};
 
@@ -81,10 +80,7 @@ impl ScrapedGauges {
         }
         let version = member.versions().cluster;
         if let Some((minor, _)) = version.rsplit_once('.') {
-            let mut last = self
-                .last_version
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut last = self.last_version.lock();
             if *last != minor {
                 if !last.is_empty() {
                     self.cluster_version.with_label_values(&[&**last]).set(0);

@@ -1,8 +1,8 @@
 //! Request and Raft metrics.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
 
+use locks::RwLock;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 use super::buckets::{COMMIT, DISK};
@@ -139,10 +139,7 @@ impl ServerMetrics {
     /// Counts a request of `kind` ("unary" or "stream") from a client with this API version.
     pub fn count_client(&self, kind: &'static str, version: &str) {
         // There are few keys, so comparing them is cheaper than hashing the labels.
-        let known = self
-            .client_versions
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let known = self.client_versions.read();
         let found = known.iter().find(|((k, v), _)| *k == kind && v == version);
         if let Some((_, counter)) = found {
             counter.inc();
@@ -154,10 +151,7 @@ impl ServerMetrics {
         let counter = self.client_requests.with_label_values(&[kind, version]);
         counter.inc();
         if !full {
-            let mut known = self
-                .client_versions
-                .write()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.client_versions.write();
             known.insert((kind, version.to_owned()), counter);
         }
     }

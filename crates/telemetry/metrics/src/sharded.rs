@@ -1,7 +1,8 @@
 //! Sharded counters that scale to many concurrent writers.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use locks::Mutex;
 
 /// Number of shards. Threads beyond this many share them.
 const SHARD_COUNT: usize = 16;
@@ -69,7 +70,7 @@ impl ShardedCounters {
     pub fn drain_deltas(&self, mut report: impl FnMut(usize, u64)) {
         // Hold the lock until everything is reported, so that the next caller sees up-to-date
         // totals.
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         for (index, reported) in reported.iter_mut().enumerate() {
             let sum = self.sum(index);
             let delta = sum.wrapping_sub(std::mem::replace(reported, sum));
@@ -89,7 +90,7 @@ mod tests {
         const COUNTERS: usize = COUNTERS_PER_LINE + 3;
         let counters = ShardedCounters::new(COUNTERS);
         let sums = Mutex::new(vec![0; COUNTERS]);
-        let report = || counters.drain_deltas(|index, delta| sums.lock().unwrap()[index] += delta);
+        let report = || counters.drain_deltas(|index, delta| sums.lock()[index] += delta);
         std::thread::scope(|scope| {
             for _ in 0..SHARD_COUNT + 2 {
                 scope.spawn(|| {
@@ -104,6 +105,6 @@ mod tests {
         });
         report();
         let expected = (0..COUNTERS).map(|index| (index * 100 * (SHARD_COUNT + 2)) as u64);
-        assert!(expected.eq(sums.into_inner().unwrap()));
+        assert!(expected.eq(sums.into_inner()));
     }
 }

@@ -1,12 +1,13 @@
 //! Exporter thread: sends batches of spans to the collector.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Event};
 use http::uri::Authority;
+use locks::Mutex;
 use prost::Message as _;
 use tokio::sync::{OnceCell, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -41,7 +42,7 @@ impl client::Observer for LastConnectError {
             Event::Connected { .. } => None,
             _ => return,
         };
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = cause;
+        *self.0.lock() = cause;
     }
 }
 
@@ -152,12 +153,7 @@ impl Exporter {
                 Err(error)
                     if attempt == MAX_ATTEMPTS || error == client::Error::DeadlineExceeded =>
                 {
-                    let cause = self
-                        .cause
-                        .0
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .take();
+                    let cause = self.cause.0.lock().take();
                     self.log_failure(&cause.unwrap_or_else(|| error.to_string()), count);
                     break;
                 }

@@ -3,10 +3,11 @@
 //! All calls of a connection run in one task. Each stream has its own waker, so a ready response
 //! costs one poll of that stream instead of a scan of all streams.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 
+use locks::{Mutex, MutexGuard};
 use threads::InlinePhase;
 
 /// The queue of woken streams.
@@ -25,8 +26,7 @@ struct State {
 
 impl ReadyQueue {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Every update leaves the state consistent, so poisoning can be ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Registers the task to wake.

@@ -7,9 +7,10 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::dns::{Dns, HOSTS, hosts_entries};
@@ -85,7 +86,7 @@ impl<K, T> Default for InFlight<K, T> {
 
 impl<K: Clone + Eq + Hash + Send + 'static, T: Send + Sync + 'static> InFlight<K, T> {
     fn lookups(&self) -> MutexGuard<'_, HashMap<K, Pending<T>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Joins the lookup of `key`, and starts it if there is none.

@@ -1,8 +1,9 @@
 //! Certificate inspection: predicts whether members would accept a certificate, before a rejected
 //! handshake shows it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -84,7 +85,7 @@ impl Chain {
         let name = ServerName::try_from(host).map_or(NO_SNI_ADDRESS.into(), |name| name.to_owned());
         let connector = TlsConnector::from(Arc::new(config));
         let error = connector.connect(name, io).await.err();
-        let mut recorded = recorder.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = recorder.0.lock();
         match (recorded.take(), error) {
             (Some(chain), _) => Ok(chain),
             (None, Some(error)) => Err(not_presented(&error)),
@@ -275,7 +276,7 @@ impl ServerCertVerifier for Recorder {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let chain = std::iter::once(end_entity).chain(intermediates);
         let chain = Chain(chain.map(|der| der.clone().into_owned()).collect());
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(chain);
+        *self.0.lock() = Some(chain);
         abort()
     }
 

@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+
+use locks::Mutex;
 
 use crate::Error;
 use crate::observer::{Material, Observer};
@@ -99,7 +101,7 @@ impl<T> Watched<T> {
     /// been valid.
     pub(crate) fn get(&self) -> Result<Arc<T>, Error> {
         let stamps = self.stamps();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !(state.settled && state.stamps == stamps) {
             self.refresh(&mut state);
         }
@@ -108,10 +110,6 @@ impl<T> Watched<T> {
             (None, Some(error)) => Err(error.clone()),
             (None, None) => unreachable!("a refresh leaves a value or an error"),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn stamps(&self) -> Vec<Option<Stamp>> {

@@ -8,8 +8,9 @@ mod members;
 mod run;
 mod verdict;
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use locks::Mutex;
 
 use self::cells::Cell;
 use crate::args::Args;
@@ -37,7 +38,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Vec<Table> {
         cells.iter().partition(|cell| cell.fault.has_bulk());
     run_cells(args, binaries, &light, args.jobs, &table);
     run_cells(args, binaries, &bulk, args.jobs / JOBS_PER_BULK_RUN, &table);
-    let mut table = table.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut table = table.into_inner();
     let names: Vec<String> = cells.iter().map(Cell::to_string).collect();
     table
         .runs
@@ -65,7 +66,7 @@ fn run_cells(args: &Args, binaries: &Binaries, cells: &[Cell], jobs: usize, tabl
     }
     let threads = jobs.max(1).min(runs.len());
     let queue = Mutex::new(runs.into_iter());
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let next = || queue.lock().next();
     let work = || {
         while let Some((cell, round, side)) = next() {
             let name = cell.to_string();
@@ -81,7 +82,7 @@ fn run_cells(args: &Args, binaries: &Binaries, cells: &[Cell], jobs: usize, tabl
                 args.fault_time(),
                 logs.as_deref(),
             );
-            let mut table = table.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut table = table.lock();
             table.add(&name, side.label(), round, result);
         }
     };

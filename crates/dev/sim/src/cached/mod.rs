@@ -5,11 +5,12 @@ mod pages;
 #[cfg(test)]
 mod tests;
 
+use locks::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use disk::testing::{Fault, OpKind};
 use disk::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, RealFs};
@@ -175,7 +176,7 @@ fn removed_dir(root: &Path) -> PathBuf {
 
 impl FsInner {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use locks::Mutex;
 use member::{Runtime, Wakeups};
 use transport::BoxFuture;
-
-use super::lock;
 
 /// A blocking job, and the name of the thread that production would run it on.
 pub type Job = (&'static str, Box<dyn FnOnce() + Send>);
@@ -39,15 +38,15 @@ pub struct Handle {
 
 impl Runtime for Handle {
     fn now(&self) -> Instant {
-        self.epoch + lock(&self.state).uptime
+        self.epoch + self.state.lock().uptime
     }
 
     fn unix_time(&self) -> Duration {
-        lock(&self.state).unix_time
+        self.state.lock().unix_time
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.serial += 1;
         Box::pin(Sleep {
             key: (state.uptime + duration, state.serial),
@@ -56,11 +55,11 @@ impl Runtime for Handle {
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        lock(&self.state).spawned.push(task);
+        self.state.lock().spawned.push(task);
     }
 
     fn spawn_blocking(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        lock(&self.state).jobs.push((name, work));
+        self.state.lock().jobs.push((name, work));
         Ok(())
     }
 }
@@ -74,7 +73,7 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.uptime >= self.key.0 {
             return Poll::Ready(());
         }
@@ -85,7 +84,7 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        lock(&self.state).timers.remove(&self.key);
+        self.state.lock().timers.remove(&self.key);
     }
 }
 
@@ -98,7 +97,7 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        lock(&self.ready).insert(self.id);
+        self.ready.lock().insert(self.id);
     }
 }
 
@@ -134,7 +133,7 @@ impl Executor {
 
     /// Sets the clocks and wakes the tasks whose timers have expired.
     pub fn set_time(&self, uptime: Duration, unix_time: Duration) {
-        let mut state = lock(&self.handle.state);
+        let mut state = self.handle.state.lock();
         (state.uptime, state.unix_time) = (uptime, unix_time);
         while let Some(timer) = state
             .timers
@@ -149,15 +148,15 @@ impl Executor {
     pub fn run(&mut self) {
         self.wakeups.enter();
         loop {
-            let spawned = mem::take(&mut lock(&self.handle.state).spawned);
+            let spawned = mem::take(&mut self.handle.state.lock().spawned);
             for task in spawned {
                 let (id, ready) = (self.next_id, Arc::clone(&self.ready));
                 self.next_id += 1;
-                lock(&ready).insert(id);
+                ready.lock().insert(id);
                 self.tasks
                     .insert(id, (task, Arc::new(TaskWaker { id, ready }).into()));
             }
-            let Some(id) = lock(&self.ready).pop_first() else {
+            let Some(id) = self.ready.lock().pop_first() else {
                 return;
             };
             if let Some((task, waker)) = self.tasks.get_mut(&id)
@@ -173,19 +172,19 @@ impl Executor {
 
     /// Returns the deadline of the next timer.
     pub fn next_timer(&self) -> Option<Instant> {
-        let state = lock(&self.handle.state);
+        let state = self.handle.state.lock();
         let ((deadline, _), _) = state.timers.first_key_value()?;
         Some(self.handle.epoch + *deadline)
     }
 
     /// Returns the number of pending blocking jobs.
     pub fn jobs(&self) -> usize {
-        lock(&self.handle.state).jobs.len()
+        self.handle.state.lock().jobs.len()
     }
 
     /// Takes the pending job selected by `choice`. Real threads could run in any order.
     pub fn take_job(&self, choice: usize) -> Option<Job> {
-        let jobs = &mut lock(&self.handle.state).jobs;
+        let jobs = &mut self.handle.state.lock().jobs;
         (!jobs.is_empty()).then(|| jobs.remove(choice % jobs.len()))
     }
 }
@@ -194,7 +193,7 @@ impl Drop for Executor {
     fn drop(&mut self) {
         // Tasks and jobs hold the member, which holds the handle. Dropping them takes the lock.
         self.tasks.clear();
-        let state = mem::take(&mut *lock(&self.handle.state));
+        let state = mem::take(&mut *self.handle.state.lock());
         drop(state);
     }
 }

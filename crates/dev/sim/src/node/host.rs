@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api::RawKv;
+use bootstrap::StartError;
 use bootstrap::{DataDir, Marker};
 use disk::Fs;
 use metrics::Metrics;
-use process::StartError;
 
 use super::clocks::Clocks;
 use super::damage::Damage;
@@ -181,7 +181,7 @@ impl Host {
             is_etcd: false,
             max_learners: 0,
             is_expected: false,
-            metrics: Arc::new(Metrics::new(process::SERVER_VERSION, id)),
+            metrics: Arc::new(Metrics::new(api::RELEASE, id)),
             marked_corrupt: false,
             exited_at: 0,
             stopping_since: None,

@@ -18,13 +18,7 @@ pub use process::Process;
 pub use start::Flags;
 pub use tampering::LogCopy;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The typical election timeout.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// Locks a mutex. The simulator has one thread; the locks only satisfy the member's `Send` bounds.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

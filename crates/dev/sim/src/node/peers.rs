@@ -2,20 +2,19 @@
 //! delivers, delays or loses. The target's production [`PeerApi`] serves each request.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
 use bytes::Bytes;
+use locks::Mutex;
 use member::{Network, PeerFuture, Runtime};
 use tokio::sync::oneshot;
 use transport::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
     PeerApi, PromoteError, Sink, SnapshotToSend, SpaceReport, Versions,
 };
-
-use super::lock;
 
 /// Hands a response to the task that waits for it. Dropping it breaks the connection.
 pub type Respond = Box<dyn FnOnce() + Send>;
@@ -86,7 +85,9 @@ impl Peers {
             })
         });
         let url = url.unwrap_or_default().to_owned();
-        lock(&self.outbox).push(Outgoing::Request(Request { url, serve }));
+        self.outbox
+            .lock()
+            .push(Outgoing::Request(Request { url, serve }));
         Box::pin(async move {
             let response = self.runtime.timeout(timeout, response).await;
             response
@@ -109,15 +110,17 @@ fn first(urls: &[String]) -> Option<&str> {
 
 impl Network for Peers {
     fn connect(&self, sink: Arc<dyn Sink>) {
-        *lock(&self.sink) = Some(sink);
+        *self.sink.lock() = Some(sink);
     }
 
     fn send(&self, messages: Vec<Message>) {
-        lock(&self.outbox).extend(messages.into_iter().map(Outgoing::Message));
+        self.outbox
+            .lock()
+            .extend(messages.into_iter().map(Outgoing::Message));
     }
 
     fn send_snapshot(&self, snapshot: SnapshotToSend) {
-        lock(&self.outbox).push(Outgoing::Snapshot(snapshot));
+        self.outbox.lock().push(Outgoing::Snapshot(snapshot));
     }
 
     // The simulated network routes by ID, and connects every pair of hosts.
@@ -127,11 +130,11 @@ impl Network for Peers {
     fn retain_peers(&self, _: &dyn Fn(u64) -> bool) {}
 
     fn active_since(&self, id: u64) -> Option<Instant> {
-        lock(&self.active).get(&id).copied()
+        self.active.lock().get(&id).copied()
     }
 
     fn active_peers(&self) -> usize {
-        lock(&self.active).len()
+        self.active.lock().len()
     }
 
     fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> PeerFuture<'a, Versions> {

@@ -1,15 +1,15 @@
 //! Member process: the production [`Member`], and the loops that production runs on threads.
 
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use locks::Mutex;
 use member::{ApplyThread, Member, Runtime as _, Scrubber};
 use service::State as _;
 use transport::Sink;
 
 use super::executor::Executor;
-use super::lock;
 use super::peers::Peers;
 use super::probe::Probe;
 use super::start::{MAX_APPLYING_ENTRIES, MAX_LOG_BYTES};
@@ -33,7 +33,7 @@ pub struct Process {
     pub(crate) peers: Arc<Peers>,
     pub(crate) probe: Arc<Probe>,
     /// Events for the `server` thread.
-    pub(crate) events: Receiver<process::Event>,
+    pub(crate) events: Receiver<member::Event>,
     /// Responses to clients that the world has not collected yet.
     pub(crate) outcomes: Arc<Mutex<Vec<Outcome>>>,
     /// The member has published its attributes, so it has applied everything from before its start.
@@ -47,7 +47,9 @@ pub struct Process {
 impl Process {
     /// Returns the receiver of incoming peer messages.
     pub(crate) fn sink(&self) -> Arc<dyn Sink> {
-        lock(&self.peers.sink)
+        self.peers
+            .sink
+            .lock()
             .clone()
             .expect("a member connects before it starts")
     }
@@ -63,7 +65,7 @@ impl Process {
         );
         self.executor.handle.spawn(Box::pin(async move {
             let outcome = response.await;
-            lock(&outcomes).extend(outcome);
+            outcomes.lock().extend(outcome);
         }));
     }
 
@@ -125,8 +127,8 @@ impl Drop for Process {
     fn drop(&mut self) {
         // Break the reference cycle: both hold parts of the member, which holds the network.
         let held = (
-            std::mem::take(&mut *lock(&self.peers.outbox)),
-            lock(&self.peers.sink).take(),
+            std::mem::take(&mut *self.peers.outbox.lock()),
+            self.peers.sink.lock().take(),
         );
         drop(held);
     }

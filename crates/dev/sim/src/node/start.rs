@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use api::etcdserverpb::Metadata;
 use api::raftpb::{Entry, HardState, Snapshot};
+use bootstrap::StartError;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use config::{ClusterState, Config, Outcome};
 use consensus::{LogStore, Node, StoreError};
 use disk::Fs;
 use member::{Environment, Intervals, Loaded, Runtime, Settings};
 use metrics::Metrics;
-use process::{SERVER_VERSION, StartError};
 use prost::Message as _;
 use rng::Rng;
 use transport::Dialer;
@@ -140,7 +140,7 @@ fn config(start: &StartParams<'_>) -> Result<Config, StartError> {
         variables: &[],
         read_file: &|path| std::fs::read(path),
         version: config::Version {
-            release: SERVER_VERSION,
+            release: api::RELEASE,
             commit: "",
             compiler: "",
         },

@@ -5,10 +5,11 @@ use std::ffi::OsString;
 use std::io::{Read, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::{Child, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use locks::Mutex;
 use rustix::process::{Pid, Signal};
 
 use super::Side;
@@ -132,10 +133,10 @@ impl Executor {
                 let stdout = self.background(name, script, line).stdout.clone();
                 // Too few lines show up as a difference when the output is compared.
                 wait::until(Duration::from_secs(10), || {
-                    let text = stdout.lock().unwrap_or_else(PoisonError::into_inner);
+                    let text = stdout.lock();
                     (text.split(|byte| *byte == b'\n').count() > *count).then_some(())
                 });
-                let text = stdout.lock().unwrap_or_else(PoisonError::into_inner);
+                let text = stdout.lock();
                 self.last = String::from_utf8_lossy(&text).into_owned();
             }
             Step::Stop { name, interrupt } => self.stop(line, name, *interrupt, script),
@@ -248,9 +249,7 @@ impl Executor {
         for reader in command.readers.drain(..) {
             let _ = reader.join();
         }
-        let take = |bytes: &Mutex<Vec<u8>>| {
-            std::mem::take(&mut *bytes.lock().unwrap_or_else(PoisonError::into_inner))
-        };
+        let take = |bytes: &Mutex<Vec<u8>>| std::mem::take(&mut *bytes.lock());
         let output = Output {
             code: code(status),
             stdout: take(&command.stdout),
@@ -309,9 +308,7 @@ fn collect(mut from: impl Read + Send + 'static, to: &Arc<Mutex<Vec<u8>>>) -> Jo
     std::thread::spawn(move || {
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
-            to.lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .extend_from_slice(&buffer[..count]);
+            to.lock().extend_from_slice(&buffer[..count]);
         }
     })
 }

@@ -1,7 +1,7 @@
 //! Watch stream that records every response for differential comparison.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -9,6 +9,7 @@ use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use api::mvccpb::Event;
+use locks::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -218,6 +219,6 @@ impl Received {
     }
 }
 
-fn lock(received: &Mutex<Received>) -> std::sync::MutexGuard<'_, Received> {
-    received.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(received: &Mutex<Received>) -> locks::MutexGuard<'_, Received> {
+    received.lock()
 }

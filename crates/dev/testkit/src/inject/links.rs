@@ -14,9 +14,11 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
+use rng::Rng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,7 +27,6 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::ports::Port;
-use rng::Rng;
 
 /// The behaviour of a cut link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,7 +150,7 @@ impl Links {
     /// Cuts, in both directions, the connections that the member with ID `from` (`None` for any)
     /// opens to the member at index `to`.
     pub fn cut(&self, from: Option<u64>, to: usize, kind: Cut) {
-        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cuts = self.cuts.lock();
         cuts.cut.insert((from, to), kind);
     }
 
@@ -163,32 +164,32 @@ impl Links {
 
     /// Sets the impairment of all links, until the next call.
     pub fn set_impairment(&self, impairment: Impairment) {
-        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cuts = self.cuts.lock();
         cuts.impairment = impairment;
     }
 
     /// Sets the bandwidth and latency of all links, until the next call.
     pub fn set_shape(&self, shape: Shape) {
-        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cuts = self.cuts.lock();
         cuts.shape = shape;
     }
 
     /// Records the ID of the member at `index`, so that the connections it opens share their
     /// bandwidth with those it accepts. Raft streams are of the first kind, snapshots of the second.
     pub fn identify(&self, index: usize, id: u64) {
-        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cuts = self.cuts.lock();
         cuts.members.insert(id, index);
     }
 
     /// Returns how many connections the impairment has broken so far.
     pub fn broken_connections(&self) -> usize {
-        let cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let cuts = self.cuts.lock();
         cuts.broken_connections
     }
 
     /// Removes all cuts.
     pub fn heal(&self) {
-        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cuts = self.cuts.lock();
         cuts.cut.clear();
     }
 }
@@ -243,7 +244,7 @@ struct Link {
 
 impl Link {
     fn cuts(&self) -> MutexGuard<'_, Faults> {
-        self.cuts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cuts.lock()
     }
 
     fn cut(&self) -> Option<Cut> {

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
@@ -11,6 +11,7 @@ use hyper::body::{Body, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use locks::Mutex;
 use otlp::message::{Attribute, ExportRequest, Span, Value};
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
@@ -70,7 +71,7 @@ impl Collector {
     }
 
     fn received(&self) -> Vec<ExportRequest> {
-        let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let received = self.received.lock();
         received.clone()
     }
 
@@ -135,7 +136,7 @@ async fn export(
     if let Ok(body) = request.into_body().collect().await {
         let message = body.to_bytes().slice(GRPC_PREFIX_BYTES..);
         let message = ExportRequest::decode(message).expect("a valid export request");
-        let mut received = received.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut received = received.lock();
         received.push(message);
     }
     let status = HeaderName::from_static("grpc-status");

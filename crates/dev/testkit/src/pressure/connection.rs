@@ -2,12 +2,13 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
+use locks::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
@@ -106,7 +107,7 @@ impl Connection {
     /// effect whenever a call is not read.
     pub(super) fn stall_until(&self, end: Instant) {
         if self.backpressure == Backpressure::Socket {
-            *self.paused_until.lock().expect("no holder panics") = end;
+            *self.paused_until.lock() = end;
         }
     }
 
@@ -231,7 +232,7 @@ impl AsyncRead for PausableReader {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let end = *self.paused_until.lock().expect("no holder panics");
+        let end = *self.paused_until.lock();
         if Instant::now() < end {
             self.timer.as_mut().reset(end);
             ready!(self.timer.as_mut().poll(cx));

@@ -6,6 +6,9 @@
 // The tests use real clocks, threads and files.
 #![allow(clippy::disallowed_methods)]
 
+// The name under which the example in `clients::client` imports the crate.
+extern crate client as stele_client;
+
 mod backups;
 mod clients;
 mod compatibility;

@@ -1,11 +1,12 @@
 //! The snapshot stream, with timeouts for connecting and for stalls.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use client::{Client, Error, Event, Messages, Observer};
 use go_compat::GoDuration;
+use locks::Mutex;
 use logging::{Level, Record};
 use tokio::time::timeout;
 
@@ -29,8 +30,8 @@ impl DialLog {
 
     /// Logs the line that etcd's client logs when its deadline passes without a connection.
     fn timed_out(&self, limit: Duration) {
-        let last_error = self.last_error.lock();
-        let cause = last_error.unwrap_or_else(PoisonError::into_inner).take();
+        let mut last_error = self.last_error.lock();
+        let cause = last_error.take();
         let error = format!(
             "no connection within {} (--dial-timeout): {}",
             GoDuration(limit),
@@ -44,8 +45,8 @@ impl DialLog {
 impl Observer for DialLog {
     fn observe(&self, event: &Event<'_>) {
         if let Event::ConnectFailed { error, .. } = event {
-            let last_error = self.last_error.lock();
-            *last_error.unwrap_or_else(PoisonError::into_inner) = Some((*error).to_owned());
+            let mut last_error = self.last_error.lock();
+            *last_error = Some((*error).to_owned());
         }
         self.log.observe(event);
     }

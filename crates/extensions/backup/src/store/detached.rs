@@ -1,13 +1,14 @@
 //! A store whose calls can be abandoned. A file system can hang for good, as NFS does, and a member
 //! must still be able to stop.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
+use locks::Mutex;
 
 use super::{Cancel, Child, Object, Store};
 use crate::{Error, Id};
@@ -51,10 +52,7 @@ impl Detached {
         call: impl FnOnce(&dyn Store) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let hangs = || Error::Store("the store does not respond".to_owned());
-        let mut abandoned = self
-            .abandoned
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut abandoned = self.abandoned.lock();
         if (self.cancel)() {
             return Err(Error::Cancelled);
         }

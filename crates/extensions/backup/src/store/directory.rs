@@ -2,11 +2,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use disk::{DirEntry, FileId, Fs, OpenOptions};
+use locks::{Mutex, MutexGuard};
 
 use super::{BYTES_PER_ACTIVITY, Child, Object, Store, check_size};
 use crate::{Error, Id};
@@ -85,7 +86,7 @@ impl Directory {
 
     /// The lock is never held while the file system is used, which can hang.
     fn volume(&self) -> MutexGuard<'_, Volume> {
-        self.volume.lock().unwrap_or_else(PoisonError::into_inner)
+        self.volume.lock()
     }
 
     /// Fails if the root's volume seems to be unmounted.

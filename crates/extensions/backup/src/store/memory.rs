@@ -1,10 +1,11 @@
 //! An in-memory store with fault injection, for tests and the simulator.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use locks::{Mutex, MutexGuard};
 
 use super::{Child, Object, Store, check_size};
 use crate::Error;
@@ -41,10 +42,6 @@ pub struct Memory {
     calls: AtomicU64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Memory {
     /// Returns another client of the same objects, without a fault.
     pub fn client(&self) -> Self {
@@ -56,13 +53,13 @@ impl Memory {
 
     /// Sets how this client's calls behave from now on.
     pub fn set_fault(&self, fault: Fault) {
-        *lock(&self.fault) = fault;
+        *self.fault.lock() = fault;
     }
 
     /// Completes the puts of all clients that [`Fault::LatePuts`] has delayed, and returns their
     /// number.
     pub fn deliver_late_puts(&self) -> usize {
-        let mut contents = lock(&self.contents);
+        let mut contents = self.contents.lock();
         let late = std::mem::take(&mut contents.late);
         let count = late.len();
         contents.objects.extend(late);
@@ -71,16 +68,16 @@ impl Memory {
 
     /// Returns all objects.
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
-        lock(&self.contents).objects.clone()
+        self.contents.lock().objects.clone()
     }
 
     fn connect(&self) -> Result<(MutexGuard<'_, Contents>, Fault), Error> {
-        match *lock(&self.fault) {
+        match *self.fault.lock() {
             Fault::Unreachable => Err(Error::Store("connection refused".to_owned())),
             Fault::Silent => Err(Error::Cancelled),
             fault => {
                 self.calls.fetch_add(1, Ordering::Relaxed);
-                Ok((lock(&self.contents), fault))
+                Ok((self.contents.lock(), fault))
             }
         }
     }

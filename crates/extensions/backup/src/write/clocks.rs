@@ -1,10 +1,10 @@
 //! A member's clocks. Changes are noted on the monotonic clock, and converted to wall-clock times
 //! when they are uploaded. A step of the wall clock then shows as a change of their difference.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
-use super::lock;
+use locks::Mutex;
+
 use crate::ClockReading;
 use crate::format::CLOCK_TOLERANCE_MICROS;
 
@@ -52,7 +52,7 @@ impl Clocks {
 
     /// Reads the wall clock. Also returns what converts monotonic times to its current setting.
     pub(super) fn read(&self) -> (ClockReading, i64) {
-        let mut setting = lock(&self.setting);
+        let mut setting = self.setting.lock();
         let sample = |_| {
             let (before, time) = (self.monotonic(), micros((self.wall)()));
             let after = self.monotonic();
@@ -70,7 +70,7 @@ impl Clocks {
     /// Returns a reading for the other members, once its shift is that of the history.
     pub fn aligned_reading(&self) -> Option<ClockReading> {
         let (reading, _) = self.read();
-        lock(&self.setting).is_aligned.then_some(reading)
+        self.setting.lock().is_aligned.then_some(reading)
     }
 
     /// Compares this clock with a reading that the writer has taken within the last `max_age`, so
@@ -80,7 +80,7 @@ impl Clocks {
         let lowest = highest.saturating_sub(micros(max_age));
         let possible = lowest.saturating_sub(CLOCK_TOLERANCE_MICROS)
             ..=highest.saturating_add(CLOCK_TOLERANCE_MICROS);
-        let mut setting = lock(&self.setting);
+        let mut setting = self.setting.lock();
         let own = setting.is_aligned.then_some(setting.shift);
         let mut known = own.into_iter().chain([peer.shift]);
         let shift = known.find(|shift| possible.contains(shift));
@@ -91,7 +91,7 @@ impl Clocks {
     /// shows an earlier time was set back by at least the difference.
     pub(super) fn align_with_history(&self, last: Option<ClockReading>) {
         let (now, _) = self.read();
-        let mut setting = lock(&self.setting);
+        let mut setting = self.setting.lock();
         let was_aligned = std::mem::replace(&mut setting.is_aligned, true);
         let Some(last) = last else { return };
         if !was_aligned {

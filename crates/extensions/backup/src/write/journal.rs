@@ -6,16 +6,15 @@
 //! data.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use backend::{Backend, Bucket, EntryWrites, Position, Tap, View};
 use bytes::Bytes;
+use locks::Mutex;
 use mvcc::Revision;
 
 use super::chunks::{Chunks, dump_state};
 use super::clocks::{Clocks, micros};
-use super::lock;
 use super::pins::{Pins, Reading};
 use crate::format::record::{Record, Stamp};
 use crate::{Error, Point};
@@ -129,7 +128,7 @@ impl Journal {
         };
         // If the state cannot be read, the next increment reports that.
         let initial = dump_state(&backend.view()).ok().map(|state| (stamp, state));
-        let mut notes = lock(&self.notes);
+        let mut notes = self.notes.lock();
         let times = std::mem::take(&mut notes.times);
         *notes = Notes {
             since: index,
@@ -145,12 +144,12 @@ impl Journal {
     /// be catching up, and the times that it notes are only upper bounds.
     pub fn confirm_current(&self, validity: Duration) {
         let until = self.clocks.monotonic().saturating_add(micros(validity));
-        lock(&self.notes).current_until = Some(until);
+        self.notes.lock().current_until = Some(until);
     }
 
     /// Records that the backup contains everything up to `point`.
     pub fn saved(&self, point: Point) {
-        let mut notes = lock(&self.notes);
+        let mut notes = self.notes.lock();
         if (notes.since..=notes.index).contains(&point.index) {
             let done = notes
                 .changes
@@ -176,13 +175,13 @@ impl Journal {
 
     /// Records that the records up to `revision` need no protection from compaction.
     pub(super) fn uploaded(&self, revision: i64) {
-        let released = lock(&self.pins).set_uploaded(revision);
+        let released = self.pins.lock().set_uploaded(revision);
         drop(released);
     }
 
     /// Records that an upload has made progress, which restarts the time limit of the pins.
     pub(super) fn progressed(&self) {
-        lock(&self.pins).progressed();
+        self.pins.lock().progressed();
     }
 
     /// Returns the pinned views that have been held for longer than `hold`, or have used up half of
@@ -194,25 +193,27 @@ impl Journal {
         in_use: u64,
         quota: u64,
     ) -> Vec<View> {
-        lock(&self.pins).enforce(Reading { now, in_use, quota }, hold)
+        self.pins
+            .lock()
+            .enforce(Reading { now, in_use, quota }, hold)
     }
 
     pub(super) fn held_view_after(&self, revision: i64) -> Option<(View, i64)> {
-        lock(&self.pins).view_after(revision)
+        self.pins.lock().view_after(revision)
     }
 
     pub(super) fn set_copy(&self, view: Option<View>) {
-        let released = lock(&self.pins).set_copy(view);
+        let released = self.pins.lock().set_copy(view);
         drop(released);
     }
 
     pub(super) fn copy(&self) -> Option<View> {
-        lock(&self.pins).copy()
+        self.pins.lock().copy()
     }
 
     /// Returns whether the small buckets may differ between `from` and `to`.
     pub(super) fn has_changes(&self, from: Point, to: Point) -> bool {
-        let notes = lock(&self.notes);
+        let notes = self.notes.lock();
         let next = notes
             .changes
             .partition_point(|change| change.index <= from.index);
@@ -226,7 +227,7 @@ impl Journal {
     /// Returns the notes on the entries after `from`, up to `to`. `offset` converts monotonic times
     /// to wall-clock times.
     pub(super) fn extract(&self, from: Point, to: Point, offset: i64) -> Result<Extract, Error> {
-        let notes = lock(&self.notes);
+        let notes = self.notes.lock();
         let is_forgotten = notes.since > from.index;
         let initial = notes.initial.clone().filter(|_| is_forgotten);
         if notes.index < to.index || initial.is_some() && notes.since > to.index {
@@ -283,7 +284,7 @@ impl Journal {
 
     /// Pins the state before a compaction at `compacts`, if the backup still needs it.
     fn before_compaction(&self, backend: &Backend, revision: i64, compacts: i64) {
-        let mut pins = lock(&self.pins);
+        let mut pins = self.pins.lock();
         if !pins.should_hold(compacts, backend.size_in_use()) {
             return;
         }
@@ -304,7 +305,7 @@ impl Tap for Journal {
             self.clocks.monotonic(),
         );
         let mut compacts = None;
-        let mut notes = lock(&self.notes);
+        let mut notes = self.notes.lock();
         notes.index = position.index;
         if let Some(revision) = created {
             notes.add_time(revision, time);

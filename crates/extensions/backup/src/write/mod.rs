@@ -25,10 +25,3 @@ pub use lineage::{Ids, Lineage, MARKER_FILE, Marker, url_id};
 pub use settings::{Plaintext, Settings};
 pub use watchdog::Watchdog;
 pub use writer::{Outcome, Progress, Round, Writer, WriterParts};
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Locks a mutex, ignoring poisoning: a panic stops the server anyway.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -3,7 +3,7 @@
 //! Messages are lost, duplicated, delayed and partitioned. Disks and state machines lag. Members
 //! crash and lose unsynced data, transfer leadership, join and leave.
 //!
-//! Rerun a failing seed with `CONSENSUS_SIM_SEED=<n> cargo test -p consensus --test
+//! Rerun a failing seed with `CONSENSUS_SIM_SEED=<n> cargo test -p stele-consensus --test
 //! sim`. `CONSENSUS_SIM_SEEDS=<count>` sets the number of seeds.
 
 mod cluster;

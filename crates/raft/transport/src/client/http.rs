@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, Connection, SendRequest};
 use hyper_util::rt::TokioIo;
+use locks::Mutex;
 use tokio::sync::mpsc;
 
 use super::ClientError;
@@ -242,7 +243,7 @@ impl HttpPool {
     }
 
     fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<RequestBody>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let connections = idle.get_mut(url.as_str())?;
         connections.retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && idle.sender.is_ready());
         connections.pop().map(|idle| idle.sender)
@@ -252,7 +253,7 @@ impl HttpPool {
         if sender.is_closed() {
             return;
         }
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         // Also evict connections to URLs that are no longer used.
         idle.retain(|_, connections| {
             connections
@@ -296,7 +297,7 @@ mod tests {
     impl Dialer for Pipes {
         fn dial<'a>(&'a self, _: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
             let (near, far) = tokio::io::duplex(1024);
-            self.0.lock().unwrap().push(far);
+            self.0.lock().push(far);
             Box::pin(async { Ok(Box::new(near) as BoxIo) })
         }
     }
@@ -315,6 +316,6 @@ mod tests {
         for sender in senders {
             pool.put_idle(&url, sender);
         }
-        assert_eq!(pool.idle.lock().unwrap()[url.as_str()].len(), 32);
+        assert_eq!(pool.idle.lock()[url.as_str()].len(), 32);
     }
 }

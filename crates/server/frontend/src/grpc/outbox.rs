@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use in_flight::{Charge, InFlight};
+use locks::{Mutex, MutexGuard};
 
 /// Maximum number of queued messages. The work waits while the queue is full.
 const MAX_QUEUED_MESSAGES: usize = 8;
@@ -81,7 +82,7 @@ pub(super) fn new_outbox() -> (Outbox, OutboxReceiver) {
 }
 
 fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
+    queue.lock()
 }
 
 impl Outbox {

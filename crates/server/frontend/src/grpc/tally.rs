@@ -1,9 +1,10 @@
 //! Per-call metrics and tracing state.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use locks::Mutex;
 use metrics::Metrics;
 use otlp::Span;
 use service::method::Method;
@@ -49,11 +50,7 @@ impl Tally {
     /// Starts a child span if the call is traced.
     pub fn child(&self, name: &str) -> Option<Span> {
         let span = self.span.as_ref()?;
-        Some(
-            span.lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .child(name),
-        )
+        Some(span.lock().child(name))
     }
 
     /// Counts a message of `bytes` from the client.
@@ -80,7 +77,7 @@ impl Tally {
         self.ended.store(true, Ordering::Relaxed);
         if let Some(span) = &self.span {
             let name = CODE_NAMES.get(code as usize).copied();
-            let mut span = span.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut span = span.lock();
             span.set("rpc.response.status_code", name.unwrap_or_default());
             if let Some(failure) = failure
                 && is_server_error(code)

@@ -142,7 +142,7 @@ pub async fn serve_profile<B: Sync>(request: &Request<B>, cached: u64) -> Option
 /// process accounts for it.
 async fn heap(cached: u64) -> Vec<u8> {
     let work = move || profile::memory(&[("values of keys", cached)]);
-    process::blocking("heap-profile", work)
+    super::blocking::blocking("heap-profile", work)
         .await
         .unwrap_or_default()
 }
@@ -216,7 +216,7 @@ async fn cpu(query: Option<&str>) -> Reply {
     // The profile ends early if this request is dropped, so that it cannot delay a shutdown.
     let (_request, dropped) = std::sync::mpsc::channel::<()>();
     let record = move || profile::cpu(|| _ = dropped.recv_timeout(time));
-    match process::blocking("cpu-profile", record).await {
+    match super::blocking::blocking("cpu-profile", record).await {
         Ok(Ok(profile)) => attachment("profile", profile),
         Ok(Err(error)) => profile_error(
             StatusCode::INTERNAL_SERVER_ERROR,

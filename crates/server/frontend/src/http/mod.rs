@@ -4,6 +4,7 @@
 //! `handler` routes by protocol: HTTP/2 goes to gRPC and HTTP/1 comes here.
 //! `docs/reference/grpc-api.md` lists the paths and responses.
 
+mod blocking;
 mod checks;
 mod collect;
 mod debug;

@@ -10,14 +10,15 @@ use apply::{
     Applied, ApplyHost, ConfChangeOutcome, Effect, Fatal, Op, Request, Response, StateMachine,
 };
 use backend::Position;
+use bootstrap::StartError;
 use bytes::Bytes;
 use consensus::ApplyBatch;
 use membership::Version;
 use metrics::op_name;
-use process::{Event, StartError};
 use threads::InlinePhase;
 use wal::snap::Snapshotter;
 
+use crate::Event;
 use crate::applying::pause::Pause;
 use crate::compat::V2Requests;
 use crate::propose::pending::{Completion, Waiter};

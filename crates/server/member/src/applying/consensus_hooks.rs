@@ -1,11 +1,13 @@
 //! Consensus hooks: callbacks from the consensus threads into the member.
 
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use bootstrap::StartError;
 use consensus::{Events, Leadership, LeadershipChange, ReadError, ReadOutcome};
-use process::{Event, StartError};
+use locks::Mutex;
 
+use crate::Event;
 use crate::Member;
 use crate::tasks::background::Signals;
 
@@ -31,7 +33,7 @@ impl ConsensusHooks {
 
     /// Starts forwarding events to `member`. Must be called only once.
     pub(crate) fn connect(&self, member: &Arc<Member>) {
-        let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let reported = self.reported.lock();
         if self.member.set(Arc::clone(member)).is_err() {
             unreachable!("the consensus hooks were connected twice");
         }
@@ -42,7 +44,7 @@ impl ConsensusHooks {
 
 impl Events for ConsensusHooks {
     fn leadership(&self, change: LeadershipChange) {
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         *reported = change.now;
         let Some(member) = self.member.get() else {
             return;
@@ -64,7 +66,7 @@ impl Events for ConsensusHooks {
     }
 
     fn fatal(&self, error: &consensus::Error) {
-        let to_main = self.to_main.lock().unwrap_or_else(PoisonError::into_inner);
+        let to_main = self.to_main.lock();
         // Without a receiver the process is already exiting.
         let _ = to_main.send(Event::Fatal(StartError::Fatal {
             message: crate::WAL_FAILED,

@@ -1,16 +1,17 @@
 //! State loading: builds the state machine and its shared views from an opened database.
 
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 
 use apply::{AlarmView, Quota, StateMachine, StateMachineParts};
 use auth::{AuthStore, AuthView, Cost, PasswordPool, PoolConfig, TokenConfig, TokenProvider};
 use backend::Backend;
 use bootstrap::DeferredScan;
+use bootstrap::StartError;
 use config::{Config, Feature};
 use lease::Lessor;
+use locks::{Mutex, RwLock};
 use membership::Membership;
 use metrics::Metrics;
-use process::StartError;
 
 use crate::assembly::failed;
 use crate::observers::CompactionObserver;

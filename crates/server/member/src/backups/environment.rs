@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use backup::Recipients;
 use backup::store::{Cancel, Detached, Location, OpenOptions, Store};
 use backup::write::{Plaintext, Settings};
+use bootstrap::StartError;
 use config::Config;
-use process::StartError;
 
 use crate::assembly::failed;
 

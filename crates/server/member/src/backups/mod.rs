@@ -18,14 +18,15 @@ mod requests;
 mod write;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use apply::StateMachine;
 use backup::Id;
 use backup::store::Store;
 use backup::write::{Clocks, Ids, Journal, Lineage, Marker, Report, Settings, Status, Watchdog};
+use locks::{Mutex, MutexGuard};
 use membership::Version;
 use tokio::sync::Notify;
 use transport::Condition;
@@ -154,7 +155,7 @@ impl Backups {
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     /// Restarts the journal after the database was replaced by one from the leader.

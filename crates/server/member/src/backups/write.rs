@@ -1,12 +1,13 @@
 //! The writing task, which runs each blocking call of the writer on a low-priority thread, and the
 //! task that watches over pinned views.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use backup::Error;
 use backup::write::{Lineage, Outcome, Progress, Round, Settings, Writer, WriterParts};
+use locks::Mutex;
 
 use super::{Backups, coordinate, marker};
 use crate::Member;
@@ -210,7 +211,7 @@ impl Driver {
         let (writer, runtime) = (Arc::clone(&self.writer), Arc::clone(&self.member.runtime));
         let work = move || {
             runtime.lower_priority();
-            let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut writer = writer.lock();
             (call(&mut writer), WriterState::of(&writer))
         };
         let done = self.member.runtime.blocking("backup", work).await;

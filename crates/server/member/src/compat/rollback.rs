@@ -11,7 +11,7 @@ pub(crate) fn log_closing_rollback(member: &Member, oldest: Version) {
         return;
     }
     let (old, new) = (oldest.short(), member.release.short());
-    let prevention = if process::select_release(&old).is_ok() {
+    let prevention = if membership::select_release(&old).is_ok() {
         format!("; to prevent that, start the members with --act-as-release={old}")
     } else {
         String::new()

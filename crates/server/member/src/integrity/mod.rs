@@ -22,12 +22,13 @@ mod scrubber;
 mod survey;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use backend::SnapshotImage;
 use bootstrap::Marker;
 use config::Config;
+use locks::{Mutex, MutexGuard};
 use mvcc::CorruptList;
 use tokio::sync::Notify;
 use transport::Condition;
@@ -106,11 +107,11 @@ impl Integrity {
     }
 
     fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.findings.lock()
     }
 
     fn markers(&self) -> MutexGuard<'_, Markers> {
-        self.markers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.markers.lock()
     }
 
     /// Wakes the repair task to update the marker file and the metrics.

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bootstrap::StartError;
 use consensus::MemberProgress;
 use futures_util::future::join_all;
 use go_compat::Hex;
-use process::{Event, StartError};
 use service::State as _;
 use transport::{Condition, IntegrityReport};
 
 use super::CORRUPT_RECORD;
 use super::survey::{Exit, Mismatch, Report, Survey};
+use crate::Event;
 use crate::Member;
 use crate::peers::Peer;
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use go_compat::Hex;
+use locks::{Mutex, MutexGuard};
 use service::ShutdownNotice;
 use transport::ClientError;
 
@@ -27,7 +27,7 @@ type Received = BTreeMap<u64, (Instant, ShutdownNotice)>;
 
 impl Notices {
     fn lock(&self) -> MutexGuard<'_, Received> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

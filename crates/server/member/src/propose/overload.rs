@@ -41,10 +41,10 @@ pub(crate) async fn retry(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
     use std::time::Instant;
 
     use futures_util::FutureExt;
+    use locks::Mutex;
     use transport::BoxFuture;
 
     use super::*;
@@ -54,7 +54,7 @@ mod tests {
 
     impl Runtime for Clock {
         fn now(&self) -> Instant {
-            *self.0.lock().unwrap()
+            *self.0.lock()
         }
 
         fn unix_time(&self) -> Duration {
@@ -62,7 +62,7 @@ mod tests {
         }
 
         fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-            *self.0.lock().unwrap() += duration;
+            *self.0.lock() += duration;
             Box::pin(async {})
         }
 

@@ -1,13 +1,14 @@
 //! Pending proposals: requests that were proposed by this member and are not applied yet.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apply::{Request, Response};
 use bytes::Bytes;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as Place;
+use locks::{Mutex, MutexGuard};
 
 use crate::propose::waiter::{Slot, Wait, WakeBatch};
 
@@ -117,9 +118,7 @@ impl Default for Pending {
 
 impl Pending {
     fn shard(&self, id: u64) -> MutexGuard<'_, Shard> {
-        self.shards[id as usize % SHARD_COUNT]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shards[id as usize % SHARD_COUNT].lock()
     }
 
     /// Registers a proposal before it is submitted.
@@ -208,7 +207,7 @@ impl Pending {
     pub fn expire(&self, now: Instant, limit: Duration, fail: impl Fn(Instant) -> api::Error) {
         let mut wakes = WakeBatch::default();
         for shard in &self.shards {
-            let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut shard = shard.lock();
             while let Some(&(started, id)) = shard.started.front() {
                 if now.saturating_duration_since(started) < limit {
                     break;
@@ -227,7 +226,7 @@ impl Pending {
     pub fn fail_all(&self, error: &api::Error) {
         let mut wakes = WakeBatch::default();
         for shard in &self.shards {
-            let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut shard = shard.lock();
             shard.started.clear();
             shard.closed = Some(error.clone());
             for (_, entry) in shard.requests.drain() {
@@ -240,15 +239,7 @@ impl Pending {
 
     /// Returns the number of pending requests.
     pub fn count(&self) -> usize {
-        self.shards
-            .iter()
-            .map(|s| {
-                s.lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .requests
-                    .len()
-            })
-            .sum()
+        self.shards.iter().map(|s| s.lock().requests.len()).sum()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The proposer: submits requests to Raft and waits for their results.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::Error;
@@ -8,6 +8,7 @@ use apply::{Op, Request};
 use auth::AuthInfo;
 use bytes::Bytes;
 use consensus::{Node, Proposal};
+use locks::Mutex;
 use metrics::{Metrics, op_name};
 use tokio::sync::mpsc;
 
@@ -186,9 +187,6 @@ impl Proposer {
 
     /// Takes the receiver of internal proposals. Returns `None` after the first call.
     pub fn take_internal_receiver(&self) -> Option<mpsc::Receiver<Op>> {
-        self.internal_rx
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.internal_rx.lock().take()
     }
 }

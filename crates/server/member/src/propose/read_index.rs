@@ -1,8 +1,10 @@
 //! ReadIndex batching for linearizable reads.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use locks::Mutex;
 
 use crate::propose::waiter::{Slot, Wait, WakeBatch};
 
@@ -47,14 +49,10 @@ struct State {
 pub type StartRound = Option<u64>;
 
 impl PendingReads {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Joins the next round. A call to [`Self::begin_round`] must follow.
     pub fn join(&self, awaits: Awaits) -> Wait<ReadOutcome> {
         let (slot, wait) = Slot::new();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match &state.closed {
             Some(error) => slot.complete(Err(error.clone()), &mut WakeBatch::default()),
             None => state.next.push((slot, awaits)),
@@ -64,7 +62,7 @@ impl PendingReads {
 
     /// Begins a round for the readers that have joined, unless one is in flight.
     pub fn begin_round(&self, now: Instant) -> StartRound {
-        self.lock().begin_round(now)
+        self.state.lock().begin_round(now)
     }
 
     /// Returns a wait for `index` to be applied, or `None` if it already is. Starts no round.
@@ -73,7 +71,7 @@ impl PendingReads {
             return None;
         }
         let (slot, wait) = Slot::new();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // The apply thread publishes its index before it takes the lock to look for readers.
         if applied() >= index {
             return None;
@@ -103,7 +101,7 @@ impl PendingReads {
         now: Instant,
     ) -> StartRound {
         let mut wakes = WakeBatch::default();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut waiters = match state.round.take() {
             Some((current, _, waiters)) if current == number => waiters,
             other => {
@@ -134,7 +132,7 @@ impl PendingReads {
         now: Instant,
     ) -> StartRound {
         let mut wakes = WakeBatch::default();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match state.round.take() {
             Some((current, _, waiters)) if number.is_none_or(|n| n == current) => {
                 for (slot, _) in waiters {
@@ -151,7 +149,7 @@ impl PendingReads {
 
     /// Wakes the readers whose read index is at most `applied`.
     pub fn applied(&self, applied: u64, wakes: &mut WakeBatch) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while let Some(first) = state.confirmed.first_entry() {
             if *first.key() > applied {
                 break;
@@ -164,7 +162,7 @@ impl PendingReads {
 
     /// Fails a round that is older than `limit`.
     pub fn expire(&self, now: Instant, limit: Duration) -> StartRound {
-        let started = self.lock().round.as_ref().map(|(n, at, _)| (*n, *at));
+        let started = self.state.lock().round.as_ref().map(|(n, at, _)| (*n, *at));
         match started {
             Some((number, at)) if now.saturating_duration_since(at) >= limit => {
                 self.round_failed(Some(number), &api::Error::Timeout, now)
@@ -176,7 +174,7 @@ impl PendingReads {
     /// Fails all current and future reads with `error`, when the member stops.
     pub fn fail_all(&self, error: &api::Error) {
         let mut wakes = WakeBatch::default();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closed = Some(error.clone());
         let round = state
             .round

@@ -8,11 +8,12 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::task::AtomicWaker;
+use locks::{Mutex, MutexGuard};
 
 /// Requests that callers have queued, and that are cheaper to submit together.
 pub trait Batch: std::fmt::Debug + Send + Sync {
@@ -71,9 +72,7 @@ impl Wakeups {
     }
 
     fn open_batches(&self) -> MutexGuard<'_, Vec<Arc<dyn Batch>>> {
-        self.open_batches
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.open_batches.lock()
     }
 }
 
@@ -94,13 +93,7 @@ impl Future for Drain {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         self.runtime.drain.register(cx.waker());
-        let ready = std::mem::take(
-            &mut *self
-                .runtime
-                .ready
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+        let ready = std::mem::take(&mut *self.runtime.ready.lock());
         for waker in ready {
             waker.wake();
         }
@@ -144,7 +137,7 @@ impl<T> Slot<T> {
     /// Completes the slot, unless it is already complete. The task is woken when `wakes` is
     /// flushed.
     pub fn complete(&self, value: T, wakes: &mut WakeBatch) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if let State::Waiting(waker) = &mut *state {
             let waker = waker.take();
             *state = State::Done(value);
@@ -175,7 +168,7 @@ impl<T> Wait<T> {
 impl<T> Drop for Wait<T> {
     fn drop(&mut self) {
         // The waker may now belong to another call, which must not be polled inline for this one.
-        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.state.lock();
         if let State::Waiting(waker) = &mut *state {
             *waker = None;
         }
@@ -186,7 +179,7 @@ impl<T> Future for Wait<T> {
     type Output = T;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.state.lock();
         match std::mem::replace(&mut *state, State::Taken) {
             State::Done(value) => Poll::Ready(value),
             State::Waiting(_) => {
@@ -230,11 +223,7 @@ impl WakeBatch {
             if wakers.is_empty() {
                 continue;
             }
-            runtime
-                .ready
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .append(wakers);
+            runtime.ready.lock().append(wakers);
             runtime.drain.wake();
         }
     }

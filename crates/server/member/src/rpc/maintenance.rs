@@ -2,12 +2,13 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use api::stelepb::BackupStatusResponse;
 use apply::{Op, Response};
+use locks::Mutex;
 use service::{Maintenance, Snapshot, State as _};
 
 use crate::rpc::kv::expect_response;
@@ -229,10 +230,7 @@ struct ClientSnapshot {
 
 impl service::Image for ClientSnapshot {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.throttle
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .on_progress(offset);
+        self.throttle.lock().on_progress(offset);
         self.image.bytes.read_at(offset, buf)
     }
 

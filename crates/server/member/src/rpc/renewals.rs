@@ -5,12 +5,13 @@
 //! the leases that need no waiting, so that no lease delays another. Every other outcome, including
 //! a leader without this route, leaves the renewal to etcd's protocol.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use lease::Renewal;
+use locks::{Mutex, MutexGuard};
 
 use crate::Member;
 use crate::propose::waiter::{Slot, WakeBatch};
@@ -69,7 +70,7 @@ impl Drop for Batch {
 
 impl Renewals {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

@@ -1,8 +1,6 @@
 //! Membership repair for a database received from the leader. A leader of 3.5 or older sends its `members` bucket with
 //! all its errors, and the correct membership in the Raft snapshot (docs/internals/membership.md).
 
-use std::sync::PoisonError;
-
 use api::raftpb::Snapshot;
 use apply::Fatal;
 use bootstrap::{members_of, read_store};
@@ -40,10 +38,7 @@ impl Member {
         review
             .write(&stored, &self.backend)
             .map_err(|error| Fatal::Restore(error.to_string()))?;
-        *self
-            .membership
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = review.members;
+        *self.membership.write() = review.members;
         Ok(())
     }
 }

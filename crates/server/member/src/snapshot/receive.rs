@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use backend::{Bucket, SnapshotImage, View};
 use bootstrap::{DataDir, Marker};
 use bytes::Bytes;
 use disk::Fs;
+use locks::Mutex;
 use membership::Membership;
 use mvcc::CorruptList;
 use transport::BoxError;
@@ -96,7 +97,7 @@ impl transport::SnapshotFile for Transfer {
         // snapshot. A restart must not mistake the gap between this member's log and that database
         // for lost entries.
         if index > self.index {
-            let _exclusive = marker.lock().unwrap_or_else(PoisonError::into_inner);
+            let _exclusive = marker.lock();
             dirs.write_marker(
                 fs.as_ref(),
                 Marker::SnapshotAhead,
@@ -108,7 +109,7 @@ impl transport::SnapshotFile for Transfer {
                 records = corrupt.records.len(),
                 "received a snapshot with corrupt records"
             );
-            let _exclusive = marker.lock().unwrap_or_else(PoisonError::into_inner);
+            let _exclusive = marker.lock();
             let fs = fs.as_ref();
             ReceivedLists { dirs, fs }.store(index, corrupt)?;
         }

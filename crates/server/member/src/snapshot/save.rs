@@ -3,11 +3,12 @@
 //! The `.snap` file contains only the membership, for releases that read it at startup. The data is
 //! in the database, which must be committed up to the snapshot's index first.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use api::raftpb::{ConfState, Snapshot, SnapshotMetadata};
 use apply::{SnapshotPlan, StateMachine};
 use go_compat::Hex;
+use locks::{Mutex, MutexGuard};
 
 use crate::Member;
 
@@ -112,7 +113,7 @@ struct Queue {
 
 impl Writer {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn write(self: &Arc<Self>, member: &Arc<Member>, snapshot: Snapshot) {

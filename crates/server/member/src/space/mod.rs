@@ -14,11 +14,12 @@ mod peaks;
 mod turn;
 mod views;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::Backend;
 use config::Config;
+use locks::{Mutex, MutexGuard};
 use metrics::Metrics;
 use transport::SpaceReport;
 
@@ -107,7 +108,7 @@ impl Space {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records that a compaction has finished its deletions.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use apply::Op;
 use config::Config;
-use process::Event;
 use service::{Caller, Cluster as _};
 use tokio::sync::Notify;
 
+use crate::Event;
 use crate::Member;
 
 /// How often pending requests are checked for timeouts.

@@ -1,8 +1,9 @@
 //! Thread pool for large ranges.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use locks::Mutex;
 use tokio::sync::oneshot;
 
 /// Size of the pool.
@@ -63,7 +64,7 @@ pub(crate) fn lower_thread_priority() {
 fn run_worker(queue: &Mutex<Receiver<Job>>) {
     lower_thread_priority();
     loop {
-        let job = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let job = queue.lock().recv();
         match job {
             Ok(job) => job(),
             Err(_) => return,

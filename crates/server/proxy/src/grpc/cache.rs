@@ -6,10 +6,11 @@
 //! touch.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use locks::Mutex;
 use metrics::Metrics;
 
 /// How long a cached response stays valid.
@@ -85,13 +86,9 @@ impl Cache {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the cached response, unless it has expired or is older than `revision`.
     pub fn get(&self, cache_key: &[u8], revision: i64) -> Option<Bytes> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let entry = entries.by_key.get(cache_key);
         let entry = entry.filter(|a| a.inserted_at.elapsed() < ENTRY_TTL && a.revision >= revision);
         let found = entry.map(|entry| entry.bytes.clone());
@@ -110,7 +107,7 @@ impl Cache {
         if bytes.len() > MAX_RESPONSE_BYTES || cache_key.len() > MAX_REQUEST_BYTES {
             return;
         }
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         if revision < entries.newest {
             return;
         }
@@ -133,7 +130,7 @@ impl Cache {
     /// Evicts the responses that overlap `spans`, which changed at `revision`. A revision of 0
     /// means that they may have changed.
     pub fn invalidate(&self, spans: &[Span], revision: i64) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         entries.newest = entries.newest.max(revision);
         if entries.by_key.is_empty() {
             return;

@@ -9,7 +9,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::RawKv;
@@ -19,6 +19,7 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use frontend::grpc::relay::CallInfo;
 use http::HeaderMap;
+use locks::{Mutex, MutexGuard};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
@@ -103,7 +104,7 @@ impl Leasing {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Empties the cache.

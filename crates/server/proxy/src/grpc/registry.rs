@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use http::HeaderMap;
+use locks::Mutex;
 use serde_json::json;
 use service::method::Method;
 use tokio::time::Instant;
@@ -63,7 +64,7 @@ impl Registry {
             client_urls: vec![url],
             ..Default::default()
         };
-        let proxies = self.proxies.lock().unwrap_or_else(PoisonError::into_inner);
+        let proxies = self.proxies.lock();
         let mut known: Vec<_> = proxies.values().cloned().map(member).collect();
         if known.is_empty() {
             known.push(member((host_name(), self.settings.address.clone())));
@@ -168,7 +169,7 @@ impl Registry {
             .kvs
             .iter()
             .filter_map(|kv| Some((kv.key(), parse_entry(&kv.value())?)));
-        *self.proxies.lock().unwrap_or_else(PoisonError::into_inner) = known.collect();
+        *self.proxies.lock() = known.collect();
         let create = pb::WatchCreateRequest {
             key,
             range_end,
@@ -178,7 +179,7 @@ impl Registry {
         let mut watch = SingleWatch::start(upstream, &no_headers, create)?;
         loop {
             let response = watch.next().await?;
-            let mut proxies = self.proxies.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut proxies = self.proxies.lock();
             for event in response.events {
                 let kind = event.r#type();
                 let kv = event.kv.unwrap_or_default();

@@ -10,7 +10,6 @@ use go_compat::Url;
 use http::HeaderMap;
 use metrics::Metrics;
 use net::{Listener, Security, Threads, Tls};
-use process::SERVER_VERSION;
 use service::method::Method;
 use tls::{AutoTls, ClientOptions, ClientTls, Protocol, ServerOptions, ServerTls, TlsFiles};
 use tokio_util::sync::CancellationToken;
@@ -90,7 +89,7 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
     // Member metrics are fetched over HTTP/1, which needs its own TLS configuration.
     let (tls, default_tls) = members_tls(&config.members_tls)?;
     let upstream = Upstream::new(members).await?;
-    let metrics = Arc::new(Metrics::new(SERVER_VERSION, 0));
+    let metrics = Arc::new(Metrics::new(api::RELEASE, 0));
     let service = service(&config, &upstream, &metrics);
     if config.ordered {
         wait_for_members(&upstream).await;

@@ -1,9 +1,10 @@
 //! One member: its responsiveness and its pool of connections for streams.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use client::Client;
+use locks::Mutex;
 use service::method::Method;
 use tokio::sync::watch;
 
@@ -35,7 +36,7 @@ impl Member {
     /// Returns a connection with room for another stream. The stream must hold it for as long as it
     /// is open.
     pub fn connection(&self, method: Method) -> Result<Arc<Client>, client::Error> {
-        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pool = self.pool.lock();
         let streams = |connection: &Arc<Client>| Arc::strong_count(connection) - 1;
         let free = pool.iter().find(|(used_for, connection)| {
             *used_for == method && streams(connection) < MAX_STREAMS_PER_CONNECTION

@@ -7,7 +7,8 @@ mod member;
 mod monitor;
 mod stream;
 
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use locks::{Mutex, MutexGuard};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,7 +63,7 @@ impl Upstream {
     }
 
     fn members(&self) -> MutexGuard<'_, Vec<Arc<Member>>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 
     /// Returns the number of known members, responsive or not.

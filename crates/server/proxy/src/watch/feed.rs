@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use http::{HeaderMap, HeaderValue};
+use locks::Mutex;
 use metrics::Metrics;
 use pb::watch_request::RequestUnion;
 use service::method::Method;
@@ -64,14 +65,10 @@ impl Feed {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the state and keeps the gauge of coalesced watchers up to date.
     fn modify<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let coalesced = |state: &State| state.subscribers.len().saturating_sub(1) as i64;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let before = coalesced(&state);
         let result = change(&mut state);
         let gauge = &self.metrics.proxy.watchers_coalescing;
@@ -80,12 +77,12 @@ impl Feed {
     }
 
     pub fn is_running(&self) -> bool {
-        self.lock().running
+        self.state.lock().running
     }
 
     /// Opens the feed's stream with the credentials in `headers`, unless it is running.
     pub fn start(self: &Arc<Self>, hub: &Arc<WatchService>, headers: &HeaderMap) {
-        if std::mem::replace(&mut self.lock().running, true) {
+        if std::mem::replace(&mut self.state.lock().running, true) {
             return;
         }
         let mut headers = headers.clone();
@@ -131,7 +128,7 @@ impl Feed {
 
     /// Requests an [`Update::Progress`] for one subscriber.
     pub fn request_progress(&self, id: SubscriberId) {
-        self.lock().progress_queued.insert(id);
+        self.state.lock().progress_queued.insert(id);
         self.progress_wanted.notify_one();
     }
 
@@ -166,10 +163,10 @@ impl Feed {
                     stream.send(&progress_request());
                     next_request = Instant::now() + REFRESH_INTERVAL;
                     // Subscribers that are still waiting ask again.
-                    self.lock().progress_sent.clear();
+                    self.state.lock().progress_sent.clear();
                 }
             }
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.progress_sent.is_empty() && !state.progress_queued.is_empty() {
                 state.progress_sent = std::mem::take(&mut state.progress_queued);
                 stream.send(&progress_request());
@@ -184,7 +181,7 @@ impl Feed {
             return Err(Status::aborted("the member canceled the watcher"));
         }
         if response.created {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             (state.complete_from, state.revision) = (Some(header.revision + 1), header.revision);
         } else if !response.events.is_empty() {
             let batch = hub.batch(header, response.events);
@@ -197,7 +194,7 @@ impl Feed {
             let coalesced = &self.metrics.proxy.events_coalescing;
             coalesced.inc_by(subscribers.saturating_sub(1));
         } else if response.watch_id == NO_WATCHER {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.revision = state.revision.max(header.revision);
             for id in std::mem::take(&mut state.progress_sent) {
                 if let Some(inbox) = state.subscribers.get(&id) {

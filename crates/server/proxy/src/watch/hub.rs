@@ -1,14 +1,15 @@
 //! State that all watch sessions share: the feeds by topic.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb as pb;
 use api::mvccpb::Event;
 use bytes::Bytes;
 use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
+use locks::{Mutex, MutexGuard};
 use metrics::Metrics;
 use tokio::runtime::Handle;
 use tonic::Status;
@@ -91,7 +92,7 @@ impl WatchService {
     }
 
     fn feeds(&self) -> MutexGuard<'_, HashMap<Topic, (Arc<Feed>, usize)>> {
-        self.feeds.lock().unwrap_or_else(PoisonError::into_inner)
+        self.feeds.lock()
     }
 
     pub(super) fn topic(&self, create: &pb::WatchCreateRequest) -> Topic {

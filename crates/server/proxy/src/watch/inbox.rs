@@ -1,9 +1,10 @@
 //! The queue from the feeds to one client's session. A feed never waits for it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use api::etcdserverpb as pb;
+use locks::Mutex;
 use tokio::sync::Notify;
 
 use super::batch::Batch;
@@ -46,14 +47,10 @@ struct Queue {
 }
 
 impl Inbox {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Queues an update for a watcher, or returns `false` if the inbox is full. `Unsubscribed` is always accepted: there
     /// is one per subscription.
     pub fn push(&self, route: i64, update: Update) -> bool {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let previous = queue.entries.back().map(|entry| &entry.update);
         // Watchers of one stream share a batch, so it is counted once and admitted for all of them.
         let (bytes, always_fits) = match (&update, previous) {
@@ -91,7 +88,7 @@ impl Inbox {
     }
 
     fn pop(&self) -> Option<(i64, Update)> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let entry = queue.entries.pop_front()?;
         queue.bytes -= entry.bytes;
         Some((entry.route, entry.update))

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -17,6 +17,7 @@ use auth::{AuthOp, AuthStore, AuthView, Cost, TokenConfig, TokenProvider};
 use backend::{Backend, Bucket, Position};
 use bytes::Bytes;
 use lease::Lessor;
+use locks::{Mutex, RwLock};
 use membership::{Change, Member, Membership, Settings, Version};
 use pb::request_op::Request as RequestOp;
 
@@ -202,7 +203,7 @@ impl Host {
     pub fn conf_change(&mut self, at: Position, change: &ConfChange) -> ConfChangeOutcome {
         let outcome = self.machine.apply_conf_change(at, change).unwrap();
         if outcome.for_raft.is_some() {
-            let state = self.membership.read().unwrap().conf_state();
+            let state = self.membership.read().conf_state();
             let json = membership::conf_state_json(&state);
             self.machine.end_conf_change(at, Some(json.into()));
         }
@@ -258,7 +259,7 @@ impl Host {
                 self.backend.range(bucket, b"", None, 0).unwrap(),
             );
         }
-        let lessor = self.lessor.lock().unwrap();
+        let lessor = self.lessor.lock();
         let leases = lessor.leases().sorted();
         let mut attached: Vec<_> = leases
             .iter()
@@ -275,7 +276,7 @@ impl Host {
             hash: self.store.hash_kv(0).unwrap().hash,
             attached,
             alarms: self.alarms.list(),
-            membership: self.membership.read().unwrap().clone(),
+            membership: self.membership.read().clone(),
             buckets: format!("{buckets:?}"),
             position: self.machine.position(),
             voters: self.backend.get(Bucket::Meta, b"confState").unwrap(),

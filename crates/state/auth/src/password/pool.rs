@@ -1,10 +1,11 @@
 //! Thread pool for bcrypt.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 
 use aws_lc_rs::hmac;
+use locks::{Condvar, Mutex, MutexGuard};
 
 use super::cache::{Fingerprint, VerifiedCache};
 use super::hash::{self, Cost, HashError};
@@ -246,7 +247,7 @@ impl Drop for PasswordPool {
 
 impl PoolInner {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn push(&self, state: &mut State, job: Job) -> Result<(), api::Error> {
@@ -312,10 +313,7 @@ impl PoolInner {
             match state.jobs.pop_front() {
                 Some(job) => return Some(job),
                 None => {
-                    state = self
-                        .work
-                        .wait(state)
-                        .unwrap_or_else(PoisonError::into_inner);
+                    state = self.work.wait(state);
                 }
             }
         }

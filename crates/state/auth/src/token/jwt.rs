@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use locks::RwLock;
 use serde_json::{Map, Value};
 
 use super::keys::Keys;
@@ -125,10 +126,7 @@ impl Jwt {
     pub fn verify(&self, token: &str, now: Duration) -> Option<AuthInfo> {
         let current = self.current.load();
         let cached = {
-            let verified = current
-                .verified
-                .read()
-                .unwrap_or_else(PoisonError::into_inner);
+            let verified = current.verified.read();
             verified.get(token).cloned()
         };
         let claims = match cached {
@@ -177,10 +175,7 @@ impl LoadedKeys {
         if token.len() > MAX_CACHED_TOKEN_BYTES {
             return;
         }
-        let mut verified = self
-            .verified
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut verified = self.verified.write();
         if verified.len() >= MAX_CACHED_TOKENS {
             verified.clear();
         }

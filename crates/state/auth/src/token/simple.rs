@@ -1,9 +1,11 @@
 //! Simple tokens, which members keep in memory.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
+
+use locks::{Mutex, RwLock};
 
 use crate::user_map::{BuildFnv, shard_index};
 
@@ -121,10 +123,7 @@ impl SimpleTokens {
 
     /// Returns the user of a valid token, and extends the token's lifetime.
     pub fn lookup(&self, token: &str, now: Duration) -> Option<Arc<str>> {
-        let shard = self
-            .shard(token)
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let shard = self.shard(token).read();
         let found = shard.get(token)?;
         let deadline = found.deadline.load(Ordering::Relaxed);
         if deadline < millis(now) || found.session.revoked.load(Ordering::Acquire) {
@@ -167,10 +166,7 @@ impl SimpleTokens {
     /// Returns the number of tokens in memory, including those that became invalid since the last
     /// sweep.
     pub fn len(&self) -> usize {
-        self.shards
-            .iter()
-            .map(|shard| shard.read().unwrap_or_else(PoisonError::into_inner).len())
-            .sum()
+        self.shards.iter().map(|shard| shard.read().len()).sum()
     }
 
     /// Returns whether there are no tokens in memory.
@@ -182,8 +178,8 @@ impl SimpleTokens {
         &self.shards[shard_index(token.as_bytes(), SHARDS)]
     }
 
-    fn sessions(&self) -> std::sync::MutexGuard<'_, HashMap<Arc<str>, Arc<Session>>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    fn sessions(&self) -> locks::MutexGuard<'_, HashMap<Arc<str>, Arc<Session>>> {
+        self.sessions.lock()
     }
 }
 
@@ -214,8 +210,8 @@ fn make_room(shard: &mut Shard) {
     });
 }
 
-fn write(shard: &RwLock<Shard>) -> std::sync::RwLockWriteGuard<'_, Shard> {
-    shard.write().unwrap_or_else(PoisonError::into_inner)
+fn write(shard: &RwLock<Shard>) -> locks::RwLockWriteGuard<'_, Shard> {
+    shard.write()
 }
 
 fn millis(time: Duration) -> u64 {

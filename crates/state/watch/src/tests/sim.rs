@@ -1,10 +1,11 @@
 //! Test fixture: a fake store and a hub without threads.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use api::RawKv;
 use bytes::Bytes;
+use locks::Mutex;
 
 use crate::hub_state::HubState;
 use crate::{
@@ -35,14 +36,10 @@ pub struct Store {
 }
 
 impl Store {
-    fn data(&self) -> MutexGuard<'_, Data> {
-        self.data.lock().unwrap()
-    }
-
     /// Writes a revision, skipping deletions of missing keys. Returns `None` if there are no
     /// events.
     pub fn write(&self, changes: &[Change]) -> Option<Revision> {
-        let mut data = self.data();
+        let mut data = self.data.lock();
         let revision = data.revisions.len() as i64 + 2;
         let mut events: Vec<Event> = Vec::new();
         for (key, value) in changes {
@@ -68,25 +65,25 @@ impl Store {
     }
 
     pub fn compact(&self, revision: i64) {
-        let mut data = self.data();
+        let mut data = self.data.lock();
         data.compacted = data.compacted.max(revision);
     }
 
     pub fn compact_in_next_read(&self, revision: i64) {
-        self.data().compact_in_read = Some(revision);
+        self.data.lock().compact_in_read = Some(revision);
     }
 
     pub fn fail_next_reads(&self, times: usize) {
-        self.data().fail_reads = times;
+        self.data.lock().fail_reads = times;
     }
 
     pub fn corrupt_revision(&self, revision: i64) {
-        self.data().corrupt = revision;
+        self.data.lock().corrupt = revision;
     }
 
     /// Returns all events of a revision, even a compacted one.
     pub fn events(&self, revision: i64) -> Arc<[Event]> {
-        Arc::clone(&self.data().revisions[revision as usize - 2])
+        Arc::clone(&self.data.lock().revisions[revision as usize - 2])
     }
 }
 
@@ -125,7 +122,7 @@ impl History for Store {
         max_revisions: usize,
         max_bytes: usize,
     ) -> Result<HistoryChunk, HistoryError> {
-        let mut data = self.data();
+        let mut data = self.data.lock();
         if data.fail_reads > 0 {
             data.fail_reads -= 1;
             return Err(HistoryError::Store("disk on fire".into()));
@@ -174,7 +171,7 @@ impl History for Store {
     }
 
     fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv> {
-        let data = self.data();
+        let data = self.data.lock();
         if revision < data.compacted {
             return None;
         }
@@ -185,11 +182,11 @@ impl History for Store {
     }
 
     fn current_revision(&self) -> i64 {
-        self.data().revisions.len() as i64 + 1
+        self.data.lock().revisions.len() as i64 + 1
     }
 
     fn compact_revision(&self) -> i64 {
-        self.data().compacted
+        self.data.lock().compacted
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use locks::{Mutex, MutexGuard};
 
 use super::faults::{Fault, Faults, OpKind};
 use super::image::{self, Base, NodeId, Op, Tree};
@@ -126,7 +128,7 @@ impl RecordingFs {
 
 impl Recording {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the components of `path` relative to the root.

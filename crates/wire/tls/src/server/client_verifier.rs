@@ -1,8 +1,9 @@
 //! Per-connection verifier for client certificates.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -51,12 +52,7 @@ impl ConnectionVerifier {
 
     /// Takes the verification result. Call this once, after the handshake.
     pub(crate) fn take_verification(&self) -> Verification {
-        std::mem::take(
-            &mut *self
-                .verification
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        std::mem::take(&mut *self.verification.lock())
     }
 
     fn check(
@@ -125,10 +121,7 @@ impl ClientCertVerifier for ConnectionVerifier {
         chain.push(end_entity.clone());
         chain.extend_from_slice(intermediates);
         let (verification, result) = self.check(&chain, now);
-        *self
-            .verification
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = verification;
+        *self.verification.lock() = verification;
         result
             .map(|()| ClientCertVerified::assertion())
             .map_err(|error| error.alert())

@@ -1,8 +1,9 @@
 //! Per-connection verifier for server certificates, and handshake signature checks for both sides.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
@@ -45,10 +46,7 @@ impl ConnectionVerifier {
 
     /// Takes the reason why the certificate was rejected, if it was.
     pub(crate) fn take_error(&self) -> Option<String> {
-        self.error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.error.lock().take()
     }
 
     /// Verifies the chain and the host name, and returns whether the server is on the allowlist.
@@ -86,7 +84,7 @@ impl ServerCertVerifier for ConnectionVerifier {
             Ok(false) => NOT_ALLOWED.to_owned(),
             Err(error) => format!("tls: failed to verify certificate: {error}"),
         };
-        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.error.lock() = Some(error);
         // Go clients send the alert `bad_certificate` for any verification error.
         Err(rustls::CertificateError::BadEncoding.into())
     }

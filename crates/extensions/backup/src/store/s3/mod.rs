@@ -10,12 +10,13 @@ mod stream;
 mod transport;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use locks::Mutex;
 use object_store::aws::AmazonS3;
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::path::Path;
@@ -92,7 +93,7 @@ impl S3 {
         let credentials =
             Credentials::find(&self.variables, self.bucket.uses_instance_credentials)?;
         self.check_token_files(&credentials)?;
-        let mut session = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut session = self.session.lock();
         if let Some(current) = session.as_ref().filter(|s| s.credentials == credentials) {
             return Ok(Arc::clone(current));
         }

@@ -5,9 +5,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use bootstrap::StartError;
 use go_compat::{Hex, os_error};
 use member::Member;
-use process::StartError;
 
 use super::Addresses;
 

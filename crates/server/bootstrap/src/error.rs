@@ -26,11 +26,8 @@ pub enum StartError {
         error: String,
     },
     /// The limit on open files is too low: exit code 1.
-    #[error("file descriptor limit of etcd process is too low: {limit}")]
-    FileLimitTooLow {
-        /// The limit.
-        limit: u64,
-    },
+    #[error(transparent)]
+    FileLimitTooLow(#[from] process::FileLimitTooLow),
     /// A failure on which etcd panics: exit code 2.
     #[error("{message}: {error}")]
     Panic {
@@ -48,7 +45,7 @@ impl StartError {
             Self::Failed(_)
             | Self::Fatal { .. }
             | Self::Discovery { .. }
-            | Self::FileLimitTooLow { .. } => 1,
+            | Self::FileLimitTooLow(_) => 1,
             Self::Panic { .. } => 2,
         }
     }
@@ -59,7 +56,7 @@ impl StartError {
             Self::Failed(_) => "discovery failed",
             Self::Fatal { message, .. } => message,
             Self::Discovery { .. } => "failed to bootstrap; discovery token was already used",
-            Self::FileLimitTooLow { .. } => {
+            Self::FileLimitTooLow(_) => {
                 "file descriptor limit of etcd process is too low; please set higher"
             }
             Self::Panic { message, .. } => message,
@@ -73,7 +70,18 @@ impl StartError {
             | Self::Fatal { error, .. }
             | Self::Discovery { error, .. }
             | Self::Panic { error, .. } => error,
-            Self::FileLimitTooLow { .. } => "",
+            Self::FileLimitTooLow(_) => "",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_low_file_limit_exits_with_code_1_and_has_no_cause() {
+        let error = StartError::from(process::FileLimitTooLow { limit: 150 });
+        assert_eq!((error.exit_code(), error.cause()), (1, ""));
     }
 }

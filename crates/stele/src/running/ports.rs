@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bootstrap::DataDir;
+use bootstrap::StartError;
 use config::{Config, TlsConfig};
 use disk::Fs;
 use go_compat::Url;
 use metrics::TlsMetrics;
 use net::{Listener, Port, Security, SocketFile, Tls, address, listen};
-use process::StartError;
 use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
 use transport::Dialer;
 

@@ -1,6 +1,6 @@
 //! Events for the thread that supervises a server.
 
-use super::StartError;
+use bootstrap::StartError;
 
 /// An event that the `server` thread handles.
 #[derive(Debug)]

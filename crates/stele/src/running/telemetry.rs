@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use bootstrap::StartError;
 use config::Config;
 use frontend::http::{DebugOptions, PPROF};
 use metrics::Metrics;
-use process::StartError;
 
 /// The tracer, and the thread that exports its spans.
 pub(super) type Tracing = (Arc<otlp::Tracer>, otlp::ExporterHandle);

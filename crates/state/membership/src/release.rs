@@ -1,9 +1,6 @@
 //! The etcd releases that a member can report.
 
-use membership::Version;
-
-/// The etcd release that this binary implements, and reports to clients, peers and tools.
-pub const SERVER_VERSION: &str = api::RELEASE;
+use crate::Version;
 
 /// The releases that `--act-as-release` can select, newest first.
 const RELEASES: [Version; 6] = [

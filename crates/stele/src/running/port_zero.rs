@@ -1,10 +1,10 @@
 //! Port 0 in listen and advertised URLs (docs/reference/embedding.md).
 
 use bootstrap::Boot;
+use bootstrap::StartError;
 use config::{ClusterState, Config, Origin};
 use go_compat::{Url, join_host_port};
 use membership::InitialCluster;
-use process::StartError;
 
 use super::addresses::dialable;
 

@@ -1,12 +1,12 @@
 //! Initial members of a new cluster, from the configuration, DNS SRV records or a discovery service
 //! (docs/operating/discovery.md).
 
+use bootstrap::StartError;
 use bootstrap::configured_initial_members;
 use config::Config;
 use discovery::{Dns, Registrant, srv};
 use go_compat::os_error;
 use membership::{InitialCluster, Member};
-use process::StartError;
 use tokio_util::sync::CancellationToken;
 
 fn failed(error: impl std::fmt::Display) -> StartError {

@@ -3,7 +3,7 @@
 use tokio::sync::oneshot;
 
 /// Runs blocking work on its own thread, and waits for the result.
-pub async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, api::Error> {

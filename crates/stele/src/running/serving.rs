@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use bootstrap::StartError;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers};
 use config::Config;
 use console::Console;
@@ -14,10 +15,11 @@ use frontend::grpc::{Services, Settings};
 use frontend::http::{Dialect, Endpoints, Filter, Gateway, Mount};
 use frontend::{ClientHandler, MetricsHandler};
 use go_compat::Hex;
+use member::Event;
 use member::{DiskObserver, Launch, Member, Running, log_serving_status};
 use metrics::{Metrics, TlsMetrics};
 use net::{Security, SocketFile, Threads};
-use process::{Event, MemoryBudget, StartError};
+use process::MemoryBudget;
 use tokio_util::sync::CancellationToken;
 use transport::Dialer;
 
@@ -33,7 +35,7 @@ use super::{Addresses, Options, initial_members, peer_tls, port_zero};
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The member, its frontend threads, and the resources to release at shutdown.
-pub struct Server {
+pub struct RunningServer {
     config: Config,
     running: Running,
     threads: Threads,
@@ -58,10 +60,10 @@ pub struct Server {
     has_chosen_ports: bool,
 }
 
-impl Server {
+impl RunningServer {
     /// Opens the ports and the data directory, starts the member and serves its peers. The caller
     /// handles the `events`. Canceling `abort` ends a wait for discovery, closes the client
-    /// connections, and makes [`Server::stop`] skip the leadership transfer. The caller must cancel
+    /// connections, and makes [`RunningServer::stop`] skip the leadership transfer. The caller must cancel
     /// it if this fails.
     pub fn start(
         mut configured: Config,
@@ -329,7 +331,7 @@ fn cores() -> usize {
 /// Runs the configuration checks that are not part of flag parsing. Returns the source address for
 /// peer connections, if one is required.
 fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
-    process::select_release(&config.act_as_release).map_err(failed)?;
+    membership::select_release(&config.act_as_release).map_err(failed)?;
     config.auto_compaction().map_err(failed)?;
     let address = local_address(config);
     if config.data_dir_is_default {
