@@ -30,7 +30,11 @@ long:
 
 # Panics and errors at every failpoint, on a server built with failpoints (docs/internals/testing.md).
 failpoints:
-    cargo test --test e2e faults::failpoints -- --ignored --nocapture --test-threads=1
+    for on in true false; do ETCD_THREAD_SHORTCUTS=$on cargo test --test e2e faults::failpoints -- --ignored --nocapture --test-threads=1 || exit 1; done
+
+# The other fault tests, with and without the shortcuts between threads (ARCHITECTURE.md).
+faults:
+    for on in true false; do ETCD_THREAD_SHORTCUTS=$on cargo test --test e2e faults:: || exit 1; done
 
 # Failpoints and all other faults under load, repeatedly (hours).
 soak:

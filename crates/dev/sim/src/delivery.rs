@@ -184,7 +184,7 @@ impl World {
                 None => drop(sink.step(message)),
             }
         }
-        sink.flush();
+        flush(&*sink);
         drop(sink);
         for response in unconfirmed {
             self.send(packet.to, response);
@@ -306,7 +306,7 @@ impl World {
             ));
         }
         let is_received = stored.is_ok() && sink.step(transfer.message.clone()).is_ok();
-        sink.flush();
+        flush(&*sink);
         drop(sink);
         self.settle(transfer.to);
         is_received
@@ -325,4 +325,10 @@ fn unconfirmed_read_response(status: &Status, message: &Message) -> Option<Messa
         entries: message.entries.clone(),
         ..Message::default()
     })
+}
+
+/// Ends a batch of messages, as a `peer` thread does.
+fn flush(sink: &dyn transport::Sink) {
+    let _role = threads::roles::Role::Peer.enter();
+    sink.flush();
 }

@@ -543,7 +543,8 @@ impl Server {
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("ETCD") {
+            // `just faults` runs the tests with and without shortcuts.
+            if name.to_string_lossy().starts_with("ETCD") && name != "ETCD_THREAD_SHORTCUTS" {
                 command.env_remove(&name);
             }
         }

@@ -53,6 +53,8 @@ pub struct Config {
     pub max_applying_entries: usize,
     /// Seed for election timeouts and read request contexts. Must be random for every start.
     pub seed: u64,
+    /// Whether threads may do each other's work.
+    pub shortcuts: threads::roles::Shortcuts,
 }
 
 impl Config {
@@ -77,6 +79,7 @@ impl Config {
             max_applying_bytes: 16 << 20,
             max_applying_entries: 1 << 14,
             seed: 0,
+            shortcuts: threads::roles::Shortcuts::On,
         }
     }
 

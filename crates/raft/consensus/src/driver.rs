@@ -8,26 +8,23 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
-use locks::Mutex;
+use threads::Input as _;
+use threads::roles::{MAX_INLINE_WAL_ENTRIES, Shortcuts, Work};
 
 use crate::inbox::{Control, Inbox, Queue};
-use crate::log_thread::{Job, JobQueue, LogWriter};
+use crate::log_thread::LogThread;
 use crate::status::SharedStatus;
 use crate::{
-    Apply, Clock, ConfChangeError, Config, Core, Error, Events, Output, Persist, ReadSink, Role,
-    StepError, StoreError, Transport,
+    Apply, Clock, ConfChangeError, Config, Core, Events, Job, Output, Persist, ReadSink, Role,
+    StepError, Stopped, Transport,
 };
-
-/// Largest persist job that the consensus thread of a single-member cluster writes itself.
-const MAX_INLINE_WRITE_ENTRIES: usize = 8;
 
 /// Minimum interval between log lines about rejected messages.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Destinations of the core's output.
 pub(crate) struct Sinks {
-    pub writer: Arc<Mutex<LogWriter>>,
-    pub jobs: Arc<JobQueue>,
+    pub log: Arc<LogThread>,
     pub transport: Box<dyn Transport>,
     pub apply: Box<dyn Apply>,
     pub reads: Box<dyn ReadSink>,
@@ -38,6 +35,7 @@ pub(crate) struct Sinks {
 pub(crate) struct Driver {
     core: Core,
     tick: Duration,
+    shortcuts: Shortcuts,
     inbox: Arc<Inbox>,
     shared: Arc<SharedStatus>,
     sinks: Sinks,
@@ -75,6 +73,7 @@ impl Driver {
         Self {
             core,
             tick: config.tick,
+            shortcuts: config.shortcuts,
             inbox,
             shared,
             queue: Queue::default(),
@@ -96,14 +95,14 @@ impl Driver {
     /// Runs a full iteration on the consensus thread, including the tick. Closes the node unless
     /// the result is [`Next::Continue`].
     pub fn run_iteration(&mut self) -> Next {
-        self.inbox.take(&mut self.queue);
+        self.inbox.take(|queue| mem::swap(queue, &mut self.queue));
         let mut next = self.feed();
         if next != Next::Abort {
             self.tick();
             if next == Next::Stop {
                 self.stop();
             } else {
-                next = self.process_output(true);
+                next = self.process_output();
             }
         }
         self.close_if_done(next)
@@ -111,7 +110,7 @@ impl Driver {
 
     /// Runs the first iteration, which delivers the entries committed before startup.
     pub fn begin(&mut self) -> Next {
-        let next = self.process_output(true);
+        let next = self.process_output();
         self.close_if_done(next)
     }
 
@@ -119,21 +118,27 @@ impl Driver {
     fn close_if_done(&self, next: Next) -> Next {
         if next != Next::Continue {
             self.shared.close();
-            self.inbox.close();
+            self.inbox.abort();
         }
         next
     }
 
-    /// Runs an iteration on a borrowed thread. Returns whether there was work for it.
-    pub fn run_waiting(&mut self) -> bool {
-        let any = self.inbox.take_light(&mut self.queue);
-        if any {
-            // Neither call can fail: the queue holds nothing that stops the node, and nothing is
-            // written here.
-            self.feed();
-            self.process_output(false);
+    /// Runs an iteration on another thread than the consensus thread. Returns whether there was
+    /// work for it.
+    pub fn run_as_guest(&mut self) -> bool {
+        let is_taken = self.inbox.take(|queue| {
+            let is_for_guest = !queue.is_empty() && queue.is_light();
+            if is_for_guest {
+                mem::swap(queue, &mut self.queue);
+            }
+            is_for_guest
+        });
+        if is_taken {
+            let (fed, processed) = (self.feed(), self.process_output());
+            // The queue held nothing that stops the node, and a guest does not write the WAL.
+            debug_assert!(fed == Next::Continue && processed == Next::Continue);
         }
-        any
+        is_taken
     }
 
     /// Ticks if a tick is due. Called after messages are stepped, so that a queued heartbeat still
@@ -156,7 +161,7 @@ impl Driver {
         let needed = Some(self.core.needed_after()).filter(|index| *index < self.snapshot_index);
         let needed = needed.unwrap_or(u64::MAX);
         if mem::replace(&mut self.retained_after, needed) != needed {
-            self.sinks.jobs.push([Job::Retain(needed)]);
+            self.sinks.log.push([Job::Retain(needed)]);
         }
     }
 
@@ -231,7 +236,7 @@ impl Driver {
             Control::SaveSnapshot { snapshot, reply } => {
                 self.snapshot_index = snapshot.metadata.index;
                 self.update_retention();
-                self.sinks.jobs.push([Job::Snapshot { snapshot, reply }]);
+                self.sinks.log.push([Job::Snapshot { snapshot, reply }]);
             }
             Control::AdoptConfiguration {
                 index,
@@ -254,9 +259,8 @@ impl Driver {
         }
     }
 
-    /// Polls the core and dispatches its output, repeating while the apply thread makes room. May
-    /// block on the disk if `may_write` is set.
-    fn process_output(&mut self, may_write: bool) -> Next {
+    /// Polls the core and dispatches its output, repeating while the apply thread makes room.
+    fn process_output(&mut self) -> Next {
         let mut wrote = false;
         loop {
             let mut out = self.core.poll();
@@ -267,15 +271,18 @@ impl Driver {
             // The core releases a follower's messages only once the state they depend on is
             // durable.
             failpoint::pass!(raftBeforeFollowerSend, if self.core.leadership().role != Role::Leader && !out.messages.is_empty());
-            let job = may_write.then(|| self.take_inline_job(&mut out)).flatten();
-            self.dispatch(out, wrote || !may_write);
+            let job = self.take_inline_job(&mut out);
+            self.dispatch(out);
             if let Some(job) = job {
-                if !self.write_now(|writer| writer.write_now(&job)) {
-                    return Next::Abort;
+                match self.sinks.log.write_inline(job) {
+                    Ok(None) => {}
+                    Ok(Some((epoch, number))) => {
+                        self.core.persisted(epoch, number);
+                        wrote = true;
+                        continue;
+                    }
+                    Err(Stopped) => return Next::Abort,
                 }
-                self.core.persisted(job.epoch, job.number);
-                wrote = true;
-                continue;
             }
             let wanted = self.core.wants_applied();
             let applied = self.shared.want_applied(wanted);
@@ -284,43 +291,23 @@ impl Driver {
             }
             self.core.applied(applied);
         }
-        if wrote && !self.write_now(LogWriter::idle) {
+        if wrote && self.sinks.log.idle_inline().is_err() {
             return Next::Abort;
         }
         Next::Continue
     }
 
     /// Takes a small persist job to be written inline. A single-member cluster has nothing else to
-    /// do meanwhile, and writing on this thread saves two wake-ups. Larger jobs go to the log
-    /// thread, so that the next batch is prepared during the sync.
+    /// do meanwhile. A follower's next append would wait for the sync.
     fn take_inline_job(&self, out: &mut Output) -> Option<Persist> {
-        let small = match &out.persist[..] {
-            [job] => job.snapshot.is_none() && job.entries.len() <= MAX_INLINE_WRITE_ENTRIES,
-            _ => false,
-        };
-        if small && self.core.is_single_member() && self.sinks.jobs.is_idle() {
-            out.persist.pop()
-        } else {
-            None
-        }
+        let is_small = matches!(&out.persist[..], [job]
+            if job.snapshot.is_none() && job.entries.len() <= MAX_INLINE_WAL_ENTRIES);
+        (is_small && self.core.is_single_member() && self.shortcuts.allow(Work::WalWrite))
+            .then(|| out.persist.remove(0))
     }
 
-    /// Writes on the current thread. On failure, reports the fatal error and returns false.
-    fn write_now(&self, write: impl FnOnce(&mut LogWriter) -> Result<(), StoreError>) -> bool {
-        let mut writer = self.sinks.writer.lock();
-        let Err(error) = write(&mut writer) else {
-            return true;
-        };
-        drop(writer);
-        tracing::error!(%error, "failed to write the log");
-        self.sinks.events.fatal(&Error::Log(error));
-        self.sinks.jobs.push([Job::Stop]);
-        false
-    }
-
-    /// Dispatches the core's output. `may_apply_inline` means that this thread has just learned of
-    /// a commit, from its own write or from borrowed work.
-    fn dispatch(&mut self, out: Output, may_apply_inline: bool) {
+    /// Passes the core's output to the other threads and to the callbacks.
+    fn dispatch(&mut self, out: Output) {
         if let Some(change) = out.leadership {
             if change.now.role != Role::Leader {
                 self.heartbeats.clear();
@@ -329,23 +316,19 @@ impl Driver {
         }
         if !out.persist.is_empty() {
             self.sinks
-                .jobs
+                .log
                 .push(out.persist.into_iter().map(Job::Persist));
         }
         if !out.log_reads.is_empty() {
             let reads = out.log_reads.into_iter();
-            self.sinks.jobs.push(reads.map(Job::Read));
+            self.sinks.log.push(reads.map(Job::Read));
         }
         if !out.messages.is_empty() {
             self.watch_heartbeats(&out.messages);
             self.sinks.transport.send(out.messages);
         }
         for batch in out.apply {
-            if may_apply_inline {
-                self.sinks.apply.apply_inline(batch);
-            } else {
-                self.sinks.apply.apply(batch);
-            }
+            self.sinks.apply.apply(batch);
         }
         if let Some(term) = out.first_commit_in_term {
             self.sinks.events.first_commit_in_term(term);
@@ -397,8 +380,8 @@ impl Driver {
         // Close first, so that callers woken by the output below do not wait for this thread.
         self.shared.close();
         let messages = mem::take(&mut out.messages);
-        self.dispatch(out, false);
+        self.dispatch(out);
         self.sinks.transport.send(messages);
-        self.sinks.jobs.push([Job::Stop]);
+        self.sinks.log.push([Job::Stop]);
     }
 }

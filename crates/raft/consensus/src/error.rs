@@ -87,3 +87,9 @@ pub enum StepError {
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }
+
+impl From<threads::Closed> for Stopped {
+    fn from(_: threads::Closed) -> Self {
+        Self
+    }
+}

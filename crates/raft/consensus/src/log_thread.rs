@@ -2,16 +2,13 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use api::raftpb::{Entry, HardState, Snapshot};
-use locks::{Condvar, Mutex};
+use locks::StrictMutex;
+use threads::roles::{Role, Work};
 use threads::{BusyLoad, LoadMeter};
-use tokio::sync::oneshot;
 
 use crate::inbox::Inbox;
-use crate::ready_loop::ReadyLoop;
-use crate::{Error, Events, LogRead, LogStore, Persist, StoreError};
+use crate::{Error, Events, Job, LogWriter, Persist, Stopped, StoreError};
 
 /// The load, in entries, above which the log thread yields the CPU before each write, so that one
 /// sync covers more of them.
@@ -20,282 +17,63 @@ const BUSY_LOAD: BusyLoad = BusyLoad {
     requests_per_batch: 4,
 };
 
-/// Work for the log thread.
-#[derive(Debug)]
-pub enum Job {
-    /// A Ready to persist.
-    Persist(Persist),
-    /// A local snapshot. Its file and WAL record are written, and the log before it is released.
-    Snapshot {
-        /// The snapshot to write.
-        snapshot: Snapshot,
-        /// Notified when the snapshot is durable.
-        reply: oneshot::Sender<()>,
-    },
-    /// Keeps the entries after this index readable, although a local snapshot covers them.
-    Retain(u64),
-    /// Reads evicted entries back.
-    Read(LogRead),
-    /// Writes the queued jobs, then stops the thread.
-    Stop,
-}
-
-impl Job {
-    fn entry_count(&self) -> usize {
-        match self {
-            Self::Persist(persist) => persist.entries.len(),
-            Self::Snapshot { .. } | Self::Retain(_) | Self::Read(_) | Self::Stop => 0,
-        }
-    }
-}
-
-/// Job queue of the log thread. The core bounds its size; see `Config::max_unpersisted_bytes`.
-#[derive(Debug, Default)]
-pub(crate) struct JobQueue {
-    state: Mutex<(Vec<Job>, bool)>,
-    wake: Condvar,
-    /// Jobs pushed and not yet finished.
-    unfinished: AtomicUsize,
-}
-
-impl JobQueue {
-    pub fn push(&self, jobs: impl IntoIterator<Item = Job>) {
-        let mut state = self.state.lock();
-        let before = state.0.len();
-        state.0.extend(jobs);
-        self.unfinished
-            .fetch_add(state.0.len() - before, Ordering::AcqRel);
-        let wake = mem::take(&mut state.1);
-        drop(state);
-        if wake {
-            self.wake.notify_one();
-        }
-    }
-
-    /// Returns whether all pushed jobs have finished.
-    pub fn is_idle(&self) -> bool {
-        self.unfinished.load(Ordering::Acquire) == 0
-    }
-
-    /// Blocks until a job is queued.
-    fn wait(&self) {
-        let mut state = self.state.lock();
-        while state.0.is_empty() {
-            state.1 = true;
-            state = self.wake.wait(state);
-        }
-        state.1 = false;
-    }
-
-    /// Moves all queued jobs into `into`, which must be empty.
-    pub fn take(&self, into: &mut Vec<Job>) {
-        let mut state = self.state.lock();
-        mem::swap(&mut state.0, into);
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.state.lock().0.is_empty()
-    }
-}
-
-/// Writes to the log. Shared by the log thread and the consensus thread of a single-member cluster.
-pub struct LogWriter {
-    store: Box<dyn LogStore>,
-    /// The newest term, vote and commit index in the log.
-    hard_state: HardState,
-    /// Index of the newest snapshot record; an older one must not follow it.
-    last_snapshot: u64,
-    /// A write has failed. The disk state is unknown, so nothing more is written.
-    failed: bool,
-}
-
-impl LogWriter {
-    /// Creates a writer. `hard_state` and `last_snapshot` must match the contents of `store`.
-    pub fn new(store: Box<dyn LogStore>, hard_state: HardState, last_snapshot: u64) -> Self {
-        Self {
-            store,
-            hard_state,
-            last_snapshot,
-            failed: false,
-        }
-    }
-
-    fn append(&mut self, job: &Persist) -> Result<(), StoreError> {
-        self.hard_state = job.hard_state.unwrap_or(self.hard_state);
-        self.store.append(job.hard_state.as_ref(), &job.entries)
-    }
-
-    /// Writes one job, and syncs if the job requires it. The job must not carry a snapshot.
-    pub fn write_now(&mut self, job: &Persist) -> Result<(), StoreError> {
-        self.guarded(|writer| {
-            failpoint::pass!(raftBeforeSave);
-            writer.append(job)?;
-            if job.sync {
-                writer.store.sync()?;
-            }
-            // Durable, but not yet reported.
-            failpoint::pass!(raftAfterSave);
-            Ok(())
-        })
-    }
-
-    /// Reads entries back. A failed read is not fatal: a follower gets a snapshot instead, and this
-    /// member can still vote.
-    fn read(&self, read: &LogRead) -> Vec<Entry> {
-        let entries = self.store.read(read.indexes.clone(), read.max_bytes);
-        entries.unwrap_or_else(|error| {
-            let index = read.indexes.start;
-            tracing::error!(index, %error, "failed to read entries back from the WAL");
-            Vec::new()
-        })
-    }
-
-    /// Lets the store do deferred work while no job is queued.
-    pub fn idle(&mut self) -> Result<(), StoreError> {
-        self.guarded(|writer| writer.store.idle())
-    }
-
-    fn guarded(
-        &mut self,
-        write: impl FnOnce(&mut Self) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        // A write that panics has failed, too.
-        let had_failed = mem::replace(&mut self.failed, true);
-        let result = write(self);
-        self.failed = had_failed || result.is_err();
-        result
-    }
-
-    /// Group commit: appends all jobs, then syncs once. Calls `durable` with the epoch and number
-    /// of the last job as soon as it is durable.
-    pub fn write(
-        &mut self,
-        jobs: &mut Vec<Job>,
-        durable: impl FnOnce((u64, u64)),
-    ) -> Result<(), StoreError> {
-        let mut sync = false;
-        let mut last = None;
-        let mut released = None;
-        let mut snapshots = Vec::new();
-        for job in jobs.drain(..) {
-            match job {
-                Job::Persist(persist) => {
-                    if let Some(snapshot) = &persist.snapshot {
-                        // A snapshot received from the leader. Local snapshots are handled below.
-                        failpoint::pass!(raftBeforeSaveSnap);
-                        self.store.save_snapshot(snapshot)?;
-                        failpoint::pass!(raftAfterSaveSnap);
-                        self.last_snapshot = snapshot.metadata.index;
-                        released = Some(snapshot.metadata.index);
-                    }
-                    failpoint::pass!(raftBeforeSave);
-                    self.append(&persist)?;
-                    sync |= persist.sync;
-                    if persist.number > 0 {
-                        last = Some((persist.epoch, persist.number));
-                    }
-                }
-                Job::Snapshot { snapshot, reply } => snapshots.push((snapshot, reply)),
-                Job::Retain(index) => self.store.retain_after(index),
-                Job::Read(_) => {}
-                // The commit index is normally not synced, but a clean shutdown leaves nothing
-                // unsynced.
-                Job::Stop => sync = true,
-            }
-        }
-        if sync {
-            self.store.sync()?;
-        }
-        // All jobs are durable, but not yet reported.
-        failpoint::pass!(raftAfterSave, if last.is_some());
-        last.map(durable);
-        if let Some(index) = released {
-            self.store.release_to(index)?;
-        }
-        for (snapshot, reply) in snapshots {
-            self.save_snapshot(&snapshot)?;
-            // The caller may have stopped waiting.
-            let _ = reply.send(());
-        }
-        Ok(())
-    }
-
-    /// Saves a local snapshot. Replay ignores its record unless the log shows its index as
-    /// committed, so a hard state is written first. It carries the latest term and vote: replay
-    /// uses the last hard state, and an older one would retract a vote that peers have seen.
-    fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
-        let index = snapshot.metadata.index;
-        if index <= self.last_snapshot {
-            return Ok(());
-        }
-        self.hard_state.commit = self.hard_state.commit.max(index);
-        self.store.append(Some(&self.hard_state), &[])?;
-        self.store.save_snapshot(snapshot)?;
-        self.last_snapshot = index;
-        self.store.release_to(index)?;
-        self.store.release_received(index)
-    }
-}
-
+/// The log and its queue of jobs.
 pub(crate) struct LogThread {
-    pub writer: Arc<Mutex<LogWriter>>,
-    pub jobs: Arc<JobQueue>,
-    pub inbox: Arc<Inbox>,
-    pub ready_loop: Arc<ReadyLoop>,
-    pub events: Arc<dyn Events>,
+    writer: StrictMutex<LogWriter>,
+    /// The core bounds this queue; see `Config::max_unpersisted_bytes`.
+    pub jobs: threads::Inbox<Vec<Job>>,
+    /// The inbox of the Ready loop. Once that is closed, it needs no more reports.
+    reports: Arc<Inbox>,
+    events: Arc<dyn Events>,
 }
 
 impl LogThread {
-    pub fn run(self) {
+    pub fn new(writer: LogWriter, reports: Arc<Inbox>, events: Arc<dyn Events>) -> Arc<Self> {
+        Arc::new(Self {
+            writer: StrictMutex::new(writer),
+            jobs: threads::Inbox::default(),
+            reports,
+            events,
+        })
+    }
+
+    /// Queues jobs. They are dropped if the thread has exited.
+    pub fn push(&self, jobs: impl IntoIterator<Item = Job>) {
+        let _ = self.jobs.push(|queue| queue.extend(jobs));
+    }
+
+    /// Main function of the log thread.
+    pub fn run(&self) {
         let mut load = LoadMeter::new(BUSY_LOAD);
         let (mut jobs, mut entries) = (Vec::new(), 0);
-        loop {
-            self.jobs.wait();
+        while self.jobs.wait(None) {
             if load.record(entries) {
                 std::thread::yield_now();
             }
-            self.jobs.take(&mut jobs);
+            // No guest can overtake these jobs, because this thread is awake until they are written.
+            self.jobs.take(|queue| mem::swap(queue, &mut jobs));
             entries = jobs.iter().map(Job::entry_count).sum();
-            if !self.write_taken(&mut jobs) {
-                return;
-            }
+            self.write_taken(&mut jobs);
         }
     }
 
-    /// Writes the jobs taken from the queue. Returns false when the thread must exit.
-    pub fn write_taken(&self, jobs: &mut Vec<Job>) -> bool {
-        let count = jobs.len();
-        let stop = jobs.iter().any(|job| matches!(job, Job::Stop));
-        if let Err(error) = self.write(jobs) {
-            tracing::error!(%error, "failed to write the log");
-            // The member learns of the failure before the node becomes unreachable.
-            self.events.fatal(&Error::Log(error));
-            // A closed inbox needs no notification.
-            let _ = self.inbox.push(|queue| queue.log_failed = true);
-            return false;
+    /// Writes the jobs taken from the queue. Closes the queue after the last job or a failure.
+    pub fn write_taken(&self, jobs: &mut Vec<Job>) {
+        let _role = Role::Log.enter();
+        let is_last = jobs.iter().any(|job| matches!(job, Job::Stop));
+        if self.checked(self.write(jobs)).is_err() {
+            let _ = self.reports.push(|queue| queue.log_failed = true);
         }
-        self.jobs.unfinished.fetch_sub(count, Ordering::AcqRel);
-        !stop
-    }
-
-    /// Reports a durable job, and runs the Ready loop on this thread if no other job is queued.
-    /// Does nothing if the consensus thread has exited.
-    fn report(&self, durable: (u64, u64)) {
-        if !self.jobs.is_empty() {
-            let _ = self.inbox.push(|queue| queue.persisted = Some(durable));
-        } else if self
-            .inbox
-            .enqueue(|queue| queue.persisted = Some(durable))
-            .is_ok()
-        {
-            self.ready_loop.run_waiting();
+        if is_last {
+            self.jobs.abort();
         }
     }
 
     fn write(&self, jobs: &mut Vec<Job>) -> Result<(), StoreError> {
-        let mut writer = self.writer.lock();
-        if writer.failed {
-            // The consensus thread hit the error and has reported it.
+        let _work = Work::WalWrite.begin();
+        let mut writer = self.writer.lock_despite_panic();
+        if writer.has_failed() {
+            // The consensus thread hit the error or panic, and has reported it.
             jobs.clear();
             return Ok(());
         }
@@ -303,134 +81,47 @@ impl LogThread {
         for job in jobs.iter() {
             if let Job::Read(read) = job {
                 let result = (read.clone(), writer.read(read));
-                // A closed inbox needs no entries.
-                let _ = self.inbox.push(|queue| queue.entries_read.push(result));
+                let _ = self.reports.push(|queue| queue.entries_read.push(result));
             }
         }
-        writer.guarded(|writer| writer.write(jobs, |durable| self.report(durable)))?;
-        if self.jobs.is_empty() {
-            writer.idle()
-        } else {
-            Ok(())
+        let report = |durable| _ = self.reports.push(|queue| queue.persisted = Some(durable));
+        writer.guarded(|writer| writer.write(jobs, report))?;
+        if self.jobs.take(|queue| queue.is_empty()) {
+            writer.idle()?;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use api::raftpb::SnapshotMetadata;
-
-    use super::*;
-
-    /// A log store that records its calls in order.
-    #[derive(Clone, Default)]
-    struct RecordingStore(Arc<Mutex<Vec<String>>>);
-
-    impl RecordingStore {
-        fn record(&self, what: String) {
-            self.0.lock().push(what);
-        }
-
-        fn take(&self) -> Vec<String> {
-            mem::take(&mut *self.0.lock())
-        }
+        Ok(())
     }
 
-    impl LogStore for RecordingStore {
-        fn append(&mut self, state: Option<&HardState>, _: &[Entry]) -> Result<(), StoreError> {
-            let state = state.copied().unwrap_or_default();
-            self.record(format!(
-                "term {} vote {} commit {}",
-                state.term, state.vote, state.commit
-            ));
-            Ok(())
-        }
-        fn sync(&mut self) -> Result<(), StoreError> {
-            Ok(())
-        }
-        fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
-            self.record(format!("snapshot {}", snapshot.metadata.index));
-            Ok(())
-        }
-        fn release_to(&mut self, index: u64) -> Result<(), StoreError> {
-            self.record(format!("release log to {index}"));
-            Ok(())
-        }
-        fn release_received(&mut self, index: u64) -> Result<(), StoreError> {
-            self.record(format!("release received to {index}"));
-            Ok(())
-        }
+    /// Writes a job on the consensus thread if the log thread is asleep, and returns the job's epoch
+    /// and number. Otherwise the log thread writes and reports it.
+    pub fn write_inline(&self, job: Persist) -> Result<Option<(u64, u64)>, Stopped> {
+        let _ = self.jobs.enqueue(|queue| queue.push(Job::Persist(job)));
+        let mut durable = None;
+        let written = self.jobs.run_inline(&self.writer, |writer| {
+            let _work = Work::WalWrite.begin();
+            let mut jobs = self.jobs.take(mem::take);
+            debug_assert_eq!(jobs.len(), 1, "any other job wakes the log thread");
+            writer.guarded(|writer| writer.write(&mut jobs, |last| durable = Some(last)))
+        });
+        self.checked(written.unwrap_or(Ok(()))).map(|()| durable)
     }
 
-    fn snapshot(index: u64) -> Snapshot {
-        let metadata = SnapshotMetadata {
-            index,
-            term: 1,
-            ..SnapshotMetadata::default()
-        };
-        Snapshot {
-            metadata,
-            ..Snapshot::default()
-        }
+    /// Lets the store do the work that it deferred in an inline write, unless the log thread is
+    /// writing, which then does so itself.
+    pub fn idle_inline(&self) -> Result<(), Stopped> {
+        let _work = Work::WalWrite.begin();
+        let writer = self.writer.try_lock().filter(|writer| !writer.has_failed());
+        self.checked(writer.map_or(Ok(()), |mut writer| writer.idle()))
     }
 
-    fn state(term: u64, vote: u64, commit: u64) -> HardState {
-        HardState { term, vote, commit }
-    }
-
-    #[test]
-    fn local_snapshot_never_retracts_vote() {
-        let log = RecordingStore::default();
-        let mut writer = LogWriter::new(Box::new(log.clone()), state(4, 1, 9), 0);
-        let (reply, done) = oneshot::channel();
-        // The snapshot is requested before the vote but written after it: persist jobs go first.
-        let vote = Persist {
-            number: 1,
-            hard_state: Some(state(5, 3, 10)),
-            sync: true,
-            ..Persist::default()
-        };
-        let own = Job::Snapshot {
-            snapshot: snapshot(11),
-            reply,
-        };
-        writer
-            .write(&mut vec![own, Job::Persist(vote)], |_| {})
-            .unwrap();
-        assert_eq!(done.blocking_recv(), Ok(()));
-        assert_eq!(
-            log.take(),
-            [
-                "term 5 vote 3 commit 10",
-                "term 5 vote 3 commit 11",
-                "snapshot 11",
-                "release log to 11",
-                "release received to 11"
-            ]
-        );
-    }
-
-    #[test]
-    fn received_database_is_kept_until_applied() {
-        let log = RecordingStore::default();
-        let mut writer = LogWriter::new(Box::new(log.clone()), state(4, 0, 9), 0);
-        let received = Persist {
-            snapshot: Some(snapshot(20)),
-            hard_state: Some(state(4, 0, 20)),
-            sync: true,
-            ..Persist::default()
-        };
-        writer
-            .write(&mut vec![Job::Persist(received)], |_| {})
-            .unwrap();
-        // An earlier database may still be queued for the apply thread.
-        assert_eq!(
-            log.take(),
-            [
-                "snapshot 20",
-                "term 4 vote 0 commit 20",
-                "release log to 20"
-            ]
-        );
+    /// Reports a failed write, after which nothing more is written.
+    fn checked(&self, result: Result<(), StoreError>) -> Result<(), Stopped> {
+        result.map_err(|error| {
+            tracing::error!(%error, "failed to write the log");
+            // The member learns of the failure before the node becomes unreachable.
+            self.events.fatal(&Error::Log(error));
+            self.jobs.abort();
+            Stopped
+        })
     }
 }

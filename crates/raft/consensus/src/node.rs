@@ -1,9 +1,9 @@
 //! Node handle: the public interface to the consensus and log threads.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -13,12 +13,12 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Sinks};
 use crate::inbox::{Control, Inbox, Queue, message_size};
-use crate::log_thread::{Job, JobQueue, LogThread, LogWriter};
+use crate::log_thread::LogThread;
 use crate::ready_loop::ReadyLoop;
 use crate::status::{SharedStatus, Status};
 use crate::{
-    ApplyBatch, ConfChangeError, Config, Core, Error, LeadershipChange, LogStore, MemberProgress,
-    Proposal, ProposalsRejected, ReadOutcome, Start, StepError, Steps, Stopped,
+    ApplyBatch, ConfChangeError, Config, Core, Error, Job, LeadershipChange, LogStore, LogWriter,
+    MemberProgress, Proposal, ProposalsRejected, ReadOutcome, Start, StepError, Steps, Stopped,
 };
 
 /// Maximum number of queued control requests; never reached in normal operation.
@@ -44,16 +44,10 @@ impl Transport for NoPeers {
 
 /// Passes batches to the apply thread.
 pub trait Apply: Send {
-    /// Queues a batch. Called inside the Ready loop and must not block. The entries in flight are
-    /// bounded by `Config::max_applying_bytes` and `Config::max_applying_entries`;
-    /// [`Node::applied`] makes room.
+    /// Queues a batch, or applies a short one at once. Called inside the Ready loop and must not
+    /// block. The entries in flight are bounded by `Config::max_applying_bytes` and
+    /// `Config::max_applying_entries`; [`Node::applied`] makes room.
     fn apply(&self, batch: ApplyBatch);
-
-    /// Like [`Apply::apply`], but may apply the batch on the calling thread. The Ready loop waits
-    /// meanwhile, so the work must be short and must never wait for that loop.
-    fn apply_inline(&self, batch: ApplyBatch) {
-        self.apply(batch);
-    }
 }
 
 /// Receives the results of [`Node::read_index`].
@@ -97,8 +91,6 @@ struct Inner {
     id: u64,
     config: Config,
     inbox: Arc<Inbox>,
-    /// Weak, so that queued jobs and their reply channels are dropped when the threads exit.
-    jobs: Weak<JobQueue>,
     ready_loop: Arc<ReadyLoop>,
     shared: Arc<SharedStatus>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -138,20 +130,20 @@ impl Node {
         let events = Arc::clone(&wiring.events);
         let (node, log) = Self::assemble(config, start, wiring, Arc::new(Instant::now), true)?;
         let ready_loop = Arc::clone(&node.inner.ready_loop);
-        let jobs = Arc::clone(&log.jobs);
         let guard = || ExitGuard {
             inbox: Arc::clone(&node.inner.inbox),
             shared: Arc::clone(&node.inner.shared),
             ready_loop: Arc::clone(&node.inner.ready_loop),
-            jobs: Arc::clone(&jobs),
+            log: Arc::clone(&log),
             events: Arc::clone(&events),
             has_finished: false,
         };
         let spawn = |name: &str, guard: ExitGuard, run: Box<dyn FnOnce() + Send>| {
             threads::spawn(name, move || guard.run(run)).map_err(Error::Thread)
         };
+        let writer = Arc::clone(&log);
         let threads = vec![
-            spawn("log", guard(), Box::new(move || log.run()))?,
+            spawn("log", guard(), Box::new(move || writer.run()))?,
             spawn("consensus", guard(), Box::new(move || ready_loop.run()))?,
         ];
         *node.inner.threads.lock() = threads;
@@ -167,6 +159,7 @@ impl Node {
         clock: Clock,
     ) -> Result<(Self, Steps), Error> {
         let (node, log) = Self::assemble(config, start, wiring, clock, false)?;
+        log.jobs.set_asleep(true);
         let steps = Steps {
             inbox: Arc::clone(&node.inner.inbox),
             ready_loop: Arc::clone(&node.inner.ready_loop),
@@ -181,21 +174,19 @@ impl Node {
         wiring: Wiring,
         clock: Clock,
         has_threads: bool,
-    ) -> Result<(Self, LogThread), Error> {
+    ) -> Result<(Self, Arc<LogThread>), Error> {
         let last_snapshot = start.snapshot.index;
         let core = Core::new(config.clone(), start, config.seed)?;
         let shared = Arc::new(SharedStatus::new(&core));
         let inbox = Arc::new(Inbox::default());
-        let jobs = Arc::new(JobQueue::default());
         let writer = LogWriter::new(wiring.log, core.hard_state(), last_snapshot);
-        let writer = Arc::new(Mutex::new(writer));
+        let log = LogThread::new(writer, Arc::clone(&inbox), Arc::clone(&wiring.events));
         let sinks = Sinks {
-            writer: Arc::clone(&writer),
-            jobs: Arc::clone(&jobs),
+            log: Arc::clone(&log),
             transport: wiring.transport,
             apply: wiring.apply,
             reads: wiring.reads,
-            events: Arc::clone(&wiring.events),
+            events: wiring.events,
             clock,
         };
         let driver = Driver::new(
@@ -205,19 +196,11 @@ impl Node {
             Arc::clone(&shared),
             sinks,
         );
-        let ready_loop = ReadyLoop::new(driver, Arc::clone(&inbox));
-        let log = LogThread {
-            writer,
-            jobs: Arc::clone(&jobs),
-            inbox: Arc::clone(&inbox),
-            ready_loop: Arc::clone(&ready_loop),
-            events: wiring.events,
-        };
+        let ready_loop = ReadyLoop::new(driver, Arc::clone(&inbox), config.shortcuts);
         let inner = Inner {
             id: config.id,
             config,
             inbox,
-            jobs: Arc::downgrade(&jobs),
             ready_loop,
             shared,
             threads: Mutex::default(),
@@ -230,38 +213,12 @@ impl Node {
     /// Queues proposals in order. Either all are accepted or, if the queue is full, none. Accepted
     /// proposals can still be lost if leadership changes or no leader is elected in time.
     pub fn propose(&self, proposals: Vec<Proposal>) -> Result<(), ProposalsRejected> {
-        self.propose_with(proposals, |add| self.inner.inbox.push(add))
-    }
-
-    /// Like [`Node::propose`], but does not wake the consensus thread, so that several callers on
-    /// one thread can be batched. [`Node::run_waiting`] must follow as soon as they have all
-    /// proposed. Prefer [`Node::propose`] if [`Node::writes_inline`] is true.
-    pub fn enqueue_proposals(&self, proposals: Vec<Proposal>) -> Result<(), ProposalsRejected> {
-        self.propose_with(proposals, |add| self.inner.inbox.enqueue(add))
-    }
-
-    /// Returns whether this is a single-member cluster, without learners.
-    pub fn is_single_member(&self) -> bool {
-        self.inner.shared.is_single_member()
-    }
-
-    /// Returns whether the consensus thread would write a few new entries to the WAL itself: in a
-    /// single-member cluster, while the log thread is idle.
-    pub fn writes_inline(&self) -> bool {
-        self.is_single_member() && self.inner.jobs.upgrade().is_some_and(|jobs| jobs.is_idle())
-    }
-
-    fn propose_with(
-        &self,
-        proposals: Vec<Proposal>,
-        push: impl FnOnce(&mut dyn FnMut(&mut Queue)) -> Result<(), Stopped>,
-    ) -> Result<(), ProposalsRejected> {
         let size: usize = proposals.iter().map(|proposal| proposal.data.len()).sum();
         let limits = &self.inner.config;
         // Held proposals count too. The caller can retry a rejection, but never learns of a drop.
         let held = self.inner.shared.held_bytes();
         let mut proposals = Some(proposals);
-        let taken = push(&mut |queue| {
+        let taken = self.inner.inbox.push(|queue| {
             let count = proposals.as_ref().map_or(0, Vec::len);
             let queued = queue.proposal_bytes + held;
             let full = queue.proposals.len() + count > limits.max_queued_items
@@ -281,6 +238,11 @@ impl Node {
                 stopped: taken.is_err(),
             }),
         }
+    }
+
+    /// Returns whether this is a single-member cluster, without learners.
+    pub fn is_single_member(&self) -> bool {
+        self.inner.shared.is_single_member()
     }
 
     /// Proposes a conf change; its `id` is reported if it is dropped. If this member is the leader,
@@ -323,7 +285,7 @@ impl Node {
     fn step_with(
         &self,
         message: Message,
-        push: impl FnOnce(&mut dyn FnMut(&mut Queue)) -> Result<(), Stopped>,
+        push: impl FnOnce(&mut dyn FnMut(&mut Queue)) -> Result<(), threads::Closed>,
     ) -> Result<(), StepError> {
         let size = message_size(&message);
         let limits = &self.inner.config;
@@ -336,15 +298,16 @@ impl Node {
                 queue.message_bytes += size;
                 queue.messages.extend(message.take());
             }
-        })?;
+        })
+        .map_err(Stopped::from)?;
         match message {
             None => Ok(()),
             Some(_) => Err(StepError::Full),
         }
     }
 
-    /// Runs the Ready loop on the calling thread, unless another thread is running it. Never waits
-    /// for a disk write.
+    /// Has the queued input processed: on the calling thread if [`threads::roles`] allows that, or
+    /// else on the consensus thread. Never waits for a disk write.
     ///
     /// This may call [`Transport`], [`Apply`], [`ReadSink`] and [`Events`], so the caller must not
     /// hold anything that they could wait for.
@@ -497,6 +460,7 @@ impl Node {
     }
 
     fn wait_for<T>(&self, reply: &Receiver<T>) -> Result<T, Stopped> {
+        threads::roles::assert_may_block();
         if !self.inner.has_threads {
             self.inner.ready_loop.step();
         }
@@ -504,7 +468,7 @@ impl Node {
     }
 
     fn control(&self, control: Control) -> Result<(), Stopped> {
-        self.inner.inbox.push(|queue| {
+        let pushed = self.inner.inbox.push(|queue| {
             if queue.controls.len() < MAX_QUEUED_CONTROLS {
                 queue.controls.push(control);
             } else {
@@ -514,7 +478,8 @@ impl Node {
                     "too many requests to consensus are waiting, dropped one"
                 );
             }
-        })
+        });
+        Ok(pushed?)
     }
 }
 
@@ -527,6 +492,7 @@ pub struct Ticket {
 impl Ticket {
     /// Blocks until the snapshot is durable. Returns [`Stopped`] if the node stops first.
     pub fn wait(self) -> Result<(), Stopped> {
+        threads::roles::assert_may_block();
         self.done.blocking_recv().map_err(|_| Stopped)
     }
 
@@ -543,7 +509,7 @@ struct ExitGuard {
     inbox: Arc<Inbox>,
     shared: Arc<SharedStatus>,
     ready_loop: Arc<ReadyLoop>,
-    jobs: Arc<JobQueue>,
+    log: Arc<LogThread>,
     events: Arc<dyn Events>,
     has_finished: bool,
 }
@@ -560,7 +526,7 @@ impl Drop for ExitGuard {
         if self.has_finished {
             return;
         }
-        self.inbox.close();
+        self.inbox.abort();
         if std::thread::panicking() {
             let name = std::thread::current().name().unwrap_or("?").to_owned();
             self.events
@@ -568,6 +534,6 @@ impl Drop for ExitGuard {
         }
         self.ready_loop.shut_down();
         self.shared.close();
-        self.jobs.push([Job::Stop]);
+        self.log.push([Job::Stop]);
     }
 }

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::Job;
 use crate::inbox::Inbox;
-use crate::log_thread::{Job, LogThread};
+use crate::log_thread::LogThread;
 use crate::ready_loop::ReadyLoop;
 
 /// The work of a node's two threads, one iteration at a time. Dropping it stops the node
@@ -13,7 +14,7 @@ use crate::ready_loop::ReadyLoop;
 pub struct Steps {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) ready_loop: Arc<ReadyLoop>,
-    pub(crate) log: LogThread,
+    pub(crate) log: Arc<LogThread>,
 }
 
 impl Steps {
@@ -34,7 +35,7 @@ impl Steps {
 
     /// Returns whether the log thread has jobs.
     pub fn has_writes(&self) -> bool {
-        !self.log.jobs.is_empty()
+        self.log.jobs.take(|queue| !queue.is_empty())
     }
 
     /// Runs one iteration of the log thread, if it has jobs.
@@ -45,9 +46,8 @@ impl Steps {
     /// Begins an iteration of the log thread. Later jobs wait for the next one, as they do during a
     /// sync.
     pub fn take_jobs(&self) -> Vec<Job> {
-        let mut jobs = Vec::new();
-        self.log.jobs.take(&mut jobs);
-        jobs
+        self.log.jobs.set_asleep(false);
+        self.log.jobs.take(std::mem::take)
     }
 
     /// Finishes the iteration that [`Steps::take_jobs`] has begun.
@@ -55,12 +55,13 @@ impl Steps {
         if !jobs.is_empty() {
             self.log.write_taken(&mut jobs);
         }
+        self.log.jobs.set_asleep(true);
     }
 }
 
 impl Drop for Steps {
     fn drop(&mut self) {
-        self.inbox.close();
+        self.inbox.abort();
         self.ready_loop.shut_down();
     }
 }

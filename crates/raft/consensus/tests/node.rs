@@ -417,6 +417,7 @@ fn caller_runs_ready_loop_while_consensus_thread_sleeps() {
         term: 5,
         ..Message::default()
     };
+    let _role = threads::roles::Role::Peer.enter();
     // Retry, because a tick may have woken the consensus thread.
     wait_until("this thread sends a heartbeat response", || {
         node.enqueue_message(heartbeat.clone()).unwrap();

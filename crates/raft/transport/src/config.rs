@@ -33,6 +33,8 @@ pub struct Config {
     pub read_timeout: Duration,
     /// How long a write may block before its connection is closed.
     pub write_timeout: Duration,
+    /// Whether the Ready loop may write small messages to the sockets itself.
+    pub shortcuts: threads::roles::Shortcuts,
     /// Interval between attempts to open a stream.
     pub redial: Duration,
     /// Interval between probes of a peer.
@@ -55,6 +57,7 @@ impl Config {
             pipeline_workers: 4,
             read_timeout: Duration::from_secs(5),
             write_timeout: Duration::from_secs(5),
+            shortcuts: threads::roles::Shortcuts::On,
             redial: Duration::from_millis(100),
             probe_interval: Duration::from_secs(4),
         }

@@ -18,10 +18,14 @@ pub struct PeerRuntime {
 impl PeerRuntime {
     /// Starts a runtime with `threads` worker threads.
     pub fn start(threads: usize) -> io::Result<Self> {
+        let join_group = threads::on_start();
         let runtime = Builder::new_multi_thread()
             .worker_threads(threads.max(1))
             .thread_name("peer")
-            .on_thread_start(threads::on_start())
+            .on_thread_start(move || {
+                join_group();
+                threads::roles::Role::Peer.assume();
+            })
             .on_thread_stop(threads::on_stop)
             .enable_all()
             .build()?;

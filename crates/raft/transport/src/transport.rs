@@ -8,6 +8,7 @@ use std::{fmt, io};
 use api::raftpb::{Message, MessageType};
 use go_compat::Hex;
 use locks::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use threads::roles::{MAX_INLINE_BYTES, Work};
 
 use crate::client::HttpPool;
 use crate::io::{Acceptor, Dialer};
@@ -22,9 +23,6 @@ use crate::{Config, Observer, PeerApi, Sink, outbox};
 /// Maximum number of remotes. Legitimate ones are as few as the members, but any sender can claim
 /// to be one.
 const MAX_REMOTES: usize = 64;
-/// Maximum size of the messages that [`Transport::send`] writes on the calling thread. Copying and
-/// encrypting more would delay Raft for longer than waking a `peer` thread takes.
-const MAX_INLINE_SEND_BYTES: usize = 64 << 10;
 /// Interval between checks for stalled streams.
 const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -228,7 +226,7 @@ impl Transport {
     }
 
     /// Sends messages without blocking. A message that cannot be sent is dropped, and its peer is
-    /// reported as unreachable. Small messages are written to their sockets on the calling thread.
+    /// reported as unreachable. The Ready loop writes small messages to their sockets itself.
     pub fn send(&self, messages: Vec<Message>) {
         let bytes: usize = messages.iter().map(outbox::size).sum();
         let send = || {
@@ -236,7 +234,9 @@ impl Transport {
                 self.members.send(message);
             }
         };
-        if bytes <= MAX_INLINE_SEND_BYTES {
+        let shortcuts = self.members.shared.config.shortcuts;
+        if bytes <= MAX_INLINE_BYTES && shortcuts.allow(Work::PeerWrite) {
+            let _work = Work::PeerWrite.begin();
             threads::poll_inline(send);
         } else {
             send();

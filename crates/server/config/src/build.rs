@@ -82,6 +82,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         auth_token_ttl: Duration::from_secs(s.unsigned("auth-token-ttl")),
         enable_pprof: s.flag("enable-pprof"),
         enable_console: s.flag("enable-console"),
+        thread_shortcuts: s.flag("thread-shortcuts"),
         enable_console_edit: s.flag("enable-console-edit"),
         extensive_metrics: s.text("metrics") == "extensive",
         logging,

@@ -37,6 +37,7 @@ const EXCLUDED: &[&str] = &[
     "integrity-report-only",
     "memory-budget-bytes",
     "ready-file",
+    "thread-shortcuts",
     "config-file",
     "version",
     "auto-compaction-retention",

@@ -474,6 +474,7 @@ const EXTENSIONS: &[&str] = &[
     "integrity-report-only",
     "memory-budget-bytes",
     "ready-file",
+    "thread-shortcuts",
 ];
 
 #[test]

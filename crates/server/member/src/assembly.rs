@@ -195,7 +195,7 @@ impl<'a> Loaded<'a> {
         } = log_start(&state.membership);
         let signals = Arc::new(Signals::default());
         let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
-        let (to_applier, apply) = scheduling::apply_thread();
+        let (to_applier, apply) = scheduling::apply_thread(settings.raft.shortcuts);
         let wiring = Wiring {
             log: Box::new(WalStore::new(log.wal, log.snapshotter.clone())),
             transport: Box::new(RaftTransport(Arc::clone(&env.network))),

@@ -12,6 +12,7 @@ use bootstrap::StartError;
 use config::Config;
 use metrics::Metrics;
 use process::MemoryBudget;
+use threads::roles::Shortcuts;
 use transport::{Dialer, PeerRuntime};
 
 use crate::Event;
@@ -74,7 +75,8 @@ impl Launch<'_> {
             .build()
             .map_err(failed)?;
         let peers = PeerRuntime::start(PeerRuntime::default_threads()).map_err(failed)?;
-        let sockets = self.sockets(&peers, &boot);
+        let shortcuts = settings.raft.shortcuts;
+        let sockets = self.sockets(&peers, &boot, shortcuts);
         let transport = sockets.transport.clone();
         let env = Environment {
             runtime: Arc::new(OsRuntime(background.handle().clone())),
@@ -86,7 +88,7 @@ impl Launch<'_> {
         };
         let memory = settings.memory;
         log_memory_budget(memory);
-        let start_hub = &mut |store: &_| start_hub(store, memory);
+        let start_hub = &mut |store: &_| start_hub(store, memory, shortcuts);
         let loaded = Loaded::open(boot, self.config, settings, env, start_hub)?;
         let checked = peers.block_on(loaded.initial_corruption_check());
         checked.inspect_err(|_| peers.stop(PEER_STOP_TIMEOUT))?;
@@ -117,11 +119,12 @@ impl Launch<'_> {
         Ok(running)
     }
 
-    fn sockets(&self, runtime: &PeerRuntime, boot: &Boot) -> SocketNetwork {
+    fn sockets(&self, runtime: &PeerRuntime, boot: &Boot, shortcuts: Shortcuts) -> SocketNetwork {
         let (id, cluster_id) = (boot.member_id, boot.cluster_id);
         let urls = self.config.advertise_peer_urls.iter();
         let urls = urls.map(ToString::to_string).collect();
         let mut config = transport::Config::new(id, cluster_id, boot.release(), urls);
+        config.shortcuts = shortcuts;
         config.dial_timeout = self.config.dial_timeout();
         config.read_timeout = self.config.raft_read_timeout;
         config.write_timeout = self.config.raft_write_timeout;
@@ -153,8 +156,15 @@ fn log_memory_budget(memory: MemoryBudget) {
     );
 }
 
-fn start_hub(store: &Arc<mvcc::Store>, memory: MemoryBudget) -> io::Result<watch::Hub> {
-    let mut config = watch::Config::default();
+fn start_hub(
+    store: &Arc<mvcc::Store>,
+    memory: MemoryBudget,
+    shortcuts: Shortcuts,
+) -> io::Result<watch::Hub> {
+    let mut config = watch::Config {
+        shortcuts,
+        ..watch::Config::default()
+    };
     config.log.bytes = memory.event_log();
     let history = Arc::clone(store) as Arc<dyn watch::History>;
     let hub = watch::Hub::start(history, config)?;

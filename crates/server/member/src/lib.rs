@@ -60,5 +60,5 @@ use peers::PeerSink;
 use propose::ids::IdGenerator;
 use propose::pending::Pending;
 use propose::read_index::PendingReads;
-use propose::waiter::{Wait, WakeBatch};
+use propose::waiter::WakeBatch;
 use tasks::large_range_pool::LargeRangePool;

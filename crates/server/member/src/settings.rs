@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use config::{Config, Feature};
 use process::MemoryBudget;
+use threads::roles::Shortcuts;
 
 use crate::DefragPolicy;
 
@@ -135,6 +136,11 @@ impl Settings {
                 .min(config.snapshot_interval())
                 .max(1),
             seed: election_seed,
+            shortcuts: if config.thread_shortcuts {
+                Shortcuts::On
+            } else {
+                Shortcuts::Off
+            },
             ..defaults
         };
         let store = mvcc::Config {

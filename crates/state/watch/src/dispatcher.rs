@@ -11,6 +11,7 @@ use std::task::Waker;
 
 use slotmap::SlotMap;
 use smallvec::smallvec;
+use threads::roles::{MAX_INLINE_EVENTS, MAX_INLINE_MATCHES};
 
 use crate::command::{Command, StreamId};
 use crate::hub_state::HubState;
@@ -31,11 +32,6 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 
 /// Maximum number of revisions dispatched before the receivers are woken.
 const MAX_REVISIONS_PER_WAKE: usize = 64;
-
-/// Maximum number of events that the publishing thread dispatches itself.
-const MAX_INLINE_EVENTS: usize = 16;
-/// Maximum number of matches between those events and watchers.
-const MAX_INLINE_MATCHES: usize = 48;
 
 /// The watch ID of responses that belong to no watcher.
 const NO_WATCHER: i64 = -1;

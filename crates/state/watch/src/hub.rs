@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use locks::Mutex;
+use threads::roles::{Role, Shortcuts, Work};
 
 use crate::Event;
 use crate::catch_up::CatchUp;
@@ -33,6 +34,8 @@ pub struct Config {
     /// Maximum bytes of events in one response to an unsynced watcher. A single revision is sent
     /// whatever its size. Responses are smaller while streams retain much memory.
     pub batch_bytes: usize,
+    /// Whether [`Hub::flush`] may dispatch events itself.
+    pub shortcuts: Shortcuts,
 }
 
 impl Default for Config {
@@ -40,6 +43,7 @@ impl Default for Config {
         Self {
             log: LogLimits::default(),
             batch_bytes: 512 << 10,
+            shortcuts: Shortcuts::On,
         }
     }
 }
@@ -53,6 +57,7 @@ pub struct Hub {
     shared: Arc<HubState>,
     /// Shared between the dispatcher thread and [`Hub::flush`].
     dispatcher: Arc<Mutex<Dispatcher>>,
+    shortcuts: Shortcuts,
     next_stream: AtomicU64,
     threads: Vec<JoinHandle<()>>,
 }
@@ -92,6 +97,7 @@ impl Hub {
         let hub = Hub {
             shared,
             dispatcher,
+            shortcuts: config.shortcuts,
             next_stream: AtomicU64::new(1),
             threads: Vec::new(),
         };
@@ -110,14 +116,18 @@ impl Hub {
         self.shared.publish(Revision::new(revision, events));
     }
 
-    /// Starts the delivery of the published revisions. The calling thread delivers a few events
-    /// itself, because that costs less than waking the dispatcher thread. It never blocks.
+    /// Starts the delivery of the published revisions. The thread that applies entries delivers a
+    /// few events itself, because that costs less than waking the dispatcher thread. It never blocks.
     pub fn flush(&self) {
         if !self.shared.take_unflushed() {
             return;
         }
-        let dispatcher = self.dispatcher.try_lock();
-        if !dispatcher.is_some_and(|mut dispatcher| dispatcher.dispatch_if_cheap()) {
+        let dispatch_inline = || {
+            let _work = Work::WatchDispatch.begin();
+            let dispatcher = self.dispatcher.try_lock();
+            dispatcher.is_some_and(|mut dispatcher| dispatcher.dispatch_if_cheap())
+        };
+        if !(self.shortcuts.allow(Work::WatchDispatch) && dispatch_inline()) {
             self.shared.wake();
         }
     }
@@ -256,6 +266,8 @@ pub(crate) fn open_stream(
 }
 
 fn run(dispatcher: &Mutex<Dispatcher>, work: &Sender<CatchUp>) {
+    Role::Watch.assume();
+    let _work = Work::WatchDispatch.begin();
     let shared = Arc::clone(&dispatcher.lock().shared);
     while !shared.is_stopping() {
         let mut dispatcher = dispatcher.lock();

@@ -70,6 +70,8 @@ impl Member {
             index: self.index,
             term: 1,
         });
+        let _role = threads::roles::Role::Apply.enter();
+        let _work = threads::roles::Work::Apply.begin();
         self.hub.flush();
     }
 

@@ -101,6 +101,7 @@ impl CommitControl {
             if state.stopped {
                 return Err(Error::Closed);
             }
+            threads::roles::assert_may_block();
             state = self.done.wait(state);
         }
     }
@@ -111,6 +112,7 @@ impl CommitControl {
         while state.failed.is_none() && !state.stopped && over_limit() {
             state.urgent = true;
             self.wake.notify_one();
+            threads::roles::assert_may_block();
             state = self.done.wait(state);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A panic on any of a server's threads stops that server. The other threads must still take their
 //! locks to shut down, so a poisoned lock would only turn one panic into many. State that must not
-//! be used after a panic, such as the applier, keeps a [`std::sync::Mutex`].
+//! be used after a panic, such as the applier, has a [`StrictMutex`].
 //!
 //! `parking_lot` has no poisoning either. But its fair unlocking hands a lock to a waiting thread of
 //! any priority, and the write path would then wait until that thread is scheduled.
@@ -58,6 +58,32 @@ impl<T: ?Sized> Mutex<T> {
     /// Returns the protected value, which the exclusive borrow makes safe without locking.
     pub fn get_mut(&mut self) -> &mut T {
         ignore_poison(self.0.get_mut())
+    }
+}
+
+/// A mutex for state that a panic may leave half updated, and that no thread may use afterwards.
+#[derive(Debug, Default)]
+pub struct StrictMutex<T>(sync::Mutex<T>);
+
+impl<T> StrictMutex<T> {
+    /// Creates an unlocked mutex.
+    pub const fn new(value: T) -> Self {
+        Self(sync::Mutex::new(value))
+    }
+
+    /// Blocks until the lock is acquired. Panics if a previous holder has panicked.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().expect("another thread panicked in this work")
+    }
+
+    /// Acquires the lock, unless it is held or a previous holder has panicked.
+    pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
+        self.0.try_lock().ok()
+    }
+
+    /// Acquires the lock even after a panic, for a caller that does not rely on the state.
+    pub fn lock_despite_panic(&self) -> MutexGuard<'_, T> {
+        ignore_poison(self.0.lock())
     }
 }
 

@@ -101,8 +101,7 @@ impl Group {
     }
 
     fn running(&self) -> MutexGuard<'_, usize> {
-        let running = self.0.running.lock();
-        running
+        self.0.running.lock()
     }
 }
 

@@ -5,7 +5,8 @@
 //! threads to exit, passes the host's `tracing` subscriber on to them, and holds the values that
 //! would otherwise be statics ([`local`]).
 //!
-//! [`poll_inline`] lets one thread run a short step of another thread's task, to save a wake-up.
+//! [`roles`] says which thread may do which work of the request path. An [`Inbox`] hands input to a
+//! thread, and [`poll_inline`] lets one thread run a short step of another thread's task.
 //! [`LoadMeter`] tells a thread when to yield the CPU for larger batches.
 //!
 //! Outside a group, threads and tasks behave as usual, and such values are shared by the process.
@@ -14,12 +15,15 @@
 //! threads and tasks begin, without a panic hook.
 
 mod group;
+mod inbox;
 mod inline;
 mod load_meter;
 mod local;
+pub mod roles;
 mod spawn;
 
 pub use group::{Entered, Group, Panic, has_panicked, is_closing};
+pub use inbox::{Closed, Inbox, Input};
 pub use inline::{InlinePhase, InlineTask, poll_inline};
 pub use load_meter::{BusyLoad, LoadMeter};
 pub use local::local;

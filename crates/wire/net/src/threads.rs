@@ -82,7 +82,10 @@ impl Threads {
                 .build()?;
             runtimes.push(runtime.metrics());
             let abort = shared.abort.clone();
-            let run = move || runtime.block_on(run(jobs, abort));
+            let run = move || {
+                threads::roles::Role::Frontend.assume();
+                runtime.block_on(run(jobs, abort));
+            };
             joins.push(threads::spawn(format!("frontend-{number}"), run)?);
         }
         Ok(Self {

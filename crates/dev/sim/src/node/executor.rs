@@ -147,6 +147,7 @@ impl Executor {
     /// Polls tasks until none is ready.
     pub fn run(&mut self) {
         self.wakeups.enter();
+        let _role = threads::roles::Role::Frontend.enter();
         loop {
             let spawned = mem::take(&mut self.handle.state.lock().spawned);
             for task in spawned {

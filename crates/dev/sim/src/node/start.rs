@@ -57,6 +57,7 @@ impl Flags {
             format!("--snapshot-catchup-entries={}", rng.pick(&[3, 10, 10, 30])),
             format!("--election-timeout={}", rng.pick(&[100, 100, 130])),
             format!("--pre-vote={}", rng.below(8) > 0),
+            format!("--thread-shortcuts={}", rng.below(3) > 0),
             format!("--strict-reconfig-check={}", rng.below(3) == 0),
             format!("--auto-promote-learners={}", rng.below(4) == 0),
             format!("--initial-election-tick-advance={}", rng.below(2) == 0),
@@ -207,10 +208,12 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         backup: (start.backup_store)
             .map(|store| crate::backups::environment(store, start.flags.random)),
     };
+    let shortcuts = settings.raft.shortcuts;
     let (mut watching, mut raft) = (None, None);
     let loaded = Loaded::open(boot, &config, settings, env, &mut |store| {
         start.probe.opened(store);
-        let (hub, steps) = watch::Hub::without_threads(Arc::clone(store) as _, watch_config());
+        let (hub, steps) =
+            watch::Hub::without_threads(Arc::clone(store) as _, watch_config(shortcuts));
         store.set_sink(start.probe.sink(hub.sink()));
         watching = Some(steps);
         Ok(hub)
@@ -304,8 +307,9 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
 }
 
 /// Returns watch limits small enough to be reached.
-fn watch_config() -> watch::Config {
+fn watch_config(shortcuts: threads::roles::Shortcuts) -> watch::Config {
     watch::Config {
+        shortcuts,
         log: watch::LogLimits {
             revisions: 20,
             bytes: 1 << 20,

@@ -91,6 +91,12 @@ pub(super) static FLAGS: &[Flag] = &[
         "File to write the bound URLs to, as JSON, once the member is ready; '-' means standard output.\n\
          Useful with port 0 in the listen URLs.",
     ),
+    extension(
+        "thread-shortcuts",
+        Kind::Bool,
+        "true",
+        "Let a thread do a small amount of an idle thread's work instead of waking it. Turning this off costs CPU time, and helps to narrow down a fault.",
+    ),
 ];
 
 const fn extension(

@@ -1,20 +1,17 @@
-//! Apply scheduling: committed entries are applied by the apply thread, or by the thread that runs
-//! the Ready loop.
-//!
-//! At a moderate rate, waking the apply thread costs more than applying an entry. So while the apply
-//! thread is idle, the thread that learns of the commit applies the entries itself. It does so only
-//! for a few cheap entries, because Raft waits for it meanwhile. To save further wake-ups, it
-//! also writes their responses and watch events to the client connections.
+//! Apply scheduling: committed entries are applied by the apply thread or, while that sleeps, by the
+//! thread that runs the Ready loop; see [`threads::roles`].
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Entry, EntryType};
 use apply::Request;
 use consensus::ApplyBatch;
+use locks::StrictMutex;
+use threads::Inbox;
+use threads::roles::{MAX_INLINE_APPLY_ENTRIES, MAX_INLINE_BYTES, Role, Shortcuts, Work};
 
 use crate::Member;
 use crate::applying::applier::Applier;
@@ -22,52 +19,43 @@ use crate::applying::applier::Applier;
 /// How often a paused apply thread checks whether a repair lets it continue.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Maximum number of entries in a batch that is applied inline.
-const MAX_INLINE_ENTRIES: usize = 4;
-/// Maximum size of an entry that is applied inline.
-const MAX_INLINE_ENTRY_BYTES: usize = 64 << 10;
-
-/// The applier, shared between the apply thread and the Ready loop.
+/// The applier and its input, shared between the apply thread and the Ready loop.
 #[derive(Default)]
 struct SharedApplier {
     /// `None` until the member is assembled, and after the apply thread has exited.
-    applier: Mutex<Option<Applier>>,
-    /// Number of batches that were sent to the apply thread and are not applied yet.
-    waiting: AtomicUsize,
+    applier: StrictMutex<Option<Applier>>,
+    /// The apply window bounds this queue. It is closed once either end is gone.
+    batches: Inbox<VecDeque<ApplyBatch>>,
 }
 
 impl SharedApplier {
-    fn lock(&self) -> MutexGuard<'_, Option<Applier>> {
-        // A panic leaves an entry half applied, so this thread must not continue either.
-        self.applier.lock().expect("the applier panicked")
-    }
-
-    /// Locks the applier if the calling thread may apply `batch` inline. Only the thread that hands
-    /// out all batches may call this.
-    fn try_lock_inline(&self, batch: &ApplyBatch) -> Option<MutexGuard<'_, Option<Applier>>> {
-        // A failpoint that sleeps must not stall the election clock.
-        if failpoint::may_sleep!(beforeApplyOneEntryNormal)
-            || self.waiting.load(Ordering::Acquire) > 0
-        {
-            return None;
+    /// Applies the next batch inside the Ready loop, if it is cheap.
+    fn apply_as_guest(&self, applier: &mut Applier) {
+        let is_cheap = |batch: &mut ApplyBatch| is_cheap_batch(applier, batch);
+        let Some(batch) = self.batches.take(|queue| queue.pop_front_if(is_cheap)) else {
+            return;
+        };
+        let _work = Work::Apply.begin();
+        applier.submit(batch);
+        if applier.is_paused() {
+            // Only the apply thread retries a paused entry, so it must wake up.
+            let _ = (self.batches).push(|queue| queue.push_back(ApplyBatch::default()));
         }
-        let has_snapshots = batch.snapshot.is_some() || !batch.send_snapshots.is_empty();
-        if has_snapshots || batch.entries.len() > MAX_INLINE_ENTRIES {
-            return None;
-        }
-        let applier = self.applier.try_lock().ok()?;
-        let member = &applier.as_ref().filter(|it| !it.is_paused())?.member;
-        let is_cheap = batch.entries.iter().all(|entry| is_cheap(member, entry));
-        // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
-        (is_cheap && member.backend.is_keeping_up()).then_some(applier)
     }
 }
 
-/// Applies a batch, if the applier exists.
-fn apply(slot: &mut Option<Applier>, batch: ApplyBatch) {
-    if let Some(applier) = slot {
-        applier.submit(batch);
-    }
+/// Returns whether Raft can afford to wait for a batch.
+fn is_cheap_batch(applier: &Applier, batch: &ApplyBatch) -> bool {
+    let member = &applier.member;
+    batch.snapshot.is_none()
+        && batch.send_snapshots.is_empty()
+        && batch.entries.len() <= MAX_INLINE_APPLY_ENTRIES
+        && !applier.is_paused()
+        // A failpoint that sleeps must not stall the election clock.
+        && !failpoint::may_sleep!(beforeApplyOneEntryNormal)
+        // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
+        && member.backend.is_keeping_up()
+        && batch.entries.iter().all(|entry| is_cheap(member, entry))
 }
 
 /// Returns whether an entry is a small request on single keys. Conf changes are excluded, because
@@ -75,74 +63,85 @@ fn apply(slot: &mut Option<Applier>, batch: ApplyBatch) {
 fn is_cheap(member: &Member, entry: &Entry) -> bool {
     let data = &entry.data;
     entry.r#type == EntryType::Normal as i32
-        && (1..=MAX_INLINE_ENTRY_BYTES).contains(&data.len())
+        && (1..=MAX_INLINE_BYTES).contains(&data.len())
         && (member.proposer.pending.is_short(data)
             || Request::decode(data).is_ok_and(|request| request.op.is_small()))
 }
 
 /// Passes committed entries to the applier.
 pub(crate) struct ApplySender {
-    batches: Sender<ApplyBatch>,
     shared: Arc<SharedApplier>,
+    shortcuts: Shortcuts,
 }
 
-/// The work of the apply thread. Production calls [`ApplyThread::run`]; the simulator calls [`ApplyThread::step`].
+impl consensus::Apply for ApplySender {
+    fn apply(&self, batch: ApplyBatch) {
+        let SharedApplier { applier, batches } = &*self.shared;
+        // The apply thread exits early only after a panic, which stops the member.
+        if !self.shortcuts.allow(Work::Apply) {
+            let _ = batches.push(|queue| queue.push_back(batch));
+            return;
+        }
+        let _ = batches.enqueue(|queue| queue.push_back(batch));
+        // The responses and watch events are written once the applier is unlocked.
+        let _work = Work::ClientWrite.begin();
+        threads::poll_inline(|| {
+            batches.run_inline(applier, |applier| {
+                if let Some(applier) = applier {
+                    self.shared.apply_as_guest(applier);
+                }
+            })
+        });
+    }
+}
+
+impl Drop for ApplySender {
+    fn drop(&mut self) {
+        self.shared.batches.close();
+    }
+}
+
+/// The work of the apply thread. Production calls [`ApplyThread::run`]; the simulator calls
+/// [`ApplyThread::step`].
 pub struct ApplyThread {
-    batches: Receiver<ApplyBatch>,
-    is_paused: Cell<bool>,
     shared: Arc<SharedApplier>,
+    is_paused: Cell<bool>,
 }
 
-/// Creates both ends of the channel to the apply thread.
-pub(crate) fn apply_thread() -> (ApplySender, ApplyThread) {
-    let (sender, batches) = channel();
+/// Creates both ends of the queue to the apply thread.
+pub(crate) fn apply_thread(shortcuts: Shortcuts) -> (ApplySender, ApplyThread) {
     let shared = Arc::new(SharedApplier::default());
-    let to_applier = ApplySender {
-        batches: sender,
+    let sender = ApplySender {
         shared: Arc::clone(&shared),
+        shortcuts,
     };
     let is_paused = Cell::new(false);
-    (
-        to_applier,
-        ApplyThread {
-            batches,
-            is_paused,
-            shared,
-        },
-    )
+    (sender, ApplyThread { shared, is_paused })
 }
 
 impl ApplyThread {
     /// Installs the applier, which can only be built once Raft is running.
     pub(crate) fn install(&self, applier: Applier) {
-        *self.shared.lock() = Some(applier);
+        *self.shared.applier.lock() = Some(applier);
     }
 
     /// Applies batches until Raft has stopped.
     pub fn run(&self) {
-        loop {
-            let batch = if self.is_paused() {
-                self.batches.recv_timeout(PAUSE_POLL_INTERVAL)
-            } else {
-                self.batches
-                    .recv()
-                    .map_err(|_| RecvTimeoutError::Disconnected)
-            };
-            if matches!(batch, Err(RecvTimeoutError::Disconnected)) {
-                return;
-            }
-            self.work(batch.ok());
+        while (self.shared.batches).wait(self.is_paused().then_some(PAUSE_POLL_INTERVAL)) {
+            self.work();
         }
     }
 
     /// Runs one iteration of [`ApplyThread::run`] without blocking.
     pub fn step(&self) {
-        self.work(self.batches.try_recv().ok());
+        self.shared.batches.set_asleep(false);
+        self.work();
+        self.shared.batches.set_asleep(true);
     }
 
     /// Returns the number of queued batches.
     pub fn waiting(&self) -> usize {
-        self.shared.waiting.load(Ordering::Acquire)
+        self.shared.batches.take(|queue| queue.len())
     }
 
     /// Returns whether this thread has found an entry waiting for the repair of a record.
@@ -150,55 +149,27 @@ impl ApplyThread {
         self.is_paused.get()
     }
 
-    /// Retries a paused entry, then applies the batch.
-    fn work(&self, batch: Option<ApplyBatch>) {
-        let mut applier = self.shared.lock();
-        if let Some(applier) = &mut *applier {
-            applier.retry();
-        }
-        let taken = usize::from(batch.is_some());
+    /// Retries a paused entry, then applies the next batch.
+    fn work(&self) {
+        let _role = Role::Apply.enter();
+        let _work = Work::Apply.begin();
+        let mut applier = self.shared.applier.lock();
+        let batch = self.shared.batches.take(VecDeque::pop_front);
+        let Some(applier) = &mut *applier else { return };
+        applier.retry();
         if let Some(batch) = batch {
-            apply(&mut applier, batch);
+            applier.submit(batch);
         }
-        let is_paused = applier.as_ref().is_some_and(Applier::is_paused);
-        drop(applier);
-        self.shared.waiting.fetch_sub(taken, Ordering::Release);
-        self.is_paused.set(is_paused);
+        self.is_paused.set(applier.is_paused());
     }
 }
 
 impl Drop for ApplyThread {
     fn drop(&mut self) {
+        self.shared.batches.abort();
         // Break the reference cycle: the applier holds the member, which holds the Raft node, which
         // holds the `ApplySender`.
-        let applier = self
-            .shared
-            .applier
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let applier = self.shared.applier.lock_despite_panic().take();
         drop(applier);
-    }
-}
-
-impl consensus::Apply for ApplySender {
-    fn apply(&self, batch: ApplyBatch) {
-        self.shared.waiting.fetch_add(1, Ordering::Relaxed);
-        // The apply thread exits early only after a panic, which stops the member.
-        let _ = self.batches.send(batch);
-    }
-
-    fn apply_inline(&self, batch: ApplyBatch) {
-        let Some(mut applier) = self.shared.try_lock_inline(&batch) else {
-            return self.apply(batch);
-        };
-        let is_paused = threads::poll_inline(move || {
-            apply(&mut applier, batch);
-            applier.as_ref().is_some_and(Applier::is_paused)
-        });
-        if is_paused {
-            // Only the apply thread retries a paused entry, so it must wake up.
-            self.apply(ApplyBatch::default());
-        }
     }
 }

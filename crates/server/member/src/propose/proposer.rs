@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use crate::compat::Baseline;
 use crate::propose::overload;
 use crate::propose::pending::{Outcome, Proposed};
-use crate::{Environment, IdGenerator, Limits, Pending, Runtime, Wait};
+use crate::{Environment, IdGenerator, Limits, Pending, Runtime};
 
 /// Number of committed but unapplied entries above which proposals are delayed, and then rejected.
 const MAX_APPLY_GAP: u64 = 5000;
@@ -33,7 +33,7 @@ pub(crate) struct Proposer {
     /// The oldest release that must be able to apply the proposals.
     pub(crate) baseline: Baseline,
     pub(crate) runtime: Arc<dyn Runtime>,
-    node: Arc<Node>,
+    node: Node,
     limits: Limits,
     metrics: Arc<Metrics>,
     /// The origin of the member's clock.
@@ -57,7 +57,7 @@ impl Proposer {
             ids,
             pending: Pending::default(),
             baseline,
-            node: Arc::new(node.clone()),
+            node: node.clone(),
             limits,
             runtime: Arc::clone(&env.runtime),
             metrics: Arc::clone(&env.metrics),
@@ -101,7 +101,7 @@ impl Proposer {
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
         let wait = self.pending.register(id, proposed, started);
-        let submit = || self.submit(id, &data, &wait);
+        let submit = || self.submit(id, &data);
         let mut submitted = submit();
         if matches!(submitted, Err(Error::TooManyRequests)) {
             submitted = Box::pin(overload::retry(&*self.runtime, data.len(), submit)).await;
@@ -118,17 +118,10 @@ impl Proposer {
         completion.outcome
     }
 
-    /// Submits a proposal to consensus. Unless the consensus thread would write the WAL itself, the
-    /// calling thread runs the next Ready loop iteration later, once for all its clients.
-    fn submit<T>(&self, id: u64, data: &Bytes, wait: &Wait<T>) -> Result<(), Error> {
+    /// Submits a proposal to consensus.
+    fn submit(&self, id: u64, data: &Bytes) -> Result<(), Error> {
         let data = data.clone();
-        let proposals = vec![Proposal { id, data }];
-        let result = if self.node.writes_inline() {
-            self.node.propose(proposals)
-        } else {
-            let result = self.node.enqueue_proposals(proposals);
-            result.inspect(|()| wait.submit_later(&self.node))
-        };
+        let result = self.node.propose(vec![Proposal { id, data }]);
         result.map_err(|rejected| {
             if rejected.stopped {
                 Error::Stopped

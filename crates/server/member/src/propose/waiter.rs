@@ -21,12 +21,6 @@ pub trait Batch: std::fmt::Debug + Send + Sync {
     fn submit(&self);
 }
 
-impl Batch for consensus::Node {
-    fn submit(&self) {
-        self.run_waiting();
-    }
-}
-
 /// The tasks of one runtime that are due to be woken together.
 #[derive(Debug, Default)]
 pub struct Wakeups {

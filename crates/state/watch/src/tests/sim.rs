@@ -208,6 +208,7 @@ impl Sim {
         let config = Config {
             log: limits,
             batch_bytes,
+            ..Config::default()
         };
         let (hub, driver) = Hub::without_threads(store.clone(), config);
         let shared = Arc::clone(&driver.shared);
@@ -262,6 +263,8 @@ impl Sim {
 
     /// Ends a batch of the apply thread.
     pub fn flush(&self) {
+        let _role = threads::roles::Role::Apply.enter();
+        let _work = threads::roles::Work::Apply.begin();
         self.hub.flush();
     }
 

@@ -83,8 +83,8 @@ async fn leadership_rotates_among_stele_3_6_and_3_7() {
 }
 
 /// Kills and restarts members. Every second kill hits the leader.
-async fn kill_members(binaries: &[PathBuf], long: usize) {
-    let mut cluster = Cluster::start(binaries, &["--snapshot-count=500"]);
+async fn kill_members(binaries: &[PathBuf], flags: &[&str], long: usize) {
+    let mut cluster = Cluster::start(binaries, &[&["--snapshot-count=500"], flags].concat());
     let load = CheckedLoad::start(&cluster, Config::default()).await;
     load.wait_for_responses(200).await;
     for iteration in 0..repetitions(long) * 4 {
@@ -104,13 +104,21 @@ async fn kill_members(binaries: &[PathBuf], long: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stele_cluster_survives_kills() {
-    kill_members(&[own::etcd(), own::etcd(), own::etcd()], 20).await;
+    kill_members(&[own::etcd(), own::etcd(), own::etcd()], &[], 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stele_cluster_without_thread_shortcuts_survives_kills() {
+    if !own::is_real() {
+        let binaries = [own::etcd(), own::etcd(), own::etcd()];
+        kill_members(&binaries, &["--thread-shortcuts=false"], 20).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_cluster_survives_kills() {
     let real = need!(interop::etcd(Version::V37));
-    kill_members(&[real.clone(), own::etcd(), real], 20).await;
+    kill_members(&[real.clone(), own::etcd(), real], &[], 20).await;
 }
 
 /// Returns the load configuration for runs that pause or partition members, including the leader.

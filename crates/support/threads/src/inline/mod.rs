@@ -5,16 +5,17 @@
 //! and the waking thread wraps its wake-ups in [`poll_inline`]. Any other wake-up reaches the
 //! task's runtime as usual.
 
+mod cell;
+
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
-use futures_util::task::AtomicWaker;
 use tokio::runtime::Handle;
 
-/// Maximum number of tasks that one [`poll_inline`] polls. Further ones run on their own threads.
-const MAX_INLINE_TASKS: usize = 8;
+use self::cell::TaskCell;
+use crate::roles::MAX_INLINE_CONNECTIONS;
 
 /// What the calling thread is doing with respect to inline polling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,34 +66,14 @@ pub fn poll_inline<T>(wake: impl FnOnce() -> T) -> T {
 /// A future that [`poll_inline`] may poll on another thread. If it finishes there, it also drops
 /// its local variables there.
 pub struct InlineTask<F: Future> {
-    cell: Arc<TaskCell<F>>,
+    task: Arc<Task<F>>,
     /// The only waker that the future ever sees, whichever thread polls it.
     waker: Waker,
 }
 
-struct TaskCell<F: Future> {
-    /// `None` once the owner has dropped the task.
-    state: Mutex<Option<State<F>>>,
-    owner: AtomicWaker,
+struct Task<F: Future> {
+    cell: TaskCell<F>,
     runtime: Handle,
-}
-
-struct State<F: Future> {
-    future: Pin<Box<F>>,
-    is_finished: bool,
-    /// The future's result, until the owner takes it.
-    output: Option<F::Output>,
-}
-
-impl<F: Future> State<F> {
-    /// Polls the future, unless it has finished.
-    fn poll(&mut self, waker: &Waker) {
-        if !self.is_finished
-            && let Poll::Ready(output) = self.future.as_mut().poll(&mut Context::from_waker(waker))
-        {
-            (self.is_finished, self.output) = (true, Some(output));
-        }
-    }
 }
 
 trait Pollable {
@@ -102,17 +83,12 @@ trait Pollable {
 impl<F: Future<Output: Send> + Send + 'static> InlineTask<F> {
     /// Wraps a future. Must be called on the runtime that will await it.
     pub fn new(future: F) -> Self {
-        let cell = Arc::new(TaskCell {
-            state: Mutex::new(Some(State {
-                future: Box::pin(future),
-                is_finished: false,
-                output: None,
-            })),
-            owner: AtomicWaker::new(),
+        let task = Arc::new(Task {
+            cell: TaskCell::new(future),
             runtime: Handle::current(),
         });
-        let waker = Waker::from(Arc::clone(&cell));
-        Self { cell, waker }
+        let waker = Waker::from(Arc::clone(&task));
+        Self { task, waker }
     }
 }
 
@@ -126,27 +102,18 @@ impl<F: Future> Future for InlineTask<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.cell.owner.register(cx.waker());
-        // A future that has panicked must not be polled again.
-        let mut state = self.cell.state.lock().expect("an inline poll panicked");
-        let output = state.as_mut().and_then(|state| {
-            state.poll(&self.waker);
-            state.output.take()
-        });
-        output.map_or(Poll::Pending, Poll::Ready)
+        self.task.cell.poll_as_owner(cx.waker(), &self.waker)
     }
 }
 
 impl<F: Future> Drop for InlineTask<F> {
     fn drop(&mut self) {
-        // The future holds its own waker, so the cell would otherwise keep itself alive.
-        let state = self.cell.state.lock();
-        let future = state.unwrap_or_else(PoisonError::into_inner).take();
-        drop(future);
+        // The future holds its own waker, so the task would otherwise keep itself alive.
+        self.task.cell.clear();
     }
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Wake for TaskCell<F> {
+impl<F: Future<Output: Send> + Send + 'static> Wake for Task<F> {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -154,31 +121,23 @@ impl<F: Future<Output: Send> + Send + 'static> Wake for TaskCell<F> {
     fn wake_by_ref(self: &Arc<Self>) {
         let is_collected = PHASE.get() == InlinePhase::Waking
             && WOKEN.with_borrow_mut(|woken| {
-                let has_room = woken.len() < MAX_INLINE_TASKS;
+                let has_room = woken.len() < MAX_INLINE_CONNECTIONS;
                 if has_room {
                     woken.push(Arc::clone(self) as Arc<dyn Pollable>);
                 }
                 has_room
             });
         if !is_collected {
-            self.owner.wake();
+            self.cell.wake_owner();
         }
     }
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Pollable for TaskCell<F> {
+impl<F: Future<Output: Send> + Send + 'static> Pollable for Task<F> {
     fn poll_on_this_thread(self: Arc<Self>) {
-        // A poll in progress, possibly further up this thread's stack, may have missed the event.
-        let Ok(mut guard) = self.state.try_lock() else {
-            return self.owner.wake();
-        };
-        let Some(state) = guard.as_mut() else { return };
         // Timers and tasks that the future creates belong to its own runtime.
         let _runtime = self.runtime.enter();
-        state.poll(&Waker::from(Arc::clone(&self)));
-        if state.is_finished {
-            self.owner.wake();
-        }
+        self.cell.poll_as_guest(&Waker::from(Arc::clone(&self)));
     }
 }
 
@@ -289,7 +248,7 @@ mod tests {
     #[test]
     fn tasks_beyond_the_limit_run_on_their_own_threads() {
         let (runtime, owner) = (runtime(), Arc::new(Owner::default()));
-        let mut tasks: Vec<_> = (0..MAX_INLINE_TASKS + 3)
+        let mut tasks: Vec<_> = (0..MAX_INLINE_CONNECTIONS + 3)
             .map(|_| task(&runtime, 9))
             .collect();
         poll_inline(|| {
@@ -299,7 +258,10 @@ mod tests {
             }
         });
         let polled = tasks.iter().filter(|(_, polls)| polls.try_recv().is_ok());
-        assert_eq!((polled.count(), owner.wakeups()), (MAX_INLINE_TASKS, 3));
+        assert_eq!(
+            (polled.count(), owner.wakeups()),
+            (MAX_INLINE_CONNECTIONS, 3)
+        );
     }
 
     #[test]
