@@ -5,8 +5,7 @@
 //! owner with [`Inbox::push`], or uses [`Inbox::enqueue`] and then [`Inbox::run_inline`].
 //!
 //! Input is processed in order, because it is only taken under the lock of the state. None is left
-//! behind, because a claim ends by waking the owner if any remains. `tests/model.rs` checks both
-//! for every interleaving.
+//! behind, because a claim ends by waking the owner if any remains. `tests/handoffs.rs` model-checks both.
 
 use std::collections::VecDeque;
 use std::mem;

@@ -1,5 +1,5 @@
-//! A future that its owner and other threads poll in turns. `tests/model.rs` checks for every
-//! interleaving that no wake-up and no result is lost.
+//! A future that its owner and other threads poll in turns. `tests/handoffs.rs` model-checks
+//! that no wake-up and no result is lost.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};

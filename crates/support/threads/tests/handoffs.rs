@@ -1,5 +1,5 @@
 //! Model checks of the hand-offs between threads: `loom` runs the product's code under every
-//! interleaving. A lost wake-up shows as a deadlock, because `loom`'s waits never time out.
+//! interleaving with up to three preemptions. A lost wake-up shows as a deadlock, because `loom`'s waits never time out.
 
 // The included modules find the locks below in place of the real ones.
 extern crate self as locks;
@@ -11,6 +11,7 @@ mod cell;
 mod inbox;
 
 use std::future::poll_fn;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
@@ -22,7 +23,6 @@ use loom::thread;
 
 #[derive(Debug, Default)]
 struct Mutex<T>(loom::sync::Mutex<T>);
-type StrictMutex<T> = Mutex<T>;
 
 impl<T> Mutex<T> {
     fn new(value: T) -> Self {
@@ -32,13 +32,62 @@ impl<T> Mutex<T> {
     fn lock(&self) -> MutexGuard<'_, T> {
         self.0.lock().unwrap()
     }
+}
 
-    fn lock_despite_panic(&self) -> MutexGuard<'_, T> {
+/// A lock whose release is a step of its own. With `loom`'s mutex, `try_lock` would never fail
+/// between a holder's last step and its release.
+#[derive(Default)]
+struct StrictMutex<T> {
+    is_held: Mutex<bool>,
+    released: Condvar,
+    value: std::sync::Mutex<T>,
+}
+
+struct StrictGuard<'a, T>(Option<std::sync::MutexGuard<'a, T>>, &'a StrictMutex<T>);
+
+impl<T> StrictMutex<T> {
+    fn new(value: T) -> Self {
+        Self {
+            is_held: Mutex::new(false),
+            released: Condvar::default(),
+            value: value.into(),
+        }
+    }
+
+    fn lock(&self) -> StrictGuard<'_, T> {
+        *(self.released).wait_while(self.is_held.lock(), |is_held| *is_held) = true;
+        StrictGuard(self.value.lock().ok(), self)
+    }
+
+    fn lock_despite_panic(&self) -> StrictGuard<'_, T> {
         self.lock()
     }
 
-    fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
-        self.0.try_lock().ok()
+    fn try_lock(&self) -> Option<StrictGuard<'_, T>> {
+        let was_held = std::mem::replace(&mut *self.is_held.lock(), true);
+        (!was_held).then(|| StrictGuard(self.value.lock().ok(), self))
+    }
+}
+
+impl<T> Deref for StrictGuard<'_, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().unwrap()
+    }
+}
+
+impl<T> DerefMut for StrictGuard<'_, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0.as_mut().unwrap()
+    }
+}
+
+impl<T> Drop for StrictGuard<'_, T> {
+    fn drop(&mut self) {
+        self.0 = None;
+        *self.1.is_held.lock() = false;
+        self.1.released.notify_one();
     }
 }
 
@@ -106,6 +155,12 @@ impl Worker {
     }
 }
 
+fn check(model: impl Fn() + Send + Sync + 'static) {
+    let mut checker = loom::model::Builder::new();
+    checker.preemption_bound = Some(3);
+    checker.check(model);
+}
+
 fn spawn<T: Send + Sync + 'static>(
     shared: &Arc<T>,
     work: impl FnOnce(&T) + Send + 'static,
@@ -116,7 +171,7 @@ fn spawn<T: Send + Sync + 'static>(
 
 #[test]
 fn input_is_processed_in_order_whoever_takes_it() {
-    loom::model(|| {
+    check(|| {
         let worker = Arc::new(Worker::default());
         let producer = spawn(&worker, |worker| {
             worker.submit(1);
@@ -132,7 +187,7 @@ fn input_is_processed_in_order_whoever_takes_it() {
 
 #[test]
 fn input_that_arrives_during_another_threads_claim_reaches_the_owner() {
-    loom::model(|| {
+    check(|| {
         let worker = Arc::new(Worker::default());
         let guests = [1, 0].map(|number| spawn(&worker, move |worker| worker.submit(number)));
         while !worker.processed.lock().contains(&0) {
@@ -153,7 +208,7 @@ fn input_that_arrives_during_another_threads_claim_reaches_the_owner() {
 
 #[test]
 fn an_owner_that_times_out_during_a_claim_keeps_the_order() {
-    loom::model(|| {
+    check(|| {
         let worker = Arc::new(Worker::default());
         // To a guest, an owner whose timeout has just expired still looks asleep.
         worker.inbox.set_asleep(true);
@@ -170,7 +225,7 @@ fn an_owner_that_times_out_during_a_claim_keeps_the_order() {
 
 #[test]
 fn closing_lets_the_owner_finish_what_was_accepted() {
-    loom::model(|| {
+    check(|| {
         let worker = Arc::new(Worker::default());
         let closer = spawn(&worker, |worker| worker.inbox.close());
         let guest = {
@@ -212,7 +267,7 @@ impl Parker {
 
 #[test]
 fn a_task_finishes_for_its_owner_whichever_thread_polls_it() {
-    loom::model(|| {
+    check(|| {
         let events = Arc::new(Mutex::new(0));
         let seen = Arc::clone(&events);
         let task = Arc::new(TaskCell::new(poll_fn(move |_| match *seen.lock() {
