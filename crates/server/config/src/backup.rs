@@ -5,11 +5,12 @@ use std::time::Duration;
 use go_compat::format_nanos;
 use serde_json::{Map, Value as Json};
 
-use crate::Settings;
+use crate::build::duration;
+use crate::{Settings, table};
 
 /// The option for which an empty value differs from none: it is what a failed command substitution
 /// or template leaves, and must not turn encryption off.
-pub(crate) const RECIPIENT: &str = "backup-encryption-recipient";
+pub(crate) const RECIPIENT: &str = table::BACKUP_ENCRYPTION_RECIPIENT.name;
 /// The shortest `--backup-interval`, in nanoseconds. Each increment costs several requests.
 const MIN_INTERVAL_NANOS: i64 = 10_000_000;
 
@@ -32,14 +33,13 @@ pub struct BackupConfig {
 
 impl BackupConfig {
     pub(crate) fn from_settings(s: &Settings) -> Self {
-        let duration = |name| Duration::from_nanos(s.nanos(name).max(0) as u64);
-        let recipients = s.texts(RECIPIENT);
+        let recipients = s.texts(table::BACKUP_ENCRYPTION_RECIPIENT);
         let recipients = recipients.iter().map(|value| value.trim().to_owned());
         Self {
-            url: s.text("backup-url"),
-            interval: duration("backup-interval"),
-            full_interval: duration("backup-full-interval"),
-            retention: duration("backup-retention"),
+            url: s.text(table::BACKUP_URL),
+            interval: duration(s.nanos(table::BACKUP_INTERVAL)),
+            full_interval: duration(s.nanos(table::BACKUP_FULL_INTERVAL)),
+            retention: duration(s.nanos(table::BACKUP_RETENTION)),
             recipients: recipients.filter(|value| !value.is_empty()).collect(),
             is_recipient_set: s.is_set(RECIPIENT),
         }
@@ -68,15 +68,16 @@ pub(crate) fn normalize_file(root: &mut Map<String, Json>) {
 
 /// Checks the durations.
 pub(crate) fn validate(s: &Settings) -> Result<(), String> {
-    for (name, least) in [
-        ("backup-interval", MIN_INTERVAL_NANOS),
-        ("backup-full-interval", MIN_INTERVAL_NANOS),
-        ("backup-retention", 0),
+    for (key, least) in [
+        (table::BACKUP_INTERVAL, MIN_INTERVAL_NANOS),
+        (table::BACKUP_FULL_INTERVAL, MIN_INTERVAL_NANOS),
+        (table::BACKUP_RETENTION, 0),
     ] {
-        if s.nanos(name) < least {
-            let (least, given) = (format_nanos(least), format_nanos(s.nanos(name)));
+        if s.nanos(key) < least {
+            let (least, given) = (format_nanos(least), format_nanos(s.nanos(key)));
             return Err(format!(
-                "--{name} must be at least {least} (set to {given})"
+                "--{} must be at least {least} (set to {given})",
+                key.name
             ));
         }
     }

@@ -124,9 +124,9 @@ mod tests {
         let (parsed, settings) =
             run(&["-name", "a", "--data-dir=b=c", "--pre-vote=F", "-auto-tls"]);
         assert_eq!(parsed, Ok(CommandLine::default()));
-        assert_eq!(settings.text("name"), "a");
-        assert_eq!(settings.text("data-dir"), "b=c");
-        assert!(!settings.flag("pre-vote") && settings.flag("auto-tls"));
+        assert_eq!(settings.text(table::NAME), "a");
+        assert_eq!(settings.text(table::DATA_DIR), "b=c");
+        assert!(!settings.flag(table::PRE_VOTE) && settings.flag(table::AUTO_TLS));
         assert_eq!(settings.origin("name"), Origin::CommandLine);
         assert!(!settings.is_set("wal-dir"));
     }
@@ -139,7 +139,7 @@ mod tests {
             "--feature-gates=LeaseCheckpoint=true",
             "--feature-gates=PriorityRequest=true",
         ]);
-        assert_eq!(settings.text("name"), "b");
+        assert_eq!(settings.text(table::NAME), "b");
         let Value::Gates(gates) = settings.value("feature-gates") else {
             panic!("gates")
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use go_compat::Url;
 
-use crate::{FeatureGates, Origin, Settings, Value, table};
+use crate::{FeatureGates, Origin, Settings, table};
 
 /// The server configuration, with defaults filled in.
 ///
@@ -396,10 +396,9 @@ impl Config {
     /// Derives a default `--initial-cluster` from the name and the peer URLs, but only if the
     /// member has a non-default name or a peer URL with port 0.
     pub(crate) fn fill_initial_cluster(&mut self) {
-        let is_default = |flag| !self.settings.is_set(flag);
-        let default = table::find("initial-cluster").map_or("", |f| f.default);
-        let untouched = is_default("initial-cluster")
-            || *self.settings.value("initial-cluster") == Value::Text(default.to_owned());
+        let key = table::INITIAL_CLUSTER;
+        let untouched =
+            table::find(key.name).is_some_and(|flag| self.settings.text(key) == flag.default);
         let has_port_zero = self.advertise_peer_urls.iter().any(Url::has_port_zero);
         if self.name == "default" && !has_port_zero || self.initial_cluster.is_empty() || !untouched
         {

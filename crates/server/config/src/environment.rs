@@ -171,7 +171,7 @@ mod tests {
                 "warn unrecognized environment variable: ETCD_DATA_DIR=",
             ]
         );
-        assert_eq!(settings.text("name"), "x");
+        assert_eq!(settings.text(table::NAME), "x");
         assert_eq!(settings.origin("max-wals"), Origin::Environment);
     }
 
@@ -184,8 +184,8 @@ mod tests {
         let mut settings = Settings::defaults();
         let variables = [("ETCD_NAME", "m1\r"), ("ETCD_DATA_DIR", used)];
         assert_eq!(run(&variables, &mut settings).0, Ok(()));
-        assert_eq!(settings.text("name"), "m1");
-        assert_eq!(settings.text("data-dir"), used);
+        assert_eq!(settings.text(table::NAME), "m1");
+        assert_eq!(settings.text(table::DATA_DIR), used);
     }
 
     #[test]
@@ -218,7 +218,7 @@ mod tests {
         let logged = messages(&run(&variables, &mut settings).1).join("\n");
         assert!(!logged.contains("swordfish"), "{logged}");
         assert!(logged.contains("ETCD_ROOT_PASSWORD=[redacted]"), "{logged}");
-        assert_eq!(settings.text("discovery-user"), "root:swordfish");
+        assert_eq!(settings.text(table::DISCOVERY_USER), "root:swordfish");
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
             let (_, records) = run(&[("ETCD_DATA_DIR", value)], &mut settings);
             let found = records.iter().filter(|line| line.level() == Level::Warn);
             assert_eq!(found.count(), warnings, "{value}");
-            assert_eq!(settings.text("data-dir"), value);
+            assert_eq!(settings.text(table::DATA_DIR), value);
         }
     }
 }

@@ -157,7 +157,7 @@ fn store(found: &Found<'_>, settings: &mut Settings) -> Result<(), FileError> {
     for (flag, _, json) in first.iter().chain(&rest) {
         // In a file, an empty string leaves a list at its default.
         let is_list = matches!(flag.kind, Kind::Urls | Kind::Origins | Kind::Gates)
-            || flag.name == "host-whitelist";
+            || flag.name == table::HOST_WHITELIST.name;
         if is_list && json.as_str().is_some_and(str::is_empty) {
             continue;
         }
@@ -176,7 +176,7 @@ fn store(found: &Found<'_>, settings: &mut Settings) -> Result<(), FileError> {
             }
             _ => FileError::Invalid(cause),
         })?;
-        settings.put(flag, value, Origin::File);
+        settings.put(flag.name, value, Origin::File);
     }
     Ok(())
 }
@@ -398,25 +398,28 @@ mod tests {
             "name: m2\n",
         ))
         .unwrap();
-        assert_eq!(settings.text("name"), "m2");
+        assert_eq!(settings.text(table::NAME), "m2");
         assert_eq!(settings.origin("name"), Origin::File);
-        assert_eq!(settings.unsigned("max-wals"), 1000);
-        assert_eq!(settings.nanos("grpc-keepalive-interval"), 600_000_000_000);
-        assert_eq!(settings.text("cert-file"), "/c");
-        assert!(settings.flag("client-cert-auth") && settings.flag("socket-reuse-port"));
-        assert_eq!(settings.texts("client-cert-allowed-cn"), ["a", "b"]);
-        assert_eq!(settings.texts("peer-cert-allowed-cn"), ["x"]);
-        assert_eq!(settings.urls("listen-client-urls").len(), 2);
-        assert_eq!(settings.texts("log-outputs"), ["stderr", "/x"]);
-        assert_eq!(settings.texts("discovery-endpoints"), ["e"]);
-        assert_eq!(settings.text("discovery-user"), "u");
+        assert_eq!(settings.unsigned(table::MAX_WALS), 1000);
+        assert_eq!(
+            settings.nanos(table::GRPC_KEEPALIVE_INTERVAL),
+            600_000_000_000
+        );
+        assert_eq!(settings.text(table::CERT_FILE), "/c");
+        assert!(settings.flag(table::CLIENT_CERT_AUTH) && settings.flag(table::SOCKET_REUSE_PORT));
+        assert_eq!(settings.texts(table::CLIENT_CERT_ALLOWED_CN), ["a", "b"]);
+        assert_eq!(settings.texts(table::PEER_CERT_ALLOWED_CN), ["x"]);
+        assert_eq!(settings.urls(table::LISTEN_CLIENT_URLS).len(), 2);
+        assert_eq!(settings.texts(table::LOG_OUTPUTS), ["stderr", "/x"]);
+        assert_eq!(settings.texts(table::DISCOVERY_ENDPOINTS), ["e"]);
+        assert_eq!(settings.text(table::DISCOVERY_USER), "u");
         assert!(!settings.is_set("wal-dir"));
     }
 
     #[test]
     fn json_is_yaml() {
         let settings = read(r#"{"name": "m", "election-timeout": 2000}"#).unwrap();
-        assert_eq!(settings.unsigned("election-timeout"), 2000);
+        assert_eq!(settings.unsigned(table::ELECTION_TIMEOUT), 2000);
         assert!(read("").is_ok() && read("\n\n").is_ok());
     }
 
@@ -429,17 +432,17 @@ mod tests {
             "name: m1\r\n---\r\n# end\r\n",
             "--- {name: m1}\n---",
         ] {
-            assert_eq!(read(text).unwrap().text("name"), "m1", "{text:?}");
+            assert_eq!(read(text).unwrap().text(table::NAME), "m1", "{text:?}");
         }
         assert!(!read("---\n---\nname: m2\n").unwrap().is_set("name"));
-        assert_eq!(read("name: ---x").unwrap().text("name"), "---x");
+        assert_eq!(read("name: ---x").unwrap().text(table::NAME), "---x");
     }
 
     #[test]
     fn numbers_that_begin_with_zero_are_octal() {
         let settings = read("snapshot-count: 010000\nmax-wals: 0o17\n").unwrap();
-        assert_eq!(settings.unsigned("snapshot-count"), 4096);
-        assert_eq!(settings.unsigned("max-wals"), 15);
+        assert_eq!(settings.unsigned(table::SNAPSHOT_COUNT), 4096);
+        assert_eq!(settings.unsigned(table::MAX_WALS), 15);
     }
 
     #[test]

@@ -65,7 +65,34 @@ pub enum Value {
     Ignored,
 }
 
+/// The variant of [`Value`] that an option holds.
+pub(crate) enum Type {
+    Text,
+    Bool,
+    Unsigned,
+    Signed,
+    Duration,
+    Urls,
+    Texts,
+    Gates,
+    Ignored,
+}
+
 impl Kind {
+    pub(crate) const fn value_type(self) -> Type {
+        match self {
+            Self::Text | Self::Choice(_) | Self::VerboseChoice(_) => Type::Text,
+            Self::Bool => Type::Bool,
+            Self::Unsigned | Self::Unsigned32 => Type::Unsigned,
+            Self::Signed => Type::Signed,
+            Self::Duration => Type::Duration,
+            Self::Urls => Type::Urls,
+            Self::Origins | Self::TextSet | Self::TextList => Type::Texts,
+            Self::Gates => Type::Gates,
+            Self::Ignored => Type::Ignored,
+        }
+    }
+
     /// Returns whether `--flag` may appear without a value.
     pub(crate) fn is_boolean(self) -> bool {
         matches!(self, Self::Bool | Self::Ignored)

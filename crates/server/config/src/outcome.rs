@@ -84,7 +84,7 @@ pub fn parse(input: &Input<'_>) -> Outcome {
             ..Exit::default()
         });
     }
-    if settings.flag("version") {
+    if settings.flag(table::VERSION) {
         return Outcome::Exit(Exit {
             stdout: help::version_text(&input.version),
             ..Exit::default()
@@ -120,7 +120,7 @@ pub fn parse_embedded(input: &Input<'_>) -> Result<(Config, Vec<Record>), String
 fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Config, Failure> {
     let mut arguments = Settings::defaults();
     let line = command_line::parse(input.args, &mut arguments)?;
-    if line.help || line.positional.is_some() || arguments.flag("version") {
+    if line.help || line.positional.is_some() || arguments.flag(table::VERSION) {
         return Err("only the options of a server are allowed".to_owned().into());
     }
     let mut settings = Settings::defaults();
@@ -129,9 +129,10 @@ fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Co
         None => apply_environment(input, &mut settings, records)?,
     };
     occurrences.extend(command_line::parse(input.args, &mut settings)?.removed);
-    if let Some(flag) = table::find("config-file").filter(|flag| arguments.is_set(flag.name)) {
+    let file = table::CONFIG_FILE.name;
+    if arguments.is_set(file) {
         // This origin selects the validation rules for files.
-        settings.put(flag, arguments.value(flag.name).clone(), Origin::File);
+        settings.put(file, arguments.value(file).clone(), Origin::File);
     }
     raise_raft_timeouts(&mut settings, records);
     records.extend(removed::resolve(&occurrences, &mut settings, is_valid)?);
@@ -203,7 +204,7 @@ fn configure(
 
 /// Returns the path of the configuration file, from the command line or else the environment.
 fn config_file(input: &Input<'_>, settings: &Settings) -> Option<String> {
-    let path = settings.text("config-file");
+    let path = settings.text(table::CONFIG_FILE);
     let variable = || {
         let found = input
             .variables
@@ -221,9 +222,11 @@ fn apply_file(
     input: &Input<'_>,
     settings: &mut Settings,
 ) -> Result<Vec<Occurrence>, Failure> {
-    if let Some(flag) = table::find("config-file") {
-        settings.put(flag, Value::Text(path.to_owned()), Origin::File);
-    }
+    settings.put(
+        table::CONFIG_FILE.name,
+        Value::Text(path.to_owned()),
+        Origin::File,
+    );
     file::apply(path, (input.read_file)(path), settings).map_err(|error| match error {
         FileError::Invalid(text) => Failure::Invalid(text),
         FileError::Plain(text) => Failure::Plain(text, 1),
@@ -251,13 +254,13 @@ fn is_valid(s: &Settings) -> bool {
 
 fn log_config(s: &Settings) -> Result<logging::Config, Failure> {
     let rotation = s
-        .flag("enable-log-rotation")
-        .then(|| s.text("log-rotation-config-json"));
+        .flag(table::ENABLE_LOG_ROTATION)
+        .then(|| s.text(table::LOG_ROTATION_CONFIG_JSON));
     let config = logging::Config::from_flags(
-        &s.text("logger"),
-        &s.texts("log-outputs"),
-        &s.text("log-level"),
-        &s.text("log-format"),
+        &s.text(table::LOGGER),
+        &s.texts(table::LOG_OUTPUTS),
+        &s.text(table::LOG_LEVEL),
+        &s.text(table::LOG_FORMAT),
         rotation.as_deref(),
     );
     config.map_err(|error| match error {
@@ -268,14 +271,12 @@ fn log_config(s: &Settings) -> Result<logging::Config, Failure> {
 
 fn raise_raft_timeouts(settings: &mut Settings, records: &mut Vec<Record>) {
     const MIN_NANOS: i64 = 5_000_000_000;
-    for name in ["raft-read-timeout", "raft-write-timeout"] {
-        if settings.nanos(name) >= MIN_NANOS {
+    for key in [table::RAFT_READ_TIMEOUT, table::RAFT_WRITE_TIMEOUT] {
+        if settings.nanos(key) >= MIN_NANOS {
             continue;
         }
-        let origin = settings.origin(name);
-        if let Some(flag) = table::find(name) {
-            settings.put(flag, Value::Duration(MIN_NANOS), origin);
-        }
+        let name = key.name;
+        settings.put(name, Value::Duration(MIN_NANOS), settings.origin(name));
         let text = format!("{name} increased to minimum value: 5s");
         records.push(Record::new(Level::Info, text));
     }
@@ -283,9 +284,9 @@ fn raise_raft_timeouts(settings: &mut Settings, records: &mut Vec<Record>) {
 
 fn warn_deprecated(settings: &Settings, records: &mut Vec<Record>) {
     // This value takes effect, so skip the warning, which says that the value is ignored.
-    let drops_data = settings.text("v2-deprecation") == DROP_V2_DATA;
+    let drops_data = settings.text(table::V2_DEPRECATION) == DROP_V2_DATA;
     let set = table::flags().filter(|flag| settings.is_set(flag.name));
-    let set = set.filter(|flag| !(drops_data && flag.name == "v2-deprecation"));
+    let set = set.filter(|flag| !(drops_data && flag.name == table::V2_DEPRECATION.name));
     records.extend(
         set.filter_map(|flag| flag.deprecated)
             .map(|warning| Record::new(Level::Warn, warning)),

@@ -2,8 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use crate::kind::Type;
 use crate::table::{find, flags};
-use crate::{Flag, Value};
+use crate::{FeatureGates, Flag, Value};
+
+/// The name of an option in the table. `TYPE` is the [`Type`] of its value, so that reading it as
+/// another type does not compile.
+#[derive(Clone, Copy)]
+pub(crate) struct Key<const TYPE: u8> {
+    pub name: &'static str,
+}
 
 /// Where a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,61 +68,37 @@ impl Settings {
     /// Parses and stores a value in command-line syntax. The error is the cause only.
     pub(crate) fn parse(&mut self, flag: &Flag, text: &str, origin: Origin) -> Result<(), String> {
         let value = flag.kind.parse(text, self.value(flag.name))?;
-        self.put(flag, value, origin);
+        self.put(flag.name, value, origin);
         Ok(())
     }
 
-    pub(crate) fn put(&mut self, flag: &Flag, value: Value, origin: Origin) {
-        debug_assert!(find(flag.name).is_some());
-        self.values.insert(flag.name, (value, origin));
+    pub(crate) fn put(&mut self, name: &'static str, value: Value, origin: Origin) {
+        debug_assert!(find(name).is_some());
+        self.values.insert(name, (value, origin));
     }
+}
 
-    pub(crate) fn text(&self, name: &str) -> String {
-        match self.value(name) {
-            Value::Text(text) => text.clone(),
-            other => unreachable!("{name} is not a string: {other:?}"),
-        }
-    }
+/// Defines a getter for each [`Type`], which accepts only the keys of that type.
+macro_rules! getters {
+    ($($getter:ident: $variant:ident -> $output:ty,)*) => {
+        impl Settings {$(
+            pub(crate) fn $getter(&self, key: Key<{ Type::$variant as u8 }>) -> $output {
+                match self.value(key.name) {
+                    Value::$variant(value) => value.clone(),
+                    other => unreachable!("{} has a value of another kind: {other:?}", key.name),
+                }
+            }
+        )*}
+    };
+}
 
-    pub(crate) fn flag(&self, name: &str) -> bool {
-        match self.value(name) {
-            Value::Bool(flag) => *flag,
-            other => unreachable!("{name} is not a boolean: {other:?}"),
-        }
-    }
-
-    pub(crate) fn unsigned(&self, name: &str) -> u64 {
-        match self.value(name) {
-            Value::Unsigned(number) => *number,
-            other => unreachable!("{name} is not an unsigned integer: {other:?}"),
-        }
-    }
-
-    pub(crate) fn signed(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Value::Signed(number) => *number,
-            other => unreachable!("{name} is not a signed integer: {other:?}"),
-        }
-    }
-
-    pub(crate) fn nanos(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Value::Duration(nanos) => *nanos,
-            other => unreachable!("{name} is not a duration: {other:?}"),
-        }
-    }
-
-    pub(crate) fn urls(&self, name: &str) -> Vec<go_compat::Url> {
-        match self.value(name) {
-            Value::Urls(urls) => urls.clone(),
-            other => unreachable!("{name} is not a list of URLs: {other:?}"),
-        }
-    }
-
-    pub(crate) fn texts(&self, name: &str) -> Vec<String> {
-        match self.value(name) {
-            Value::Texts(texts) => texts.clone(),
-            other => unreachable!("{name} is not a list: {other:?}"),
-        }
-    }
+getters! {
+    text: Text -> String,
+    flag: Bool -> bool,
+    unsigned: Unsigned -> u64,
+    signed: Signed -> i64,
+    nanos: Duration -> i64,
+    urls: Urls -> Vec<go_compat::Url>,
+    texts: Texts -> Vec<String>,
+    gates: Gates -> FeatureGates,
 }

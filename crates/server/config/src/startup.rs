@@ -5,7 +5,9 @@ use logging::{Level, Record, Value};
 
 use crate::compaction::retention;
 use crate::help::go_arch;
-use crate::{Config, Version};
+use crate::kind::Type;
+use crate::settings::Key;
+use crate::{Config, Version, table};
 
 const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 
@@ -38,9 +40,9 @@ impl Config {
         self.discovery_fields(record)
             .field(
                 "downgrade-check-interval",
-                self.raw_duration("downgrade-check-time"),
+                self.raw_duration(table::DOWNGRADE_CHECK_TIME),
             )
-            .field("max-learners", self.settings.signed("max-learners"))
+            .field("max-learners", self.settings.signed(table::MAX_LEARNERS))
             .field("v2-deprecation", "write-only")
     }
 
@@ -83,7 +85,7 @@ impl Config {
             .field("cors", Value::json(&self.cors))
             .field(
                 "host-whitelist",
-                Value::json(&self.settings.texts("host-whitelist")),
+                Value::json(&self.settings.texts(table::HOST_WHITELIST)),
             )
             .field(
                 "initial-cluster",
@@ -114,7 +116,7 @@ impl Config {
             .field("initial-corrupt-check", false)
             .field(
                 "corrupt-check-time-interval",
-                self.raw_duration("corrupt-check-time"),
+                self.raw_duration(table::CORRUPT_CHECK_TIME),
             )
             .field("compact-check-time-interval", self.compact_hash_check_time)
             .field("auto-compaction-mode", mode.name())
@@ -123,7 +125,7 @@ impl Config {
     }
 
     /// Formats a duration flag as given, even if it is negative.
-    fn raw_duration(&self, flag: &str) -> String {
+    fn raw_duration(&self, flag: Key<{ Type::Duration as u8 }>) -> String {
         format_nanos(self.settings.nanos(flag))
     }
 
@@ -134,19 +136,19 @@ impl Config {
             .field("discovery-endpoints", discovery.endpoints.join(","))
             .field(
                 "discovery-dial-timeout",
-                self.raw_duration("discovery-dial-timeout"),
+                self.raw_duration(table::DISCOVERY_DIAL_TIMEOUT),
             )
             .field(
                 "discovery-request-timeout",
-                self.raw_duration("discovery-request-timeout"),
+                self.raw_duration(table::DISCOVERY_REQUEST_TIMEOUT),
             )
             .field(
                 "discovery-keepalive-time",
-                self.raw_duration("discovery-keepalive-time"),
+                self.raw_duration(table::DISCOVERY_KEEPALIVE_TIME),
             )
             .field(
                 "discovery-keepalive-timeout",
-                self.raw_duration("discovery-keepalive-timeout"),
+                self.raw_duration(table::DISCOVERY_KEEPALIVE_TIMEOUT),
             )
             .field("discovery-insecure-transport", discovery.insecure_transport)
             .field(

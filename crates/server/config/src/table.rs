@@ -1,11 +1,25 @@
 //! The table of all options.
 
+/// Defines `FLAGS` with these options, and for each a constant [`Key`](crate::settings::Key) whose
+/// type follows from its kind.
+macro_rules! flags {
+    ($($key:ident = $flag:expr,)*) => {
+        pub(super) static FLAGS: &[Flag] = &[$($flag),*];
+        $(
+            #[allow(dead_code)] // Some options are accepted and never read.
+            pub(crate) const $key: crate::settings::Key<{ $flag.kind.value_type() as u8 }> =
+                crate::settings::Key { name: $flag.name };
+        )*
+    };
+}
+
 mod cluster;
 mod extensions;
 mod member;
 mod security;
 mod telemetry;
 
+pub(crate) use self::{cluster::*, extensions::*, member::*, security::*, telemetry::*};
 use crate::{FileKey, Flag, Kind, Section};
 
 /// Returns all options, in help order.
@@ -16,7 +30,7 @@ pub fn flags() -> impl Iterator<Item = &'static Flag> + Clone {
         .chain(security::FLAGS)
         .chain(telemetry::FLAGS)
         .chain(extensions::FLAGS)
-        .chain(META)
+        .chain(FLAGS)
         .chain(IGNORED)
 }
 
@@ -25,9 +39,10 @@ pub fn find(name: &str) -> Option<&'static Flag> {
     flags().find(|flag| flag.name == name)
 }
 
-static META: &[Flag] = &[
-    Flag::new(Section::Hidden, "config-file", Kind::Text, "", "").in_file(FileKey::None),
-    Flag::new(Section::Hidden, "version", Kind::Bool, "false", "").in_file(FileKey::None),
+flags![
+    CONFIG_FILE =
+        Flag::new(Section::Hidden, "config-file", Kind::Text, "", "").in_file(FileKey::None),
+    VERSION = Flag::new(Section::Hidden, "version", Kind::Bool, "false", "").in_file(FileKey::None),
 ];
 
 macro_rules! ignored {

@@ -6,7 +6,7 @@ use go_compat::{Url, format_nanos, quote, split_host_port};
 use logging::{Level, Record};
 
 use crate::build::initial_cluster;
-use crate::{Feature, FeatureGates, Origin, Settings, Value};
+use crate::{Feature, Origin, Settings, table};
 
 /// The error for a missing `--advertise-client-urls`, for which etcd logs an extra line.
 pub(crate) const ADVERTISE_MISSING: &str =
@@ -16,26 +16,29 @@ pub(crate) const ADVERTISE_MISSING: &str =
 /// message.
 pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), String> {
     for flag in [
-        "listen-peer-urls",
-        "listen-client-urls",
-        "listen-client-http-urls",
+        table::LISTEN_PEER_URLS,
+        table::LISTEN_CLIENT_URLS,
+        table::LISTEN_CLIENT_HTTP_URLS,
     ] {
         check_bind_urls(&s.urls(flag))?;
     }
-    if s.urls("listen-client-http-urls").is_empty() {
+    if s.urls(table::LISTEN_CLIENT_HTTP_URLS).is_empty() {
         records.push(Record::new(
             Level::Warn,
             "Running http and grpc server on single port. This is not recommended for production.",
         ));
     }
-    check_bind_urls(&s.urls("listen-metrics-urls"))?;
+    check_bind_urls(&s.urls(table::LISTEN_METRICS_URLS))?;
     check_advertised(s)?;
     check_bootstrap(s)?;
     check_timing(s)?;
-    if !in_file(s) && s.is_set("listen-client-urls") && !s.is_set("advertise-client-urls") {
+    if !in_file(s)
+        && s.is_set(table::LISTEN_CLIENT_URLS.name)
+        && !s.is_set(table::ADVERTISE_CLIENT_URLS.name)
+    {
         return Err(ADVERTISE_MISSING.to_owned());
     }
-    match s.text("auto-compaction-mode").as_str() {
+    match s.text(table::AUTO_COMPACTION_MODE).as_str() {
         "periodic" | "revision" => {}
         "" => return Err("undefined auto-compaction-mode".to_owned()),
         other => return Err(format!("unknown auto-compaction-mode {}", quote(other))),
@@ -43,14 +46,14 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
     check_tracing(s)?;
     crate::backup::validate(s)?;
     check_gates(s, records)?;
-    for flag in ["compact-hash-check-time", "auto-defrag-interval"] {
+    for flag in [table::COMPACT_HASH_CHECK_TIME, table::AUTO_DEFRAG_INTERVAL] {
         let nanos = s.nanos(flag);
         if nanos <= 0 {
             let value = format_nanos(nanos);
-            return Err(format!("--{flag} must be >0 (set to {value})"));
+            return Err(format!("--{} must be >0 (set to {value})", flag.name));
         }
     }
-    if s.text("name") == "default" {
+    if s.text(table::NAME) == "default" {
         records.push(
             Record::new(
                 Level::Warn,
@@ -65,7 +68,7 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
 
 /// Returns whether the settings come from a file, in which case some checks do not apply.
 fn in_file(s: &Settings) -> bool {
-    s.origin("config-file") == Origin::File
+    s.origin(table::CONFIG_FILE.name) == Origin::File
 }
 
 fn check_bind_urls(urls: &[Url]) -> Result<(), String> {
@@ -90,14 +93,14 @@ fn check_advertised(s: &Settings) -> Result<(), String> {
             .collect::<Vec<_>>()
             .join(",")
     };
-    let peers = s.urls("initial-advertise-peer-urls");
+    let peers = s.urls(table::INITIAL_ADVERTISE_PEER_URLS);
     if let Some(cause) = no_host(&peers) {
         return Err(format!(
             "--initial-advertise-peer-urls {} must be \"host:port\" ({cause})",
             quote(&joined(&peers))
         ));
     }
-    let clients = s.urls("advertise-client-urls");
+    let clients = s.urls(table::ADVERTISE_CLIENT_URLS);
     if let Some(cause) = no_host(&clients) {
         return Err(format!(
             "--advertise-client-urls {} must be in the format \"host:port\", \
@@ -109,15 +112,15 @@ fn check_advertised(s: &Settings) -> Result<(), String> {
 }
 
 fn check_bootstrap(s: &Settings) -> Result<(), String> {
-    let state = s.text("initial-cluster-state");
+    let state = s.text(table::INITIAL_CLUSTER_STATE);
     if !matches!(state.as_str(), "new" | "existing" | "") {
         return Err(format!("unexpected clusterState {}", quote(&state)));
     }
-    let endpoints = s.texts("discovery-endpoints");
+    let endpoints = s.texts(table::DISCOVERY_ENDPOINTS);
     let methods = [
         !initial_cluster(s).is_empty(),
         !endpoints.is_empty(),
-        !s.text("discovery-srv").is_empty(),
+        !s.text(table::DISCOVERY_SRV).is_empty(),
     ];
     if methods.iter().filter(|given| **given).count() > 1 {
         return Err(
@@ -126,7 +129,7 @@ fn check_bootstrap(s: &Settings) -> Result<(), String> {
                 .to_owned(),
         );
     }
-    if endpoints.is_empty() != s.text("discovery-token").is_empty() {
+    if endpoints.is_empty() != s.text(table::DISCOVERY_TOKEN).is_empty() {
         return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
     }
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
@@ -137,8 +140,8 @@ fn check_bootstrap(s: &Settings) -> Result<(), String> {
 
 fn check_timing(s: &Settings) -> Result<(), String> {
     const MAX_ELECTION_MS: u64 = 50_000;
-    let heartbeat = s.unsigned("heartbeat-interval");
-    let election = s.unsigned("election-timeout");
+    let heartbeat = s.unsigned(table::HEARTBEAT_INTERVAL);
+    let election = s.unsigned(table::ELECTION_TIMEOUT);
     for (flag, millis) in [
         ("heartbeat-interval", heartbeat),
         ("election-timeout", election),
@@ -163,10 +166,10 @@ fn check_timing(s: &Settings) -> Result<(), String> {
 }
 
 fn check_tracing(s: &Settings) -> Result<(), String> {
-    if !s.flag("enable-distributed-tracing") {
+    if !s.flag(table::ENABLE_DISTRIBUTED_TRACING) {
         return Ok(());
     }
-    let cause = match s.signed("distributed-tracing-sampling-rate") {
+    let cause = match s.signed(table::DISTRIBUTED_TRACING_SAMPLING_RATE) {
         rate if rate < 0 => "tracing sampling rate must be positive",
         rate if rate > 1_000_000 => "tracing sampling rate must be less than 1000000",
         _ => return Ok(()),
@@ -178,10 +181,7 @@ fn check_tracing(s: &Settings) -> Result<(), String> {
 }
 
 fn check_gates(s: &Settings, records: &mut Vec<Record>) -> Result<(), String> {
-    let gates = match s.value("feature-gates") {
-        Value::Gates(gates) => gates.clone(),
-        _ => FeatureGates::default(),
-    };
+    let gates = s.gates(table::FEATURE_GATES);
     let checkpoint = gates.is_enabled(Feature::LeaseCheckpoint);
     let persist = gates.is_enabled(Feature::LeaseCheckpointPersist);
     if persist && !checkpoint {
@@ -211,8 +211,8 @@ fn check_tls_versions(s: &Settings) -> Result<(), String> {
             quote(other)
         )),
     };
-    let min = version("tls-min-version")?;
-    let max = version("tls-max-version")?;
+    let min = version(table::TLS_MIN_VERSION)?;
+    let max = version(table::TLS_MAX_VERSION)?;
     if let (Some(min), Some(max)) = (min, max)
         && min > max
     {
@@ -220,7 +220,7 @@ fn check_tls_versions(s: &Settings) -> Result<(), String> {
             "min version (TLS1.{min}) is greater than max version (TLS1.{max})"
         ));
     }
-    if min == Some(3) && !s.texts("cipher-suites").is_empty() {
+    if min == Some(3) && !s.texts(table::CIPHER_SUITES).is_empty() {
         return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_owned());
     }
     Ok(())

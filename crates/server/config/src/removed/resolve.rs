@@ -7,7 +7,7 @@ use logging::{Level, Record};
 use super::table::{NO_V2_DISCOVERY, REMOVED};
 use super::{Fate, Occurrence};
 use crate::flag::variable_name;
-use crate::{Origin, Settings, Value};
+use crate::{Origin, Settings, Value, table};
 
 const REPLACED: &str = "option was removed in etcd 3.7; using its replacement";
 const IGNORED: &str = "option was removed in etcd 3.7; ignoring it";
@@ -35,7 +35,7 @@ pub(crate) fn resolve(
             }
             Fate::Gate(gate) => {
                 let text = format!("{gate}={}", occurrence.text);
-                let replacement = Replacement::new("feature-gates", &text, Some(gate));
+                let replacement = Replacement::new(table::FEATURE_GATES.name, &text, Some(gate));
                 replacement.apply(occurrence, &explicit, settings, &is_valid)
             }
             Fate::Sets(name, value) => {
@@ -158,7 +158,7 @@ fn ignored(occurrence: &Occurrence, reason: &str) -> Record {
 
 /// Returns whether the member has bootstrapped, after which it never uses discovery again.
 fn has_wal(settings: &Settings) -> bool {
-    let dir = match settings.text("wal-dir").as_str() {
+    let dir = match settings.text(table::WAL_DIR).as_str() {
         "" => crate::build::data_dir(settings).join("member/wal"),
         dir => dir.into(),
     };

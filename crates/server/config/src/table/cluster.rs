@@ -22,88 +22,88 @@ const fn discovery(
     clustering(name, kind, default, help).in_file(FileKey::Path(path))
 }
 
-pub(super) static FLAGS: &[Flag] = &[
-    clustering(
+flags![
+    INITIAL_ADVERTISE_PEER_URLS = clustering(
         "initial-advertise-peer-urls",
         Kind::Urls,
         "http://localhost:2380",
         "URLs at which the other members reach this one.",
     ),
-    clustering(
+    INITIAL_CLUSTER = clustering(
         "initial-cluster",
         Kind::Text,
         "default=http://localhost:2380",
         "Initial members as name=url,name=url; only used at the first start.",
     ),
-    clustering(
+    INITIAL_CLUSTER_STATE = clustering(
         "initial-cluster-state",
         Kind::Choice(&["new", "existing"]),
         "new",
         "'new' to bootstrap a cluster, 'existing' to join one.\nOnly used at the first start.",
     ),
-    clustering(
+    INITIAL_CLUSTER_TOKEN = clustering(
         "initial-cluster-token",
         Kind::Text,
         "etcd-cluster",
         "Token from which a new cluster's IDs are derived, so that clusters with the same URLs\n\
          get different IDs.",
     ),
-    clustering(
+    ADVERTISE_CLIENT_URLS = clustering(
         "advertise-client-urls",
         Kind::Urls,
         "http://localhost:2379",
         "Client URLs that this member advertises.\nThey must be reachable by the clients.",
     ),
-    discovery(
+    DISCOVERY_TOKEN = discovery(
         "discovery-token",
         Kind::Text,
         "",
         &["discovery-config", "token"],
         "Discovery: token of the cluster to bootstrap.",
     ),
-    discovery(
+    DISCOVERY_ENDPOINTS = discovery(
         "discovery-endpoints",
         Kind::TextSet,
         "",
         &["discovery-config", "client", "endpoints"],
         "Discovery: endpoints of the etcd cluster that acts as the discovery service.",
     ),
-    discovery(
+    DISCOVERY_DIAL_TIMEOUT = discovery(
         "discovery-dial-timeout",
         Kind::Duration,
         "2s",
         &["discovery-config", "client", "dial-timeout"],
         "Discovery: time limit for connecting to the service.",
     ),
-    discovery(
+    DISCOVERY_REQUEST_TIMEOUT = discovery(
         "discovery-request-timeout",
         Kind::Duration,
         "5s",
         &["discovery-config", "client", "request-timeout"],
         "Discovery: request timeout, excluding the time to connect.",
     ),
-    discovery(
+    DISCOVERY_KEEPALIVE_TIME = discovery(
         "discovery-keepalive-time",
         Kind::Duration,
         "2s",
         &["discovery-config", "client", "keepalive-time"],
         "Discovery: idle time before a keepalive ping.",
     ),
-    discovery(
+    DISCOVERY_KEEPALIVE_TIMEOUT = discovery(
         "discovery-keepalive-timeout",
         Kind::Duration,
         "6s",
         &["discovery-config", "client", "keepalive-timeout"],
         "Discovery: timeout for the response to a keepalive ping.",
     ),
-    discovery(
+    DISCOVERY_INSECURE_TRANSPORT = discovery(
         "discovery-insecure-transport",
         Kind::Bool,
         "true",
         &["discovery-config", "client", "secure", "insecure-transport"],
         "Discovery: connect without TLS.",
     ),
-    discovery(
+    DISCOVERY_INSECURE_SKIP_TLS_VERIFY = discovery(
         "discovery-insecure-skip-tls-verify",
         Kind::Bool,
         "false",
@@ -115,85 +115,85 @@ pub(super) static FLAGS: &[Flag] = &[
         ],
         "Discovery: skip verification of the service's certificate (for testing only).",
     ),
-    discovery(
+    DISCOVERY_CERT = discovery(
         "discovery-cert",
         Kind::Text,
         "",
         &["discovery-config", "client", "secure", "cert"],
         "Discovery: client certificate file.",
     ),
-    discovery(
+    DISCOVERY_KEY = discovery(
         "discovery-key",
         Kind::Text,
         "",
         &["discovery-config", "client", "secure", "key"],
         "Discovery: client key file.",
     ),
-    discovery(
+    DISCOVERY_CACERT = discovery(
         "discovery-cacert",
         Kind::Text,
         "",
         &["discovery-config", "client", "secure", "cacert"],
         "Discovery: CA bundle for verifying the service's certificate.",
     ),
-    discovery(
+    DISCOVERY_USER = discovery(
         "discovery-user",
         Kind::Text,
         "",
         &["discovery-config", "client", "auth", "username"],
         "Discovery: user name for authentication, or name:password.",
     ),
-    discovery(
+    DISCOVERY_PASSWORD = discovery(
         "discovery-password",
         Kind::Text,
         "",
         &["discovery-config", "client", "auth", "password"],
         "Discovery: password of --discovery-user.",
     ),
-    clustering(
+    DISCOVERY_FALLBACK = clustering(
         "discovery-fallback",
         Kind::Choice(&["exit", "proxy"]),
         "exit",
         "Action when discovery fails; only 'exit' is supported.",
     )
     .in_file(FileKey::None),
-    clustering(
+    DISCOVERY_SRV = clustering(
         "discovery-srv",
         Kind::Text,
         "",
         "DNS domain whose SRV records list the initial members.",
     ),
-    clustering(
+    DISCOVERY_SRV_NAME = clustering(
         "discovery-srv-name",
         Kind::Text,
         "",
         "Suffix of the service name in SRV queries.",
     ),
-    clustering(
+    STRICT_RECONFIG_CHECK = clustering(
         "strict-reconfig-check",
         Kind::Bool,
         "true",
         "Reject membership changes that would cause a loss of quorum.",
     ),
-    clustering(
+    PRE_VOTE = clustering(
         "pre-vote",
         Kind::Bool,
         "true",
         "Enable Raft pre-vote, so that a partitioned member does not disrupt the cluster when it rejoins.",
     ),
-    clustering(
+    AUTO_COMPACTION_RETENTION = clustering(
         "auto-compaction-retention",
         Kind::Text,
         "0",
         "How much history auto-compaction retains; 0 disables it.",
     ),
-    clustering(
+    AUTO_COMPACTION_MODE = clustering(
         "auto-compaction-mode",
         Kind::Text,
         "periodic",
         "Unit of the retention: 'periodic' for a duration (such as '5m', or hours without a unit), 'revision' for revisions.",
     ),
-    clustering(
+    V2_DEPRECATION = clustering(
         "v2-deprecation",
         Kind::VerboseChoice(&[
             "write-only",

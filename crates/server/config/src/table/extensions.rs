@@ -2,96 +2,96 @@
 
 use crate::{Flag, Kind, Section};
 
-pub(super) static FLAGS: &[Flag] = &[
-    extension(
+flags![
+    ACT_AS_RELEASE = extension(
         "act-as-release",
         Kind::Text,
         "",
         "Minor release to act as, from '3.2' to '3.7'. The cluster version stays there, so members can return to that release.\n\
          Empty means the newest.",
     ),
-    extension(
+    AUTO_DEFRAG = extension(
         "auto-defrag",
         Kind::Bool,
         "false",
         "Defragment this member when its database is much larger than its recent peak use, one member at a time and the leader last.\n\
          Also disarm NOSPACE once every member is below 90% of its quota.",
     ),
-    extension(
+    AUTO_DEFRAG_INTERVAL = extension(
         "auto-defrag-interval",
         Kind::Duration,
         "1m0s",
         "Interval between the checks of --auto-defrag, and between the checks of the database's growth.",
     ),
-    extension(
+    AUTO_PROMOTE_LEARNERS = extension(
         "auto-promote-learners",
         Kind::Bool,
         "false",
         "Promote learners automatically once they have caught up. The leader's setting applies.",
     ),
-    extension(
+    BACKUP_ENCRYPTION_RECIPIENT = extension(
         "backup-encryption-recipient",
         Kind::TextList,
         "",
         "Comma-separated age public keys, or files that list them, to which backups are encrypted. 'none' turns encryption off.",
     ),
-    extension(
+    BACKUP_FULL_INTERVAL = extension(
         "backup-full-interval",
         Kind::Duration,
         "24h",
         "Maximum time between two full copies. One is made earlier when the increments outgrow the last.",
     ),
-    extension(
+    BACKUP_INTERVAL = extension(
         "backup-interval",
         Kind::Duration,
         "10s",
         "Time between two incremental backups, and so how much may be lost.",
     ),
-    extension(
+    BACKUP_RETENTION = extension(
         "backup-retention",
         Kind::Duration,
         "168h",
         "How far back every moment stays restorable. 0, or less than the interval, keeps all backups.",
     ),
-    extension(
+    BACKUP_URL = extension(
         "backup-url",
         Kind::Text,
         "",
         "Where to write continuous backups: file:///path or s3://bucket/prefix. Empty disables them.",
     ),
-    extension(
+    ENABLE_CONSOLE = extension(
         "enable-console",
         Kind::Bool,
         "false",
         "Serve the web console at /console/ on the client URLs.",
     ),
-    extension(
+    ENABLE_CONSOLE_EDIT = extension(
         "enable-console-edit",
         Kind::Bool,
         "false",
         "Let users of the web console change the keys that their roles may write. Has no effect without --enable-console.",
     ),
-    extension(
+    INTEGRITY_REPORT_ONLY = extension(
         "integrity-report-only",
         Kind::Bool,
         "false",
         "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, quarantine or stop this member.",
     ),
-    extension(
+    MEMORY_BUDGET_BYTES = extension(
         "memory-budget-bytes",
         Kind::Unsigned,
         "0",
         "Memory for the value cache, the in-memory Raft log and other buffers, at least 64 MiB. The key index comes on top.\n\
          0 means a quarter of the cgroup's limit or of the machine's memory, up to 1 GiB.",
     ),
-    extension(
+    READY_FILE = extension(
         "ready-file",
         Kind::Text,
         "",
         "File to write the bound URLs to, as JSON, once the member is ready; '-' means standard output.\n\
          Useful with port 0 in the listen URLs.",
     ),
-    extension(
+    THREAD_SHORTCUTS = extension(
         "thread-shortcuts",
         Kind::Bool,
         "true",
