@@ -3,7 +3,7 @@
 //! This crate works only on bytes. It maps paths to methods ([`route`]), splits a stream into JSON
 //! values ([`Splitter`]), converts JSON to encoded protobuf ([`Schema::decode`]) and back
 //! ([`Renderer`]), and formats errors ([`error_body`], [`http_status`]). Formats and error messages
-//! match etcd 3.7; `docs/reference/json-api.md` describes them.
+//! match etcd 3.7, except for JSON syntax errors; `docs/reference/json-api.md` describes them.
 //!
 //! Messages are converted directly, without building Rust values. A schema derived from the
 //! `.proto` files supplies the field names.

@@ -1,4 +1,9 @@
-//! JSON stream splitter. Its syntax errors match those of Go's `encoding/json`.
+//! JSON stream splitter.
+//!
+//! `serde_json` cannot resume in the middle of a value, so a scanner finds where each value ends or
+//! becomes invalid. `serde_json` then describes the error.
+
+use serde::de::IgnoredAny;
 
 /// Maximum nesting depth of objects and arrays.
 const MAX_DEPTH: usize = 10_000;
@@ -6,17 +11,12 @@ const MAX_DEPTH: usize = 10_000;
 /// An error that prevents reading the next value of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SplitError {
-    /// A byte that is invalid at its position.
-    #[error("invalid character {} {context}", quoted(*.byte))]
-    Syntax {
-        /// The offending byte.
-        byte: u8,
-        /// A description of the position, in Go's wording.
-        context: String,
-    },
-    /// The stream ends inside a value.
-    #[error("unexpected EOF")]
-    UnexpectedEnd,
+    /// The value is malformed or incomplete.
+    #[error("invalid JSON: {0}")]
+    Syntax(String),
+    /// The value is nested too deeply.
+    #[error("invalid JSON: nested deeper than {MAX_DEPTH} levels")]
+    TooDeep,
     /// The value exceeds the size limit.
     #[error("the value is longer than {0} bytes")]
     TooLong(usize),
@@ -59,8 +59,8 @@ enum State {
     Exponent,
     ExponentSign,
     ExponentDigits,
-    /// A literal and how many of its bytes were seen.
-    Literal(&'static str, u8),
+    /// Inside a literal, with the bytes still missing.
+    Literal(&'static [u8]),
 }
 
 /// The part of a container that is being read.
@@ -108,10 +108,12 @@ impl Splitter {
                 start = at + 1;
                 continue;
             }
-            let end = match self.step(byte)? {
-                Step::More => continue,
-                Step::Last => at + 1,
-                Step::Past => at,
+            let end = match self.step(byte) {
+                Some(Step::More) => continue,
+                Some(Step::Last) => at + 1,
+                Some(Step::Past) => at,
+                None if self.stack.len() > MAX_DEPTH => return Err(SplitError::TooDeep),
+                None => return Err(self.syntax_error(&all[start..])),
             };
             *input = &all[end..];
             return self.take(&all[start..end]).map(Some);
@@ -127,8 +129,8 @@ impl Splitter {
             return Ok(None);
         }
         match self.step(b' ') {
-            Ok(Step::Past) => self.take(&[]).map(Some),
-            _ => Err(SplitError::UnexpectedEnd),
+            Some(Step::Past) => self.take(&[]).map(Some),
+            _ => Err(self.syntax_error(&[])),
         }
     }
 
@@ -151,68 +153,73 @@ impl Splitter {
         Ok(std::mem::take(&mut self.value))
     }
 
-    fn step(&mut self, byte: u8) -> Result<Step, SplitError> {
+    /// Describes the first error in the buffered bytes followed by `rest`.
+    fn syntax_error(&mut self, rest: &[u8]) -> SplitError {
+        self.value.extend_from_slice(rest);
+        let error = serde_json::from_slice::<IgnoredAny>(&self.value).err();
+        SplitError::Syntax(error.map(|error| error.to_string()).unwrap_or_default())
+    }
+
+    /// Scans one byte. Returns `None` if it is invalid at its position.
+    fn step(&mut self, byte: u8) -> Option<Step> {
         self.state = match (self.state, byte) {
             (State::Value | State::FirstItem | State::FirstKey | State::Key, b)
                 if is_whitespace(b) =>
             {
-                return Ok(Step::More);
+                return Some(Step::More);
             }
-            (State::FirstItem, b']') | (State::FirstKey, b'}') => return Ok(self.close()),
-            (State::FirstKey | State::Key, b'"') => State::Text,
-            (State::FirstKey | State::Key, _) => {
-                return Err(syntax_error(
-                    byte,
-                    "looking for beginning of object key string",
-                ));
-            }
+            (State::FirstItem, b']') | (State::FirstKey, b'}') => return Some(self.close()),
             (State::Value | State::FirstItem, _) => self.begin(byte)?,
             (State::After, _) => return self.after(byte),
             (State::Text, b'"') => State::After,
             (State::Text, b'\\') => State::Escape,
-            (State::Text, 0..0x20) => return Err(syntax_error(byte, "in string literal")),
-            (State::Text, _)
+            (State::FirstKey | State::Key, b'"')
+            | (State::Text, 0x20..)
             | (State::Escape, b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"') => {
                 State::Text
             }
             (State::Escape, b'u') => State::Hex(4),
-            (State::Escape, _) => return Err(syntax_error(byte, "in string escape code")),
             (State::Hex(1), b) if b.is_ascii_hexdigit() => State::Text,
             (State::Hex(missing), b) if b.is_ascii_hexdigit() => State::Hex(missing - 1),
-            (State::Hex(_), _) => {
-                return Err(syntax_error(byte, "in \\u hexadecimal character escape"));
+            (State::Literal([last]), b) if b == *last => State::After,
+            (State::Literal([next, rest @ ..]), b) if b == *next => State::Literal(rest),
+            (State::Minus, b'0') => State::Zero,
+            (State::Minus, b'1'..=b'9') | (State::Digits, b'0'..=b'9') => State::Digits,
+            (State::Zero | State::Digits, b'.') => State::Point,
+            (State::Point | State::Fraction, b'0'..=b'9') => State::Fraction,
+            (State::Zero | State::Digits | State::Fraction, b'e' | b'E') => State::Exponent,
+            (State::Exponent, b'+' | b'-') => State::ExponentSign,
+            (State::Exponent | State::ExponentSign | State::ExponentDigits, b'0'..=b'9') => {
+                State::ExponentDigits
             }
-            (State::Literal(word, seen), _) => literal(word, seen, byte)?,
-            (number, _) => match in_number(number, byte)? {
-                Some(state) => state,
-                None => return self.after(byte),
-            },
+            // The number ended before this byte.
+            (State::Zero | State::Digits | State::Fraction | State::ExponentDigits, _) => {
+                return self.after(byte);
+            }
+            _ => return None,
         };
-        Ok(Step::More)
+        Some(Step::More)
     }
 
     /// Handles the first byte of a value.
-    fn begin(&mut self, byte: u8) -> Result<State, SplitError> {
-        Ok(match byte {
-            b'{' => self.open(byte, Container::Key, State::FirstKey)?,
-            b'[' => self.open(byte, Container::Array, State::FirstItem)?,
+    fn begin(&mut self, byte: u8) -> Option<State> {
+        Some(match byte {
+            b'{' => self.open(Container::Key, State::FirstKey)?,
+            b'[' => self.open(Container::Array, State::FirstItem)?,
             b'"' => State::Text,
             b'-' => State::Minus,
             b'0' => State::Zero,
             b'1'..=b'9' => State::Digits,
-            b't' => State::Literal("true", 1),
-            b'f' => State::Literal("false", 1),
-            b'n' => State::Literal("null", 1),
-            _ => return Err(syntax_error(byte, "looking for beginning of value")),
+            b't' => State::Literal(b"rue"),
+            b'f' => State::Literal(b"alse"),
+            b'n' => State::Literal(b"ull"),
+            _ => return None,
         })
     }
 
-    fn open(&mut self, byte: u8, container: Container, state: State) -> Result<State, SplitError> {
-        if self.stack.len() == MAX_DEPTH {
-            return Err(syntax_error(byte, "exceeded max depth"));
-        }
+    fn open(&mut self, container: Container, state: State) -> Option<State> {
         self.stack.push(container);
-        Ok(state)
+        (self.stack.len() <= MAX_DEPTH).then_some(state)
     }
 
     fn close(&mut self) -> Step {
@@ -226,13 +233,13 @@ impl Splitter {
     }
 
     /// Handles a byte that follows a value or key.
-    fn after(&mut self, byte: u8) -> Result<Step, SplitError> {
+    fn after(&mut self, byte: u8) -> Option<Step> {
         let Some(container) = self.stack.last_mut() else {
-            return Ok(Step::Past);
+            return Some(Step::Past);
         };
         self.state = State::After;
         if is_whitespace(byte) {
-            return Ok(Step::More);
+            return Some(Step::More);
         }
         self.state = match (*container, byte) {
             (Container::Key, b':') => {
@@ -244,73 +251,15 @@ impl Splitter {
                 State::Key
             }
             (Container::Array, b',') => State::Value,
-            (Container::Value, b'}') | (Container::Array, b']') => return Ok(self.close()),
-            (Container::Key, _) => return Err(syntax_error(byte, "after object key")),
-            (Container::Value, _) => return Err(syntax_error(byte, "after object key:value pair")),
-            (Container::Array, _) => return Err(syntax_error(byte, "after array element")),
+            (Container::Value, b'}') | (Container::Array, b']') => return Some(self.close()),
+            _ => return None,
         };
-        Ok(Step::More)
+        Some(Step::More)
     }
-}
-
-fn literal(word: &'static str, seen: u8, byte: u8) -> Result<State, SplitError> {
-    let expected = word.as_bytes()[usize::from(seen)];
-    if byte != expected {
-        let context = format!("in literal {word} (expecting {})", quoted(expected));
-        return Err(syntax_error(byte, &context));
-    }
-    let seen = seen + 1;
-    Ok(if usize::from(seen) == word.len() {
-        State::After
-    } else {
-        State::Literal(word, seen)
-    })
-}
-
-/// Returns the state after the next byte of a number, or `None` if the number ended before it.
-fn in_number(state: State, byte: u8) -> Result<Option<State>, SplitError> {
-    Ok(Some(match (state, byte) {
-        (State::Minus, b'0') => State::Zero,
-        (State::Minus, b'1'..=b'9') | (State::Digits, b'0'..=b'9') => State::Digits,
-        (State::Minus, _) => return Err(syntax_error(byte, "in numeric literal")),
-        (State::Zero | State::Digits, b'.') => State::Point,
-        (State::Point | State::Fraction, b'0'..=b'9') => State::Fraction,
-        (State::Point, _) => {
-            return Err(syntax_error(byte, "after decimal point in numeric literal"));
-        }
-        (State::Zero | State::Digits | State::Fraction, b'e' | b'E') => State::Exponent,
-        (State::Exponent, b'+' | b'-') => State::ExponentSign,
-        (State::Exponent | State::ExponentSign | State::ExponentDigits, b'0'..=b'9') => {
-            State::ExponentDigits
-        }
-        (State::Exponent | State::ExponentSign, _) => {
-            return Err(syntax_error(byte, "in exponent of numeric literal"));
-        }
-        _ => return Ok(None),
-    }))
 }
 
 const fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
-}
-
-fn syntax_error(byte: u8, context: &str) -> SplitError {
-    SplitError::Syntax {
-        byte,
-        context: context.to_owned(),
-    }
-}
-
-/// Quotes a byte as Go does, treating a non-ASCII byte as Latin-1.
-fn quoted(byte: u8) -> String {
-    match byte {
-        b'\'' => r"'\''".to_owned(),
-        b'"' => "'\"'".to_owned(),
-        _ => {
-            let text = go_compat::quote(char::from(byte).encode_utf8(&mut [0; 2]));
-            format!("'{}'", &text[1..text.len() - 1])
-        }
-    }
 }
 
 #[cfg(test)]
@@ -351,94 +300,48 @@ mod tests {
                 ["{\"a\":[1,{}]}", "{}", "[]", "7", "\"x\"", "true"],
                 "{chunk}"
             );
-            assert_eq!(error.as_deref(), Some("unexpected EOF"));
+            assert!(error.unwrap().starts_with("invalid JSON: EOF"));
         }
         assert_eq!(split(b" \n", 1), (vec![], None));
         assert_eq!(split(b"-1.5e+3", 2), (vec!["-1.5e+3".to_owned()], None));
     }
 
-    /// The expected messages are those of etcd 3.7.3.
+    /// etcd 3.7.3 rejects each of these too.
     #[test]
-    fn error_messages_match_go() {
-        let cases: [(&[u8], &str); 22] = [
-            (b"{", "unexpected EOF"),
-            (b"-", "unexpected EOF"),
-            (b"\"ab\\u12", "unexpected EOF"),
-            (b"}", "invalid character '}' looking for beginning of value"),
-            (
-                b"{\"key\":}",
-                "invalid character '}' looking for beginning of value",
-            ),
-            (
-                b"{\"k\":1,}",
-                "invalid character '}' looking for beginning of object key string",
-            ),
-            (
-                b"{\"k\":01}",
-                "invalid character '1' after object key:value pair",
-            ),
-            (
-                b"{\"k\":5.}",
-                "invalid character '}' after decimal point in numeric literal",
-            ),
-            (
-                b"{\"k\":1e}",
-                "invalid character '}' in exponent of numeric literal",
-            ),
-            (
-                b"{\"k\":tru}",
-                "invalid character '}' in literal true (expecting 'e')",
-            ),
-            (
-                b"{\"k\":\"\\uZ\"}",
-                "invalid character 'Z' in \\u hexadecimal character escape",
-            ),
-            (
-                b"{\"k\":\"\\x\"}",
-                "invalid character 'x' in string escape code",
-            ),
-            (
-                b"{\"k\":\"a\nb\"}",
-                "invalid character '\\n' in string literal",
-            ),
-            (
-                b"{\"k\":\"\x01\"}",
-                "invalid character '\\x01' in string literal",
-            ),
-            (
-                b"{'k':1}",
-                "invalid character '\\'' looking for beginning of object key string",
-            ),
-            (
-                b"{\"k\":1 \"l\":1}",
-                "invalid character '\"' after object key:value pair",
-            ),
-            (b"{\"k\" \"l\"}", "invalid character '\"' after object key"),
-            (b"[1 2]", "invalid character '2' after array element"),
-            (b"-x", "invalid character 'x' in numeric literal"),
-            (
-                b"nulx",
-                "invalid character 'x' in literal null (expecting 'l')",
-            ),
-            (
-                b"\xef\xbb\xbf{}",
-                "invalid character '\u{ef}' looking for beginning of value",
-            ),
-            (
-                b"[}",
-                "invalid character '}' looking for beginning of value",
-            ),
+    fn rejects_malformed_values_with_the_error_of_serde_json() {
+        let cases: [&[u8]; 22] = [
+            b"{",
+            b"-",
+            b"\"ab\\u12",
+            b"}",
+            b"{\"key\":}",
+            b"{\"k\":1,}",
+            b"{\"k\":01}",
+            b"{\"k\":5.}",
+            b"{\"k\":1e}",
+            b"{\"k\":tru}",
+            b"{\"k\":\"\\uZ\"}",
+            b"{\"k\":\"\\x\"}",
+            b"{\"k\":\"a\nb\"}",
+            b"{\"k\":\"\x01\"}",
+            b"{'k':1}",
+            b"{\"k\":1 \"l\":1}",
+            b"{\"k\" \"l\"}",
+            b"[1 2]",
+            b"-x",
+            b"nulx",
+            b"\xef\xbb\xbf{}",
+            b"[}",
         ];
-        for (text, expected) in cases {
-            assert_eq!(
-                split(text, 3).1.as_deref(),
-                Some(expected),
-                "{}",
-                text.escape_ascii()
-            );
+        for text in cases {
+            let shown = text.escape_ascii();
+            let cause = serde_json::from_slice::<IgnoredAny>(text).unwrap_err();
+            let expected = (vec![], Some(format!("invalid JSON: {cause}")));
+            assert_eq!(split(text, text.len()), expected, "{shown}");
+            assert!(split(text, 3).1.is_some(), "{shown}");
         }
         let deep = [b'['; 10_001];
-        let expected = "invalid character '[' exceeded max depth";
+        let expected = "invalid JSON: nested deeper than 10000 levels";
         assert_eq!(split(&deep, 4096).1.as_deref(), Some(expected));
     }
 
@@ -461,7 +364,7 @@ mod tests {
         #[test]
         fn valid_json_is_one_value(text in r#"[\[\]{}":,0-9eE.+\-a-u\\ ]{0,20}"#, chunk in 1..20usize) {
             let (values, error) = split(text.as_bytes(), chunk);
-            if serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok() {
+            if serde_json::from_str::<IgnoredAny>(&text).is_ok() {
                 prop_assert_eq!(values, [text.trim_matches(' ')]);
                 prop_assert_eq!(error, None);
             }
@@ -470,7 +373,7 @@ mod tests {
         #[test]
         fn every_split_value_is_valid_json(text in r#"[\[\]{}":,0-9e.\- ]{0,20}"#, chunk in 1..20usize) {
             for value in split(text.as_bytes(), chunk).0 {
-                prop_assert!(serde_json::from_str::<serde::de::IgnoredAny>(&value).is_ok());
+                prop_assert!(serde_json::from_str::<IgnoredAny>(&value).is_ok());
             }
         }
     }

@@ -185,17 +185,7 @@ fn parse_rotation(outputs: &[String], json: &str) -> Result<Rotation, Error> {
                 .to_owned(),
         ));
     }
-    if json.trim().is_empty() {
-        return Err(Error::Rotation(
-            "improperly formatted log rotation config: unexpected end of JSON input".to_owned(),
-        ));
-    }
-    let parsed: Value = serde_json::from_str(json).map_err(|e| {
-        let cause = if e.is_eof() {
-            "unexpected end of JSON input".to_owned()
-        } else {
-            e.to_string()
-        };
+    let parsed: Value = serde_json::from_str(json).map_err(|cause| {
         Error::Rotation(format!("improperly formatted log rotation config: {cause}"))
     })?;
     let Value::Object(map) = parsed else {
@@ -298,12 +288,12 @@ mod tests {
             (
                 vec!["a"],
                 Some(""),
-                "improperly formatted log rotation config: unexpected end of JSON input",
+                "improperly formatted log rotation config: EOF while parsing a value at line 1 column 0",
             ),
             (
                 vec!["a"],
                 Some("{"),
-                "improperly formatted log rotation config: unexpected end of JSON input",
+                "improperly formatted log rotation config: EOF while parsing an object at line 1 column 1",
             ),
             (
                 vec!["a"],

@@ -150,10 +150,23 @@ fn redact_like(want: &mut Json, got: &Json) {
     }
 }
 
+/// Stele and etcd word the cause of a JSON syntax error differently.
+fn drop_json_syntax_cause(line: &mut Json) {
+    const PREFIX: &str = "improperly formatted log rotation config: ";
+    if let Some(Json::String(error)) = line.get_mut("error")
+        && let Some(at) = error.find(PREFIX)
+    {
+        error.truncate(at + PREFIX.len());
+    }
+}
+
 /// Describes how etcd and Stele differ on one case, if they do.
 pub fn difference(etcd: &Path, case: Case<'_>, dir: &Path) -> Option<String> {
     let mut want = run_etcd(etcd, case, dir);
-    let got = observe(&run_stele(etcd, case));
+    let mut got = observe(&run_stele(etcd, case));
+    for line in want.lines.iter_mut().chain(&mut got.lines) {
+        drop_json_syntax_cause(line);
+    }
     for (want, got) in want.lines.iter_mut().zip(&got.lines) {
         redact_like(want, got);
     }

@@ -185,6 +185,7 @@ pub fn masked(line: &str) -> String {
     // etcd reports a timeout with one of two messages, depending on a race.
     let reset = "stream terminated by RST_STREAM with error code: CANCEL";
     line = line.replace(reset, "context deadline exceeded");
+    line = without_syntax_errors(line);
     for key in MASKED {
         let quoted = format!("\"{key}\"");
         let mut at = 0;
@@ -197,6 +198,24 @@ pub fn masked(line: &str) -> String {
                 .unwrap_or(rest.len() - open);
             line.replace_range(start + open..start + open + close, "…");
             at = start;
+        }
+    }
+    line
+}
+
+/// Masks the messages of JSON syntax errors, which Stele and etcd word differently.
+fn without_syntax_errors(mut line: String) -> String {
+    for prefix in [
+        "\"invalid JSON: ",
+        "\"invalid character ",
+        "\"unexpected EOF\"",
+    ] {
+        while let Some(start) = line.find(prefix) {
+            let mut strings =
+                serde_json::Deserializer::from_str(&line[start..]).into_iter::<String>();
+            let Some(Ok(_)) = strings.next() else { break };
+            let end = start + strings.byte_offset();
+            line.replace_range(start..end, "\"<syntax error>\"");
         }
     }
     line

@@ -277,7 +277,7 @@ fn unary_routes_respond_over_websockets() {
         (
             "/v3/watch",
             "xx",
-            "{\"error\":{\"code\":3,\"message\":\"invalid character 'x' looking for beginning of value\"}}",
+            "{\"error\":{\"code\":3,\"message\":\"invalid JSON: ",
         ),
         ("/v3/maintenance/snapshot", "{}", "{\"result\":"),
     ] {
