@@ -1,58 +1,60 @@
 //! `dump metrics`: lists a server's metric families without their values.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use crate::Error;
 
-/// Timeout for connecting and for each read.
-const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for connecting to each address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the whole response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Size limit for the input, far above any real server's metrics.
 const MAX_INPUT_BYTES: u64 = 256 << 20;
 
 /// Reads the text of `/metrics` from `http://host:port[/path]`, a file, or standard input (`-`).
 pub fn read(from: &str) -> Result<String, Error> {
-    let mut text = String::new();
-    let Some(address) = from.strip_prefix("http://") else {
-        if from.starts_with("https://") {
-            return Err(Error::Other(
-                "https is not supported: fetch the metrics with curl and pipe them to 'etcdutl dump metrics -'".to_owned(),
-            ));
-        }
-        if from == "-" {
-            std::io::stdin()
-                .take(MAX_INPUT_BYTES)
-                .read_to_string(&mut text)?;
-        } else {
-            let path = std::path::Path::new(from);
-            let file = std::fs::File::open(path).map_err(Error::file("open", path))?;
-            file.take(MAX_INPUT_BYTES).read_to_string(&mut text)?;
-        }
-        return Ok(text);
+    if let Some(address) = from.strip_prefix("http://") {
+        let response = fetch(address)?;
+        return match response.status {
+            200 => Ok(response.body),
+            0 => Err(Error::Other(format!("{from} does not serve HTTP"))),
+            status => Err(Error::Other(format!("{from} returned status {status}"))),
+        };
+    }
+    if from.starts_with("https://") {
+        return Err(Error::Other(
+            "https is not supported: fetch the metrics with curl and pipe them to 'etcdutl dump metrics -'".to_owned(),
+        ));
+    }
+    let input: Box<dyn Read> = if from == "-" {
+        Box::new(std::io::stdin())
+    } else {
+        let path = std::path::Path::new(from);
+        Box::new(std::fs::File::open(path).map_err(Error::file("open", path))?)
     };
-    let (host, path) = address.split_once('/').unwrap_or((address, "metrics"));
-    let path = if path.is_empty() { "metrics" } else { path };
-    let mut stream = connect(host)?;
-    stream.set_read_timeout(Some(IO_TIMEOUT))?;
-    // With HTTP/1.0, the response is not chunked and ends at EOF.
-    write!(
-        stream,
-        "GET /{path} HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n"
-    )?;
-    let mut response = BufReader::new(stream.take(MAX_INPUT_BYTES));
-    let mut line = String::new();
-    response.read_line(&mut line)?;
-    if line.split(' ').nth(1) != Some("200") {
-        return Err(Error::Other(format!("{from} returned {}", line.trim_end())));
-    }
-    while !line.trim_end().is_empty() {
-        line.clear();
-        response.read_line(&mut line)?;
-    }
-    response.read_to_string(&mut text)?;
-    Ok(text)
+    Ok(std::io::read_to_string(input.take(MAX_INPUT_BYTES))?)
+}
+
+/// Sends a GET request to `host:port[/path]`.
+fn fetch(address: &str) -> Result<http_get::Response, Error> {
+    let (host, path) = address.split_once('/').unwrap_or((address, ""));
+    let path = format!("/{}", if path.is_empty() { "metrics" } else { path });
+    let stream = connect(host)?;
+    stream.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(async {
+        let stream = tokio::net::TcpStream::from_std(stream)?;
+        let request = http_get::get(stream, host, &path, MAX_INPUT_BYTES as usize);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
+        response
+            .map_err(std::io::Error::from)?
+            .map_err(Error::Other)
+    })
 }
 
 /// Prints the name, help and type of every metric family, sorted by name.
@@ -83,7 +85,7 @@ pub fn show(text: &str, out: &mut dyn Write) -> Result<(), Error> {
 fn connect(host: &str) -> Result<TcpStream, Error> {
     let mut failure = Error::Other(format!("{host} has no address"));
     for address in host.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, IO_TIMEOUT) {
+        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error.into(),
         }

@@ -11,6 +11,8 @@ use crate::Error;
 const PUBLIC_KEY_PREFIX: &str = "age1";
 /// The start of a private key.
 const PRIVATE_KEY_PREFIX: &str = "AGE-SECRET-KEY-";
+/// The error of a build without the feature `encryption`.
+const UNSUPPORTED: &str = "this build does not support backup encryption";
 
 /// The public keys to which pieces are encrypted. Without any, pieces are not encrypted.
 #[derive(Default)]
@@ -68,6 +70,9 @@ impl Identities {
     pub fn load(paths: &[String]) -> Result<Self, Error> {
         let mut all = Vec::new();
         for path in paths {
+            if !cfg!(feature = "encryption") {
+                return Err(Error::Config(format!("--identity: {UNSUPPORTED}")));
+            }
             if path.contains(PRIVATE_KEY_PREFIX) {
                 let advice = "--identity takes the path of a key file, not the key";
                 return Err(Error::Config(advice.to_owned()));
@@ -202,12 +207,11 @@ mod keys {
 /// Without the feature no key can be parsed, so nothing is ever encrypted or decrypted.
 #[cfg(not(feature = "encryption"))]
 mod keys {
+    use super::UNSUPPORTED;
     use crate::Error;
 
     pub type Public = std::convert::Infallible;
     pub type Private = std::convert::Infallible;
-
-    const UNSUPPORTED: &str = "this build does not support backup encryption";
 
     pub fn public(_: &str) -> Result<Public, &'static str> {
         Err(UNSUPPORTED)

@@ -1,5 +1,7 @@
 //! Go-compatible error messages and alert descriptions.
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use rustls::{AlertDescription, CipherSuite, Error, PeerIncompatible};
 
 use crate::formats::raw_hello::RawHello;
@@ -15,18 +17,12 @@ pub(crate) fn quoted_list<T: AsRef<str>>(items: &[T]) -> String {
 
 /// Formats a Unix timestamp in RFC 3339, in UTC.
 pub(crate) fn rfc3339(unix: i64) -> String {
-    let Ok(at) = time::OffsetDateTime::from_unix_timestamp(unix) else {
-        return format!("@{unix}");
-    };
-    format!(
-        "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}Z",
-        at.year(),
-        u8::from(at.month()),
-        at.day(),
-        at.hour(),
-        at.minute(),
-        at.second()
-    )
+    // `jiff::Timestamp` ends before 9999-12-31, the expiry of certificates that do not expire.
+    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+    match EPOCH.checked_add(SignedDuration::from_secs(unix)) {
+        Ok(at) => format!("{at}Z"),
+        Err(_) => format!("@{unix}"),
+    }
 }
 
 /// The parts of a ClientHello that error messages quote.
@@ -142,6 +138,7 @@ mod tests {
     fn timestamps_match_go_format() {
         assert_eq!(rfc3339(0), "1970-01-01T00:00:00Z");
         assert_eq!(rfc3339(1_795_187_259), "2026-11-20T15:07:39Z");
+        assert_eq!(rfc3339(253_402_300_799), "9999-12-31T23:59:59Z");
         assert_eq!(rfc3339(i64::MAX), "@9223372036854775807");
     }
 

@@ -1,18 +1,8 @@
 //! Plain HTTP requests to a member's client URL.
 
 use client::{Endpoint, Tls};
+pub use http_get::Response;
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-
-/// The response to a GET request.
-#[derive(Debug)]
-pub struct Response {
-    /// The status code; 0 if the response is not HTTP.
-    pub status: u16,
-    pub body: String,
-    /// Whether the body was cut off at the size limit.
-    pub is_truncated: bool,
-}
 
 /// Loads the TLS files for HTTP/1 connections.
 pub fn client_tls(tls: &Tls) -> Result<ClientTls, String> {
@@ -38,40 +28,14 @@ pub async fn get(
     path: &str,
     max_bytes: usize,
 ) -> Result<Response, String> {
-    // HTTP/1.0, so that the response is not chunked and ends at EOF.
     let host = member.server_name();
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
     // As in Go, gRPC calls use `HTTPS_PROXY` with or without TLS, but a plain HTTP request like
     // this one uses it only for `https`.
-    let bytes = if tls.is_some() {
-        exchange(member.connect_by_proxy(tls).await?, &request, max_bytes).await
+    if tls.is_some() {
+        http_get::get(member.connect_by_proxy(tls).await?, &host, path, max_bytes).await
     } else {
-        exchange(member.connect(None).await?, &request, max_bytes).await
-    };
-    let bytes = bytes.map_err(|error| go_compat::os_error(&error))?;
-    let text = cli::text(&bytes);
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_default();
-    let status = head
-        .strip_prefix("HTTP/")
-        .and_then(|rest| rest.split(' ').nth(1));
-    Ok(Response {
-        status: status.and_then(|code| code.parse().ok()).unwrap_or(0),
-        body: body.to_owned(),
-        is_truncated: bytes.len() >= max_bytes,
-    })
-}
-
-async fn exchange(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: &str,
-    max_bytes: usize,
-) -> std::io::Result<Vec<u8>> {
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut response = Vec::new();
-    let mut limited = stream.take(max_bytes as u64);
-    limited.read_to_end(&mut response).await?;
-    Ok(response)
+        http_get::get(member.connect(None).await?, &host, path, max_bytes).await
+    }
 }
 
 /// Returns the value of a metric without labels from the Prometheus text format.

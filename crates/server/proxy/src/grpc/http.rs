@@ -11,9 +11,7 @@ use frontend::grpc::relay::{ListBudget, RelayServer};
 use frontend::grpc::{ResponseBody, ResponseFuture};
 use frontend::http::reply::{self, Reply};
 use frontend::http::{self as endpoints, path};
-use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use metrics::Metrics;
 use net::{Handler, Incoming};
 use pb::watch_request::RequestUnion;
@@ -149,19 +147,12 @@ impl HttpEndpoints {
             None => tls,
         };
         let io = member.connect(tls).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io))
-            .await
-            .map_err(|error| error.to_string())?;
-        let connection = tokio::spawn(connection);
-        let request = Request::get("/metrics").header(header::HOST, member.server_name());
-        let request = request.body(Empty::<Bytes>::new());
-        let request = request.map_err(|error| error.to_string())?;
-        let response = sender.send_request(request).await;
-        let body = response.map_err(|error| error.to_string())?.into_body();
-        let body = Limited::new(body, MAX_METRICS_BYTES).collect().await;
-        connection.abort();
-        body.map(http_body_util::Collected::to_bytes)
-            .map_err(|error| error.to_string())
+        let host = member.server_name();
+        let response = http_get::get(io, &host, "/metrics", MAX_METRICS_BYTES).await?;
+        if response.status == 0 || response.is_truncated {
+            return Err("the response is not HTTP, or is too large".to_owned());
+        }
+        Ok(response.body.into())
     }
 }
 

@@ -2,14 +2,13 @@
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use disk::{Fs, OpenOptions};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P521_SHA512, SanType, SerialNumber,
 };
-use time::OffsetDateTime;
 
 use crate::{Error, TlsFiles, go};
 
@@ -88,17 +87,18 @@ fn write_atomically(fs: &dyn Fs, path: &Path, text: &str, mode: u32) -> Result<(
 
 /// Generates a self-signed certificate and its key, in PEM format.
 fn generate(hosts: &[String], years: u64) -> Result<(String, String), Error> {
-    let from = OffsetDateTime::from(SystemTime::now());
-    let until = i64::try_from(years)
-        .ok()
-        .and_then(|years| years.checked_mul(365))
-        .filter(|days| *days < 4_000_000)
-        .and_then(|days| from.checked_add(time::Duration::days(days)))
+    const YEAR_SECONDS: u64 = 365 * 24 * 60 * 60;
+    /// 10000-01-01 as a Unix time. X.509 has four digits for the year.
+    const END_OF_TIME: u64 = 253_402_300_800;
+    let now = SystemTime::now();
+    let from = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let until = Some(from.saturating_add(years.saturating_mul(YEAR_SECONDS)))
+        .filter(|until| *until < END_OF_TIME)
         .ok_or(Error::Validity(
             "selfSignedCertValidity is invalid,it should end before the year 10000",
         ))?;
     tracing::warn!(
-        "certificate-validity-bound-not-after" = %go::rfc3339(until.unix_timestamp()),
+        "certificate-validity-bound-not-after" = %go::rfc3339(until as i64),
         "automatically generate certificates"
     );
     let failed = |error: rcgen::Error| Error::Malformed(format!("cannot generate cert: {error}"));
@@ -107,8 +107,8 @@ fn generate(hosts: &[String], years: u64) -> Result<(String, String), Error> {
     params
         .distinguished_name
         .push(DnType::OrganizationName, "etcd");
-    params.not_before = from;
-    params.not_after = until;
+    params.not_before = now.into();
+    params.not_after = (UNIX_EPOCH + Duration::from_secs(until)).into();
     params.serial_number = Some(SerialNumber::from(serial()?.to_vec()));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![
