@@ -28,7 +28,8 @@ pub async fn config(call: &mut Invocation) -> Result<Config, Failure> {
     discover(call, &mut config).await?;
     config.observer = Arc::new(Log::new(call));
     if config.token.is_empty() {
-        (config.user, config.password) = user(call)?;
+        (config.user, config.password) =
+            prompt::login(call, &globals::USER, &globals::PASSWORD, "Password: ")?;
     }
     Ok(config)
 }
@@ -129,25 +130,6 @@ fn tls(call: &Invocation) -> Result<Option<Tls>, Failure> {
     };
     let use_tls = tls != Tls::default() || !call.flags.get(&globals::INSECURE_TRANSPORT);
     Ok(use_tls.then_some(tls))
-}
-
-/// Returns the user name and password. Prompts if the password is missing.
-fn user(call: &mut Invocation) -> Result<(String, String), Failure> {
-    let user = call.flags.get(&globals::USER);
-    if user.is_empty() {
-        return Ok((user, String::new()));
-    }
-    let password = call.flags.get(&globals::PASSWORD);
-    if !password.is_empty() {
-        return Ok((user, password));
-    }
-    match user.split_once(':') {
-        Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
-        None => {
-            let password = prompt::password(call, "Password: ")?;
-            Ok((user, password))
-        }
-    }
 }
 
 /// Logs client events to standard error, as etcd's client does.

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use cli::{Failure, Invocation};
+use cli::{Failure, Flag, Invocation};
 
 use crate::input::Lines;
 
@@ -13,9 +13,30 @@ pub fn no_input() -> Failure {
     Failure::arguments("failed to ask password: EOF")
 }
 
+/// Returns the user name and password of two flags. The name may include the password, as in
+/// `name:password`. Prompts if the password is missing.
+pub fn login(
+    call: &mut Invocation,
+    user_flag: &Flag<String>,
+    password_flag: &Flag<String>,
+    prompt: &str,
+) -> Result<(String, String), Failure> {
+    let (user, given) = (call.flags.get(user_flag), call.flags.get(password_flag));
+    if user.is_empty() {
+        return Ok((user, String::new()));
+    }
+    if !given.is_empty() {
+        return Ok((user, given));
+    }
+    match user.split_once(':') {
+        Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
+        None => Ok((user, password(call, prompt)?)),
+    }
+}
+
 /// Prompts for a login password. Without this error for missing input, the request would be sent
 /// anonymously.
-pub fn password(call: &mut Invocation, prompt: &str) -> Result<String, Failure> {
+fn password(call: &mut Invocation, prompt: &str) -> Result<String, Failure> {
     read_secret(call, prompt)?.ok_or_else(no_input)
 }
 

@@ -6,11 +6,11 @@ pub mod page;
 pub mod profiles;
 pub mod surgery;
 
-use std::fmt::Write as _;
 use std::io::Write;
 use std::path::Path;
 
 use disk::{File, Fs, OpenOptions};
+use go_compat::hex_bytes;
 use sha2::{Digest as _, Sha256};
 
 use crate::files::{self, Database};
@@ -30,16 +30,6 @@ pub fn bucket<'d>(database: &'d Database, names: &[String]) -> Result<bbolt::Buc
         bucket = bucket.bucket(name.as_bytes())?.ok_or_else(missing)?;
     }
     Ok(bucket)
-}
-
-/// Encodes bytes as lowercase hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
 }
 
 /// Decodes hexadecimal, with Go's error messages.
@@ -77,11 +67,11 @@ fn is_printable(bytes: &[u8]) -> bool {
 pub fn format(bytes: &[u8], format: &str) -> Result<Vec<u8>, Error> {
     Ok(match format {
         "auto" if is_printable(bytes) => bytes.to_vec(),
-        "auto" | "hex" => hex(bytes).into_bytes(),
+        "auto" | "hex" => hex_bytes(bytes).into_bytes(),
         "ascii-encoded" => go_compat::quote_bytes(bytes).into_bytes(),
         "bytes" => bytes.to_vec(),
         "redacted" => {
-            let digest = hex(&Sha256::digest(bytes));
+            let digest = hex_bytes(&Sha256::digest(bytes));
             format!("<redacted len:{} sha256:{digest}>", bytes.len()).into_bytes()
         }
         _ => {
@@ -139,7 +129,7 @@ pub fn dump_page(path: &Path, id: u64, out: &mut dyn Write) -> Result<(), Error>
             skipping = true;
             continue;
         }
-        let words: Vec<String> = line.chunks(2).map(hex).collect();
+        let words: Vec<String> = line.chunks(2).map(hex_bytes).collect();
         writeln!(out, "{address:07x} {}", words.join(" "))?;
         skipping = false;
         last = line;

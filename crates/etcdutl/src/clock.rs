@@ -7,6 +7,5 @@ use std::time::SystemTime;
 
 /// Returns the nanoseconds since the Unix epoch.
 pub(crate) fn now() -> i64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX))
+    go_compat::unix_nanos(SystemTime::now())
 }

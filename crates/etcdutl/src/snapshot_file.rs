@@ -13,7 +13,8 @@ pub(crate) const DIGEST_BYTES: u64 = 32;
 const SECTOR_BYTES: u64 = 512;
 /// The largest page size that bbolt accepts.
 const MAX_PAGE_BYTES: u32 = 16 << 20;
-/// Buffer size for hashing.
+/// Buffer size for hashing and copying. On some file systems, large writes cost half as much as
+/// small ones.
 const CHUNK_BYTES: usize = 1 << 20;
 /// The offset and the bytes of bbolt's magic number.
 const BBOLT_MAGIC: (usize, &[u8]) = (16, &0xED0C_DAED_u32.to_le_bytes());
@@ -65,19 +66,11 @@ pub(crate) fn verify(fs: &dyn Fs, path: &Path, interrupt: &Interrupt) -> Result<
             None => Ok(false),
         };
     }
-    let read = |buffer: &mut [u8], offset| {
-        file.read_exact_at(buffer, offset)
-            .map_err(Error::file("read", path))
-    };
-    let (body, mut hash, mut buffer) = (len - DIGEST_BYTES, Sha256::new(), vec![0; CHUNK_BYTES]);
-    for offset in (0..body).step_by(CHUNK_BYTES) {
-        let chunk = &mut buffer[..(body - offset).min(CHUNK_BYTES as u64) as usize];
-        read(chunk, offset)?;
-        hash.update(chunk);
-        interrupt.check()?;
-    }
-    let (mut expected, got) = ([0; DIGEST_BYTES as usize], hash.finalize().into());
-    read(&mut expected, body)?;
+    let body = len - DIGEST_BYTES;
+    let got = digest(file.as_ref(), path, body, |_| interrupt.check())?;
+    let mut expected = [0; DIGEST_BYTES as usize];
+    file.read_exact_at(&mut expected, body)
+        .map_err(Error::file("read", path))?;
     if got == expected {
         return Ok(true);
     }
@@ -85,6 +78,39 @@ pub(crate) fn verify(fs: &dyn Fs, path: &Path, interrupt: &Interrupt) -> Result<
         source: Box::new(Error::Digest { expected, got }),
         defect: "the file is corrupt: it does not match its checksum".to_owned(),
     })
+}
+
+/// Calls `visit` with the offset and content of each chunk of a file's first `len` bytes.
+pub(crate) fn each_chunk(
+    file: &dyn File,
+    path: &Path,
+    len: u64,
+    mut visit: impl FnMut(u64, &[u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut buffer = vec![0; CHUNK_BYTES];
+    for offset in (0..len).step_by(CHUNK_BYTES) {
+        let chunk = &mut buffer[..(len - offset).min(CHUNK_BYTES as u64) as usize];
+        file.read_exact_at(chunk, offset)
+            .map_err(Error::file("read", path))?;
+        visit(offset, chunk)?;
+    }
+    Ok(())
+}
+
+/// Returns the checksum of a file's first `len` bytes. `progress` receives the number of bytes
+/// hashed so far.
+pub(crate) fn digest(
+    file: &dyn File,
+    path: &Path,
+    len: u64,
+    progress: impl Fn(u64) -> Result<(), Error>,
+) -> Result<[u8; DIGEST_BYTES as usize], Error> {
+    let mut hash = Sha256::new();
+    each_chunk(file, path, len, |offset, chunk| {
+        hash.update(chunk);
+        progress(offset + chunk.len() as u64)
+    })?;
+    Ok(hash.finalize().into())
 }
 
 /// Appends to `error` what is wrong with the file at `path`, if that is evident. Scripts match the

@@ -116,7 +116,10 @@ impl WatchTask {
             }
             self.begin_stream();
             let outcome = match self.open().await {
-                Some(Ok(stream)) => self.serve(stream.split(), &mut reconnect).await,
+                Some(Ok(stream)) => {
+                    let (requests, responses) = stream.split();
+                    self.serve(requests, responses, &mut reconnect).await
+                }
                 Some(Err(error)) => Outcome::Lost(error),
                 None => Outcome::Idle,
             };
@@ -165,7 +168,8 @@ impl WatchTask {
 
     async fn serve(
         &mut self,
-        (requests, mut responses): (Requests<WatchRequest>, Messages<WatchResponse>),
+        requests: Requests<WatchRequest>,
+        mut responses: Messages<WatchResponse>,
         reconnect: &mut Reconnect,
     ) -> Outcome {
         loop {

@@ -90,9 +90,14 @@ pub(super) fn command() -> Command {
 
 async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [destination] = exactly(ctl, "make-mirror takes one destination argument")?;
-    let user = user(ctl)?;
+    let (user, password) = prompt::login(
+        ctl.call,
+        &DEST_USER,
+        &DEST_PASSWORD,
+        "Destination Password: ",
+    )?;
     let source = ctl.config().await?;
-    let to = connect::client(config(ctl, &source, destination, user)).await?;
+    let to = connect::client(config(ctl, &source, destination, user, password)).await?;
     let from = ctl.client().await?;
     let (prefix, mut dest_prefix) = (ctl.flag(&PREFIX), ctl.flag(&DEST_PREFIX));
     if !dest_prefix.is_empty() && ctl.flag(&NO_DEST_PREFIX) {
@@ -129,24 +134,12 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     }
 }
 
-/// Returns the user name and password for the destination. Prompts if the password is missing.
-fn user(ctl: &mut Ctl<'_>) -> Result<(String, String), Failure> {
-    let (user, password) = (ctl.flag(&DEST_USER), ctl.flag(&DEST_PASSWORD));
-    if user.is_empty() || !password.is_empty() {
-        return Ok((user, password));
-    }
-    if let Some((name, password)) = user.split_once(':') {
-        return Ok((name.to_owned(), password.to_owned()));
-    }
-    let password = prompt::password(ctl.call, "Destination Password: ")?;
-    Ok((user, password))
-}
-
 fn config(
     ctl: &Ctl<'_>,
     source: &Config,
     destination: String,
-    (user, password): (String, String),
+    user: String,
+    password: String,
 ) -> Config {
     let tls = Tls {
         cert_file: ctl.flag(&DEST_CERT),

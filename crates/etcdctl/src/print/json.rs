@@ -201,9 +201,6 @@ messages! {
         "ID" id, "name" name, "peerURLs" peer_urls, "clientURLs" client_urls, "isLearner" is_learner
     }
     pb::MemberAddResponse { "header" header, "member" member, "members" members }
-    pb::MemberRemoveResponse { "header" header, "members" members }
-    pb::MemberUpdateResponse { "header" header, "members" members }
-    pb::MemberPromoteResponse { "header" header, "members" members }
     pb::MemberListResponse { "header" header, "members" members }
     pb::AlarmMember { "memberID" member_id, "alarm" alarm }
     pb::AlarmResponse { "header" header, "alarms" alarms }

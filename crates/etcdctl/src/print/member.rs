@@ -105,21 +105,11 @@ impl Printable for MemberAddResponse {
     }
 }
 
-/// The kind of a membership change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberChange {
-    /// `member remove`.
-    Removed,
-    /// `member update`.
-    Updated,
-    /// `member promote`.
-    Promoted,
-}
-
 /// The output of a change to an existing member.
 #[derive(Clone, Debug)]
 pub struct MemberChanged {
-    change: MemberChange,
+    /// What happened, such as `removed from`.
+    change: &'static str,
     id: u64,
     /// The responses to all of these changes have the same fields as a member list.
     list: MemberListResponse,
@@ -127,7 +117,7 @@ pub struct MemberChanged {
 
 impl MemberChanged {
     fn new(
-        change: MemberChange,
+        change: &'static str,
         id: u64,
         header: Option<ResponseHeader>,
         members: Vec<Member>,
@@ -138,36 +128,26 @@ impl MemberChanged {
 
     /// Creates the output of `member remove`.
     pub fn removed(id: u64, response: MemberRemoveResponse) -> Self {
-        Self::new(MemberChange::Removed, id, response.header, response.members)
+        Self::new("removed from", id, response.header, response.members)
     }
 
     /// Creates the output of `member update`.
     pub fn updated(id: u64, response: MemberUpdateResponse) -> Self {
-        Self::new(MemberChange::Updated, id, response.header, response.members)
+        Self::new("updated in", id, response.header, response.members)
     }
 
     /// Creates the output of `member promote`.
     pub fn promoted(id: u64, response: MemberPromoteResponse) -> Self {
-        Self::new(
-            MemberChange::Promoted,
-            id,
-            response.header,
-            response.members,
-        )
+        Self::new("promoted in", id, response.header, response.members)
     }
 }
 
 impl Printable for MemberChanged {
     fn simple(&self, lines: &mut Lines) {
-        let change = match self.change {
-            MemberChange::Removed => "removed from",
-            MemberChange::Updated => "updated in",
-            MemberChange::Promoted => "promoted in",
-        };
         let cluster = cluster(self.list.header.as_ref());
         lines.line(format_args!(
-            "Member {:16x} {change} cluster {cluster:16x}",
-            self.id
+            "Member {:16x} {} cluster {cluster:16x}",
+            self.id, self.change
         ));
     }
 

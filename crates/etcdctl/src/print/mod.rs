@@ -29,7 +29,7 @@ pub use kv::ValuesOnly;
 pub use lease::{LeaseId, LeaseTimeToLive};
 pub use lines::Lines;
 pub use maintenance::{Acknowledged, Downgraded, LeaderMoved};
-pub use member::{MemberChange, MemberChanged};
+pub use member::MemberChanged;
 pub use top::{EndpointTop, TopOrder};
 pub use usage::PrefixUsage;
 

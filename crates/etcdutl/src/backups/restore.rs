@@ -8,17 +8,14 @@ use backup::read::{Leases, Moment, Restored};
 use backup::write::{MARKER_FILE, Marker};
 use backup::{History, Target};
 use disk::{File, Fs, LockKind, OpenOptions};
-use sha2::{Digest as _, Sha256};
 
 use super::Backups;
 use crate::restore::Filled;
-use crate::{Error, Progress, Restore};
+use crate::{Error, Progress, Restore, snapshot_file};
 
 /// The default bump goes this many revisions past the highest in any backup, for the writes that
 /// were never uploaded. At 10,000 writes per second, that is more than a day.
 const BUMP_MARGIN: u64 = 1_000_000_000;
-/// Buffer size for hashing a snapshot.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// How far a restored data directory advances the revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +89,7 @@ impl Backups<'_> {
             fs: fs.as_ref(),
             path: Some(part.clone()),
         };
-        let outcome = self.write_database(at, moment, leases, (&file, &part), Bump::Automatic)?;
+        let outcome = self.write_database(at, moment, leases, &file, &part, Bump::Automatic)?;
         let digest = self.hash(file.as_ref(), &part, outcome.restored.bytes)?;
         let written = file.write_all_at(&digest, outcome.restored.bytes);
         written
@@ -127,7 +124,7 @@ impl Backups<'_> {
             let file = fs
                 .open(path, OpenOptions::create())
                 .map_err(Error::file("open", path))?;
-            let outcome = self.write_database(at, moment, leases, (&file, path), bump)?;
+            let outcome = self.write_database(at, moment, leases, &file, path, bump)?;
             file.sync_all().map_err(Error::file("sync", path))?;
             let filled = Filled {
                 is_verified: true,
@@ -153,7 +150,8 @@ impl Backups<'_> {
         at: usize,
         mut moment: Moment,
         leases: Leases,
-        (file, path): (&Arc<dyn File>, &Path),
+        file: &Arc<dyn File>,
+        path: &Path,
         bump: Bump,
     ) -> Result<Outcome, Error> {
         let restored = loop {
@@ -186,14 +184,6 @@ impl Backups<'_> {
     /// Returns the SHA-256 of the first `len` bytes of `file`.
     fn hash(&self, file: &dyn File, path: &Path, len: u64) -> Result<[u8; 32], Error> {
         let progress = Progress::new(self.interrupt, "hashing", len);
-        let (mut hash, mut buffer) = (Sha256::new(), vec![0; CHUNK_BYTES]);
-        for offset in (0..len).step_by(CHUNK_BYTES) {
-            let chunk = &mut buffer[..(len - offset).min(CHUNK_BYTES as u64) as usize];
-            file.read_exact_at(chunk, offset)
-                .map_err(Error::file("read", path))?;
-            hash.update(chunk);
-            progress.reached(offset)?;
-        }
-        Ok(hash.finalize().into())
+        snapshot_file::digest(file, path, len, |done| progress.reached(done))
     }
 }

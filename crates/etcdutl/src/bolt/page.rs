@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bbolt::{PageKind, RawItem, RawPage};
 use disk::{File, OpenOptions};
 
-use super::{format, hex, is_printable};
+use super::{format, is_printable};
 use crate::{Error, files};
 
 /// A database file, read page by page.
@@ -153,7 +153,7 @@ fn show_items(page: &RawPage, value_format: &str, out: &mut dyn Write) -> Result
         let key = if is_printable(key) {
             go_compat::quote_bytes(key)
         } else {
-            hex(key)
+            go_compat::hex_bytes(key)
         };
         write!(out, "{key}: ")?;
         out.write_all(&shown)?;

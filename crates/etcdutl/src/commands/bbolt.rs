@@ -253,7 +253,7 @@ fn get(call: &mut Invocation) -> Result<(), Failure> {
     let bucket = bolt::bucket(&database, names).map_err(Failure::error)?;
     let value = bucket.get(&key).map_err(Failure::error)?;
     let value = value.ok_or_else(|| {
-        let (text, hex) = (go_compat::quote_bytes(&key), bolt::hex(&key));
+        let (text, hex) = (go_compat::quote_bytes(&key), go_compat::hex_bytes(&key));
         Failure::error(format!(
             "Error key not found for key: {text} hex: \"{hex}\""
         ))
@@ -301,9 +301,6 @@ fn inspect(call: &mut Invocation) -> Result<(), Failure> {
         .map_err(Failure::error)
 }
 
-/// One line of `stats`: label, value and optional percentage.
-type StatLine = (&'static str, u64, Option<u64>);
-
 fn stats(call: &mut Invocation) -> Result<(), Failure> {
     let args = call.string_args();
     let (path, prefix) = match &args[..] {
@@ -318,85 +315,49 @@ fn stats(call: &mut Invocation) -> Result<(), Failure> {
     };
     let database = open(path)?;
     let (count, stats) = bolt::stats(&database, prefix.as_bytes()).map_err(Failure::error)?;
-    let percent = |part: u64, whole: u64| (part * 100).checked_div(whole).unwrap_or(0);
     writeln!(call.out, "Aggregate statistics for {count} buckets\n")?;
-    let groups: [(&str, &[StatLine]); 4] = [
-        (
-            "Page count statistics",
-            &[
-                ("Number of logical branch pages", stats.branches, None),
-                (
-                    "Number of physical branch overflow pages",
-                    stats.branch_overflow,
-                    None,
-                ),
-                ("Number of logical leaf pages", stats.leaves, None),
-                (
-                    "Number of physical leaf overflow pages",
-                    stats.leaf_overflow,
-                    None,
-                ),
-            ],
-        ),
-        (
-            "Tree statistics",
-            &[
-                ("Number of keys/value pairs", stats.keys, None),
-                ("Number of levels in B+tree", stats.depth, None),
-            ],
-        ),
-        (
-            "Page size utilization",
-            &[
-                (
-                    "Bytes allocated for physical branch pages",
-                    stats.branch_allocated,
-                    None,
-                ),
-                (
-                    "Bytes actually used for branch data",
-                    stats.branch_used,
-                    Some(percent(stats.branch_used, stats.branch_allocated)),
-                ),
-                (
-                    "Bytes allocated for physical leaf pages",
-                    stats.leaf_allocated,
-                    None,
-                ),
-                (
-                    "Bytes actually used for leaf data",
-                    stats.leaf_used,
-                    Some(percent(stats.leaf_used, stats.leaf_allocated)),
-                ),
-            ],
-        ),
-        (
-            "Bucket statistics",
-            &[
-                ("Total number of buckets", stats.buckets, None),
-                (
-                    "Total number on inlined buckets",
-                    stats.inline_buckets,
-                    Some(percent(stats.inline_buckets, stats.buckets)),
-                ),
-                (
-                    "Bytes used for inlined buckets",
-                    stats.inline_used,
-                    Some(percent(stats.inline_used, stats.leaf_used)),
-                ),
-            ],
-        ),
-    ];
-    for (title, lines) in groups {
-        writeln!(call.out, "{title}")?;
-        for (label, number, share) in lines {
-            match share {
-                Some(share) => writeln!(call.out, "\t{label}: {number} ({share}%)")?,
-                None => writeln!(call.out, "\t{label}: {number}")?,
-            }
-        }
-    }
-    Ok(())
+    Ok(write!(call.out, "{}", format_stats(&stats))?)
+}
+
+fn format_stats(stats: &::bbolt::BucketStats) -> String {
+    let ::bbolt::BucketStats {
+        branches,
+        branch_overflow,
+        leaves,
+        leaf_overflow,
+        keys,
+        depth,
+        branch_allocated,
+        leaf_allocated,
+        buckets,
+        ..
+    } = *stats;
+    let share = |part: u64, whole: u64| {
+        format!("{part} ({}%)", (part * 100).checked_div(whole).unwrap_or(0))
+    };
+    let branch_used = share(stats.branch_used, branch_allocated);
+    let leaf_used = share(stats.leaf_used, leaf_allocated);
+    let inline_buckets = share(stats.inline_buckets, buckets);
+    let inline_used = share(stats.inline_used, stats.leaf_used);
+    format!(
+        "Page count statistics\n\
+         \tNumber of logical branch pages: {branches}\n\
+         \tNumber of physical branch overflow pages: {branch_overflow}\n\
+         \tNumber of logical leaf pages: {leaves}\n\
+         \tNumber of physical leaf overflow pages: {leaf_overflow}\n\
+         Tree statistics\n\
+         \tNumber of keys/value pairs: {keys}\n\
+         \tNumber of levels in B+tree: {depth}\n\
+         Page size utilization\n\
+         \tBytes allocated for physical branch pages: {branch_allocated}\n\
+         \tBytes actually used for branch data: {branch_used}\n\
+         \tBytes allocated for physical leaf pages: {leaf_allocated}\n\
+         \tBytes actually used for leaf data: {leaf_used}\n\
+         Bucket statistics\n\
+         \tTotal number of buckets: {buckets}\n\
+         \tTotal number on inlined buckets: {inline_buckets}\n\
+         \tBytes used for inlined buckets: {inline_used}\n"
+    )
 }
 
 fn version(call: &mut Invocation) -> Result<(), Failure> {

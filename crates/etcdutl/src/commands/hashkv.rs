@@ -31,23 +31,16 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     let (revision, timeout) = (call.flags.get(&REV), lock_timeout(call));
     let result =
         interruptible(|interrupt| crate::hash_kv(Path::new(file), revision, timeout, interrupt))?;
+    let (at, compacted) = (result.hash_revision, result.compact_revision);
     let columns = [
-        ("hash", "Hash", "hash", i64::from(result.hash)),
-        (
-            "hash revision",
-            "Hash revision",
-            "hashRevision",
-            result.hash_revision,
-        ),
-        (
+        OutputValue::new("hash", "Hash", "hash", result.hash),
+        OutputValue::new("hash revision", "Hash revision", "hashRevision", at),
+        OutputValue::new(
             "compact revision",
             "Compact revision",
             "compactRevision",
-            result.compact_revision,
+            compacted,
         ),
     ];
-    let columns = columns.map(|(column, field, key, number)| {
-        OutputValue::from((column, field, key, number.to_string(), number.into()))
-    });
     format.print(call, columns)
 }

@@ -38,6 +38,24 @@ pub(super) struct OutputValue {
     pub value: serde_json::Value,
 }
 
+impl OutputValue {
+    /// Creates a value whose text is its `Display` output.
+    pub fn new(
+        column: &'static str,
+        field: &'static str,
+        key: &'static str,
+        value: impl ToString + Into<serde_json::Value>,
+    ) -> Self {
+        Self {
+            column,
+            field,
+            key,
+            text: value.to_string(),
+            value: value.into(),
+        }
+    }
+}
+
 impl Format {
     pub fn from_flags(call: &Invocation) -> Result<Self, Failure> {
         match call.flags.get(&WRITE_OUT).as_str() {
@@ -84,34 +102,5 @@ impl Format {
             }
         }
         Ok(())
-    }
-}
-
-/// Converts from `(column, field, key, text, value)`.
-impl
-    From<(
-        &'static str,
-        &'static str,
-        &'static str,
-        String,
-        serde_json::Value,
-    )> for OutputValue
-{
-    fn from(
-        (column, field, key, text, value): (
-            &'static str,
-            &'static str,
-            &'static str,
-            String,
-            serde_json::Value,
-        ),
-    ) -> Self {
-        Self {
-            column,
-            field,
-            key,
-            text,
-            value,
-        }
     }
 }

@@ -59,6 +59,17 @@ pub(super) const MARK_COMPACTED: Flag<bool> = Flag::switch(
      --bump-revision is set",
 );
 
+/// The names of the flags that apply only to a data directory.
+pub(super) const DATA_DIR_FLAGS: [&str; 7] = [
+    WAL_DIR.spec().name,
+    NAME.spec().name,
+    CLUSTER.spec().name,
+    TOKEN.spec().name,
+    PEER_URLS.spec().name,
+    BUMP.spec().name,
+    MARK_COMPACTED.spec().name,
+];
+
 pub(super) fn command() -> Command {
     add_flags(Command::new(
         "restore <filename> --data-dir {output dir} [options]",

@@ -31,41 +31,17 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     let format = Format::from_flags(call)?;
     let status = interruptible(|interrupt| crate::status(path, interrupt))?;
     let columns = [
-        (
-            "hash",
-            "Hash",
-            "hash",
-            format!("{:x}", status.hash),
-            status.hash.into(),
-        ),
-        (
-            "revision",
-            "Revision",
-            "revision",
-            status.revision.to_string(),
-            status.revision.into(),
-        ),
-        (
-            "total keys",
-            "Keys",
-            "totalKey",
-            status.total_keys.to_string(),
-            status.total_keys.into(),
-        ),
-        (
-            "total size",
-            "Size",
-            "totalSize",
-            go_compat::human_bytes(status.total_size),
-            status.total_size.into(),
-        ),
-        (
-            "version",
-            "Version",
-            "version",
-            status.version.clone(),
-            status.version.into(),
-        ),
+        OutputValue {
+            text: format!("{:x}", status.hash),
+            ..OutputValue::new("hash", "Hash", "hash", status.hash)
+        },
+        OutputValue::new("revision", "Revision", "revision", status.revision),
+        OutputValue::new("total keys", "Keys", "totalKey", status.total_keys),
+        OutputValue {
+            text: go_compat::human_bytes(status.total_size),
+            ..OutputValue::new("total size", "Size", "totalSize", status.total_size)
+        },
+        OutputValue::new("version", "Version", "version", status.version),
     ];
-    format.print(call, columns.map(OutputValue::from))
+    format.print(call, columns)
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use crate::Error;
-use crate::bolt::{hex, unhex};
+use crate::bolt::unhex;
 
 /// A running decoder process. It reads one hex-encoded line per entry and writes one `STATUS|hex`
 /// line for each.
@@ -37,7 +37,7 @@ impl Decoder {
     /// Sends the data of an entry to the decoder. Returns the status and the decoded text.
     pub fn decode(&mut self, data: &[u8]) -> Result<(String, String), Error> {
         if let Some(stdin) = &mut self.stdin {
-            writeln!(stdin, "{}", hex(data))?;
+            writeln!(stdin, "{}", go_compat::hex_bytes(data))?;
             stdin.flush()?;
         }
         let mut line = String::new();

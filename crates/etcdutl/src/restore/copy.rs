@@ -5,13 +5,9 @@ use std::sync::Arc;
 use std::thread;
 
 use disk::{File, Fs, OpenOptions, WriteBehind};
-use sha2::{Digest as _, Sha256};
 
 use crate::snapshot_file::{self, DIGEST_BYTES};
 use crate::{Error, Interrupt, Progress};
-
-/// Buffer size for copying. On some file systems, large writes cost half as much as small ones.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// Whether the copy's checksum was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,21 +84,15 @@ struct CopyJob<'j> {
     progress: Progress<'j>,
 }
 
-/// A callback that receives a chunk's offset and content.
-type Visit<'a> = dyn FnMut(u64, &[u8]) -> Result<(), Error> + 'a;
-
 impl CopyJob<'_> {
     /// Hashes on a second thread while this one copies. Each thread reads the file itself, and the
     /// slower one hits the page cache.
     fn copy_and_hash(&self) -> Result<[u8; DIGEST_BYTES as usize], Error> {
         thread::scope(|scope| {
             let hashing = scope.spawn(|| {
-                let mut hash = Sha256::new();
-                self.each_chunk(&mut |_, chunk| {
-                    hash.update(chunk);
+                snapshot_file::digest(self.source, self.from, self.body, |_| {
                     self.interrupt.check()
-                })?;
-                Ok(hash.finalize().into())
+                })
             });
             let result = self.copy();
             let hash = hashing
@@ -115,7 +105,7 @@ impl CopyJob<'_> {
     fn copy(&self) -> Result<(), Error> {
         let write_behind = WriteBehind::new(Arc::clone(self.target));
         let mut write_behind = write_behind.map_err(Error::file("write", self.to))?;
-        self.each_chunk(&mut |offset, chunk| {
+        snapshot_file::each_chunk(self.source, self.from, self.body, |offset, chunk| {
             self.target
                 .write_all_at(chunk, offset)
                 .map_err(Error::file("write", self.to))?;
@@ -124,21 +114,5 @@ impl CopyJob<'_> {
             self.progress.reached(done)
         })?;
         write_behind.finish().map_err(Error::file("sync", self.to))
-    }
-
-    /// Reads the database sequentially, chunk by chunk.
-    fn each_chunk(&self, visit: &mut Visit<'_>) -> Result<(), Error> {
-        let mut buffer = vec![0; CHUNK_BYTES];
-        let mut offset = 0;
-        while offset < self.body {
-            let len = CHUNK_BYTES.min(usize::try_from(self.body - offset).unwrap_or(CHUNK_BYTES));
-            let chunk = &mut buffer[..len];
-            self.source
-                .read_exact_at(chunk, offset)
-                .map_err(Error::file("read", self.from))?;
-            visit(offset, chunk)?;
-            offset += len as u64;
-        }
-        Ok(())
     }
 }

@@ -7,7 +7,6 @@ use config::DiscoveryConfig;
 
 use crate::JoinError;
 use crate::registry::{ReadError, Registry, RegistryState, log};
-use crate::service::Service;
 
 /// The local member, as it registers with the discovery service.
 #[derive(Clone, Debug)]
@@ -59,7 +58,7 @@ impl Backoff {
 /// Failed requests to the service are retried indefinitely.
 pub async fn join(config: &DiscoveryConfig, local: &Registrant) -> Result<String, JoinError> {
     tracing::info!("Bootstrapping cluster using v3 discovery.");
-    let service = Service::new(config).await?;
+    let service = crate::service::connect(config).await?;
     let registry = Registry::new(service, config, local);
     let mut cluster = String::new();
     let outcome = discover(&registry, local, &mut cluster).await;

@@ -2,10 +2,9 @@
 
 use api::RawKv;
 use api::etcdserverpb as pb;
-use client::{Error, Watch};
+use client::{Client, Error, Watch};
 use config::DiscoveryConfig;
 
-use crate::service::Service;
 use crate::{JoinError, Registrant};
 
 const PREFIX: &str = "/_etcd/registry";
@@ -29,7 +28,7 @@ pub(crate) struct RegistryState {
 
 /// Access to the keys of one token.
 pub(crate) struct Registry {
-    pub service: Service,
+    service: Client,
     size_key: String,
     members_prefix: String,
     own_key: String,
@@ -56,7 +55,7 @@ pub(crate) enum ReadError {
 }
 
 impl Registry {
-    pub(crate) fn new(service: Service, config: &DiscoveryConfig, local: &Registrant) -> Self {
+    pub(crate) fn new(service: Client, config: &DiscoveryConfig, local: &Registrant) -> Self {
         let base = join_path(PREFIX, &config.token);
         let members = format!("{base}/members");
         Self {
@@ -180,7 +179,7 @@ impl Registry {
             value: info.to_owned().into(),
             ..pb::PutRequest::default()
         };
-        self.service.put(put).await
+        self.service.put(put).await.map(drop)
     }
 
     /// Watches for registrations after revision `after`.

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 use signal_hook::consts::SIGPIPE;
 
 /// Standard output or standard error of a command. Clones share the destination.
@@ -69,7 +69,7 @@ impl Output {
 
     /// Returns what was written to an in-memory output since the last call.
     pub fn written(&self) -> Vec<u8> {
-        let mut sink = lock(&self.sink);
+        let mut sink = self.sink.lock();
         let mut all = match &mut sink.target {
             Target::Memory(bytes) => std::mem::take(bytes),
             Target::Stdout | Target::Stderr => Vec::new(),
@@ -92,9 +92,9 @@ impl Write for Output {
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         if let Some(flush_first) = &self.flush_first {
-            lock(flush_first).flush()?;
+            flush_first.lock().flush()?;
         }
-        let mut sink = lock(&self.sink);
+        let mut sink = self.sink.lock();
         sink.pending.extend_from_slice(bytes);
         if sink.pending.len() > sink.limit {
             sink.flush()?;
@@ -111,12 +111,8 @@ impl Write for Output {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        lock(&self.sink).flush()
+        self.sink.lock().flush()
     }
-}
-
-fn lock(sink: &Mutex<Sink>) -> MutexGuard<'_, Sink> {
-    sink.lock()
 }
 
 impl Sink {

@@ -1,6 +1,16 @@
-//! Hexadecimal IDs.
+//! Hexadecimal IDs and bytes.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
+
+/// Encodes each byte as two lower-case hex digits.
+pub fn hex_bytes(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
+        // Writing to a string does not fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
 
 /// An ID in etcd's format: lower-case hex without leading zeros or `0x`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -63,7 +63,7 @@ impl Queue {
     /// Queues a line without blocking. Lines at level `panic` or `fatal` are kept even if the queue
     /// is full.
     pub(crate) fn push(&self, line: Line) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         let full = !state.lines.is_empty() && state.bytes + line.text.len() > MAX_QUEUED_BYTES;
         if full && line.head.level < Level::Panic {
             state.dropped += 1;
@@ -77,7 +77,7 @@ impl Queue {
 
     /// Waits until everything is written or `deadline` passes.
     pub(crate) fn flush(&self, deadline: Instant) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         while state.writing || !state.lines.is_empty() {
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
@@ -91,16 +91,12 @@ impl Queue {
 impl Drop for Queue {
     /// Lets the writer thread exit once it has written the queued lines.
     fn drop(&mut self) {
-        self.0.lock().closed = true;
+        self.0.state.lock().closed = true;
         self.0.changed.notify_all();
     }
 }
 
 impl QueueInner {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn wait<'a>(&self, state: MutexGuard<'a, State>, limit: Duration) -> MutexGuard<'a, State> {
         let waited = self.changed.wait_timeout(state, limit);
         waited.0
@@ -108,7 +104,7 @@ impl QueueInner {
 
     fn run(&self, mut output: impl Write) {
         const IDLE_WAIT: Duration = Duration::from_hours(1);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             let Some(line) = state.lines.pop_front() else {
                 state.writing = false;
@@ -122,14 +118,14 @@ impl QueueInner {
             state.writing = true;
             drop(state);
             output.write(&line);
-            state = self.lock();
+            state = self.state.lock();
             // Count the line until it is written, so that a stuck output cannot exceed the limit.
             state.bytes -= line.text.len();
             if state.lines.is_empty() && state.dropped > 0 {
                 let count = std::mem::take(&mut state.dropped);
                 drop(state);
                 output.report_dropped(count);
-                state = self.lock();
+                state = self.state.lock();
             }
         }
     }

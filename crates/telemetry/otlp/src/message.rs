@@ -12,10 +12,6 @@ pub struct ExportRequest {
     pub resources: Vec<ResourceSpans>,
 }
 
-/// An export response. Its count of rejected spans is not decoded.
-#[derive(Clone, Copy, PartialEq, Message)]
-pub struct ExportResponse {}
-
 /// The spans of one resource.
 #[derive(Clone, PartialEq, Message)]
 pub struct ResourceSpans {

@@ -29,14 +29,22 @@ impl Span {
     pub(crate) fn server(tracer: Arc<Tracer>, name: String, parent: Option<Parent>) -> Self {
         let trace_id = parent.map_or_else(rand::random, |parent| parent.trace_id);
         let parent_id = parent.map(|parent| parent.span_id.to_vec());
-        let kind = (KIND_SERVER, DEFAULT_FLAGS | FLAG_REMOTE_PARENT);
-        Self::new(tracer, name, kind, &trace_id, parent_id.unwrap_or_default())
+        let flags = DEFAULT_FLAGS | FLAG_REMOTE_PARENT;
+        Self::new(
+            tracer,
+            name,
+            KIND_SERVER,
+            flags,
+            &trace_id,
+            parent_id.unwrap_or_default(),
+        )
     }
 
     fn new(
         tracer: Arc<Tracer>,
         name: String,
-        (kind, flags): (i32, u32),
+        kind: i32,
+        flags: u32,
         trace_id: &[u8],
         parent_span_id: Vec<u8>,
     ) -> Self {
@@ -69,7 +77,8 @@ impl Span {
         Self::new(
             tracer,
             name.to_owned(),
-            (KIND_INTERNAL, DEFAULT_FLAGS),
+            KIND_INTERNAL,
+            DEFAULT_FLAGS,
             &trace_id,
             span_id,
         )

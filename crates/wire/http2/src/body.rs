@@ -54,7 +54,7 @@ impl Body {
     /// Lets the client send `bytes` beyond the stream's window, because the reader has room for them.
     pub fn expect(&self, bytes: usize) {
         if let Kind::Streaming(Reader(inbox)) = &self.0 {
-            inbox.lock().expected = bytes;
+            inbox.state.lock().expected = bytes;
             inbox.stream.wake_by_ref();
         }
     }
@@ -88,7 +88,7 @@ impl http_body::Body for Body {
             Kind::Empty => true,
             Kind::Whole(_) => false,
             Kind::Streaming(reader) => {
-                let state = reader.0.lock();
+                let state = reader.0.state.lock();
                 state.chunks.is_empty() && state.end == Some(End::Complete)
             }
         }
@@ -151,13 +151,9 @@ impl Inbox {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Appends received data.
     pub fn push(&self, bytes: &[u8]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.reader_dropped {
             state.read += bytes.len();
             return;
@@ -180,21 +176,21 @@ impl Inbox {
     }
 
     fn end(&self, end: End) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.end.get_or_insert(end);
         wake(state);
     }
 
     /// Returns whether the reader has consumed all data and is waiting for more.
     pub fn is_awaited(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         // New data always takes the reader's waker, so a stored waker implies an empty queue.
         state.reader.is_some() && state.end.is_none()
     }
 
     /// Returns what the reader has done since the last call.
     pub fn take_progress(&self) -> Progress {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         Progress {
             consumed: std::mem::take(&mut state.read),
             expected: std::mem::take(&mut state.expected),
@@ -202,7 +198,7 @@ impl Inbox {
     }
 
     fn poll(&self, cx: &Context<'_>) -> Poll<Option<Result<Bytes, Aborted>>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.end == Some(End::Aborted) {
             return Poll::Ready(Some(Err(Aborted)));
         }
@@ -245,7 +241,7 @@ struct Reader(Arc<Inbox>);
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.reader_dropped = true;
         let queued: usize = state.chunks.drain(..).map(|chunk| chunk.len()).sum();
         let discarded = queued + std::mem::take(&mut state.in_hand);

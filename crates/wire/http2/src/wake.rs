@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 use threads::InlinePhase;
 
 /// The queue of woken streams.
@@ -25,13 +25,9 @@ struct State {
 }
 
 impl ReadyQueue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Registers the task to wake.
     pub fn set_task(&self, task: &Waker) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match &mut state.task {
             Some(known) => known.clone_from(task),
             none => *none = Some(task.clone()),
@@ -41,7 +37,7 @@ impl ReadyQueue {
     /// Moves the woken streams to the front of `streams`, which is processed from the back. The
     /// queue must be left empty, because only its first entry wakes the task.
     pub fn take(&self, streams: &mut Vec<usize>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.streams.append(streams);
         std::mem::swap(&mut state.streams, streams);
     }
@@ -49,7 +45,7 @@ impl ReadyQueue {
     /// Like [`Self::take`], for an inline poll. Takes nothing and returns `false` if a stream needs
     /// the connection's own thread.
     pub fn take_inline(&self, streams: &mut Vec<usize>) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let may_run = state.may_run_inline || state.streams.is_empty();
         if may_run {
             streams.append(&mut state.streams);
@@ -107,7 +103,7 @@ impl Wake for SlotWaker {
         }
         let is_inline = self.may_run_inline.load(Ordering::Relaxed)
             && InlinePhase::current() == InlinePhase::Waking;
-        let mut state = self.ready.lock();
+        let mut state = self.ready.state.lock();
         state.may_run_inline = is_inline && (state.may_run_inline || state.streams.is_empty());
         state.streams.push(self.slot);
         // The task takes the whole queue at once, so only the first entry needs to wake it.

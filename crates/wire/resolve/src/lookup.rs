@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 use tokio::sync::watch;
 
 use crate::dns::{Dns, HOSTS, hosts_entries};
@@ -85,17 +85,13 @@ impl<K, T> Default for InFlight<K, T> {
 }
 
 impl<K: Clone + Eq + Hash + Send + 'static, T: Send + Sync + 'static> InFlight<K, T> {
-    fn lookups(&self) -> MutexGuard<'_, HashMap<K, Pending<T>>> {
-        self.0.lock()
-    }
-
     /// Joins the lookup of `key`, and starts it if there is none.
     fn join(
         self: Arc<Self>,
         key: K,
         look_up: impl FnOnce(&K) -> T + Send + 'static,
     ) -> io::Result<Pending<T>> {
-        let mut lookups = self.lookups();
+        let mut lookups = self.0.lock();
         if let Some(pending) = lookups.get(&key) {
             return Ok(pending.clone());
         }
@@ -108,7 +104,7 @@ impl<K: Clone + Eq + Hash + Send + 'static, T: Send + Sync + 'static> InFlight<K
         let thread = std::thread::Builder::new().name("lookup".to_owned());
         thread.spawn(move || {
             let result = look_up(&own_key);
-            this.lookups().remove(&own_key);
+            this.0.lock().remove(&own_key);
             sender.send_replace(Some(result));
         })?;
         lookups.insert(key, pending.clone());

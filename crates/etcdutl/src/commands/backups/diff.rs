@@ -69,7 +69,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             let compared = backups.track("comparing", bytes, |progress| {
                 backups
                     .reader
-                    .differences((&from, &to), &prefix, is_json || emits_puts, progress)
+                    .differences(&from, &to, &prefix, is_json || emits_puts, progress)
             });
             match compared {
                 Ok(differences) => return Ok(((from.revision, to.revision), differences)),

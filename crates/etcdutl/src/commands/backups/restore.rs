@@ -10,7 +10,7 @@ use go_compat::human_bytes;
 use serde_json::json;
 
 use super::super::interruptible;
-use super::super::restore::{self as snapshot, BUMP, DATA_DIR, MARK_COMPACTED};
+use super::super::restore::{self as snapshot, BUMP, DATA_DIR, DATA_DIR_FLAGS, MARK_COMPACTED};
 use super::{HISTORY, first_source, is_json, parse_time, print_json};
 use crate::backups::{Backups, Bump, Outcome, format_error};
 
@@ -30,17 +30,6 @@ const DROP_LEASES: Flag<bool> = Flag::switch(
     "drop-leases",
     "Delete all leases and their keys, which would otherwise live for a whole TTL again",
 );
-
-/// The flags of `snapshot restore` that describe a data directory.
-const DATA_DIR_FLAGS: [&str; 7] = [
-    "wal-dir",
-    "name",
-    "initial-cluster",
-    "initial-cluster-token",
-    "initial-advertise-peer-urls",
-    "bump-revision",
-    "mark-compacted",
-];
 
 pub(super) fn command() -> Command {
     let command = Command::new(
@@ -71,7 +60,7 @@ fn target(call: &Invocation) -> Result<Target, Failure> {
             Err(Failure::arguments("--to-revision must be at least 1"))
         }
         (true, false) => Ok(Target::Revision(flags.get(&TO_REVISION))),
-        (false, true) => parse_time("to-time", &flags.get(&TO_TIME)),
+        (false, true) => parse_time(TO_TIME.spec().name, &flags.get(&TO_TIME)),
         (false, false) => Ok(Target::Latest),
     }
 }

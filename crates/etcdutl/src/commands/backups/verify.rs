@@ -23,7 +23,11 @@ pub(super) fn command() -> Command {
 }
 
 /// A history, its verification, and the gaps that its writers have recorded.
-type Verified = (Id, Verification, Vec<Gap>);
+struct Verified {
+    id: Id,
+    result: Verification,
+    gaps: Vec<Gap>,
+}
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
     let (is_json, source) = (is_json(call)?, first_source(call));
@@ -34,17 +38,17 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
                 |progress: backup::read::Progress<'_>| backups.reader.verify(history, progress);
             let mut gaps = history.line().gaps();
             gaps.retain(|gap| gap.damage.is_none());
-            Ok((
+            let (id, result) = (
                 history.id,
                 backups.track("verifying", history.bytes(), verify)?,
-                gaps,
-            ))
+            );
+            Ok(Verified { id, result, gaps })
         });
         histories.collect()
     })?;
     let problems: Vec<&String> = all
         .iter()
-        .flat_map(|(_, result, _)| &result.problems)
+        .flat_map(|verified| &verified.result.problems)
         .collect();
     if is_json {
         let histories: Vec<Value> = all.iter().map(to_json).collect();
@@ -68,7 +72,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     }
 }
 
-fn lines((id, result, gaps): &Verified) -> Vec<(&'static str, String)> {
+fn lines(Verified { id, result, gaps }: &Verified) -> Vec<(&'static str, String)> {
     let (manifests, pieces, size) = (result.manifests, result.pieces, human_bytes(result.bytes));
     let mut lines = vec![
         ("History", id.to_string()),
@@ -91,7 +95,7 @@ fn lines((id, result, gaps): &Verified) -> Vec<(&'static str, String)> {
     lines
 }
 
-fn to_json((id, result, gaps): &Verified) -> Value {
+fn to_json(Verified { id, result, gaps }: &Verified) -> Value {
     json!({
         "id": id,
         "manifests": result.manifests,

@@ -1,6 +1,5 @@
 //! Pieces: records, compressed as one Zstandard frame and optionally encrypted as an age file.
 
-use std::fmt::Write as _;
 use std::io::Read as _;
 
 use bytes::Bytes;
@@ -89,10 +88,5 @@ fn decompress(compressed: &[u8], size: u64) -> std::io::Result<Vec<u8>> {
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    let push = |mut text: String, byte: &u8| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    };
-    Sha256::digest(bytes).iter().fold(String::new(), push)
+    go_compat::hex_bytes(&Sha256::digest(bytes))
 }

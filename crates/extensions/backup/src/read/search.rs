@@ -97,7 +97,8 @@ impl Reader {
     /// earlier values of those that differ.
     pub fn differences(
         &self,
-        (from, to): (&Moment, &Moment),
+        from: &Moment,
+        to: &Moment,
         prefix: &[u8],
         with_values: bool,
         progress: Progress<'_>,

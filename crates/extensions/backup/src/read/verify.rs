@@ -54,7 +54,8 @@ impl Reader {
             .iter()
             .map(|entry| (entry.name.id, entry.name.revision));
         self.verify_pieces(
-            (&names, &manifests),
+            &names,
+            &manifests,
             &revisions.collect(),
             &mut result,
             progress,
@@ -70,7 +71,8 @@ impl Reader {
 
     fn verify_pieces(
         &self,
-        (names, manifests): (&[Name], &[Manifest]),
+        names: &[Name],
+        manifests: &[Manifest],
         revisions: &HashMap<Digest, i64>,
         result: &mut Verification,
         progress: Progress<'_>,

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use disk::{DirEntry, FileId, Fs, OpenOptions};
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 
 use super::{BYTES_PER_ACTIVITY, Child, Object, Store, check_size};
 use crate::{Error, Id};
@@ -85,13 +85,9 @@ impl Directory {
     }
 
     /// The lock is never held while the file system is used, which can hang.
-    fn volume(&self) -> MutexGuard<'_, Volume> {
-        self.volume.lock()
-    }
-
     /// Fails if the root's volume seems to be unmounted.
     fn require_root(&self) -> Result<(), Error> {
-        let known = *self.volume();
+        let known = *self.volume.lock();
         if self.data_dir.is_some() && known.history.is_none() && known.root.is_none() {
             disk::create_dir_durably(self.fs.as_ref(), &self.root, DIR_MODE)
                 .map_err(failed("mkdir", &self.root))?;
@@ -99,7 +95,7 @@ impl Directory {
         let history_dir = known.history.map(|id| self.root.join(id.to_string()));
         let root = match self.fs.id(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.data_dir.is_some() => {
-                self.volume().was_missing = true;
+                self.volume.lock().was_missing = true;
                 let needed = history_dir.as_ref().unwrap_or(&self.root);
                 return Err(unmounted(&failed("stat", &self.root)(error), needed));
             }
@@ -110,7 +106,7 @@ impl Directory {
             let found = self.fs.id(&dir);
             found.map_err(|error| unmounted(&failed("stat", &dir)(error), &dir))?;
         }
-        let mut volume = self.volume();
+        let mut volume = self.volume.lock();
         (volume.root, volume.was_missing) = (Some(root), false);
         Ok(())
     }
@@ -305,6 +301,6 @@ impl Store for Directory {
     }
 
     fn expect_history(&self, history: Id) {
-        self.volume().history = Some(history);
+        self.volume.lock().history = Some(history);
     }
 }

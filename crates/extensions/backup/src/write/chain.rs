@@ -82,7 +82,8 @@ impl Chain {
     pub fn adopt(
         &mut self,
         history: &History,
-        (store, source): (&dyn Store, &mvcc::Store),
+        store: &dyn Store,
+        source: &mvcc::Store,
         lineage: &Lineage,
         is_current: bool,
     ) -> Result<Verdict, Error> {

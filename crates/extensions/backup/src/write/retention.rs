@@ -25,7 +25,8 @@ impl Window {
     pub fn start(
         &mut self,
         history: &History,
-        (wall, uptime): (i64, Duration),
+        wall: i64,
+        uptime: Duration,
         retention: Duration,
     ) -> Option<i64> {
         if retention.is_zero() {

@@ -62,7 +62,8 @@ impl Upload {
         manifest: Manifest,
         recipients: Recipients,
         state: Vec<Bytes>,
-        (after, times): (i64, Vec<(i64, i64)>),
+        after: i64,
+        times: Vec<(i64, i64)>,
     ) -> Self {
         Self {
             manifest,

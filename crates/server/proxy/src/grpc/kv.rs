@@ -113,8 +113,8 @@ impl Kv {
         let guard = self.invalidation_guard(spans.clone());
         if let Some(leasing) = &self.leasing {
             self.namespace.put(&mut put)?;
-            let written = leasing.write(info, spans, Request::RequestPut(put));
-            return self.finish_leased_write(guard, written.await?);
+            let (header, response) = leasing.write(info, spans, Request::RequestPut(put)).await?;
+            return self.finish_leased_write(guard, header, response);
         }
         let request = if self.namespace.is_empty() {
             request
@@ -136,8 +136,10 @@ impl Kv {
         let guard = self.invalidation_guard(spans.clone());
         if let Some(leasing) = &self.leasing {
             self.namespace.delete(&mut delete)?;
-            let written = leasing.write(info, spans, Request::RequestDeleteRange(delete));
-            return self.finish_leased_write(guard, written.await?);
+            let (header, response) = leasing
+                .write(info, spans, Request::RequestDeleteRange(delete))
+                .await?;
+            return self.finish_leased_write(guard, header, response);
         }
         let request = if self.namespace.is_empty() {
             request
@@ -160,8 +162,8 @@ impl Kv {
         let guard = self.invalidation_guard(spans.clone());
         if let Some(leasing) = self.leasing.as_ref().filter(|_| !spans.is_empty()) {
             self.namespace.txn(&mut txn)?;
-            let written = leasing.write(info, spans, Request::RequestTxn(txn));
-            return self.finish_leased_write(guard, written.await?);
+            let (header, response) = leasing.write(info, spans, Request::RequestTxn(txn)).await?;
+            return self.finish_leased_write(guard, header, response);
         }
         let request = if self.namespace.is_empty() {
             request
@@ -194,7 +196,8 @@ impl Kv {
     fn finish_leased_write(
         &self,
         guard: InvalidationGuard<'_>,
-        (header, response): (pb::ResponseHeader, Response),
+        header: pb::ResponseHeader,
+        response: Response,
     ) -> Result<Bytes, Status> {
         let header = Some(header);
         let encoded = match response {

@@ -19,7 +19,7 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use frontend::grpc::relay::CallInfo;
 use http::HeaderMap;
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
@@ -83,7 +83,7 @@ struct WriteGuard<'a> {
 
 impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.leasing.lock();
+        let mut state = self.leasing.state.lock();
         state.trim_finished();
         if let Some(spans) = state.changes.remove(&self.number) {
             state
@@ -103,13 +103,9 @@ impl Leasing {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Empties the cache.
     pub fn forget_all(&self) {
-        self.lock().forget_all();
+        self.state.lock().forget_all();
     }
 
     /// Serves a read of one key at the current revision; `None` leaves it to a member. Keys are as clients see them.
@@ -126,7 +122,7 @@ impl Leasing {
             return None;
         }
         {
-            let state = self.lock();
+            let state = self.state.lock();
             if !state.is_alive() {
                 return None;
             }
@@ -146,7 +142,7 @@ impl Leasing {
     /// Reads a key and becomes its owner, unless it has an owner or a lease.
     async fn acquire(&self, info: &CallInfo, key: &Bytes) -> Result<pb::RangeResponse, Status> {
         let started = Instant::now();
-        let lease = self.lock().lease;
+        let lease = self.state.lock().lease;
         let (real, owner) = (self.namespace.key(key), self.owners.key(key));
         let get = |key: &Bytes| {
             op(Request::RequestRange(pb::RangeRequest {
@@ -184,7 +180,7 @@ impl Leasing {
             || matches!(responses.next(), Some(Some(Response::ResponseRange(owner)))
                 if owner.kvs.first().is_some_and(|kv| kv.lease() == lease));
         if is_mine {
-            self.lock().own(key, lease, started, &found);
+            self.state.lock().own(key, lease, started, &found);
         }
         Ok(found)
     }
@@ -233,7 +229,7 @@ impl Leasing {
                 let malformed = || Status::internal("grpcproxy: malformed response from member");
                 return Ok((header, response.ok_or_else(malformed)?));
             }
-            let lease = self.lock().lease;
+            let lease = self.state.lock().lease;
             for response in responses {
                 let Response::ResponseRange(found) = response else {
                     continue;
@@ -247,7 +243,7 @@ impl Leasing {
     }
 
     fn begin(&self, spans: Vec<Span>) -> WriteGuard<'_> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state
             .owned
             .retain(|key, _| !spans.iter().any(|span| span.contains(key)));
@@ -313,7 +309,7 @@ impl Leasing {
             let Err(error) = self.session().await;
             tracing::warn!(error = error.message(), "the leasing session ended");
             let lease = {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 state.forget_all();
                 state.valid_until = None;
                 std::mem::take(&mut state.lease)
@@ -352,7 +348,7 @@ impl Leasing {
             calls::call(&self.upstream, Method::LeaseGrant, &no_headers, &grant).await?;
         let ttl = calls::granted_ttl(&lease);
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             (state.lease, state.valid_until) = (lease.id, Some(started + ttl));
         }
         let (key, range_end) = self.owners.full_range();
@@ -365,13 +361,13 @@ impl Leasing {
         let mut watch = SingleWatch::start(&self.upstream, &no_headers, create)?;
         let mut renewal = tokio::time::interval(ttl / 3);
         renewal.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        while self.lock().is_alive() {
+        while self.state.lock().is_alive() {
             tokio::select! {
                 _ = renewal.tick() => {
                     let sent_at = Instant::now();
                     match calls::renew(&self.upstream, lease.id).await {
                         Ok(0) => return Err(Status::not_found("the lease has expired")),
-                        Ok(_) => self.lock().valid_until = Some(sent_at + ttl),
+                        Ok(_) => self.state.lock().valid_until = Some(sent_at + ttl),
                         Err(error) => tracing::debug!(error = error.message(), "the lease was not renewed"),
                     }
                 }
@@ -385,7 +381,7 @@ impl Leasing {
 
     /// Releases keys whose owner key another writer has revoked or deleted.
     fn on_owner_events(self: &Arc<Self>, lease: i64, events: Vec<Event>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state
             .revoked
             .retain(|_, (at, _)| at.elapsed() < HISTORY_WINDOW);
@@ -413,7 +409,7 @@ impl Leasing {
             success: vec![op(Request::RequestDeleteRange(delete))],
             failure: Vec::new(),
         };
-        while self.lock().lease == owner.lease() {
+        while self.state.lock().lease == owner.lease() {
             if self.txn(&HeaderMap::new(), &txn).await.is_ok() {
                 return;
             }

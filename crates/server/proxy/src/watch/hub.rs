@@ -9,7 +9,7 @@ use api::mvccpb::Event;
 use bytes::Bytes;
 use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 use metrics::Metrics;
 use tokio::runtime::Handle;
 use tonic::Status;
@@ -91,10 +91,6 @@ impl WatchService {
         session.run(requests, responses).await
     }
 
-    fn feeds(&self) -> MutexGuard<'_, HashMap<Topic, (Arc<Feed>, usize)>> {
-        self.feeds.lock()
-    }
-
     pub(super) fn topic(&self, create: &pb::WatchCreateRequest) -> Topic {
         let smallest_key = Bytes::from_static(b"\0");
         let key = Some(&create.key).filter(|key| !key.is_empty());
@@ -114,7 +110,7 @@ impl WatchService {
     /// Registers a watcher that a member has just accepted with `headers`. If the topic has other watchers and no running
     /// feed, starts one with those credentials.
     pub(super) fn register(self: &Arc<Self>, topic: &Topic, headers: &HeaderMap) -> Interest {
-        let mut feeds = self.feeds();
+        let mut feeds = self.feeds.lock();
         let new = || (Feed::new(topic.clone(), Arc::clone(&self.metrics)), 0);
         let (feed, watchers) = feeds.entry(topic.clone()).or_insert_with(new);
         *watchers += 1;
@@ -148,7 +144,7 @@ impl WatchService {
 
 impl Drop for Interest {
     fn drop(&mut self) {
-        let mut feeds = self.hub.feeds();
+        let mut feeds = self.hub.feeds.lock();
         if let Some((_, watchers)) = feeds.get_mut(&self.feed.topic) {
             *watchers -= 1;
             if *watchers == 0 {

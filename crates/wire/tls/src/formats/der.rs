@@ -41,16 +41,6 @@ pub(crate) fn serial(raw: &[u8]) -> &[u8] {
     &raw[zeros..]
 }
 
-/// Formats a serial number as etcd does: two hexadecimal digits per byte.
-pub(crate) fn serial_hex(serial: &[u8]) -> String {
-    use std::fmt::Write as _;
-    let mut text = String::with_capacity(2 * serial.len());
-    for byte in serial {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,7 +69,7 @@ mod tests {
     #[test]
     fn serials_are_normalized() {
         assert_eq!(serial(&[0, 0, 1, 0]), [1, 0]);
-        assert_eq!(serial_hex(&[0x0a, 0x12]), "0a12");
-        assert_eq!(serial_hex(serial(&[0])), "");
+        assert_eq!(go_compat::hex_bytes(&[0x0a, 0x12]), "0a12");
+        assert_eq!(go_compat::hex_bytes(serial(&[0])), "");
     }
 }

@@ -49,7 +49,7 @@ impl Revoked {
             if self.0.contains(serial) {
                 return Err(format!(
                     "transport: certificate serial {} revoked",
-                    der::serial_hex(serial)
+                    go_compat::hex_bytes(serial)
                 ));
             }
         }

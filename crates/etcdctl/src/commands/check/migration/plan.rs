@@ -52,7 +52,9 @@ impl Plan {
             )
         };
         let reads_log = cluster.members.len() > 1 && cluster.certificates.iter().any(is_unverified);
-        let replace = |one: &Running<'_>| replacement(*one, flag.as_deref(), reads_log);
+        let replace = |(member, server): &Running<'_>| {
+            replacement(member, server, flag.as_deref(), reads_log)
+        };
         steps.extend(pending.iter().map(replace));
         Self {
             order: pending.iter().map(|(m, _)| m.name.clone()).collect(),
@@ -106,7 +108,7 @@ fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
     steps
 }
 
-fn replacement((member, server): Running<'_>, flag: Option<&str>, reads_log: bool) -> Step {
+fn replacement(member: &Member, server: &Server, flag: Option<&str>, reads_log: bool) -> Step {
     let mut commands = Vec::new();
     // Even a served v2 API omits hidden keys from its listings.
     let inspect = if server.v2 == Ok(V2::Absent) {

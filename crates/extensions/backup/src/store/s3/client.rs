@@ -72,7 +72,8 @@ impl S3 {
 
     pub(super) fn builder(
         &self,
-        (target, connector): (&Target, &Connector),
+        target: &Target,
+        connector: &Connector,
         credentials: &Credentials,
     ) -> Result<AmazonS3Builder, Error> {
         let mut builder = AmazonS3Builder::new()

@@ -104,7 +104,7 @@ impl S3 {
             ))
         };
         let (target, connector) = (self.target()?, self.connector()?);
-        let builder = self.builder((&target, &connector), &credentials)?;
+        let builder = self.builder(&target, &connector, &credentials)?;
         let client = guards::build(builder).map_err(|error| invalid(&error))?;
         let http = HttpConnector::connect(&connector, &target.client_options());
         let http = http.map_err(|error| invalid(&error))?;

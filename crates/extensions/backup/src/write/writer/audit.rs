@@ -94,7 +94,7 @@ impl Writer {
         let before = self.chain.head.map(|head| head.name);
         let verdict =
             self.chain
-                .adopt(&history, (store, source), &round.lineage, round.is_current)?;
+                .adopt(&history, store, source, &round.lineage, round.is_current)?;
         if verdict != Verdict::Own {
             return Ok(verdict);
         }
@@ -122,7 +122,7 @@ impl Writer {
         let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
         // The writer's own chain must stay as the upload found it.
         let is_own = |history: &History| {
-            let verdict = Chain::default().adopt(history, (store, source), &lineage, false);
+            let verdict = Chain::default().adopt(history, store, source, &lineage, false);
             matches!(verdict, Ok(Verdict::Own))
         };
         // The upload reports a store that cannot be reached.
@@ -134,10 +134,10 @@ impl Writer {
     }
 
     fn oldest_time(&mut self, history: &History) -> Option<i64> {
-        let clocks = (self.parts.journal.now(), self.now());
+        let (wall, uptime) = (self.parts.journal.now(), self.now());
         self.audits
             .window
-            .start(history, clocks, self.parts.settings.retention)
+            .start(history, wall, uptime, self.parts.settings.retention)
     }
 
     fn find_garbage(&mut self, history: &History, oldest_time: Option<i64>) {

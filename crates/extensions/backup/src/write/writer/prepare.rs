@@ -18,7 +18,8 @@ impl Writer {
         &mut self,
         kind: Kind,
         lineage: &Lineage,
-        (capture, clock): (&Capture, ClockReading),
+        capture: &Capture,
+        clock: ClockReading,
     ) -> Result<Manifest, Error> {
         let head = self.chain.head.map(|head| head.name);
         let version = capture.view.get(Bucket::Meta, b"storageVersion")?;
@@ -59,12 +60,7 @@ impl Writer {
     fn full_upload(&self, manifest: Manifest, capture: Capture) -> Result<Upload, Error> {
         let mut state = Chunks::default();
         state.reset(end_stamp(&manifest, false), dump_state(&capture.view)?);
-        let upload = Upload::new(
-            manifest,
-            self.recipients()?,
-            state.finish(),
-            (-1, Vec::new()),
-        );
+        let upload = Upload::new(manifest, self.recipients()?, state.finish(), -1, Vec::new());
         self.parts.journal.set_copy(Some(capture.view));
         Ok(upload)
     }
@@ -81,7 +77,7 @@ impl Writer {
         let capture = Capture::take(&self.parts.source)?;
         let (clock, _) = self.parts.journal.clocks().read();
         let (manifest, revision) = (
-            self.manifest(Kind::Start, &round.lineage, (&capture, clock))?,
+            self.manifest(Kind::Start, &round.lineage, &capture, clock)?,
             capture.point.revision,
         );
         self.next = Some(self.full_upload(manifest, capture)?);
@@ -97,7 +93,7 @@ impl Writer {
         head: Head,
     ) -> Result<(), Error> {
         let (clock, offset) = self.parts.journal.clocks().read();
-        let mut manifest = self.manifest(Kind::Increment, &round.lineage, (&capture, clock))?;
+        let mut manifest = self.manifest(Kind::Increment, &round.lineage, &capture, clock)?;
         let mut extract = (self.parts.journal).extract(head.end, capture.point, offset)?;
         manifest.exact_from = extract.exact_from.unwrap_or(capture.point.revision);
         if extract.exact_from.is_none() || self.chain.is_adopted {
@@ -120,8 +116,14 @@ impl Writer {
             clock,
             undated_until,
         });
-        let (state, keys) = (extract.state.finish(), (head.end.revision, extract.times));
-        let increment = Upload::new(manifest.clone(), self.recipients()?, state, keys);
+        let state = extract.state.finish();
+        let increment = Upload::new(
+            manifest.clone(),
+            self.recipients()?,
+            state,
+            head.end.revision,
+            extract.times,
+        );
         if self.is_copy_due(round) {
             // Its predecessor is filled in once the increment has an ID.
             (manifest.kind, manifest.upload) = (Kind::Full, self.ids.id());
