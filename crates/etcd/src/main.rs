@@ -8,10 +8,7 @@ use config::{Input, Outcome, Version};
 /// The version that `--version` and the startup log line report.
 const VERSION: Version<'static> = Version {
     release: api::RELEASE,
-    commit: match option_env!("STELE_COMMIT") {
-        Some(commit) => commit,
-        None => "Not provided (set STELE_COMMIT when building)",
-    },
+    commit: build_info::COMMIT,
     compiler: concat!("rust", env!("CARGO_PKG_RUST_VERSION")),
 };
 

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 #[test]
-fn prints_the_etcd_release() {
+fn prints_the_etcd_release_first_and_the_build_last() {
     let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
         .arg("version")
         .env_clear()
@@ -13,4 +13,10 @@ fn prints_the_etcd_release() {
     assert!(output.status.success());
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(stdout.starts_with("etcdctl version: 3.7."), "{stdout}");
+    let build = format!(
+        "Stele version: {}\nStele commit: {}\n",
+        build_info::VERSION,
+        build_info::COMMIT
+    );
+    assert!(stdout.ends_with(&build), "{stdout}");
 }

@@ -61,7 +61,10 @@ impl Fixture {
             .unwrap();
         RunOutput {
             code: output.status.code(),
-            out: help_structure(&String::from_utf8_lossy(&output.stdout)),
+            out: help_structure(&String::from_utf8_lossy(&output.stdout))
+                .split_inclusive('\n')
+                .filter(|line| !testkit::diff::names_the_build(line))
+                .collect(),
             err: help_structure(&errors(&String::from_utf8_lossy(&output.stderr))),
         }
     }

@@ -14,6 +14,7 @@ pub(super) fn version() -> Command {
         let release = api::RELEASE;
         let (api, _) = release.rsplit_once('.').unwrap_or_default();
         writeln!(call.out, "etcdctl version: {release}\nAPI version: {api}")?;
+        writeln!(call.out, "{}", build_info::LINES)?;
         Ok(())
     })
 }

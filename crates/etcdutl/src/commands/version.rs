@@ -14,6 +14,7 @@ pub(super) fn command() -> Command {
         let release = Version::RELEASE;
         writeln!(call.out, "etcdutl version: {release}")?;
         writeln!(call.out, "API version: {}", release.short())?;
+        writeln!(call.out, "{}", build_info::LINES)?;
         Ok::<(), Failure>(())
     })
 }

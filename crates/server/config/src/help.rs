@@ -79,15 +79,19 @@ fn push_flag(out: &mut String, flag: &Flag) {
     }
 }
 
-/// Returns the four lines of `--version`. Scripts parse the first one.
+/// Stele's own version, which all crates of the workspace share.
+pub(crate) const STELE_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Returns the text of `--version`: etcd's four lines, which scripts parse, and then Stele's two.
 pub(crate) fn version_text(version: &Version<'_>) -> String {
     format!(
-        "etcd Version: {}\nGit SHA: {}\nGo Version: {}\nGo OS/Arch: {}/{}\n",
+        "etcd Version: {}\nGit SHA: {}\nGo Version: {}\nGo OS/Arch: {}/{}\nStele Version: {STELE_VERSION}\nStele Commit: {}\n",
         version.release,
         version.commit,
         version.compiler,
         std::env::consts::OS,
-        go_arch()
+        go_arch(),
+        version.commit
     )
 }
 

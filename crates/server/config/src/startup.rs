@@ -4,7 +4,7 @@ use go_compat::{Url, format_nanos};
 use logging::{Level, Record, Value};
 
 use crate::compaction::retention;
-use crate::help::go_arch;
+use crate::help::{STELE_VERSION, go_arch};
 use crate::kind::Type;
 use crate::settings::Key;
 use crate::{Config, Version, table};
@@ -13,7 +13,7 @@ const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 
 impl Config {
     /// Builds the `starting an etcd server` record: the whole configuration, with etcd's field
-    /// names and order.
+    /// names and order, and then Stele's version.
     ///
     /// `member_initialized` says whether a WAL exists. `local_address` is the source address for
     /// peer connections, or empty. `cpus` holds the numbers of used and available CPUs.
@@ -44,6 +44,8 @@ impl Config {
             )
             .field("max-learners", self.settings.signed(table::MAX_LEARNERS))
             .field("v2-deprecation", "write-only")
+            .field("stele-version", STELE_VERSION)
+            .field("stele-commit", version.commit)
     }
 
     fn member_fields(&self, record: Record) -> Record {

@@ -383,6 +383,8 @@ fn record_difference(etcd: &Path, more: &[String], dir: &Path) -> Option<String>
         "ts",
         "caller",
         "git-sha",
+        "stele-version",
+        "stele-commit",
         "go-version",
         "max-cpu-set",
         "max-cpu-available",

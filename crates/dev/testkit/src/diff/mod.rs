@@ -20,7 +20,7 @@ use std::path::PathBuf;
 pub use compare::{Difference, compare};
 pub use execute::{Record, execute, execute_at};
 pub use help::help_structure;
-pub use normalize::Normaliser;
+pub use normalize::{Normaliser, names_the_build};
 pub use script::{Format, Script, ScriptError, Step};
 
 use crate::etcdctl::Output;

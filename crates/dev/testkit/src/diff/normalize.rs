@@ -24,6 +24,11 @@ const SIZE_FIELDS: [&str; 3] = ["dbSize", "dbSizeInUse", "totalSize"];
 const TIME_FIELDS: [&str; 3] = ["took", "ts", "ttl"];
 const HASH_FIELDS: [&str; 1] = ["hash"];
 
+/// Returns whether this is one of the lines that Stele adds to the output of `version`.
+pub fn names_the_build(line: &str) -> bool {
+    line.starts_with("Stele version: ") || line.starts_with("Stele commit: ")
+}
+
 /// Replaces server-specific values in command output with placeholders.
 #[derive(Clone, Debug)]
 pub struct Normaliser {
@@ -88,7 +93,7 @@ impl Normaliser {
     pub fn text(&self, text: &str, mask_hash: bool) -> String {
         let kept = help::without_prose(text);
         let mut lines: Vec<String> = Vec::new();
-        let mut rest = kept.lines();
+        let mut rest = kept.lines().filter(|line| !names_the_build(line));
         while let Some(line) = rest.next() {
             if table::is_top_border(line) {
                 let mut table_lines = vec![line];

@@ -83,6 +83,8 @@ pub struct Server {
     pub version: String,
     pub release: Release,
     pub is_stele: bool,
+    /// The build of a Stele member, unless it is too old to report one.
+    pub build: Option<Build>,
     /// The ID of the leader that this member knows; 0 if there is none.
     pub leader: u64,
     /// The outcome of a read, which is linearizable unless the member is a learner.
@@ -108,6 +110,44 @@ pub struct Certificate {
     /// The URL at which it is presented, or its file.
     pub location: String,
     pub acceptance: Acceptance,
+}
+
+/// A build of Stele.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Build {
+    pub version: String,
+    pub commit: String,
+}
+
+impl Build {
+    /// Returns the build of this tool.
+    pub fn own() -> Self {
+        Self {
+            version: build_info::VERSION.to_owned(),
+            commit: build_info::COMMIT.to_owned(),
+        }
+    }
+
+    /// Reads a member's build from its metrics.
+    pub fn from_metrics(metrics: &str) -> Option<Self> {
+        let labels = (metrics.lines()).find_map(|line| line.strip_prefix("stele_build_info{"))?;
+        let label = |name: &str| {
+            let value = labels
+                .split(',')
+                .find_map(|label| label.strip_prefix(name))?;
+            Some(value.strip_prefix("=\"")?.split('"').next()?.to_owned())
+        };
+        Some(Self {
+            version: label("version")?,
+            commit: label("commit")?,
+        })
+    }
+}
+
+impl std::fmt::Display for Build {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Stele {} (commit {:.40})", self.version, self.commit)
+    }
 }
 
 /// What Stele would do with a certificate. The strings are the reasons.

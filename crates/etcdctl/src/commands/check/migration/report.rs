@@ -1,6 +1,6 @@
 //! The verdict, and the report in the `simple` and `json` formats.
 
-use super::facts::{Certificate, Cluster, Member, Quota, State};
+use super::facts::{Build, Certificate, Cluster, Member, Quota, State};
 use super::findings::{self, Check, Status};
 use super::plan::{Plan, Step};
 use crate::print::{Json as _, JsonFields, Lines, Object, Printable};
@@ -96,7 +96,13 @@ impl Printable for Report {
     fn simple(&self, lines: &mut Lines) {
         if let Some(cluster) = &self.cluster {
             lines.bytes(member_table(cluster).render().as_bytes());
+            for (member, server) in cluster.servers() {
+                if let Some(build) = &server.build {
+                    lines.line(printable(&format!("Member {:x} runs {build}.", member.id)));
+                }
+            }
         }
+        lines.line(format_args!("Checked by {}.", Build::own()));
         for Check { name, finding } in &self.checks {
             let label = format!("{:<9}{name:<11}", finding.status.name());
             paragraph(lines, &label, &finding.message);
@@ -197,6 +203,7 @@ impl JsonFields for Report {
         object.always("members", &members.collect::<Vec<_>>());
         object.always("checks", &self.checks);
         object.always("plan", &self.plan);
+        object.always("stele", &Build::own());
     }
 }
 
@@ -221,11 +228,21 @@ impl JsonFields for Listed<'_> {
             object.always("endpoint", &server.endpoint);
             object.always("version", &server.version);
             object.always("is_stele", &server.is_stele);
+            if let Some(build) = &server.build {
+                object.always("stele", build);
+            }
             object.always("db_size", &server.db_bytes);
             if let Quota::Bytes(bytes) = server.quota {
                 object.always("db_size_quota", &bytes);
             }
         }
+    }
+}
+
+impl JsonFields for Build {
+    fn members(&self, object: &mut Object<'_>) {
+        object.always("version", &self.version);
+        object.always("commit", &self.commit);
     }
 }
 

@@ -9,7 +9,9 @@ use futures_util::future::join_all;
 
 use super::access::{Access, Connection, describe, is_denied};
 use super::certificates::Inspector;
-use super::facts::{Acceptance, Certificate, Cluster, Member, Quota, Release, Server, State, V2};
+use super::facts::{
+    Acceptance, Build, Certificate, Cluster, Member, Quota, Release, Server, State, V2,
+};
 use super::{history, v2};
 use crate::commands::check::http;
 
@@ -185,6 +187,7 @@ async fn server(access: &Access, connection: &Connection) -> Result<Server, Stri
         version: status.version.clone(),
         release,
         is_stele,
+        build: Build::from_metrics(&metrics),
         leader: status.leader,
         read,
         cluster_version,

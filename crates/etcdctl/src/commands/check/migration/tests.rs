@@ -13,6 +13,7 @@ fn judge(release: Release, change: impl Fn(&mut Server)) -> Report {
             version: format!("{release}.1"),
             release,
             is_stele: false,
+            build: None,
             leader: 1,
             read: Ok(()),
             cluster_version: Ok(release),

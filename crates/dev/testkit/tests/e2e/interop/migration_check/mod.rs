@@ -204,6 +204,7 @@ fn the_text_report_has_the_verdict_and_the_steps() {
     );
     for expected in [
         "etcd 3.3.15",
+        "Checked by Stele ",
         "Verdict: safe to replace (warning: quorum, v2; skipped: hashes)",
         "2. Restart m1 with the old binary and --enable-v2=false",
         "3. Stop m1, check that it has no v2 keys, and start Stele with the same flags plus \
