@@ -5,9 +5,8 @@
 //! shape of the tree. The outcome decides whether a transaction's other operations are applied, and
 //! must be equal on all members. This module therefore builds a tree of the same shape.
 
-use bytes::Bytes;
+use api::{KeyRange, RangeEnd};
 
-use crate::intervals::{End, end_of};
 use crate::rules::Rules;
 
 const LEFT: usize = 0;
@@ -22,29 +21,26 @@ pub(crate) struct GrantTree {
 #[derive(Debug, PartialEq, Eq)]
 struct Node {
     /// An empty key, which only old releases store, sorts after all others.
-    start: End,
-    end: End,
+    start: RangeEnd,
+    end: RangeEnd,
     is_red: bool,
     children: [Option<Box<Node>>; 2],
 }
 
 impl GrantTree {
-    /// Inserts (key, range end) pairs in the given order, which determines the shape. Pairs that
+    /// Inserts ranges in the given order, which determines the shape. Ranges that
     /// cover nothing are part of it too.
-    pub(crate) fn new<'a>(
-        ranges: impl IntoIterator<Item = (&'a Bytes, &'a Bytes)>,
-        rules: Rules,
-    ) -> Self {
+    pub(crate) fn new(ranges: impl IntoIterator<Item = KeyRange>, rules: Rules) -> Self {
         let mut root = None;
-        for (key, range_end) in ranges {
-            let start = if key.is_empty() {
-                End::Open
+        for range in ranges {
+            let start = if range.key.is_empty() {
+                RangeEnd::Open
             } else {
-                End::Before(key.clone())
+                RangeEnd::Before(range.key.clone())
             };
             let node = Node {
                 start,
-                end: end_of(key, range_end),
+                end: range.upper(),
                 is_red: true,
                 children: [None, None],
             };
@@ -71,7 +67,7 @@ fn reaches(node: Option<&Node>, key: &[u8], range_end: &[u8]) -> bool {
         return below(LEFT);
     }
     // The search passes a permission that ends before the key only if it starts before `range_end`.
-    let is_passable = matches!(&node.start, End::Before(start) if start.as_ref() < range_end);
+    let is_passable = matches!(&node.start, RangeEnd::Before(start) if start.as_ref() < range_end);
     node.end.is_after(key) || is_passable && (below(LEFT) || below(RIGHT))
 }
 

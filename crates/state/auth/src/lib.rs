@@ -16,7 +16,6 @@
 pub mod gosort;
 mod grant_tree;
 mod identity;
-mod intervals;
 mod op;
 mod password;
 mod permissions;
@@ -31,13 +30,12 @@ mod users;
 mod view;
 
 pub use identity::{AuthInfo, Caller, Credentials, credentials};
-pub use intervals::is_empty_range;
 pub use op::AuthOp;
 pub use password::{
     Cost, HashError, Interest, MAX_PASSWORD_BYTES, PasswordPool, PoolConfig, hash,
     significant_part, verify, wrap_hash,
 };
-pub use permissions::{LeaseKeys, PasswordCheck, Permissions};
+pub use permissions::{LeaseKeys, PasswordCheck, Permissions, is_empty_range};
 pub use recover::RecoverError;
 pub use response::{AuthResponse, Login};
 pub use rules::Rules;

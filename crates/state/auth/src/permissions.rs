@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use api::authpb::{Permission, permission::Type};
 use api::etcdserverpb as pb;
+use api::{KeyRange, KeySet, RangeEnd};
 use bytes::Bytes;
 use pb::request_op::Request as RequestOp;
 
 use crate::grant_tree::GrantTree;
 use crate::identity::Caller;
-use crate::intervals::{IntervalSet, is_empty_range};
 use crate::rules::Rules;
 use crate::user_map::UserMap;
 
@@ -33,7 +33,7 @@ pub(crate) struct Grants {
 /// The permissions for one kind of access.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Granted {
-    keys: IntervalSet,
+    keys: KeySet,
     /// The same permissions, for checking empty ranges.
     tree: GrantTree,
 }
@@ -47,9 +47,16 @@ impl Grants {
             let ranges = permissions
                 .iter()
                 .filter(|permission| granting_types.contains(&permission.perm_type))
-                .map(|permission| (&permission.key, &permission.range_end));
+                .map(|permission| {
+                    KeyRange::new(permission.key.clone(), permission.range_end.clone())
+                });
+            let mut keys = KeySet::default();
+            // A permission with an empty key covers nothing. Only old releases store those.
+            for range in ranges.clone().filter(|range| !range.key.is_empty()) {
+                keys.insert(range);
+            }
             Granted {
-                keys: IntervalSet::union(ranges.clone()),
+                keys,
                 tree: GrantTree::new(ranges, rules),
             }
         };
@@ -60,12 +67,17 @@ impl Grants {
     }
 }
 
+/// Returns whether a range contains no key because its end is not above its start.
+pub fn is_empty_range(key: &[u8], range_end: &[u8]) -> bool {
+    KeyRange::new(key, range_end).is_empty()
+}
+
 impl Granted {
     fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
         if is_empty_range(key, range_end) {
             self.tree.permits(key, range_end)
         } else {
-            self.keys.covers(key, range_end)
+            self.keys.covers(KeyRange::new(key, range_end))
         }
     }
 }
@@ -208,7 +220,15 @@ impl Permissions {
             Err(api::Error::PermissionDenied) => {
                 let user = self.users.get(caller.username.as_bytes());
                 let user = user.ok_or(api::Error::PermissionDenied)?;
-                Ok(user.grants.read.keys.ranges())
+                let exclusive = |end: &RangeEnd| match end {
+                    RangeEnd::Before(end) => Some(end.clone()),
+                    RangeEnd::Through(last) => Some([&last[..], &[0]].concat().into()),
+                    RangeEnd::Open => None,
+                };
+                let intervals = user.grants.read.keys.intervals();
+                Ok(intervals
+                    .map(|(start, end)| (start.clone(), exclusive(end)))
+                    .collect())
             }
             Err(error) => Err(error),
         }

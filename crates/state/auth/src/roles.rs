@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::gosort;
 use crate::identity::Caller;
-use crate::intervals::is_empty_range;
 use crate::permissions::ROOT;
+use crate::permissions::is_empty_range;
 use crate::store::{AuthStore, check_name_len, has_role};
 use crate::users::names;
 

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
+use api::KeyRange;
 use locks::{Mutex, MutexGuard};
 
 use crate::index::{Entry, Leaves, Tree};
 use crate::shortlist::Shortlist;
-use crate::span::{Keys, Span};
+use crate::span::Span;
 use crate::{RangeOptions, SortOrder, SortTarget, Store};
 
 /// A range with fewer records is scanned.
@@ -208,7 +209,7 @@ fn keys_needed(shortlist: Shortlist<'_>) -> Option<(&RangeOptions, usize)> {
 impl Store {
     /// Returns whether a read will find its keys by their create revisions, without a scan.
     pub fn has_create_order(&self, key: &[u8], end: &[u8], options: &RangeOptions) -> bool {
-        let Keys::Span(span) = Keys::new(key, end) else {
+        let Some(span) = Span::of(KeyRange::new(key, end)) else {
             return false;
         };
         keys_needed(Shortlist::new(options, || 0)).is_some()

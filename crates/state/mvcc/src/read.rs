@@ -2,11 +2,13 @@
 
 use std::ops::ControlFlow;
 
+use api::KeyRange;
+
 use crate::collector::{Collector, Query};
 use crate::index::{Leaves, Tree};
 use crate::rows::{self, Row};
 use crate::shortlist::Shortlist;
-use crate::span::{Keys, Span};
+use crate::span::{Span, with_span};
 use crate::state::ValueSource;
 use crate::{Deferral, Error, RangeOptions, RangeResult, Revision, Store};
 
@@ -35,7 +37,7 @@ impl Store {
         options: &RangeOptions,
     ) -> Result<RangeResult, Error> {
         self.until_consistent(|| {
-            self.try_range(Keys::new(key, end), options, &mut Deferral::never())
+            self.try_range(KeyRange::new(key, end), options, &mut Deferral::never())
         })
     }
 
@@ -48,7 +50,7 @@ impl Store {
         options: &RangeOptions,
         deferral: &mut Deferral,
     ) -> Result<RangeResult, Error> {
-        let keys = Keys::new(key, end);
+        let keys = KeyRange::new(key, end);
         let mut result = self.try_range(keys, options, deferral)?;
         loop {
             match result {
@@ -61,23 +63,21 @@ impl Store {
     /// Returns the number of records of a range, including old and deleted versions. That bounds
     /// the number of keys that a read at any revision visits.
     pub fn count_records(&self, key: &[u8], end: &[u8]) -> u64 {
-        match Keys::new(key, end) {
-            Keys::One(_) => 1,
-            Keys::Span(span) => self.read().tree.usage(span).records,
-        }
+        let span = Span::of(KeyRange::new(key, end));
+        span.map_or(1, |span| self.read().tree.usage(span).records)
     }
 
     /// Returns `None` if the database was replaced during the read, or if its pairs cannot be
     /// deferred.
     fn try_range(
         &self,
-        keys: Keys<'_>,
+        keys: KeyRange<&[u8]>,
         options: &RangeOptions,
         deferral: &mut Deferral,
     ) -> Result<Option<RangeResult>, Error> {
-        match keys {
-            Keys::One(key) => self.try_one(key, options, deferral),
-            Keys::Span(span) => self.try_span(span, options, deferral),
+        match Span::of(keys) {
+            None => self.try_one(keys.key, options, deferral),
+            Some(span) => self.try_span(span, options, deferral),
         }
     }
 
@@ -104,7 +104,9 @@ impl Store {
         };
         if options.keys_only || !deferral.admit(meta.size as usize) {
             drop(state);
-            return Keys::One(key).with_span(|span| self.try_span(span, options, deferral));
+            return with_span(KeyRange::new(key, b""), |span| {
+                self.try_span(span, options, deferral)
+            });
         }
         let mut rows = [Row::new(entry, meta, false)];
         // A cached value needs neither a pin nor the backend.

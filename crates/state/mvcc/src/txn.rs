@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use api::RawKv;
+use api::{KeyRange, RawKv};
 use backend::Bucket;
 
 use crate::changes::{self, Changes, Detail, Latest};
@@ -12,7 +12,7 @@ use crate::collector::{Collector, Query};
 use crate::index::{Entry, Finger, KeyMeta, Stamp};
 use crate::rows::{self, Row};
 use crate::shortlist::Shortlist;
-use crate::span::{Keys, Span};
+use crate::span::{Span, with_span};
 use crate::state::{State, ValueSource};
 use crate::{
     Deferral, Error, Event, EventKind, RangeOptions, RangeResult, Revision, Store, Writer,
@@ -196,7 +196,7 @@ impl<'a> WriteTxn<'a> {
             let result = self.store().range_deferring(key, end, options, deferral)?;
             return Ok(RangeResult { revision, ..result });
         }
-        Keys::new(key, end).with_span(|span| {
+        with_span(KeyRange::new(key, end), |span| {
             let pairs = match self.collect(span, options, deferral)? {
                 None => self.collect(span, options, &mut Deferral::never())?,
                 pairs => pairs,
@@ -317,7 +317,7 @@ impl<'a> WriteTxn<'a> {
     /// their previous pairs.
     pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> &[Event] {
         self.writer.counts.delete();
-        let deletions = self.deletions(Keys::new(key, end));
+        let deletions = self.deletions(KeyRange::new(key, end));
         self.changes.append(deletions)
     }
 
@@ -342,19 +342,17 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// Returns the changes that delete `keys`.
-    fn deletions(&self, keys: Keys<'_>) -> Changes {
-        let count = match keys {
-            Keys::One(_) => 1,
-            Keys::Span(span) => self.store().count_at(span, self.base),
-        };
+    fn deletions(&self, keys: KeyRange<&[u8]>) -> Changes {
+        let span = Span::of(keys);
+        let count = span.map_or(1, |span| self.store().count_at(span, self.base));
         let mut deletions = self.changes.continuation(count);
         let mut delete = |key: &[u8], row: Row| {
             deletions.delete(key, self.previous(row));
             ControlFlow::Continue(())
         };
-        match keys {
-            Keys::One(key) => _ = self.row(key).map(|row| delete(key, row)),
-            Keys::Span(span) => self.each(span, false, Shortlist::All, &mut delete),
+        match span {
+            None => _ = self.row(keys.key).map(|row| delete(keys.key, row)),
+            Some(span) => self.each(span, false, Shortlist::All, &mut delete),
         }
         deletions
     }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use api::KeyRange;
 use smallvec::SmallVec;
 
 use crate::budget::{Budget, MIN_ALLOWANCE_BYTES};
@@ -12,7 +13,6 @@ use crate::command::StreamId;
 use crate::history::{History, HistoryChunk, HistoryError};
 use crate::index::Index;
 use crate::item::{Filters, Part};
-use crate::range::KeyRange;
 use crate::revision::Revision;
 use crate::watcher::Handle;
 

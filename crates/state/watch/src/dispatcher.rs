@@ -19,7 +19,7 @@ use crate::index::Index;
 use crate::item::{Body, Selection, WatchItem};
 use crate::log::Read;
 use crate::queue::{Pushed, Queue};
-use crate::range::KeyRange;
+use crate::range::watched_range;
 use crate::revision::Revision;
 use crate::spec::WatchSpec;
 use crate::stats::Stats;
@@ -315,7 +315,7 @@ impl Dispatcher {
             self.reject(&queue, COMPACTED.into());
             return false;
         }
-        let Some(range) = KeyRange::from_request(&spec.key, &spec.end) else {
+        let Some(range) = watched_range(&spec.key, &spec.end) else {
             self.reject(&queue, EMPTY_RANGE.into());
             return false;
         };

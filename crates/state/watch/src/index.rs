@@ -4,11 +4,11 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
+use api::{KeyRange, RangeEnd};
 use bytes::Bytes;
 
 use crate::Event;
 use crate::item::Selection;
-use crate::range::{End, KeyRange};
 use crate::tree::IntervalTree;
 
 /// Maps key ranges to watcher IDs.
@@ -25,11 +25,9 @@ pub(crate) struct Index<Id> {
 impl<Id: Copy + Eq + Hash> Index<Id> {
     /// Adds an ID that is not in the index.
     pub(crate) fn insert(&mut self, range: &KeyRange, id: Id) {
-        let begin = range.begin();
-        let list = match range.end() {
-            End::Single => self.single.entry(begin.clone()).or_default(),
-            End::Before(end) => self.intervals.members_or_new(begin, Some(end)),
-            End::Open => self.intervals.members_or_new(begin, None),
+        let list = match range.as_ref().upper() {
+            RangeEnd::Through(key) => self.single.entry(key.clone()).or_default(),
+            end => self.intervals.members_or_new(&range.key, end),
         };
         self.position.insert(id, list.len());
         list.push(id);
@@ -37,11 +35,10 @@ impl<Id: Copy + Eq + Hash> Index<Id> {
 
     /// Removes an ID. `range` must be the one that it was added with.
     pub(crate) fn remove(&mut self, range: &KeyRange, id: Id) {
-        let begin = range.begin();
-        let list = match range.end() {
-            End::Single => self.single.get_mut(begin),
-            End::Before(end) => self.intervals.members(begin, Some(end)),
-            End::Open => self.intervals.members(begin, None),
+        let end = range.as_ref().upper();
+        let list = match end {
+            RangeEnd::Through(key) => self.single.get_mut(key),
+            _ => self.intervals.members(&range.key, end),
         };
         let Some(list) = list else { return };
         let position = self.position.get(&id).copied();
@@ -54,12 +51,9 @@ impl<Id: Copy + Eq + Hash> Index<Id> {
             self.position.insert(moved, position);
         }
         if list.is_empty() {
-            match range.end() {
-                End::Single => {
-                    self.single.remove(begin);
-                }
-                End::Before(end) => self.intervals.remove(begin, Some(end)),
-                End::Open => self.intervals.remove(begin, None),
+            match end {
+                RangeEnd::Through(key) => _ = self.single.remove(key),
+                _ => self.intervals.remove(&range.key, end),
             }
         }
     }
@@ -117,6 +111,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::range::watched_range;
 
     fn key() -> impl Strategy<Value = Bytes> {
         prop::collection::vec(0..4u8, 0..4).prop_map(Bytes::from)
@@ -151,7 +146,7 @@ mod tests {
             for op in ops {
                 match op {
                     Op::Insert(key, end) => {
-                        if let Some(range) = KeyRange::from_request(&key, &end) {
+                        if let Some(range) = watched_range(&key, &end) {
                             index.insert(&range, next);
                             model.push((range, next));
                             next += 1;

@@ -37,7 +37,6 @@ pub use log::LogLimits;
 pub use mvcc::{Event, EventKind, Location};
 pub use previous::Previous;
 pub use queue::StreamConfig;
-pub use range::KeyRange;
 pub use revision::{Revision, RevisionData};
 pub use spec::WatchSpec;
 pub use stats::StatsSnapshot;

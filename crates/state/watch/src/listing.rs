@@ -9,7 +9,6 @@ use api::stelepb;
 use bytes::Bytes;
 
 use crate::dispatcher::Dispatcher;
-use crate::range::End;
 use crate::watcher::{State, Watcher};
 
 /// Length to which the keys in a listing are truncated.
@@ -60,12 +59,8 @@ impl Dispatcher {
         let origin = watcher.queue.origin.get().cloned().unwrap_or_default();
         let truncated = |key: &Bytes| key.slice(..key.len().min(MAX_KEY_BYTES));
         stelepb::Watcher {
-            key: truncated(watcher.range.begin()),
-            range_end: match watcher.range.end() {
-                End::Single => Bytes::new(),
-                End::Before(end) => truncated(end),
-                End::Open => Bytes::from_static(b"\0"),
-            },
+            key: truncated(&watcher.range.key),
+            range_end: truncated(&watcher.range.end),
             client: origin.address.map(|at| at.to_string()).unwrap_or_default(),
             user: origin.user.as_deref().unwrap_or_default().to_owned(),
             lag: self.lag(watcher),

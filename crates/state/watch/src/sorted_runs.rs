@@ -7,8 +7,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use api::KeyRange;
+
 use crate::Event;
-use crate::range::KeyRange;
 
 /// Minimum average number of events per run at which a search is faster than a scan.
 const MIN_EVENTS_PER_RUN: usize = 256;
@@ -44,7 +45,7 @@ impl SortedRuns {
         let mut spans = Vec::new();
         for range in ranges {
             for run in self.0.iter() {
-                let is_before = |event: &Event| event.key < range.begin();
+                let is_before = |event: &Event| event.key < range.key;
                 let start = run.start + events[run.clone()].partition_point(is_before);
                 let count = events[start..run.end].partition_point(|e| range.contains(&e.key));
                 spans.extend((count > 0).then_some(start..start + count));

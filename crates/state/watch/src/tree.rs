@@ -6,19 +6,17 @@
 
 use std::cmp::Ordering;
 
+use api::RangeEnd;
 use bytes::Bytes;
 
 const NIL: u32 = u32::MAX;
 
-/// The exclusive upper bound of an interval. `None` is unbounded and compares greater than any key.
-type End = Option<Bytes>;
-
 #[derive(Debug)]
 struct Node<Id> {
     begin: Bytes,
-    end: End,
+    end: RangeEnd,
     /// Largest end in this subtree.
-    max_end: End,
+    max_end: RangeEnd,
     priority: u64,
     left: u32,
     right: u32,
@@ -45,25 +43,12 @@ impl<Id> Default for IntervalTree<Id> {
     }
 }
 
-fn compare_ends(a: Option<&Bytes>, b: Option<&Bytes>) -> Ordering {
-    match (a, b) {
-        (None, None) => Ordering::Equal,
-        (None, Some(_)) => Ordering::Greater,
-        (Some(_), None) => Ordering::Less,
-        (Some(a), Some(b)) => a.cmp(b),
-    }
-}
-
-fn ends_after(end: Option<&Bytes>, key: &[u8]) -> bool {
-    end.is_none_or(|end| &end[..] > key)
-}
-
 impl<Id: Copy> IntervalTree<Id> {
     /// Returns the members of an interval, inserting the interval if it is missing.
-    pub(crate) fn members_or_new(&mut self, begin: &Bytes, end: Option<&Bytes>) -> &mut Vec<Id> {
+    pub(crate) fn members_or_new(&mut self, begin: &Bytes, end: RangeEnd<&Bytes>) -> &mut Vec<Id> {
         let node = match self.find(begin, end) {
             NIL => {
-                let node = self.new_node(begin.clone(), end.cloned());
+                let node = self.new_node(begin.clone(), end.map(Bytes::clone));
                 self.root = self.insert(self.root, node);
                 node
             }
@@ -73,7 +58,7 @@ impl<Id: Copy> IntervalTree<Id> {
     }
 
     /// Returns the members of an interval, if it is in the tree.
-    pub(crate) fn members(&mut self, begin: &Bytes, end: Option<&Bytes>) -> Option<&mut Vec<Id>> {
+    pub(crate) fn members(&mut self, begin: &Bytes, end: RangeEnd<&Bytes>) -> Option<&mut Vec<Id>> {
         match self.find(begin, end) {
             NIL => None,
             node => Some(&mut self.nodes[node as usize].members),
@@ -81,7 +66,7 @@ impl<Id: Copy> IntervalTree<Id> {
     }
 
     /// Removes an interval's node.
-    pub(crate) fn remove(&mut self, begin: &Bytes, end: Option<&Bytes>) {
+    pub(crate) fn remove(&mut self, begin: &Bytes, end: RangeEnd<&Bytes>) {
         self.root = self.remove_below(self.root, begin, end);
     }
 
@@ -95,20 +80,20 @@ impl<Id: Copy> IntervalTree<Id> {
             return;
         }
         let node = &self.nodes[at as usize];
-        if !ends_after(node.max_end.as_ref(), key) {
+        if !node.max_end.is_after(key) {
             return;
         }
         self.search_below(node.left, key, found);
         if &node.begin[..] > key {
             return;
         }
-        if ends_after(node.end.as_ref(), key) {
+        if node.end.is_after(key) {
             found(&node.members);
         }
         self.search_below(node.right, key, found);
     }
 
-    fn new_node(&mut self, begin: Bytes, end: End) -> u32 {
+    fn new_node(&mut self, begin: Bytes, end: RangeEnd) -> u32 {
         // xorshift suffices, since treap priorities only need to be independent of the keys.
         self.seed ^= self.seed << 13;
         self.seed ^= self.seed >> 7;
@@ -134,14 +119,14 @@ impl<Id: Copy> IntervalTree<Id> {
         }
     }
 
-    fn order(&self, begin: &Bytes, end: Option<&Bytes>, at: u32) -> Ordering {
+    fn order(&self, begin: &Bytes, end: RangeEnd<&Bytes>, at: u32) -> Ordering {
         let node = &self.nodes[at as usize];
         begin
             .cmp(&node.begin)
-            .then_with(|| compare_ends(end, node.end.as_ref()))
+            .then_with(|| end.cmp(&node.end.as_ref()))
     }
 
-    fn find(&self, begin: &Bytes, end: Option<&Bytes>) -> u32 {
+    fn find(&self, begin: &Bytes, end: RangeEnd<&Bytes>) -> u32 {
         let mut at = self.root;
         while at != NIL {
             match self.order(begin, end, at) {
@@ -160,12 +145,10 @@ impl<Id: Copy> IntervalTree<Id> {
         for child in [node.left, node.right] {
             if child != NIL {
                 let end = self.nodes[child as usize].max_end.as_ref();
-                if compare_ends(end, max) == Ordering::Greater {
-                    max = end;
-                }
+                max = max.max(end);
             }
         }
-        let max = max.cloned();
+        let max = max.map(Bytes::clone);
         self.nodes[at as usize].max_end = max;
     }
 
@@ -196,7 +179,7 @@ impl<Id: Copy> IntervalTree<Id> {
     }
 
     /// Splits a subtree into the intervals below and above a given one, which must not be in it.
-    fn split(&mut self, at: u32, begin: &Bytes, end: Option<&Bytes>) -> (u32, u32) {
+    fn split(&mut self, at: u32, begin: &Bytes, end: RangeEnd<&Bytes>) -> (u32, u32) {
         if at == NIL {
             return (NIL, NIL);
         }
@@ -234,7 +217,7 @@ impl<Id: Copy> IntervalTree<Id> {
         }
     }
 
-    fn remove_below(&mut self, at: u32, begin: &Bytes, end: Option<&Bytes>) -> u32 {
+    fn remove_below(&mut self, at: u32, begin: &Bytes, end: RangeEnd<&Bytes>) -> u32 {
         if at == NIL {
             return NIL;
         }
@@ -253,7 +236,8 @@ impl<Id: Copy> IntervalTree<Id> {
             }
             Ordering::Equal => {
                 let node = &mut self.nodes[at as usize];
-                (node.begin, node.end, node.max_end) = (Bytes::new(), None, None);
+                (node.begin, node.end, node.max_end) =
+                    (Bytes::new(), RangeEnd::Open, RangeEnd::Open);
                 node.members = Vec::new();
                 self.free.push(at);
                 return self.join(left, right);

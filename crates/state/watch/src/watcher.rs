@@ -3,12 +3,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use api::KeyRange;
+
 use crate::catch_up::Cursor;
 use crate::catch_up::Parts;
 use crate::command::StreamId;
 use crate::item::{Events, Filters};
 use crate::queue::Queue;
-use crate::range::KeyRange;
 
 slotmap::new_key_type! {
     /// A watcher's key in the dispatcher's table. It becomes stale when the watcher is removed.

@@ -17,6 +17,7 @@
 mod deep_txn;
 mod error;
 mod fast_encode;
+mod key_range;
 mod kv;
 mod raft;
 mod raw_kv;
@@ -26,6 +27,7 @@ mod wal;
 pub use deep_txn::{TXN_LEVELS, TxnError, decode_internal, decode_txn};
 pub use error::Error;
 pub use fast_encode::{Headers, put_event};
+pub use key_range::{KeyRange, KeySet, RangeEnd};
 pub use raw_kv::RawKv;
 pub use request_id::raft_request_id;
 pub use tonic::{Code, Status};

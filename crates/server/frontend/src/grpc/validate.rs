@@ -3,11 +3,10 @@
 //! The order of the checks is part of the API: a request with two faults must fail with the same
 //! error as in etcd.
 
-use std::collections::{BTreeMap, HashSet};
-use std::ops::Bound;
+use std::collections::HashSet;
 
-use api::Error;
 use api::etcdserverpb as pb;
+use api::{Error, KeyRange, KeySet, RangeEnd};
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request;
 
@@ -119,10 +118,10 @@ struct Writes<'a> {
     puts: HashSet<&'a [u8]>,
     /// Keys of puts with `ignore_value` or `ignore_lease`, which must exist when the put runs.
     must_exist: Vec<&'a [u8]>,
-    deletes: Intervals<'a>,
+    deletes: KeySet<&'a [u8]>,
     /// The lowest start key of a delete whose `range_end` is one NUL byte, meaning all following
-    /// keys. etcd's duplicate check takes that end literally and sees an empty interval, and so
-    /// does `deletes`.
+    /// keys. etcd's duplicate check takes that end literally and sees an empty interval, so such a
+    /// delete is not in `deletes`.
     deletes_from: Option<&'a [u8]>,
 }
 
@@ -159,9 +158,11 @@ impl<'a> Writes<'a> {
     }
 
     fn delete(&mut self, delete: &'a pb::DeleteRangeRequest) {
-        self.deletes.add(&delete.key, &delete.range_end);
-        if *delete.range_end == [0] {
-            self.lower_deletes_from(&delete.key);
+        let range = KeyRange::new(&delete.key[..], &delete.range_end[..]);
+        if range.upper() == RangeEnd::Open {
+            self.lower_deletes_from(range.key);
+        } else {
+            self.deletes.insert(range);
         }
     }
 
@@ -205,89 +206,6 @@ impl<'a> Writes<'a> {
             }
             _ => Ok(()),
         }
-    }
-}
-
-/// A key set stored as disjoint intervals, mapping each start to its end.
-#[derive(Default)]
-struct Intervals<'a>(BTreeMap<&'a [u8], End<'a>>);
-
-/// The upper bound of an interval.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum End<'a> {
-    /// An exclusive bound.
-    Exclusive(&'a [u8]),
-    /// An inclusive bound.
-    Inclusive(&'a [u8]),
-}
-
-impl End<'_> {
-    fn includes(self, key: &[u8]) -> bool {
-        match self {
-            Self::Exclusive(end) => key < end,
-            Self::Inclusive(end) => key <= end,
-        }
-    }
-
-    /// Returns whether this bound is greater than `other`.
-    fn exceeds(self, other: Self) -> bool {
-        match (self, other) {
-            (Self::Inclusive(a), Self::Exclusive(b)) => a >= b,
-            (Self::Inclusive(a) | Self::Exclusive(a), Self::Inclusive(b) | Self::Exclusive(b)) => {
-                a > b
-            }
-        }
-    }
-}
-
-impl<'a> Intervals<'a> {
-    /// Adds a delete's interval. An empty `end` means the single key `start`. An inverted interval
-    /// is empty.
-    fn add(&mut self, start: &'a [u8], end: &'a [u8]) {
-        if end.is_empty() {
-            self.insert(start, End::Inclusive(start));
-        } else if start < end {
-            self.insert(start, End::Exclusive(end));
-        }
-    }
-
-    fn insert(&mut self, mut start: &'a [u8], mut end: End<'a>) {
-        if let Some((&before, &before_end)) = self
-            .0
-            .range::<[u8], _>((Bound::Unbounded, Bound::Included(start)))
-            .next_back()
-            && before_end.includes(start)
-        {
-            start = before;
-            if before_end.exceeds(end) {
-                end = before_end;
-            }
-        }
-        while let Some((&next, &next_end)) = self
-            .0
-            .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
-            .next()
-            && end.includes(next)
-        {
-            self.0.remove(next);
-            if next_end.exceeds(end) {
-                end = next_end;
-            }
-        }
-        self.0.insert(start, end);
-    }
-
-    fn merge(&mut self, other: Self) {
-        for (start, end) in other.0 {
-            self.insert(start, end);
-        }
-    }
-
-    fn contains(&self, key: &[u8]) -> bool {
-        self.0
-            .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
-            .next_back()
-            .is_some_and(|(_, end)| end.includes(key))
     }
 }
 
@@ -647,9 +565,9 @@ mod tests {
             added in proptest::collection::vec(("[a-c]{1,3}", "[a-c]{0,3}"), 0..20),
             asked in proptest::collection::vec("[a-c]{1,3}", 20),
         ) {
-            let mut intervals = Intervals::default();
+            let mut intervals = KeySet::default();
             for (start, end) in &added {
-                intervals.add(start.as_bytes(), end.as_bytes());
+                intervals.insert(KeyRange::new(start.as_bytes(), end.as_bytes()));
             }
             for key in &asked {
                 let expected = added.iter().any(|(start, end)| {

@@ -24,35 +24,8 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The response to a longer request is not cached: requests do not count towards the size of the cache.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
 
-/// The key range `[key, end)`. An empty `end` means the single key, and one NUL byte means no upper
-/// bound.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
-    pub key: Bytes,
-    pub end: Bytes,
-}
-
-impl Span {
-    /// Returns the span of all keys.
-    pub fn everything() -> Self {
-        Self {
-            key: Bytes::new(),
-            end: Bytes::from_static(b"\0"),
-        }
-    }
-
-    pub fn contains(&self, key: &[u8]) -> bool {
-        match &self.end[..] {
-            [] => self.key == key,
-            b"\0" => self.key <= key,
-            end => self.key <= key && key < end,
-        }
-    }
-
-    fn overlaps(&self, other: &Self) -> bool {
-        self.contains(&other.key) || other.contains(&self.key)
-    }
-}
+/// The keys of a request.
+pub(crate) type Span = api::KeyRange;
 
 struct CacheEntry {
     span: Span,

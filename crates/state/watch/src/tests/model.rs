@@ -5,14 +5,16 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use api::KeyRange;
 use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::sim::{Change, Sim, Store};
+use crate::range::watched_range;
 use crate::{
-    Body, Event, EventKind, Events, Filters, History, KeyRange, LogLimits, StreamConfig,
-    StreamControl, StreamReceiver, WatchItem, WatchSpec,
+    Body, Event, EventKind, Events, Filters, History, LogLimits, StreamConfig, StreamControl,
+    StreamReceiver, WatchItem, WatchSpec,
 };
 
 #[derive(Debug, Clone)]
@@ -119,7 +121,7 @@ impl Client {
             Body::Created => self.created(watch_id, revision),
             Body::Rejected { reason } => {
                 let spec = self.pending.pop_front().unwrap();
-                let range = KeyRange::from_request(&spec.key, &spec.end);
+                let range = watched_range(&spec.key, &spec.end);
                 let expected = if spec.start_revision < 0 {
                     "etcdserver: mvcc: required revision has been compacted"
                 } else if range.is_none() {
@@ -174,7 +176,7 @@ impl Client {
         assert!(spec.start_revision >= 0);
         let start = spec.start_revision;
         let view = View {
-            range: KeyRange::from_request(&spec.key, &spec.end).unwrap(),
+            range: watched_range(&spec.key, &spec.end).unwrap(),
             filters: spec.filters,
             prev_kv: spec.prev_kv,
             progress_notify: spec.progress_notify,

@@ -5,7 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::sim::{Sim, drain, watch};
-use crate::range::KeyRange;
+use crate::range::watched_range;
 use crate::{StreamConfig, StreamControl, StreamReceiver, WatchSpec};
 
 const WATCHERS: usize = 10_000;
@@ -266,7 +266,7 @@ proptest! {
                 1 => Bytes::from_static(b"\0"),
                 _ => name(start + count),
             };
-            KeyRange::from_request(&name(*start), &end).unwrap()
+            watched_range(&name(*start), &end).unwrap()
         };
         let ranges: Vec<_> = ranges.iter().map(range).collect();
         let is_watched = |i: &usize| ranges.iter().any(|it| it.contains(&entry.events[*i].key));
