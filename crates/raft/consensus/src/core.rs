@@ -12,6 +12,7 @@ mod compaction;
 mod delivery;
 mod flow;
 mod inbound;
+mod invariants;
 mod ready;
 mod stall;
 mod timers;
@@ -302,6 +303,10 @@ impl Core {
             let Some(job) = self.unpersisted.pop_front() else {
                 break;
             };
+            debug_assert!(
+                ready < Some(job.number) && job.number <= job.ready,
+                "Readies complete in order"
+            );
             ready = Some(job.ready);
             self.unpersisted_bytes -= job.bytes;
             // The last snapshot supersedes earlier ones.

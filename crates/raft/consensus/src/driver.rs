@@ -11,7 +11,7 @@ use api::raftpb::{Message, MessageType};
 use threads::Input as _;
 use threads::roles::{MAX_INLINE_WAL_ENTRIES, Shortcuts, Work};
 
-use crate::inbox::{Control, Inbox, Queue};
+use crate::inbox::{Control, Inbox, Queue, message_size};
 use crate::log_thread::LogThread;
 use crate::status::SharedStatus;
 use crate::{
@@ -95,6 +95,7 @@ impl Driver {
     /// Runs a full iteration on the consensus thread, including the tick. Closes the node unless
     /// the result is [`Next::Continue`].
     pub fn run_iteration(&mut self) -> Next {
+        debug_assert!(self.queue.is_empty());
         self.inbox.take(|queue| mem::swap(queue, &mut self.queue));
         let mut next = self.feed();
         if next != Next::Abort {
@@ -126,6 +127,7 @@ impl Driver {
     /// Runs an iteration on another thread than the consensus thread. Returns whether there was
     /// work for it.
     pub fn run_as_guest(&mut self) -> bool {
+        debug_assert!(self.queue.is_empty());
         let is_taken = self.inbox.take(|queue| {
             let is_for_guest = !queue.is_empty() && queue.is_light();
             if is_for_guest {
@@ -171,6 +173,18 @@ impl Driver {
         if queue.log_failed {
             return Next::Abort;
         }
+        debug_assert_eq!(
+            queue.message_bytes,
+            queue.messages.iter().map(message_size).sum::<usize>()
+        );
+        debug_assert_eq!(
+            queue.proposal_bytes,
+            queue
+                .proposals
+                .iter()
+                .map(|it| it.data.len())
+                .sum::<usize>()
+        );
         self.core.applied(self.shared.applied());
         if let Some((epoch, number)) = queue.persisted {
             self.core.persisted(epoch, number);
@@ -324,10 +338,22 @@ impl Driver {
             self.sinks.log.push(reads.map(Job::Read));
         }
         if !out.messages.is_empty() {
+            let is_snapshot = |message: &Message| message.r#type == MessageType::MsgSnap as i32;
+            debug_assert!(
+                !out.messages.iter().any(is_snapshot),
+                "the apply thread sends snapshots"
+            );
             self.watch_heartbeats(&out.messages);
             self.sinks.transport.send(out.messages);
         }
         for batch in out.apply {
+            debug_assert!(batch.entries.is_sorted_by(|a, b| a.index + 1 == b.index));
+            debug_assert!(
+                batch
+                    .entries
+                    .last()
+                    .is_none_or(|last| last.index <= self.core.committed())
+            );
             self.sinks.apply.apply(batch);
         }
         if let Some(term) = out.first_commit_in_term {

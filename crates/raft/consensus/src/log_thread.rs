@@ -84,7 +84,13 @@ impl LogThread {
                 let _ = self.reports.push(|queue| queue.entries_read.push(result));
             }
         }
-        let report = |durable| _ = self.reports.push(|queue| queue.persisted = Some(durable));
+        let report = |durable| {
+            let earlier = self.reports.push(|queue| queue.persisted.replace(durable));
+            debug_assert!(
+                earlier.ok().flatten() < Some(durable),
+                "jobs complete in order"
+            );
+        };
         writer.guarded(|writer| writer.write(jobs, report))?;
         if self.jobs.take(|queue| queue.is_empty()) {
             writer.idle()?;

@@ -59,7 +59,22 @@ impl LogWriter {
     }
 
     fn append(&mut self, job: &Persist) -> Result<(), StoreError> {
-        self.hard_state = job.hard_state.unwrap_or(self.hard_state);
+        let (old, new) = (self.hard_state, job.hard_state.unwrap_or(self.hard_state));
+        debug_assert!(new.term >= old.term);
+        debug_assert!(
+            new.term > old.term || old.vote == 0 || new.vote == old.vote,
+            "the log would retract a vote"
+        );
+        debug_assert!(
+            job.entries
+                .is_sorted_by(|a, b| a.index + 1 == b.index && a.term <= b.term)
+        );
+        debug_assert!(job.entries.last().is_none_or(|last| last.term <= new.term));
+        debug_assert!(
+            job.sync || job.number == 0,
+            "a job is reported without a sync"
+        );
+        self.hard_state = new;
         self.store.append(job.hard_state.as_ref(), &job.entries)
     }
 
@@ -110,6 +125,12 @@ impl LogWriter {
             match job {
                 Job::Persist(persist) => {
                     if let Some(snapshot) = &persist.snapshot {
+                        debug_assert!(
+                            persist
+                                .hard_state
+                                .is_some_and(|it| it.commit == snapshot.metadata.index),
+                            "replay would ignore this snapshot"
+                        );
                         // A snapshot received from the leader. Local snapshots are handled below.
                         failpoint::pass!(raftBeforeSaveSnap);
                         self.store.save_snapshot(snapshot)?;
@@ -121,6 +142,7 @@ impl LogWriter {
                     self.append(&persist)?;
                     sync |= persist.sync;
                     if persist.number > 0 {
+                        debug_assert!(last < Some((persist.epoch, persist.number)));
                         last = Some((persist.epoch, persist.number));
                     }
                 }

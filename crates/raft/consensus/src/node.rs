@@ -447,6 +447,7 @@ impl Node {
     /// Stops and joins both threads. Appended entries are written and synced, pending reads fail,
     /// and held proposals are dropped. The apply thread can still finish its batches.
     pub fn stop(&self) {
+        threads::roles::assert_may_block();
         // If the node has already stopped, only the joins remain.
         let _ = self
             .inner

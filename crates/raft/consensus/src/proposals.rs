@@ -56,6 +56,11 @@ impl Proposals {
         {
             return Err(id);
         }
+        debug_assert!(
+            self.queue
+                .back()
+                .is_none_or(|last| last.deadline <= now + self.hold_ticks)
+        );
         self.bytes += size;
         self.queue.push_back(Pending {
             id,
@@ -79,6 +84,7 @@ impl Proposals {
                 entries.push(next.entry);
             }
         }
+        debug_assert_eq!(self.queue.is_empty(), self.bytes == 0);
         entries
     }
 

@@ -72,6 +72,8 @@ impl SharedStatus {
     /// another member is in flight, reads must not skip the ReadIndex round.
     pub fn publish(&self, core: &Core) {
         let Leadership { role, leader, term } = core.leadership();
+        debug_assert!(term >= self.term());
+        debug_assert!(core.committed() >= self.committed.load(Ordering::Acquire));
         self.sole_voter_read_index
             .store(core.sole_voter_read_index().unwrap_or(0), Ordering::SeqCst);
         self.single_member

@@ -126,6 +126,7 @@ impl LogStorage {
     /// entry.
     pub fn slice(&self, low: u64, high: u64, max_bytes: u64, max_entries: usize) -> Vec<Entry> {
         let first = self.evicted_to() + 1;
+        debug_assert!(first <= low && low <= high && high <= self.last() + 1);
         let (from, to) = ((low - first) as usize, (high - first) as usize);
         let entries = self.entries.range(from..to).take(max_entries.max(1));
         take_fitting(entries, max_bytes)
@@ -171,6 +172,11 @@ impl LogStorage {
             first.index > self.evicted_to() && first.index <= self.last() + 1,
             "append is not contiguous with the log"
         );
+        debug_assert!(
+            self.term_at(first.index - 1) <= Some(first.term),
+            "terms never decrease"
+        );
+        debug_assert!(entries.is_sorted_by(|a, b| a.index + 1 == b.index && a.term <= b.term));
         let keep = (first.index - self.evicted_to() - 1) as usize;
         for dropped in self.entries.drain(keep..) {
             self.bytes -= entry_size(&dropped);
@@ -197,6 +203,7 @@ impl LogStorage {
             self.evicted.pop_back_if(|last| last.term == term);
             self.evicted.push_back(Position { index, term });
         }
+        debug_assert_eq!(self.entries.is_empty(), self.bytes == 0);
     }
 
     /// Drops entries up to and including `index`, which must be applied.
@@ -208,6 +215,11 @@ impl LogStorage {
         self.evicted.retain(|last| last.index > index);
         self.conf_changes.retain(|at| *at > index);
         self.base = Position { index, term };
+        debug_assert!(
+            self.entries
+                .front()
+                .is_none_or(|next| next.index == self.evicted_to() + 1)
+        );
     }
 
     /// Records that a snapshot at `index` can be offered to followers.

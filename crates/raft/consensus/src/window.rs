@@ -62,6 +62,7 @@ impl Window {
     /// Records a delivered batch.
     pub fn record_delivery(&mut self, last: u64, bytes: usize, entries: usize) {
         debug_assert!(last > self.delivered, "entry delivered twice");
+        debug_assert!(entries > 0 && entries as u64 <= last - self.delivered);
         self.delivered = last;
         self.batches.push_back((last, bytes, entries));
         self.bytes += bytes;
@@ -79,6 +80,8 @@ impl Window {
             self.bytes -= bytes;
             self.entries -= entries;
         }
+        debug_assert_eq!(self.batches.is_empty(), self.applied == self.delivered);
+        debug_assert!(!self.batches.is_empty() || (self.bytes, self.entries) == (0, 0));
     }
 }
 

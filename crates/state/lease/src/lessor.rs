@@ -127,6 +127,12 @@ impl Lessor {
     pub fn revoke(&mut self, records: &mut impl Records, id: i64) -> Result<Vec<Bytes>, Error> {
         let lease = self.table.remove(id).ok_or(Error::NotFound)?;
         records.delete(Bucket::Lease, &record::key(id));
+        debug_assert!(
+            lease
+                .keys
+                .iter()
+                .all(|key| self.items.get(key) == Some(&id))
+        );
         self.is_revoking = true;
         Ok(sorted(lease.keys))
     }
@@ -139,6 +145,11 @@ impl Lessor {
     /// Detaches the keys that [`Self::revoke`] has returned. Until then, [`Self::lease_of`] reports
     /// the revoked lease.
     pub fn detach_revoked(&mut self, id: i64, keys: &[Bytes]) {
+        debug_assert!(!self.exists(id));
+        debug_assert!(
+            keys.iter()
+                .all(|key| self.lease_of(key).is_none_or(|of| of == id))
+        );
         self.is_revoking = false;
         // A scan reads the table in order, whereas each removal is a cache miss.
         if keys.len() > self.items.capacity() / MAX_SCANNED_PER_KEY {
@@ -199,8 +210,9 @@ impl Lessor {
         if let Some(lease) = self.table.get_mut(id) {
             // Copy the key, because a slice of the request would keep the whole request alive.
             let key = Bytes::copy_from_slice(key);
-            lease.keys.insert(key.clone());
-            self.items.insert(key, id);
+            let is_new = lease.keys.insert(key.clone());
+            let previous = self.items.insert(key, id);
+            debug_assert!(is_new && previous.is_none(), "a key has one lease");
         }
     }
 
@@ -212,7 +224,8 @@ impl Lessor {
         if let Some(id) = self.items.remove(key)
             && let Some(lease) = self.table.get_mut(id)
         {
-            lease.keys.remove(key);
+            let was_attached = lease.keys.remove(key);
+            debug_assert!(was_attached);
         }
     }
 
@@ -423,6 +436,10 @@ fn sorted(keys: HashSet<Bytes>) -> Vec<Bytes> {
     };
     let mut keys: Vec<_> = keys.into_iter().map(|key| (head(&key), key)).collect();
     keys.sort_unstable();
+    debug_assert!(
+        keys.is_sorted_by(|a, b| a.1 < b.1),
+        "all members delete in this order"
+    );
     keys.into_iter().map(|(_, key)| key).collect()
 }
 

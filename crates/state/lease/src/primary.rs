@@ -49,6 +49,7 @@ impl Primary {
 
     /// Returns the time at which the lease expires.
     pub(crate) fn expiry(&self, lease: &Lease) -> Duration {
+        debug_assert!(lease.timing.promotion <= self.promotion);
         if lease.timing.promotion == self.promotion {
             return lease.timing.expiry;
         }
@@ -80,6 +81,10 @@ impl Primary {
         if lease.timing.expiry_slot > slot_of(expiry) {
             lease.timing.expiry_slot = self.expiries.set(expiry, handle);
         }
+        debug_assert!(
+            lease.timing.expiry_slot <= slot_of(expiry),
+            "the timer would fire late"
+        );
         self.schedule_checkpoint(lease, handle, now, config);
     }
 
@@ -136,6 +141,7 @@ impl Primary {
             if lease.timing.promotion != self.promotion || lease.timing.expiry_slot != slot {
                 continue;
             }
+            debug_assert!(slot <= slot_of(now), "the timer has fired early");
             let next_check = if lease.timing.expiry <= now {
                 ids.push(lease.id);
                 now.saturating_add(config.retry_interval)

@@ -103,8 +103,10 @@ impl Table {
     /// Adds a lease whose ID is not in the table. Returns its index.
     pub(crate) fn insert(&mut self, lease: Lease) -> u32 {
         let id = lease.id;
+        debug_assert!(id != 0 && !self.by_id.contains_key(&id));
         let index = match self.free.pop() {
             Some(index) => {
+                debug_assert!(self.entries[index as usize].lease.is_none());
                 self.entries[index as usize].lease = Some(lease);
                 index
             }
@@ -117,12 +119,14 @@ impl Table {
             }
         };
         self.by_id.insert(id, index);
+        debug_assert_eq!(self.by_id.len() + self.free.len(), self.entries.len());
         index
     }
 
     pub(crate) fn remove(&mut self, id: i64) -> Option<Lease> {
         let index = self.by_id.remove(&id)?;
         let entry = &mut self.entries[index as usize];
+        debug_assert_eq!(entry.lease.as_ref().map(|lease| lease.id), Some(id));
         entry.generation = entry.generation.wrapping_add(1);
         self.free.push(index);
         entry.lease.take()

@@ -71,6 +71,7 @@ impl Changes {
     /// Appends a [`Changes::continuation`], and returns its events.
     pub fn append(&mut self, mut more: Self) -> &[Event] {
         let first = more.first;
+        debug_assert_eq!((more.revision, first), (self.revision, self.len()));
         if first == 0 {
             *self = more;
         } else {

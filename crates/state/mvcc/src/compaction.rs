@@ -68,6 +68,7 @@ impl Compaction {
     /// interrupted compaction.
     pub fn reset(&self, finished: i64, unfinished: Option<i64>) {
         let mut queue = self.queue.lock();
+        debug_assert!(unfinished.is_none_or(|revision| revision > finished));
         queue.scheduled = unfinished.unwrap_or(finished);
         queue.finished = finished;
         queue.failed = None;
@@ -89,6 +90,8 @@ impl Compaction {
 
     pub fn enqueue(&self, mut job: Job) {
         let mut queue = self.queue.lock();
+        debug_assert_eq!(job.previous, queue.scheduled);
+        debug_assert!(job.revision > job.previous && job.previous >= queue.finished);
         // As in etcd, the hash is stored only if the previous compaction finished. One that is
         // still queued or running counts too, because jobs run in order, one at a time.
         job.keep_hash &= queue.failed.is_none();
@@ -112,6 +115,7 @@ impl Compaction {
                 return None;
             }
             if let Some(job) = queue.jobs.pop_front() {
+                debug_assert!(queue.finished < job.revision && job.revision <= queue.scheduled);
                 return Some(job);
             }
             queue = self.changed.wait(queue);
@@ -157,6 +161,7 @@ impl Compaction {
             if let Some(outcome) = queue.outcome(revision) {
                 return outcome;
             }
+            threads::roles::assert_may_block();
             queue = self.changed.wait(queue);
         }
     }

@@ -45,6 +45,10 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         ticket.wait()?;
         failpoint::pass!(compactAfterCommitScheduledCompact);
     }
+    debug_assert!(
+        job.revision <= store.compact_revision(),
+        "reads below it must already fail"
+    );
     store.pins.wait_below(job.revision);
     store.keep_retained(job.previous..=job.revision - 1);
     store.detach_below(job.revision);
@@ -144,6 +148,11 @@ fn compact_leaves(
         next = state.tree.sweep_leaf(&from, &mut |entry| {
             let before = entry.len();
             let (keep, any) = entry.compact(revision);
+            debug_assert!(keep.is_none_or(|kept| kept.main <= revision));
+            debug_assert!(
+                any || !entry.is_live(),
+                "a compaction never removes a live key"
+            );
             kept.extend(keep);
             freed += before - if any { entry.len() } else { 0 };
             if !any {

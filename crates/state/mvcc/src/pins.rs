@@ -37,6 +37,7 @@ impl Pins {
             .next()
             .is_some_and(|lowest| *lowest < revision)
         {
+            threads::roles::assert_may_block();
             revisions = self.released.wait(revisions);
         }
     }
@@ -52,6 +53,7 @@ pub(crate) struct Pin<'p> {
 impl Drop for Pin<'_> {
     fn drop(&mut self) {
         let mut revisions = self.pins.lock();
+        debug_assert!(revisions.contains_key(&self.revision));
         if let Some(count) = revisions.get_mut(&self.revision) {
             *count -= 1;
             if *count == 0 {

@@ -65,6 +65,7 @@ pub(crate) fn run(
     cache: usize,
     known: &CorruptList,
 ) -> Result<RebuiltState, Error> {
+    threads::roles::assert_may_block();
     let view = backend.view();
     let compactions = CompactionRevisions {
         finished: read_revision(&view, FINISHED)?.unwrap_or(-1),

@@ -183,6 +183,7 @@ impl State {
         backend: Arc<Backend>,
         budget: usize,
     ) -> Self {
+        debug_assert!(current >= 1 && compacted <= current);
         Self {
             tree,
             current,

@@ -112,8 +112,7 @@ impl Store {
         }
     }
 
-    /// Takes the index read lock, ignoring poisoning. Readers change nothing and the writer's steps
-    /// do not panic partway, so the state is always consistent.
+    /// Takes the index read lock.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State> {
         self.state.read()
     }
@@ -134,6 +133,7 @@ impl Store {
             return state;
         }
         drop(state);
+        threads::roles::assert_may_block();
         let _ended = self.rebuild.lock();
         self.read()
     }
@@ -180,6 +180,7 @@ impl Store {
 
     /// Makes a new revision visible to readers.
     pub(crate) fn set_current(&self, state: &mut State, revision: i64) {
+        debug_assert!(revision >= state.compacted);
         state.current = revision;
         self.current.store(revision, Ordering::Release);
     }

@@ -46,6 +46,7 @@ pub struct WriteTxn<'a> {
 impl<'a> WriteTxn<'a> {
     pub(crate) fn new(writer: &'a mut Writer, backend: &'a mut backend::Writer) -> Self {
         let base = writer.current();
+        debug_assert_eq!(base, writer.store().current_revision());
         Self {
             writer,
             backend,
@@ -367,6 +368,13 @@ impl<'a> WriteTxn<'a> {
             let events = Arc::default();
             return TxnOutcome { revision, events };
         }
+        debug_assert_eq!(events.len(), details.len());
+        debug_assert!(events.iter().zip(0..).all(|(event, sub)| event.sub == sub));
+        debug_assert!(
+            events
+                .iter()
+                .all(|event| event.kv.mod_revision() == revision)
+        );
         // This frees the vector, whose memory the next steps can reuse.
         let events: Arc<[Event]> = events.into();
         let records = events.iter().zip(&details).map(|(event, detail)| {
@@ -395,6 +403,11 @@ fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
     let mut chunks = events.chunks(CHANGES_PER_LOCK).peekable();
     while let Some(mut rest) = chunks.next() {
         let mut state = store.write();
+        debug_assert_eq!(
+            state.current + 1,
+            revision,
+            "revisions become visible in order"
+        );
         state.revisions += rest.len();
         while let Some(event) = rest.first() {
             if event.kind == EventKind::Put {
@@ -449,6 +462,7 @@ impl State {
         let applied = self.tree.change_run(keys, &mut |entry| {
             self.cache.removed(entry.set_cached(None).as_ref());
             if let Some(stamp) = stamps.next() {
+                debug_assert!(entry.is_live());
                 entry.tombstone(stamp);
             }
         });

@@ -80,6 +80,7 @@ impl Writer {
     }
 
     pub(crate) fn set_current(&mut self, revision: i64) {
+        debug_assert_eq!(revision, self.current + 1);
         self.current = revision;
     }
 
@@ -120,6 +121,7 @@ impl Writer {
     ) -> Result<CompactionJob, Error> {
         let mut state = self.store.write();
         let previous = state.compacted;
+        debug_assert!(previous <= state.current && state.current == self.current);
         if revision <= previous {
             return Err(Error::Compacted);
         }
@@ -202,6 +204,10 @@ impl Writer {
     /// Frees the index and the cached values, so that two indexes never exist at once.
     fn release_index(&self) {
         let mut state = self.store.write();
+        debug_assert!(
+            state.frozen.is_some(),
+            "readers need a view of the old database"
+        );
         let tree = std::mem::take(&mut state.tree);
         state.cache = Cache::new(state.cache.budget);
         state.epoch += 1;
@@ -224,6 +230,7 @@ impl Writer {
     }
 
     fn start(&mut self) {
+        debug_assert!(self.worker.is_none(), "one compaction runs at a time");
         self.worker = compaction::spawn(self.store.clone());
     }
 
@@ -234,6 +241,7 @@ impl Writer {
             // that.
             let backend = self.store.backend();
             let _no_rewrites = backend.cancel_defrag();
+            threads::roles::assert_may_block();
             let _ = worker.join();
         }
     }

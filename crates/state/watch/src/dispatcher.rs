@@ -141,6 +141,7 @@ impl Dispatcher {
     /// Dispatches the revisions that follow the position, and wakes their receivers.
     fn dispatch_all(&mut self, entries: &[Revision]) {
         for entry in entries {
+            debug_assert_eq!(entry.revision, self.position + 1);
             self.dispatch(entry);
             self.position = entry.revision;
         }
@@ -239,6 +240,7 @@ impl Dispatcher {
         let Some(part) = watcher.filters.part(entry, indexes) else {
             return;
         };
+        debug_assert!(entry.revision >= watcher.start);
         let count = part.len() as u64;
         let body = Body::Events(watcher.events(smallvec![part]));
         let item = WatchItem::new(watcher.id, entry.revision, body);
@@ -260,6 +262,7 @@ impl Dispatcher {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
+        debug_assert!(matches!(watcher.state, State::Synced | State::Waiting));
         if watcher.state == State::Synced {
             Stats::add(&self.shared.stats.unsynced, 1);
         }
@@ -351,6 +354,7 @@ impl Dispatcher {
             active: false,
         };
         let handle = self.watchers.insert(watcher);
+        debug_assert!(!stream.watchers.contains_key(&id));
         stream.watchers.insert(id, handle);
         self.index.insert(&range, handle);
         Stats::add(&self.shared.stats.watchers, 1);
@@ -374,6 +378,7 @@ impl Dispatcher {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
+        debug_assert_eq!(watcher.state, State::Waiting);
         let item = WatchItem::new(watcher.id, 0, reason);
         match watcher.queue.push_events(item, 0) {
             Pushed::Queued(waker) => {
@@ -395,6 +400,11 @@ impl Dispatcher {
         let queue = Arc::clone(&stream.queue);
         match stream.watchers.remove(&id) {
             Some(handle) => {
+                debug_assert!(
+                    self.watchers
+                        .get(handle)
+                        .is_some_and(|it| (it.stream, it.id) == (stream_id, id))
+                );
                 self.remove(handle);
                 self.respond(&queue, WatchItem::new(id, self.position, Body::Canceled));
             }

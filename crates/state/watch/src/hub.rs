@@ -166,6 +166,7 @@ impl Hub {
         user: Option<&str>,
         limit: usize,
     ) -> (usize, Vec<api::stelepb::Watcher>) {
+        threads::roles::assert_may_block();
         self.dispatcher.lock().list(user, limit)
     }
 

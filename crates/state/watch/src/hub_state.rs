@@ -128,7 +128,8 @@ impl HubState {
 
     /// Decrements the watcher count after a watcher was removed or its creation rejected.
     pub(crate) fn release_watcher(&self) {
-        self.watchers.fetch_sub(1, Ordering::SeqCst);
+        let before = self.watchers.fetch_sub(1, Ordering::SeqCst);
+        debug_assert!(before > 0);
     }
 
     /// Wakes the dispatcher thread if it is parked.

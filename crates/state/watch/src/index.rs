@@ -29,6 +29,7 @@ impl<Id: Copy + Eq + Hash> Index<Id> {
             RangeEnd::Through(key) => self.single.entry(key.clone()).or_default(),
             end => self.intervals.members_or_new(&range.key, end),
         };
+        debug_assert!(!self.position.contains_key(&id));
         self.position.insert(id, list.len());
         list.push(id);
     }

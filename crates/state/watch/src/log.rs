@@ -77,6 +77,11 @@ impl EventLog {
                 removed.push(old);
             }
         }
+        debug_assert_eq!(
+            self.entries.front().map(|it| it.revision),
+            Some(self.first())
+        );
+        debug_assert!(self.entries.len() > 1 || self.bytes == self.entries[0].bytes);
     }
 
     /// Empties the log, which then continues after revision `last`.
@@ -101,6 +106,7 @@ impl EventLog {
         if from < self.first() || from > self.last {
             return Read::OutOfRange(self.last);
         }
+        debug_assert_eq!(self.entries[(from - self.first()) as usize].revision, from);
         let mut bytes = 0;
         for entry in self
             .entries

@@ -274,6 +274,11 @@ impl Queue {
                 none => *none = Some(cx.waker().clone()),
             }
         }
+        debug_assert!(into.is_empty(), "its items would return to the queue");
+        debug_assert_eq!(
+            inner.items.len(),
+            inner.event_items + inner.request_responses + inner.ticks
+        );
         inner.hand_over(self.config);
         let drained = std::mem::take(&mut inner.blocked);
         if inner.items.is_empty() {

@@ -49,6 +49,7 @@ impl Stats {
     }
 
     pub(crate) fn sub(value: &AtomicU64, n: u64) {
-        value.fetch_sub(n, Ordering::Relaxed);
+        let before = value.fetch_sub(n, Ordering::Relaxed);
+        debug_assert!(before >= n);
     }
 }

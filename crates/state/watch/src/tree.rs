@@ -94,6 +94,7 @@ impl<Id: Copy> IntervalTree<Id> {
     }
 
     fn new_node(&mut self, begin: Bytes, end: RangeEnd) -> u32 {
+        debug_assert!(end.is_after(&begin));
         // xorshift suffices, since treap priorities only need to be independent of the keys.
         self.seed ^= self.seed << 13;
         self.seed ^= self.seed >> 7;

@@ -46,6 +46,7 @@ impl Dispatcher {
                 debug_assert!(read != Read::Done, "the log is never behind the dispatcher");
                 break;
             };
+            debug_assert!(batch[0].revision == start && last.revision <= self.position);
             let next = last.revision + 1;
             let position = |revision| cursors.partition_point(|cursor| cursor.next < revision);
             let served = position(start)..position(next);
@@ -92,6 +93,12 @@ impl Dispatcher {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
+        debug_assert_eq!(watcher.state, State::Waiting);
+        debug_assert!(next >= watcher.next, "a cursor never moves back");
+        debug_assert!(
+            parts.iter().all(|part| part.entry.revision >= watcher.next),
+            "an event would be delivered twice"
+        );
         if !parts.is_empty() {
             let count: usize = parts.iter().map(Part::len).sum();
             let bytes = parts.iter().map(|part| part.entry.bytes).sum();
@@ -160,11 +167,13 @@ impl Dispatcher {
 
     /// Processes the result of a history read.
     pub(crate) fn finish_catch_up(&mut self, finish_catch_up: CatchUpResult) {
+        debug_assert!(self.history_read_in_flight);
         self.history_read_in_flight = false;
         for (handle, outcome) in finish_catch_up.outcomes {
             let Some(watcher) = self.watchers.get_mut(handle) else {
                 continue;
             };
+            debug_assert_eq!(watcher.state, State::ReadingHistory);
             watcher.state = State::Waiting;
             match outcome {
                 Outcome::Parts(parts, next) => self.deliver_batch(handle, parts, next),

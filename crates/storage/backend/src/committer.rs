@@ -44,6 +44,15 @@ fn commit(shared: &BackendState, force_position: bool) -> Result<(), Error> {
     let start = Instant::now();
     let (frozen, watermark) = shared.layers_mut().take(force_position);
     if !frozen.batches.is_empty() {
+        debug_assert!(
+            frozen
+                .batches
+                .is_sorted_by(|a, b| b.watermark.covers(a.watermark))
+        );
+        debug_assert_eq!(
+            frozen.batches.last().map(|last| last.watermark),
+            Some(watermark)
+        );
         let mut store = shared.store();
         let written = write(&mut store, &frozen.batches);
         let (base, stats) = match written {

@@ -69,6 +69,10 @@ impl CommitControl {
     /// Requests that everything up to `watermark` becomes durable. An entry that is still
     /// incomplete is committed once it completes.
     pub fn request(&self, watermark: Watermark, completed: Watermark) {
+        debug_assert!(
+            watermark.covers(completed) && watermark.entry <= completed.entry + 1,
+            "at most one entry is in progress"
+        );
         let mut state = self.state.lock();
         if state.durable.covers(watermark) {
             return;

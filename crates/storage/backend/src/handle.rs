@@ -376,6 +376,7 @@ impl Backend {
     /// Commits everything up to the last completed entry and stops the commit thread. Reads keep
     /// working; later writes stay in memory.
     pub fn close(&self) -> Result<(), Error> {
+        threads::roles::assert_may_block();
         self.shared.control.shutdown();
         let thread = self.thread.lock().take();
         if let Some(thread) = thread

@@ -111,6 +111,8 @@ impl Layer {
 
     /// Applies the changes of `newer` on top of this layer.
     pub fn absorb(&mut self, newer: Self) {
+        debug_assert!(newer.ops >= newer.buckets.iter().map(BTreeMap::len).sum());
+        debug_assert!(newer.bytes >= newer.ops * CHANGE_OVERHEAD_BYTES);
         self.ops += newer.ops;
         self.bytes += newer.bytes;
         for (mine, theirs) in self.buckets.iter_mut().zip(newer.buckets) {

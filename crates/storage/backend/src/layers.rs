@@ -49,6 +49,10 @@ pub(crate) struct Batch {
     pub watermark: Watermark,
 }
 
+fn total_bytes(batches: &[Arc<Batch>]) -> usize {
+    batches.iter().map(|batch| batch.layer.bytes()).sum()
+}
+
 /// Changes of the entry being applied. They are visible to lookups, but are not sealed until the
 /// entry completes.
 #[derive(Debug, Default)]
@@ -226,12 +230,21 @@ impl Layers {
         if huge {
             // Moving a huge entry change by change would block readers for too long.
             self.current.spill();
+            debug_assert!(
+                self.open.is_empty(),
+                "changes of earlier entries would be lost"
+            );
             self.open = std::mem::take(&mut self.current.layer);
         } else {
             for (bucket, key, change) in self.current.small.drain(..) {
                 self.open.insert(bucket, key, change);
             }
         }
+        debug_assert!(!self.has_current_entry());
+        debug_assert!(
+            self.position
+                .is_some_and(|stored| stored.index >= position.index)
+        );
         let full = self.open.ops() >= self.batch_limit;
         if full {
             self.seal(false);
@@ -275,6 +288,7 @@ impl Layers {
     /// entry's position.
     pub fn background(&mut self, ops: impl Iterator<Item = (Bucket, Key, Change)>) -> Watermark {
         self.seal(true);
+        debug_assert!(self.open.is_empty() && self.sealed == self.watermark);
         let mut layer = Layer::default();
         for (bucket, key, change) in ops {
             layer.insert(bucket, key, change);
@@ -288,6 +302,11 @@ impl Layers {
     }
 
     fn freeze(&mut self, batch: Batch) {
+        debug_assert!(batch.watermark.covers(self.sealed) && batch.watermark != self.sealed);
+        debug_assert!(
+            self.position.map(|it| it.index) >= self.frozen.position.map(|it| it.index),
+            "the consistent index regresses"
+        );
         self.frozen_bytes += batch.layer.bytes();
         self.sealed = batch.watermark;
         let mut batches = self.frozen.batches.clone();
@@ -302,6 +321,7 @@ impl Layers {
             }
             _ => batches.push(Arc::new(batch)),
         }
+        debug_assert_eq!(self.frozen_bytes, total_bytes(&batches));
         let base = self.frozen.base.clone();
         self.frozen = Arc::new(Frozen {
             batches,
@@ -319,6 +339,8 @@ impl Layers {
     /// until [`Layers::committed`] is called.
     pub fn take(&mut self, force_position: bool) -> (Arc<Frozen>, Watermark) {
         self.seal(force_position);
+        debug_assert!(self.open.is_empty());
+        debug_assert!(self.watermark.covers(self.sealed) && self.sealed.covers(self.taken));
         self.taken = self.sealed.max(self.taken);
         (self.frozen.clone(), self.taken)
     }
@@ -326,6 +348,10 @@ impl Layers {
     /// Records that `base` contains everything up to `watermark`. Returns the previous state, which
     /// the caller drops outside the lock.
     pub fn committed(&mut self, watermark: Watermark, base: bbolt::ReadTx) -> Arc<Frozen> {
+        debug_assert!(
+            self.taken.covers(watermark),
+            "only batches that were taken are committed"
+        );
         let batches: Vec<_> = self
             .frozen
             .batches
@@ -333,7 +359,12 @@ impl Layers {
             .filter(|batch| !watermark.covers(batch.watermark))
             .cloned()
             .collect();
-        self.frozen_bytes = batches.iter().map(|batch| batch.layer.bytes()).sum();
+        debug_assert!(
+            batches
+                .iter()
+                .all(|batch| batch.watermark.covers(watermark))
+        );
+        self.frozen_bytes = total_bytes(&batches);
         let next = Arc::new(Frozen {
             batches,
             base,

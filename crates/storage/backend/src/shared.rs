@@ -83,10 +83,12 @@ impl BackendState {
     }
 
     pub fn store(&self) -> MutexGuard<'_, Store> {
+        threads::roles::assert_may_block();
         self.store.lock()
     }
 
     pub fn maintenance(&self) -> MutexGuard<'_, ()> {
+        threads::roles::assert_may_block();
         self.maintenance.lock()
     }
 

@@ -41,6 +41,7 @@ impl Throttle {
     /// Reports the total number of bytes copied, and sleeps if the rate limit requires it.
     pub fn on_progress(&mut self, copied: u64) {
         if copied >= self.plan.last.copied + MIN_STEP_BYTES {
+            threads::roles::assert_may_block();
             std::thread::sleep(self.plan.next_sleep(Progress::of(&self.shared, copied)));
         }
     }

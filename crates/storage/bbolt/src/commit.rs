@@ -104,6 +104,19 @@ pub(crate) fn commit(
             return Err(e);
         }
     };
+    debug_assert!(
+        changes
+            .freed
+            .iter()
+            .all(|span| span.start >= 2 && span.end() <= base.high_water),
+        "only pages of the base state are freed"
+    );
+    debug_assert!(
+        layout
+            .allocated
+            .iter()
+            .all(|span| span.end() <= layout.meta.high_water)
+    );
     if let Err(e) = write(shared, &mut writer.scratch, changes, &layout, &mut stats) {
         // The disk state is unknown, and a later successful sync would prove nothing.
         shared.set_poison(&e);
@@ -214,6 +227,7 @@ fn grow_file(
             open::lock(&map, len)?;
         }
     }
+    debug_assert!(target <= writer.file_len.min(map_len));
     if remap {
         // Existing readers keep their mapping; only new ones use this one.
         let map = open::map(
@@ -341,6 +355,8 @@ impl PageWriter<'_> {
         if self.used == 0 {
             return Ok(());
         }
+        debug_assert!(self.start >= 2, "data would overwrite a meta page");
+        debug_assert!(self.used.is_multiple_of(self.shared.page_size as usize));
         let offset = self.start * u64::from(self.shared.page_size);
         let bytes = &self.buf[..self.used];
         self.shared

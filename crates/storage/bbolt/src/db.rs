@@ -360,6 +360,8 @@ impl DbInner {
     ) {
         let (readers, old_map) = {
             let mut state = self.lock_state();
+            debug_assert!(meta.high_water >= state.meta.high_water);
+            debug_assert_eq!(meta.txid, state.meta.txid.wrapping_add(1));
             state.meta = meta;
             (
                 state.readers.clone(),

@@ -59,6 +59,7 @@ impl Freelist {
 
     /// Adds unused pages.
     pub(crate) fn insert(&mut self, span: Span) {
+        debug_assert!(span.start >= 2 && span.len > 0, "meta pages are never free");
         self.free_pages += span.len;
         self.merge_in(span);
     }
@@ -115,6 +116,7 @@ impl Freelist {
                 .map(|&(len, start)| Span { start, len })
         }?;
         self.remove(found);
+        debug_assert!(found.len >= len);
         if let Some(active) = self.active.take() {
             self.merge_in(active);
         }
@@ -143,6 +145,9 @@ impl Freelist {
         freed: &[Span],
         readers: &Readers,
     ) {
+        debug_assert!(self.active.is_none());
+        debug_assert!(self.pending.last().is_none_or(|last| last.txid < txid));
+        debug_assert!(readers.keys().all(|reader| *reader <= txid));
         let mut spans = Vec::with_capacity(freed.len());
         for span in freed {
             self.pending_pages += span.len;
@@ -188,6 +193,7 @@ impl Freelist {
             !entry.spans.is_empty()
         });
         self.pending = pending;
+        debug_assert_eq!(self.pending.is_empty(), self.pending_pages == 0);
     }
 
     /// Returns the free and pending pages in ascending order, which is the content of a persisted

@@ -37,6 +37,7 @@ impl Allocator<'_> {
             start
         });
         let span = Span { start, len };
+        debug_assert!(len > 0 && start >= 2 && span.end() <= self.high_water);
         self.allocated.push(span);
         span
     }

@@ -66,6 +66,10 @@ impl Appender {
     /// flushed.
     pub fn switch(&mut self, file: Arc<dyn File>, path: PathBuf) {
         debug_assert!(self.buf.is_empty());
+        debug_assert_eq!(
+            self.synced, self.written,
+            "only the last segment may be unsynced"
+        );
         self.file = file;
         self.path = path;
         self.written = 0;
@@ -107,7 +111,11 @@ impl Appender {
         }
         // Keep the last partial page buffered, so that the next write is page-aligned.
         let end = self.offset() / PAGE_SIZE * PAGE_SIZE;
-        self.write(end.saturating_sub(self.written) as usize)
+        self.write(end.saturating_sub(self.written) as usize)?;
+        debug_assert!(
+            self.written.is_multiple_of(PAGE_SIZE) && self.buf.len() < PAGE_SIZE as usize
+        );
+        Ok(())
     }
 
     /// Writes the whole buffer to the file in one call.
@@ -116,6 +124,7 @@ impl Appender {
     }
 
     fn write(&mut self, n: usize) -> Result<(), Error> {
+        debug_assert!(self.synced <= self.written);
         if n == 0 {
             return Ok(());
         }
@@ -143,6 +152,7 @@ impl Appender {
         } else {
             self.sync_data()?;
         }
+        debug_assert_eq!(self.synced, self.offset());
         failpoint::pass!(walAfterSync);
         Ok(())
     }

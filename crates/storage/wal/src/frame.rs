@@ -86,6 +86,8 @@ fn put_frame(buf: &mut Vec<u8>, kind: i64, crc: u32, head: &[u8], tail: &[u8]) -
     record.field(0x1a, data_len as u64);
     let len = record.len + data_len;
     let (word, padding) = length_word(len);
+    debug_assert!((len + padding).is_multiple_of(LENGTH_WORD_BYTES));
+    debug_assert_eq!(parse_length_word(word), (len as u64, padding as u64));
     buf.reserve(LENGTH_WORD_BYTES + len + padding);
     buf.extend_from_slice(&word.to_le_bytes());
     buf.extend_from_slice(record.as_slice());

@@ -62,6 +62,7 @@ impl Locations {
         if let Some(run) = self.runs.back_mut() {
             run.indexes.end = run.indexes.end.min(index);
         }
+        debug_assert!(self.runs.back().is_none_or(|run| !run.indexes.is_empty()));
         self.runs.push_back(Run {
             indexes: index..next,
             source: Source {
@@ -95,6 +96,7 @@ impl Locations {
                 if index < wanted.start {
                     continue;
                 }
+                debug_assert_eq!(entry.index, wanted.start);
                 wanted.start += 1;
                 bytes += entry.data.len();
                 entries.push(entry);

@@ -238,6 +238,12 @@ impl Wal {
         self.check_order(entries)?;
         self.cut_if_full()?;
         self.poison_on_error(|wal| {
+            debug_assert!(
+                wal.segments
+                    .last()
+                    .is_some_and(|it| Arc::ptr_eq(&it.source.file, &wal.appender.file)),
+                "appends go to the last segment"
+            );
             for entry in entries {
                 wal.locations.record(entry.index, wal.appender.location());
                 wal.appender.put_entry(entry)?;
@@ -350,6 +356,7 @@ impl Wal {
         if retained > 0 && self.can_retain(retained) {
             count -= retained;
         }
+        debug_assert!(count < self.segments.len(), "the last segment stays locked");
         for released in self.segments.drain(..count) {
             self.locations.forget(&released.source.file);
             if let Err(error) = released.source.file.unlock(LockKind::OpenFileWrite) {
@@ -417,6 +424,10 @@ impl Wal {
             path,
         };
         tracing::info!(path = %source.path.display(), "created a new WAL segment");
+        debug_assert!(
+            self.appender.offset().is_multiple_of(8),
+            "frames are aligned"
+        );
         self.segments.push(OpenSegment { name, source });
         // The disk may have no room for the retained segments any more.
         self.release();

@@ -193,11 +193,14 @@ impl Pool {
             && self.has_room(bytes)
         {
             self.reserved.fetch_add(bytes, Relaxed);
+            debug_assert_eq!(queue.entries[&ticket].state, State::Waiting(key.1));
             queue.line.remove(&key);
             queue.settle(ticket, State::Granted);
             queue.prefers_newest &= !key.0;
         }
         queue.prefers_newest &= !queue.line.is_empty();
+        debug_assert!(queue.line.len() + queue.deferred <= queue.entries.len());
+        debug_assert!(!queue.entries.is_empty() || self.reserved.load(Relaxed) == 0);
         self.waiting.store(queue.line.len(), Relaxed);
         self.deferred.store(queue.deferred, Relaxed);
         self.track_usage();

@@ -64,6 +64,12 @@ impl Core {
 
     fn deliver(&mut self, entries: &[eraftpb::Entry]) {
         let Some(last) = entries.last() else { return };
+        debug_assert_eq!(entries[0].index, self.window.delivered() + 1);
+        debug_assert_eq!(last.index - self.window.delivered(), entries.len() as u64);
+        debug_assert!(
+            last.index <= self.committable(),
+            "only durable, committed entries apply"
+        );
         let bytes = entries.iter().map(entry_size).sum();
         self.window
             .record_delivery(last.index, bytes, entries.len());
@@ -81,6 +87,7 @@ impl Core {
     /// thread.
     pub(super) fn deliver_snapshot(&mut self, snapshot: Snapshot) {
         let index = snapshot.metadata.index;
+        debug_assert!(index <= self.committed());
         self.advance_raft_applied(index);
         if index > self.window.delivered() {
             let size = snapshot.data.len();

@@ -43,6 +43,7 @@ impl Core {
         self.read_for_followers();
         self.evict();
         self.flush_commit_index();
+        self.assert_invariants();
         std::mem::take(&mut self.out)
     }
 
@@ -216,6 +217,7 @@ impl Core {
     fn handle_ready(&mut self) {
         let mut ready = self.node.ready();
         let number = ready.number();
+        debug_assert!(self.unpersisted.back().is_none_or(|job| job.ready < number));
         let vote_changed = self.update_hard_state(&ready);
         let snapshot = (!ready.snapshot().is_empty()).then(|| {
             // This happens before the snapshot is written. Nothing on top of it is applied or
@@ -230,6 +232,15 @@ impl Core {
         let written: Vec<_> = entries.iter().map(translate::entry_out).collect();
         let bytes = entries.iter().map(entry_size).sum();
         self.node.mut_store().append(entries);
+        debug_assert!(
+            written
+                .iter()
+                .all(|entry| entry.term <= self.hard_state.term)
+        );
+        debug_assert!(
+            self.hard_state.commit <= self.node.store().last(),
+            "replay would reject this hard state"
+        );
 
         for state in ready.take_read_states() {
             let completed = self.reads.on_response(&state.request_ctx, state.index);
@@ -292,6 +303,8 @@ impl Core {
     /// shows its index as committed. That hard state must precede the entries after the snapshot,
     /// or they would leave a gap in the log.
     fn persist_snapshot(&self, snapshot: Snapshot) -> Persist {
+        debug_assert!(snapshot.metadata.index <= self.hard_state.commit);
+        debug_assert!(snapshot.metadata.term <= self.hard_state.term);
         let hard_state = HardState {
             commit: snapshot.metadata.index,
             ..self.hard_state
@@ -313,7 +326,16 @@ impl Core {
             return false;
         };
         let state = translate::hard_state_out(state);
-        let vote = (state.term, state.vote) != (self.hard_state.term, self.hard_state.vote);
+        let old = self.hard_state;
+        debug_assert!(
+            state.term >= old.term && state.commit >= old.commit,
+            "the hard state regresses"
+        );
+        debug_assert!(
+            state.term > old.term || old.vote == 0 || state.vote == old.vote,
+            "two votes in one term"
+        );
+        let vote = (state.term, state.vote) != (old.term, old.vote);
         self.hard_state = state;
         self.commit_unsaved = true;
         vote

@@ -393,6 +393,7 @@ impl Entry {
                 self.history = None;
             }
         }
+        debug_assert_eq!(self.usage().records, self.len() as u64);
         (kept, oldest != Oldest::None)
     }
 

@@ -44,6 +44,7 @@ impl Snapshotter {
     /// Writes `<term>-<index>.snap` and makes it durable. The initial snapshot, at index 0, has no
     /// file. A partially written file is removed.
     pub fn save(&self, snapshot: &Snapshot) -> Result<(), Error> {
+        threads::roles::assert_may_block();
         let metadata = &snapshot.metadata;
         if metadata.index == 0 {
             return Ok(());
