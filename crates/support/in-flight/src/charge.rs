@@ -1,6 +1,6 @@
 //! Charges: memory that is counted without waiting.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use crate::InFlight;
 
@@ -32,10 +32,10 @@ impl Charge {
     pub fn set(&mut self, bytes: usize) {
         let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
         if bytes > before {
-            pool.charged.fetch_add(bytes - before, Relaxed);
+            pool.charged.fetch_add(bytes - before, SeqCst);
             pool.track_usage();
         } else if bytes < before {
-            pool.charged.fetch_sub(before - bytes, Relaxed);
+            pool.charged.fetch_sub(before - bytes, SeqCst);
             pool.track_usage();
             // A waiter that this check misses is served when the next reservation ends.
             if pool.waiting.load(Relaxed) > 0 {

@@ -185,14 +185,16 @@ impl InFlight {
 
 impl Pool {
     fn used(&self) -> usize {
-        self.charged.load(Relaxed) + self.reserved.load(Relaxed)
+        self.charged.load(SeqCst) + self.reserved.load(SeqCst)
     }
 
     /// Updates `is_busy` after a change.
     fn track_usage(&self) {
         // Check again after each update, because a concurrent change may have seen the old state.
+        // One thread writes a size and reads the flag while another does the reverse. Only `SeqCst`
+        // on all four accesses guarantees that one of them sees the other's write.
         while let is_busy = self.used() > self.limit.load(Relaxed) / 4
-            && self.is_busy.load(Relaxed) != is_busy
+            && self.is_busy.load(SeqCst) != is_busy
         {
             if self.is_busy.swap(is_busy, SeqCst) != is_busy {
                 BUSY_POOLS.fetch_add(if is_busy { 1 } else { -1 }, Relaxed);

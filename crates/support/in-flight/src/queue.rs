@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Waker;
 
 use crate::Pool;
@@ -192,7 +192,7 @@ impl Pool {
             && let bytes = queue.entries[&ticket].bytes
             && self.has_room(bytes)
         {
-            self.reserved.fetch_add(bytes, Relaxed);
+            self.reserved.fetch_add(bytes, SeqCst);
             debug_assert_eq!(queue.entries[&ticket].state, State::Waiting(key.1));
             queue.line.remove(&key);
             queue.settle(ticket, State::Granted);

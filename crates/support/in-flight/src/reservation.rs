@@ -1,7 +1,7 @@
 //! Reservations: memory that is allocated only once there is room for it.
 
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::{Context, Poll};
 
 use crate::InFlight;
@@ -97,7 +97,7 @@ impl Reservation {
         if self.is_granted && bytes != self.bytes {
             let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
             let reserved = &pool.reserved;
-            pool.update(|_| reserved.store(reserved.load(Relaxed) - before + bytes, Relaxed));
+            pool.update(|_| reserved.store(reserved.load(Relaxed) - before + bytes, SeqCst));
         }
     }
 
@@ -113,7 +113,7 @@ impl Drop for Reservation {
         let pool = &self.pool.0;
         pool.update(|queue| {
             if queue.remove(self.ticket, self.depends_on_client, pool.half()) {
-                pool.reserved.fetch_sub(self.bytes, Relaxed);
+                pool.reserved.fetch_sub(self.bytes, SeqCst);
             }
         });
     }
