@@ -286,13 +286,14 @@ impl AuthStore {
         &self,
         plain: &str,
         hashed: &str,
-        salt_from: (&str, &Entry<'_>),
+        user: &str,
+        entry: &Entry<'_>,
     ) -> Result<Bytes, api::Error> {
         let hashes_any = self.rules.hashes_any_password();
         if plain.is_empty() && !hashes_any || !hashed.is_empty() {
             return password::unwrap_hash(hashed).ok_or(api::Error::NoPasswordUser);
         }
-        let salt = password::derived_salt(salt_from.0, salt_from.1.previous_index);
+        let salt = password::derived_salt(user, entry.previous_index);
         if hashes_any {
             return Ok(password::hash_truncated(plain, self.cost, salt).into());
         }

@@ -33,7 +33,7 @@ impl AuthStore {
         };
         if !options.no_password {
             let (plain, hashed) = (&request.password, &request.hashed_password);
-            user.password = self.stored_password(plain, hashed, (&request.name, entry))?;
+            user.password = self.stored_password(plain, hashed, &request.name, entry)?;
         }
         tracing::info!("user-name" = request.name, "added a user");
         user.name = request.name.into();
@@ -77,7 +77,7 @@ impl AuthStore {
         };
         if !no_password(&user) {
             let (plain, hashed) = (&request.password, &request.hashed_password);
-            user.password = self.stored_password(plain, hashed, (&request.name, entry))?;
+            user.password = self.stored_password(plain, hashed, &request.name, entry)?;
         }
         tracing::info!(
             "user-name" = request.name,

@@ -97,12 +97,20 @@ impl Changes {
     /// Adds a put. `old` is the key's state before it, and `prev` its pair if that is in memory.
     pub fn put(
         &mut self,
-        (key, value, lease): (&[u8], &[u8], i64),
+        key: &[u8],
+        value: &[u8],
+        lease: i64,
         old: Option<KeyMeta>,
         prev: Option<RawKv>,
     ) {
         let (create, version) = old.map_or((self.revision, 1), |old| (old.create, old.version + 1));
-        let put = record::encode_put(key, create, self.revision, version, value, lease);
+        let fields = record::Parsed {
+            key,
+            create,
+            version,
+            lease,
+        };
+        let put = record::encode_put(fields, self.revision, value);
         let checksum = crc32c::crc32c(put.kv.encoded());
         let event = Event {
             kind: EventKind::Put,

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 
 use crate::index::{Count, Tree};
 use crate::span::Span;
@@ -61,10 +61,6 @@ impl Counted {
 pub(crate) struct CountCache(Mutex<VecDeque<Arc<Counted>>>);
 
 impl CountCache {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Counted>>> {
-        self.0.lock()
-    }
-
     /// Counts the keys of a span like [`Tree::count`]. `index` must have been cloned at `epoch`,
     /// while revision `at` was readable.
     pub fn count(&self, index: &Tree, epoch: u64, span: Span<'_>, at: i64) -> Count {
@@ -97,7 +93,8 @@ impl CountCache {
 
     /// Returns the entry with the smallest range that contains the span and shares an end with it.
     fn previous_page(&self, epoch: u64, span: Span<'_>, at: i64) -> Option<Arc<Counted>> {
-        self.lock()
+        self.0
+            .lock()
             .iter()
             .filter(|entry| entry.at == at && entry.epoch == epoch && entry.precedes(span))
             .max_by_key(|entry| (entry.end.as_ref().map(Reverse), &entry.start))
@@ -106,7 +103,7 @@ impl CountCache {
 
     /// Adds an entry in place of the previous page's, so that a long list evicts no other list.
     fn replace(&self, previous: Option<&Arc<Counted>>, counted: Arc<Counted>) {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         if let Some(previous) = previous {
             entries.retain(|entry| !Arc::ptr_eq(entry, previous));
         }
@@ -150,7 +147,7 @@ mod tests {
                 leaves += count.leaves;
             }
         }
-        assert!(cache.lock().len() <= 3);
+        assert!(cache.0.lock().len() <= 3);
         leaves
     }
 
@@ -202,10 +199,10 @@ mod tests {
     fn the_cache_is_bounded() {
         let (index, cache) = (index(1000), CountCache::default());
         cache.count(&index, 0, from(&[0; MAX_KEY_BYTES + 1]), 2);
-        assert!(cache.lock().is_empty());
+        assert!(cache.0.lock().is_empty());
         for epoch in 0..2 * MAX_ENTRIES as u64 {
             cache.count(&index, epoch, from(b""), 2);
         }
-        assert_eq!(cache.lock().len(), MAX_ENTRIES);
+        assert_eq!(cache.0.lock().len(), MAX_ENTRIES);
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use api::KeyRange;
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 
 use crate::index::{Entry, Leaves, Tree};
 use crate::shortlist::Shortlist;
@@ -151,7 +151,7 @@ fn bounds(span: Span<'_>) -> Bounds {
 }
 
 #[derive(Debug, Default)]
-struct Orders {
+pub(crate) struct Orders {
     by_range: HashMap<Bounds, Order>,
     bytes: usize,
 }
@@ -185,14 +185,7 @@ impl Orders {
 }
 
 /// The ranges that are being read by create revision.
-#[derive(Debug, Default)]
-pub(crate) struct CreateOrders(Mutex<Orders>);
-
-impl CreateOrders {
-    fn lock(&self) -> MutexGuard<'_, Orders> {
-        self.0.lock()
-    }
-}
+pub(crate) type CreateOrders = Mutex<Orders>;
 
 /// Returns the number of keys that a read needs, if their create revisions alone decide which.
 fn keys_needed(shortlist: Shortlist<'_>) -> Option<(&RangeOptions, usize)> {
@@ -220,7 +213,8 @@ impl Store {
     /// scanned. `index` must have been cloned at `epoch`, while revision `at` was readable.
     pub(crate) fn leaves_by_create(
         &self,
-        (index, epoch): (&Tree, u64),
+        index: &Tree,
+        epoch: u64,
         span: Span<'_>,
         at: i64,
         shortlist: Shortlist<'_>,

@@ -35,12 +35,12 @@ impl Collector {
         &mut self,
         key: &[u8],
         value: &[u8],
-        limits: (usize, usize),
+        max_revisions: usize,
+        max_bytes: usize,
     ) -> Result<ControlFlow<()>, Error> {
         let (revision, tombstone) = Revision::parse(key)?;
         if revision.main != self.open_revision {
             self.close();
-            let (max_revisions, max_bytes) = limits;
             let taken = self.batch.transactions.len();
             if taken > 0 && (taken >= max_revisions || self.bytes >= max_bytes) {
                 self.batch.next = revision.main;
@@ -133,15 +133,16 @@ impl Store {
             bytes: 0,
             checksums: Vec::new(),
         };
-        let limits = (max_revisions, max_bytes);
         let mut malformed = None;
         let start = Revision::new(from, 0).key(false);
         let end = Revision::new(current.saturating_add(1), 0).key(false);
         values.for_each(start.as_ref(), end.as_ref(), &mut |key, value| {
-            collector.add(key, value, limits).unwrap_or_else(|_| {
-                malformed = Some(key.to_vec());
-                ControlFlow::Break(())
-            })
+            collector
+                .add(key, value, max_revisions, max_bytes)
+                .unwrap_or_else(|_| {
+                    malformed = Some(key.to_vec());
+                    ControlFlow::Break(())
+                })
         })?;
         drop(pin);
         if self.is_replaced(&values, epoch) {

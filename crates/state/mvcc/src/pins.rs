@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use locks::{Condvar, Mutex, MutexGuard};
+use locks::{Condvar, Mutex};
 
 /// The revisions that are being read outside the index lock.
 ///
@@ -15,14 +15,10 @@ pub(crate) struct Pins {
 }
 
 impl Pins {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, usize>> {
-        self.revisions.lock()
-    }
-
     /// Pins a revision. The caller must still hold the index lock (read or write) under which it
     /// found `revision` readable.
     pub fn pin(&self, revision: i64) -> Pin<'_> {
-        *self.lock().entry(revision).or_default() += 1;
+        *self.revisions.lock().entry(revision).or_default() += 1;
         Pin {
             pins: self,
             revision,
@@ -31,7 +27,7 @@ impl Pins {
 
     /// Blocks until no revision below `revision` is pinned.
     pub fn wait_below(&self, revision: i64) {
-        let mut revisions = self.lock();
+        let mut revisions = self.revisions.lock();
         while revisions
             .keys()
             .next()
@@ -52,7 +48,7 @@ pub(crate) struct Pin<'p> {
 
 impl Drop for Pin<'_> {
     fn drop(&mut self) {
-        let mut revisions = self.pins.lock();
+        let mut revisions = self.pins.revisions.lock();
         debug_assert!(revisions.contains_key(&self.revision));
         if let Some(count) = revisions.get_mut(&self.revision) {
             *count -= 1;

@@ -152,7 +152,7 @@ impl Store {
             start: start.as_deref().unwrap_or(span.start),
             end: span.end,
         };
-        let few = self.leaves_by_create((&index, epoch), span, at, Shortlist::new(options, || 0));
+        let few = self.leaves_by_create(&index, epoch, span, at, Shortlist::new(options, || 0));
         let leaves = few.unwrap_or_else(|| index.leaves_at(span, at, FIRST_STEP_LEAVES));
         drop(index);
         let at = Revision::end_of(at);
@@ -308,7 +308,7 @@ impl Store {
             let state = self.read();
             let (index, epoch) = (state.tree.clone(), state.epoch);
             drop(state);
-            let by_create = || self.leaves_by_create((&index, epoch), span, at, shortlist);
+            let by_create = || self.leaves_by_create(&index, epoch, span, at, shortlist);
             let few = (max == FIRST_STEP_LEAVES).then(by_create).flatten();
             let leaves = few.unwrap_or_else(|| index.leaves_at(span, at, max));
             drop(index);

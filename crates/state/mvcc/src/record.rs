@@ -62,14 +62,13 @@ pub(crate) fn bare_len(key: &[u8], create: i64, modified: i64, version: i64) -> 
 }
 
 /// Encodes a put into an allocation of the exact size.
-pub(crate) fn encode_put(
-    key: &[u8],
-    create: i64,
-    modified: i64,
-    version: i64,
-    value: &[u8],
-    lease: i64,
-) -> Encoded {
+pub(crate) fn encode_put(fields: Parsed<'_>, modified: i64, value: &[u8]) -> Encoded {
+    let Parsed {
+        key,
+        create,
+        version,
+        lease,
+    } = fields;
     let size = bare_len(key, create, modified, version) + bytes_len(value) + number_len(lease);
     let mut out = Vec::with_capacity(size);
     push_bytes(&mut out, KEY, key);
@@ -94,7 +93,14 @@ fn into_encoded(out: Vec<u8>, key_len: usize, key_end: usize) -> Encoded {
 
 /// Encodes the pair of a deletion's event: the key and the mod revision.
 pub(crate) fn encode_delete(key: &[u8], modified: i64) -> Encoded {
-    encode_put(key, 0, modified, 0, b"", 0)
+    encode_put(
+        Parsed {
+            key,
+            ..Parsed::default()
+        },
+        modified,
+        b"",
+    )
 }
 
 /// Returns the length of a key's tombstone. It holds only the key, and so is a prefix of the pair
@@ -170,7 +176,13 @@ mod tests {
 
     #[test]
     fn first_put_of_an_empty_store_has_etcds_bytes() {
-        let put = encode_put(b"key1", 2, 2, 1, b"val1", 0);
+        let fields = Parsed {
+            key: b"key1",
+            create: 2,
+            version: 1,
+            lease: 0,
+        };
+        let put = encode_put(fields, 2, b"val1");
         assert_eq!(
             put.kv.encoded()[..],
             *b"\x0a\x04key1\x10\x02\x18\x02\x20\x01\x2a\x04val1"
@@ -203,10 +215,10 @@ mod tests {
                 key: Bytes::from(key.clone()), create_revision: create, mod_revision: modified, version,
                 value: Bytes::from(value.clone()), lease,
             };
-            let put = encode_put(&key, create, modified, version, &value, lease);
+            let expected = Parsed { key: &key, create, version, lease };
+            let put = encode_put(expected, modified, &value);
             prop_assert_eq!(&put.kv, &RawKv::from(&kv));
             prop_assert_eq!(&put.key[..], &key[..]);
-            let expected = Parsed { key: &key, create, version, lease };
             prop_assert_eq!(parse(put.kv.encoded()).unwrap(), expected);
             prop_assert_eq!(parse_with_value(put.kv.encoded()).unwrap().1, &value[..]);
         }

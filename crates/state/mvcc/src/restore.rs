@@ -225,7 +225,8 @@ fn read_chunk<'v>(
         partitioned.add(
             partitioner,
             key,
-            (crc32c::crc32c(value), value.len()),
+            crc32c::crc32c(value),
+            value.len(),
             record::parse(value)?,
         )
     };
@@ -250,7 +251,8 @@ impl<'v> PartitionedChunk<'v> {
         &mut self,
         partitioner: &Partitioner,
         position: &[u8],
-        (checksum, size): (u32, usize),
+        checksum: u32,
+        size: usize,
         parsed: Parsed<'v>,
     ) -> Result<(), Error> {
         let (revision, tombstone) = Revision::parse(position)?;
@@ -277,12 +279,7 @@ impl<'v> PartitionedChunk<'v> {
             lease: expected.lease,
         };
         // The size of the intact record is unknown.
-        self.add(
-            partitioner,
-            &record.position,
-            (expected.checksum, 0),
-            parsed,
-        )
+        self.add(partitioner, &record.position, expected.checksum, 0, parsed)
     }
 }
 

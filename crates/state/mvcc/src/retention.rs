@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use api::RawKv;
 use backend::{Bucket, View};
-use locks::{Mutex, MutexGuard};
+use locks::Mutex;
 
 use crate::index::Stamp;
 use crate::{Error, Revision, Store};
@@ -50,7 +50,7 @@ struct KeptView {
 }
 
 #[derive(Debug, Default)]
-struct Registry {
+pub(crate) struct Registry {
     /// The revisions that each [`Retention`] covers.
     wanted: HashMap<u64, RangeInclusive<i64>>,
     last_id: u64,
@@ -65,14 +65,7 @@ impl Registry {
 }
 
 /// A store's retentions and the views that serve them.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Retentions(Arc<Mutex<Registry>>);
-
-impl Retentions {
-    fn lock(&self) -> MutexGuard<'_, Registry> {
-        self.0.lock()
-    }
-}
+pub(crate) type Retentions = Arc<Mutex<Registry>>;
 
 /// A request to keep the pairs of some revisions readable. Dropping it withdraws the request.
 #[derive(Debug)]

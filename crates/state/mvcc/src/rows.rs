@@ -52,7 +52,17 @@ impl Row {
 
 /// Builds a pair from the index alone, without value or lease.
 pub(crate) fn without_value(key: &[u8], meta: KeyMeta) -> RawKv {
-    record::encode_put(key, meta.create, meta.modified.main, meta.version, b"", 0).kv
+    with_lease_only(key, meta, 0)
+}
+
+fn with_lease_only(key: &[u8], meta: KeyMeta, lease: i64) -> RawKv {
+    let fields = record::Parsed {
+        key,
+        create: meta.create,
+        version: meta.version,
+        lease,
+    };
+    record::encode_put(fields, meta.modified.main, b"").kv
 }
 
 /// Loads the uncached values and returns the indexes of their rows. Registers every corrupt record
@@ -175,10 +185,8 @@ fn sorted_by_value(
     let finish = |(_, stored, row): (&[u8], &[u8], &Row)| {
         let mut row = row.clone();
         if options.keys_only {
-            let (meta, record::Parsed { key, lease, .. }) = (row.meta, record::parse(stored)?);
-            let modified = meta.modified.main;
-            row.kv =
-                Some(record::encode_put(key, meta.create, modified, meta.version, b"", lease).kv);
+            let record::Parsed { key, lease, .. } = record::parse(stored)?;
+            row.kv = Some(with_lease_only(key, row.meta, lease));
         }
         Ok(row)
     };

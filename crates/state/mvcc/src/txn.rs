@@ -310,7 +310,7 @@ impl<'a> WriteTxn<'a> {
         let row = self.row(key);
         let old = row.as_ref().map(|row| row.meta);
         let prev = row.and_then(|row| self.previous(row));
-        self.changes.put((key, value, lease), old, prev);
+        self.changes.put(key, value, lease, old, prev);
         self.revision()
     }
 

@@ -114,9 +114,12 @@ impl Dispatcher {
     pub(crate) fn dispatch_if_cheap(&mut self) -> bool {
         let mut entries = std::mem::take(&mut self.entries);
         // Every revision has an event, so reading one more shows whether there are too many.
-        let bounds = (MAX_INLINE_EVENTS + 1, usize::MAX);
+        let max = MAX_INLINE_EVENTS + 1;
         let from = self.position + 1;
-        let read = self.shared.log().read(from, i64::MAX, bounds, &mut entries);
+        let read = self
+            .shared
+            .log()
+            .read(from, i64::MAX, max, usize::MAX, &mut entries);
         let is_cheap = read == Read::Done && self.is_cheap(&entries);
         if is_cheap {
             self.dispatch_all(&entries);
@@ -180,11 +183,11 @@ impl Dispatcher {
         }
         while self.position != target {
             let mut entries = std::mem::take(&mut self.entries);
-            let bounds = (MAX_REVISIONS_PER_WAKE, usize::MAX);
+            let (from, max) = (self.position + 1, MAX_REVISIONS_PER_WAKE);
             let read = self
                 .shared
                 .log()
-                .read(self.position + 1, target, bounds, &mut entries);
+                .read(from, target, max, usize::MAX, &mut entries);
             if let Read::OutOfRange(last) = read {
                 self.skip_to(last);
             }

@@ -97,7 +97,8 @@ impl EventLog {
         &self,
         from: i64,
         to: i64,
-        (max, max_bytes): (usize, usize),
+        max: usize,
+        max_bytes: usize,
         into: &mut Vec<Revision>,
     ) -> Read {
         if from == self.last + 1 {
@@ -133,7 +134,7 @@ mod tests {
 
     fn read(log: &EventLog, from: i64, to: i64, max: (usize, usize)) -> Vec<i64> {
         let mut into = Vec::new();
-        assert_eq!(log.read(from, to, max, &mut into), Read::Done);
+        assert_eq!(log.read(from, to, max.0, max.1, &mut into), Read::Done);
         into.iter().map(|entry| entry.revision).collect()
     }
 
@@ -179,12 +180,12 @@ mod tests {
         assert_eq!(read(&log, 12, 99, (3, 1000)), [12, 13, 14]);
         assert_eq!(read(&log, 12, 99, (3, 25)), [12, 13]);
         assert_eq!(read(&log, 12, 99, (3, 0)), [12]);
-        assert_eq!(log.read(10, 99, all, &mut into), Read::OutOfRange(15));
-        assert_eq!(log.read(17, 99, all, &mut into), Read::OutOfRange(15));
+        assert_eq!(log.read(10, 99, 100, 1000, &mut into), Read::OutOfRange(15));
+        assert_eq!(log.read(17, 99, 100, 1000, &mut into), Read::OutOfRange(15));
         // A gap resets the log, so the earlier revisions are out of range.
         log.push(entry(20, 10), &mut removed);
         assert_eq!((log.first(), log.last(), removed.len()), (20, 20, 5));
-        assert_eq!(log.read(16, 99, all, &mut into), Read::OutOfRange(20));
+        assert_eq!(log.read(16, 99, 100, 1000, &mut into), Read::OutOfRange(20));
         assert_eq!(read(&log, 20, 99, all), [20]);
     }
 }

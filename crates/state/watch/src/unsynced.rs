@@ -37,11 +37,11 @@ impl Dispatcher {
                 break;
             };
             let mut batch = Vec::new();
-            let bounds = (MAX_BATCH_REVISIONS, self.next_batch_bytes());
+            let (max, max_bytes) = (MAX_BATCH_REVISIONS, self.next_batch_bytes());
             let read = self
                 .shared
                 .log()
-                .read(start, self.position, bounds, &mut batch);
+                .read(start, self.position, max, max_bytes, &mut batch);
             let Some(last) = batch.last() else {
                 debug_assert!(read != Read::Done, "the log is never behind the dispatcher");
                 break;

@@ -77,21 +77,12 @@ impl Layer {
         end: Option<&[u8]>,
     ) -> impl Iterator<Item = (&'a [u8], &'a Change)> + use<'a> {
         // An inverted range would make the tree panic.
-        let empty = end.is_some_and(|end| end <= start);
+        let is_empty = end.is_some_and(|end| end <= start);
         let bounds = (
-            Bound::Included(if empty { &[][..] } else { start }),
-            match end {
-                Some(_) if empty => Bound::Excluded(&[][..]),
-                Some(end) => Bound::Excluded(end),
-                None => Bound::Unbounded,
-            },
+            Bound::Included(start),
+            end.map_or(Bound::Unbounded, Bound::Excluded),
         );
-        let map = &self.buckets[bucket.index()];
-        let range = if empty {
-            None
-        } else {
-            Some(map.range::<[u8], _>(bounds))
-        };
+        let range = (!is_empty).then(|| self.bucket(bucket).range::<[u8], _>(bounds));
         range
             .into_iter()
             .flatten()

@@ -202,7 +202,7 @@ impl Db {
                 state.readers.values().sum::<usize>() as u64,
             )
         };
-        let (commits, last_commit) = *lock_mutex(&self.shared.stats);
+        let (commits, last_commit) = *self.shared.stats.lock();
         Stats {
             txid,
             free_pages: self.shared.free_pages.load(Ordering::Relaxed),
@@ -224,7 +224,7 @@ impl Db {
         };
         {
             // Set the flag under the lock that waiters check it with, so that no wakeup is lost.
-            let _slot = lock_mutex(&self.shared.writer);
+            let _slot = self.shared.writer.lock();
             self.shared.closed.store(true, Ordering::SeqCst);
         }
         drop(writer);
@@ -241,7 +241,7 @@ impl Db {
 
 impl DbInner {
     fn lock_state(&self) -> MutexGuard<'_, State> {
-        lock_mutex(&self.state)
+        self.state.lock()
     }
 
     fn check_open(&self) -> Result<(), Error> {
@@ -313,7 +313,7 @@ impl DbInner {
         if self.options.read_only {
             return Err(Error::ReadOnly);
         }
-        let mut slot = lock_mutex(&self.writer);
+        let mut slot = self.writer.lock();
         loop {
             self.check_open()?;
             if let Some(reason) = self.poison.get() {
@@ -329,7 +329,7 @@ impl DbInner {
 
     /// Returns the writer state and wakes the next writer.
     pub(crate) fn return_writer(&self, writer: Box<Writer>) {
-        *lock_mutex(&self.writer) = Some(writer);
+        *self.writer.lock() = Some(writer);
         self.writer_returned.notify_one();
     }
 
@@ -374,7 +374,7 @@ impl DbInner {
             .freelist
             .commit(meta.txid, allocated, freed, &readers);
         self.release(&mut writer.freelist);
-        let mut commits = lock_mutex(&self.stats);
+        let mut commits = self.stats.lock();
         *commits = (commits.0 + 1, stats);
     }
 
@@ -383,12 +383,6 @@ impl DbInner {
         // Keep the first error.
         let _ = self.poison.set(error.to_string());
     }
-}
-
-/// Locks `mutex`, ignoring poisoning. Every holder updates the data in one step, so a panic cannot
-/// leave it inconsistent.
-fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 fn lock_kind(options: &Options) -> LockKind {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 
 use aws_lc_rs::hmac;
-use locks::{Condvar, Mutex, MutexGuard};
+use locks::{Condvar, Mutex};
 
 use super::cache::{Fingerprint, VerifiedCache};
 use super::hash::{self, Cost, HashError};
@@ -166,7 +166,7 @@ impl PasswordPool {
     ) -> Result<Interest, api::Error> {
         let (interest, password) = (Interest::default(), hash::significant_part(password));
         let id = self.inner.fingerprint(&check, password);
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         if state.verified.contains(check.revision, &id) {
             drop(state);
             done(true);
@@ -216,7 +216,7 @@ impl PasswordPool {
             salt,
             callback: Callback::new(&interest, done),
         };
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         state.discard_abandoned();
         self.inner.push(&mut state, job)?;
         Ok(interest)
@@ -225,18 +225,18 @@ impl PasswordPool {
     /// Clears the cache. This is not needed after user changes, which the auth revision already
     /// detects.
     pub fn clear_cache(&self) {
-        self.inner.state().verified.clear();
+        self.inner.state.lock().verified.clear();
     }
 
     /// Returns the number of queued jobs.
     pub fn queued(&self) -> usize {
-        self.inner.state().jobs.len()
+        self.inner.state.lock().jobs.len()
     }
 }
 
 impl Drop for PasswordPool {
     fn drop(&mut self) {
-        self.inner.state().stopping = true;
+        self.inner.state.lock().stopping = true;
         self.inner.work.notify_all();
         for thread in self.threads.drain(..) {
             // Joining fails only after a panic, which was already reported.
@@ -246,10 +246,6 @@ impl Drop for PasswordPool {
 }
 
 impl PoolInner {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn push(&self, state: &mut State, job: Job) -> Result<(), api::Error> {
         if state.jobs.len() >= self.config.queue {
             return Err(api::Error::TooManyRequests);
@@ -280,7 +276,7 @@ impl PoolInner {
                     password,
                 } => {
                     let matches = hash::verify(&password, &check.hash);
-                    let mut state = self.state();
+                    let mut state = self.state.lock();
                     if matches {
                         state.verified.insert(check.revision, id);
                     }
@@ -304,7 +300,7 @@ impl PoolInner {
 
     /// Blocks until a job is available. Returns `None` when the pool is stopping.
     fn next(&self) -> Option<Job> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         loop {
             if state.stopping {
                 return None;
