@@ -433,7 +433,7 @@ fn lock(file: &dyn File, options: &Options, waited: &mut Duration) -> Result<(),
         }
         let cancel = options.cancel_lock_wait.as_ref();
         if options.lock_timeout.is_some_and(|limit| *waited >= limit)
-            || cancel.is_some_and(|flag| flag.load(Ordering::Relaxed))
+            || cancel.is_some_and(|flag| flag.load(Ordering::Acquire))
         {
             return Err(Error::Timeout);
         }
