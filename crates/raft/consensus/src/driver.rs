@@ -288,9 +288,10 @@ impl Driver {
             let job = self.take_inline_job(&mut out);
             self.dispatch(out);
             if let Some(job) = job {
+                let (epoch, number) = (job.epoch, job.number);
                 match self.sinks.log.write_inline(job) {
-                    Ok(None) => {}
-                    Ok(Some((epoch, number))) => {
+                    Ok(false) => {}
+                    Ok(true) => {
                         self.core.persisted(epoch, number);
                         wrote = true;
                         continue;

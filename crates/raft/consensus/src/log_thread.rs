@@ -98,18 +98,17 @@ impl LogThread {
         Ok(())
     }
 
-    /// Writes a job on the consensus thread if the log thread is asleep, and returns the job's epoch
-    /// and number. Otherwise the log thread writes and reports it.
-    pub fn write_inline(&self, job: Persist) -> Result<Option<(u64, u64)>, Stopped> {
+    /// Writes a job on the consensus thread if the log thread is asleep, and returns whether it
+    /// did. Otherwise the log thread writes and reports it.
+    pub fn write_inline(&self, job: Persist) -> Result<bool, Stopped> {
         let _ = self.jobs.enqueue(|queue| queue.push(Job::Persist(job)));
-        let mut durable = None;
         let written = self.jobs.run_inline(&self.writer, |writer| {
             let _work = Work::WalWrite.begin();
             let mut jobs = self.jobs.take(mem::take);
             debug_assert_eq!(jobs.len(), 1, "any other job wakes the log thread");
-            writer.guarded(|writer| writer.write(&mut jobs, |last| durable = Some(last)))
+            writer.guarded(|writer| writer.write(&mut jobs, drop))
         });
-        self.checked(written.unwrap_or(Ok(()))).map(|()| durable)
+        written.map_or(Ok(false), |result| self.checked(result).map(|()| true))
     }
 
     /// Lets the store do the work that it deferred in an inline write, unless the log thread is
