@@ -11,9 +11,9 @@ use backup::read::{Leases, Reader};
 use backup::store::{Fault, Memory};
 use backup::write::Settings;
 use backup::{History, Identities, Line, Target};
+use backup_writer::BackupEnvironment;
 use disk::{Fs as _, OpenOptions, RealFs};
-use member::BackupEnvironment;
-use service::Maintenance as _;
+use service::Backup as _;
 use testkit::checked::history::KeyState;
 
 use crate::script::{Action, Script, Step};
@@ -118,7 +118,8 @@ impl World {
     fn request_backup(&mut self, member: usize, full: bool) {
         if let Some(process) = self.serving(member) {
             // It fails under many faults. What matters is what it leaves in the store.
-            process.request(async move |member| member.backup_now(full).await.ok().and(None));
+            let backups = Arc::clone(&process.standard.backups);
+            process.request(async move |_| backups.back_up(full).await.ok().and(None));
             self.settle(member);
         }
     }

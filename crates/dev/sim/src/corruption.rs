@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use backend::{Bucket, SnapshotImage};
+use member::extension::Condition;
 use mvcc::CorruptRecord;
 use service::{Maintenance as _, State as _};
-use transport::Condition;
 
 use crate::node::{Host, LogCopy};
 use crate::world::{Event, MS, World};

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use member::{Runtime as _, Turn};
+use auto_defrag::Turn;
+use member::Runtime as _;
 use service::State as _;
 
 use crate::world::World;
@@ -59,13 +60,13 @@ impl World {
         let Some(process) = &host.process else {
             return;
         };
-        let (defrags, turn) = (&mut self.defrags, process.member.defrag_turn());
+        let (defrags, turn) = (&mut self.defrags, process.standard.defrag.turn());
         let applied = defrags.applied.entry(member).or_default();
         *applied = process.member.applied().max(*applied);
         defrags.claims.retain(|at, claim| {
             *at != member || turn != Turn::Idle && claim.incarnation == host.incarnation
         });
-        if !defrags.claims.is_empty() && !process.member.is_due_for_defrag() {
+        if !defrags.claims.is_empty() && !process.standard.defrag.is_due() {
             for claim in defrags.claims.values_mut() {
                 claim.due.retain(|(other, _)| *other != member);
             }
@@ -125,7 +126,7 @@ impl World {
         let applied = self.running().map(|(_, process)| process.member.applied());
         let due = self
             .running()
-            .filter(|(at, process)| *at != member && process.member.is_due_for_defrag());
+            .filter(|(at, process)| *at != member && process.standard.defrag.is_due());
         Claim {
             number: self.defrags.count,
             incarnation: self.hosts[member].incarnation,

@@ -4,6 +4,7 @@ use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use membership::{Downgrade, Version, VersionDecision};
 use service::Downgrade as _;
+use service::State as _;
 
 use crate::world::World;
 
@@ -41,7 +42,7 @@ impl World {
 
     fn version_states(&self) -> Vec<VersionState> {
         let states = self.running().map(|(_, process)| {
-            let storage = process.member.storage_version().parse().ok();
+            let storage = process.member.versions().storage.parse().ok();
             let membership = process.member.membership();
             VersionState {
                 cluster: membership.version(),

@@ -1,9 +1,11 @@
 //! Problems of the cluster in plain words, each with the command that addresses it.
 
 use api::etcdserverpb::{AlarmMember, AlarmType};
+use auto_defrag::GrowthWarning;
 use go_compat::human_bytes;
-use member::{GrowthWarning, MemberStatus};
 use serde::Serialize;
+
+use crate::statuses::MemberStatus;
 
 /// A member that is this many entries behind is reported.
 const MAX_LAG: u64 = 5000;
@@ -292,7 +294,7 @@ fn shell_word(bytes: &[u8]) -> String {
 mod tests {
     use std::time::Duration;
 
-    use transport::SpaceReport;
+    use auto_defrag::SpaceReport;
 
     use super::*;
 

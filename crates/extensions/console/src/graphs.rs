@@ -6,9 +6,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use activity::Activity;
 use locks::Mutex;
-use member::Member;
+use member::extension::MemberView;
 use serde::Serialize;
-use service::State as _;
+use service::{Frontend, State};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SAMPLES: usize = 720;
@@ -33,12 +33,17 @@ pub(crate) struct Graphs(Mutex<VecDeque<Sample>>);
 
 impl Graphs {
     /// Starts sampling until the member stops.
-    pub fn start(member: &Arc<Member>, activity: Arc<Activity>) -> Arc<Self> {
+    pub fn start(
+        view: &MemberView,
+        member: &Arc<impl Frontend>,
+        activity: Arc<Activity>,
+    ) -> Arc<Self> {
         let graphs = Arc::<Self>::default();
         let recorded = Arc::clone(&graphs);
-        member.spawn(|member| async move {
+        let (member, running) = (Arc::clone(member), view.clone());
+        view.spawn(async move {
             let mut count = 0;
-            while !member.is_stopping() {
+            while !running.is_stopping() {
                 let start = Instant::now();
                 let interval = if count < EARLY_SAMPLES {
                     Duration::from_secs(1)
@@ -46,7 +51,7 @@ impl Graphs {
                     INTERVAL
                 };
                 tokio::time::sleep(interval).await;
-                count = recorded.push(sample(&member, &activity, start.elapsed()));
+                count = recorded.push(sample(&*member, &activity, start.elapsed()));
             }
         });
         graphs
@@ -70,7 +75,7 @@ impl Graphs {
     }
 }
 
-fn sample(member: &Member, activity: &Activity, elapsed: Duration) -> Sample {
+fn sample(member: &impl State, activity: &Activity, elapsed: Duration) -> Sample {
     let (latencies, gauges) = (activity.take_latencies(), member.gauges());
     let micros = |share| {
         latencies

@@ -13,19 +13,21 @@ mod files;
 mod findings;
 mod graphs;
 mod origin;
+mod statuses;
 mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use activity::Activity;
+use auto_defrag::AutoDefrag;
 use frontend::grpc::ResponseFuture;
 use frontend::http::reply::{self, Reply};
 use frontend::http::{Mount, drain};
 use http::{HeaderValue, Method, Request, StatusCode, header};
-use member::Member;
+use member::extension::{Inspector, MemberView, Peers};
 use net::Incoming;
-use service::Caller;
+use service::{Backup, Caller, Frontend};
 use tokio::sync::Semaphore;
 
 use crate::api::Survey;
@@ -64,9 +66,25 @@ pub struct Options {
     pub hosts: Vec<String>,
 }
 
-/// The console of one member.
-pub struct Console {
-    member: Arc<Member>,
+/// What the console reads besides the client API.
+#[derive(Clone)]
+pub struct Sources {
+    /// The member's identity and membership.
+    pub view: MemberView,
+    /// The keys, leases and users.
+    pub inspector: Inspector,
+    /// The versions of the other members.
+    pub peers: Peers,
+    /// The sizes of all members, and the growth of this one.
+    pub space: Arc<AutoDefrag>,
+    /// The state of the backups.
+    pub backups: Arc<dyn Backup>,
+}
+
+/// The console of one member. It changes data only through the client API `F`.
+pub struct Console<F> {
+    member: Arc<F>,
+    sources: Sources,
     activity: Arc<Activity>,
     options: Options,
     graphs: Arc<Graphs>,
@@ -75,12 +93,18 @@ pub struct Console {
     logins: Semaphore,
 }
 
-impl Console {
+impl<F: Frontend> Console<F> {
     /// Creates the console, and starts to sample the data for its graphs.
-    pub fn start(member: Arc<Member>, activity: Arc<Activity>, options: Options) -> Arc<Self> {
+    pub fn start(
+        member: Arc<F>,
+        sources: Sources,
+        activity: Arc<Activity>,
+        options: Options,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            graphs: Graphs::start(&member, Arc::clone(&activity)),
+            graphs: Graphs::start(&sources.view, &member, Arc::clone(&activity)),
             member,
+            sources,
             activity,
             options,
             survey: Survey::default(),
@@ -118,7 +142,7 @@ impl Console {
     /// Returns the request's credentials. As in gRPC, a token takes precedence over a certificate.
     fn caller(&self, request: &Request<Incoming>) -> Caller {
         // A page that was open when authentication was disabled still sends its token.
-        if !self.member.auth_view().enabled() {
+        if !self.sources.inspector.is_auth_enabled() {
             return Caller::Anonymous;
         }
         if let Some(value) = request.headers().get(header::AUTHORIZATION) {
@@ -131,7 +155,7 @@ impl Console {
     }
 }
 
-impl Mount for Console {
+impl<F: Frontend> Mount for Console<F> {
     fn serves(&self, path: &str) -> bool {
         path.strip_prefix(ROOT)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -154,7 +178,7 @@ impl Mount for Console {
     }
 }
 
-impl std::fmt::Debug for Console {
+impl<F> std::fmt::Debug for Console<F> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Console")
             .field("options", &self.options)

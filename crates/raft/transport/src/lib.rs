@@ -6,6 +6,7 @@
 //! * [`PeerServer`] serves the peer port. It handles the Raft paths itself and delegates the others
 //!   to [`PeerApi`].
 //! * [`PeerClient`] sends those non-Raft requests to other members.
+//! * [`routes`] lets the caller add routes of its own.
 //! * [`Dialer`] and [`Acceptor`] open and accept connections, and are where TLS is added.
 //! * [`codec`] implements the wire format.
 //!
@@ -19,13 +20,13 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod codec;
+pub mod routes;
 
 mod activity;
 mod body;
 mod client;
 mod config;
 mod headers;
-mod integrity;
 mod io;
 mod kind;
 mod link;
@@ -42,7 +43,6 @@ mod server;
 mod shared;
 mod sink;
 mod snapshot;
-mod space;
 mod streams;
 mod transport;
 mod url;
@@ -61,13 +61,11 @@ pub mod queues {
 pub use body::Body;
 pub use client::{ClientError, ForwardError, PeerClient, RemoteCluster};
 pub use config::Config;
-pub use integrity::{Condition, IntegrityReport};
 pub use io::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, Io, PlainAcceptor, PlainDialer};
 pub use peer_api::{HashKv, HashKvError, LeaseError, PeerApi, PromoteError, Versions};
 pub use runtime::PeerRuntime;
 pub use server::{Listener, ListenerHandle, PeerServer, Reply};
 pub use sink::{BoxError, NoObserver, Observer, Sink, SnapshotFile};
 pub use snapshot::SnapshotToSend;
-pub use space::SpaceReport;
 pub use transport::Transport;
 pub use url::{PeerAddress, PeerUrl};

@@ -1,11 +1,10 @@
 //! The non-Raft peer API and its types.
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
-use bytes::Bytes;
 use membership::Member;
 
 use crate::io::BoxFuture;
-use crate::{IntegrityReport, SpaceReport};
+use crate::routes::{self, Route, RouteRequest, RouteResponse};
 
 /// A member's versions, as reported by `/version`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,24 +102,13 @@ pub trait PeerApi: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<Member>, PromoteError>>;
     /// Hashes the key-value history up to `revision`; 0 means the current revision.
     fn hash_kv(&self, revision: i64) -> BoxFuture<'_, Result<HashKv, HashKvError>>;
-    /// Returns the member's digests and condition.
-    fn integrity(&self) -> IntegrityReport {
-        IntegrityReport::default()
-    }
-    /// Returns the size of the member's database and its part in automatic defragmentation.
-    fn space(&self) -> SpaceReport {
-        SpaceReport::default()
-    }
-    /// Returns the record at `position` of bucket `key`, if it has this checksum.
-    fn record(&self, _position: Vec<u8>, _checksum: u32) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(std::future::ready(None))
-    }
-    /// Handles the notice that another member is shutting down because its data is corrupt.
-    fn on_corruption_notice(&self, _id: u64, _reason: String) {}
-    /// Handles a request about backups, and returns the member's report as JSON. Returns `None` if
-    /// it has no backup URL.
-    fn backup(&self, _request: &[u8]) -> Option<String> {
+    /// Returns the route of the member's own that `path` belongs to, if any.
+    fn route(&self, _path: &str) -> Option<Route> {
         None
+    }
+    /// Handles a request on a route that [`PeerApi::route`] has returned.
+    fn serve(&self, _request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
+        Box::pin(std::future::ready(routes::not_found()))
     }
     /// Renews a lease locally, after waiting up to 1 s for the committed entries to be applied.
     /// Returns the TTL in seconds.

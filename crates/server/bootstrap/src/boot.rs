@@ -120,7 +120,7 @@ impl Bootstrap<'_> {
         let (backend, db) = files.open_database(&origin)?;
         tracing::info!("bootstrapping raft");
         let mut identity = files.identity(&origin, &backend)?;
-        super::old_members::tag_log(&mut identity.wal, identity.oldest_release)?;
+        super::compat::members::tag_log(&mut identity.wal, identity.oldest_release)?;
         tracing::info!("bootstrap successfully");
         let peers = match origin {
             Origin::Restart => identity.membership.members().cloned().collect(),

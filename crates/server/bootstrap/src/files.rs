@@ -11,9 +11,9 @@ use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
 use super::boot::Origin;
+use super::compat::v2_keys::{LastUser, V2Content};
 use super::members::SnapshotFile;
 use super::page_scan::{DeferredScan, MAX_SCAN_AT_OPEN_BYTES, log_recovered, open_failed};
-use super::v2_keys::{LastUser, V2Content};
 use super::{Bootstrap, DataDir, Marker, checks};
 use crate::StartError;
 

@@ -16,14 +16,21 @@ const FALLBACK_PEER_URL: &str = "http://localhost:2380";
 /// retention would delete. This start need not have a backup URL, and may be cut short.
 pub(super) fn end_backup_history(fs: &dyn disk::Fs, dirs: &DataDir) -> Result<(), StartError> {
     let content = dirs.read_marker(fs, Marker::BackupHistory).ok().flatten();
-    let marker = content.and_then(|content| backup::write::Marker::decode(&content));
-    let detached = marker.map(|marker| marker.detached().encode());
+    let detached = content.and_then(|content| detach(&content));
     if detached.is_some_and(|new| dirs.write_marker(fs, Marker::BackupHistory, &new).is_ok()) {
         return Ok(());
     }
     // This also works on a full disk, and loses only the name of the parent.
     let removed = dirs.remove_marker(fs, Marker::BackupHistory);
     removed.map_err(|error| StartError::Failed(format!("cannot end the backup history: {error}")))
+}
+
+/// Clears the inode number in a backup marker, so that the directory counts as a copy. The other
+/// fields belong to the backup extension.
+fn detach(content: &[u8]) -> Option<Vec<u8>> {
+    let mut marker: serde_json::Value = serde_json::from_slice(content).ok()?;
+    *marker.get_mut("directory")? = 0.into();
+    serde_json::to_vec(&marker).ok()
 }
 
 /// Discards the uncommitted entries and appends committed conf changes that remove all other

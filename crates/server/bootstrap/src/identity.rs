@@ -13,10 +13,10 @@ use membership::{Membership, Settings, Version};
 use prost::Message;
 
 use super::boot::Origin;
+use super::compat::v2_keys::{LastUser, V2Content};
 use super::files::Files;
 use super::members::{self, Sources};
-use super::v2_keys::{LastUser, V2Content};
-use super::{Marker, force_new_cluster, old_alarms};
+use super::{Marker, compat, force_new_cluster};
 use crate::StartError;
 
 /// A member's IDs, its WAL, and the initial state for consensus.
@@ -74,7 +74,7 @@ impl Files<'_> {
         wal::Options {
             max_replay_bytes: log.max_replay_bytes.min(self.memory.raft_log()),
             is_always_needed: |entry| {
-                membership::is_read_at_startup(entry) || old_alarms::request_of(entry).is_some()
+                membership::is_read_at_startup(entry) || compat::alarms::request_of(entry).is_some()
             },
             no_sync: self.bootstrap.config.unsafe_no_fsync,
             observer: Arc::clone(&self.bootstrap.observers.wal),
@@ -178,7 +178,7 @@ impl Files<'_> {
             .bootstrap
             .oldest_release(backend, &database, &recovered)?;
         let early_alarms = if oldest_release < Version::V3_5 {
-            old_alarms::raised_after(index, &recovered)
+            compat::alarms::raised_after(index, &recovered)
         } else {
             BTreeMap::new()
         };

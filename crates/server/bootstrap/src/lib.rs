@@ -8,6 +8,7 @@
 
 mod boot;
 mod checks;
+mod compat;
 mod datadir;
 mod error;
 mod files;
@@ -17,11 +18,8 @@ mod initial_members;
 mod join;
 mod markers;
 mod members;
-mod old_alarms;
-mod old_members;
 mod page_scan;
 mod short_log;
-mod v2_keys;
 mod wiped;
 
 pub use boot::{Boot, Bootstrap, Observers};

@@ -1,10 +1,10 @@
-//! Member assembly from the bootstrapped files. Production ([`crate::Launch`]) and the simulator
+//! Member assembly from the bootstrapped files. Production ([`crate::os`]) and the simulator
 //! share this code, and differ only in the [`Environment`] they pass and in how they drive the
 //! loops.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use bootstrap::StartError;
 use config::{Config, Feature};
 use consensus::{Events, Node, WalStore, Wiring};
 use go_compat::{GoDuration, Hex};
-use locks::RwLock;
+use locks::{Mutex, RwLock};
 use membership::{Membership, Version};
 use metrics::Metrics;
 
@@ -21,11 +21,15 @@ use crate::Event;
 use crate::applying::applier::{Applier, ApplyObserver};
 use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
 use crate::applying::scheduling::{self, ApplyThread};
-use crate::applying::state::State;
-use crate::backups::{BackupEnvironment, Backups};
+use crate::applying::state::{State, Stored};
 use crate::compat::{self, Baseline};
-use crate::integrity::{HashClient, Integrity, Markers, Scrubber};
+use crate::corruption::Corruption;
+use crate::corruption::hash_check::HashClient;
+use crate::corruption::markers::Markers;
+use crate::extension::{Extension, Host, Worker};
+use crate::files::Files;
 use crate::leadership::Leadership;
+use crate::member::Pools;
 use crate::network::RaftTransport;
 use crate::propose::proposer::Proposer;
 use crate::propose::read_rounds::ReadRounds;
@@ -33,6 +37,7 @@ use crate::rpc::inspect::Inspections;
 use crate::rpc::renewals::Renewals;
 use crate::snapshot::receive::SnapshotReceiver;
 use crate::snapshot::save::Snapshots;
+use crate::space::Space;
 use crate::tasks::background::{self, Signals};
 use crate::{
     IdGenerator, LargeRangePool, Member, Network, PeerSink, PendingReads, Runtime, Settings,
@@ -55,8 +60,6 @@ pub struct Environment {
     pub events: Sender<Event>,
     /// Observes every applied entry. Only the simulator sets one.
     pub observer: Option<Arc<dyn ApplyObserver>>,
-    /// Where backups go, if the member has a backup URL.
-    pub backup: Option<BackupEnvironment>,
 }
 
 /// Starts the watch hub of a store and makes it the store's event sink.
@@ -76,8 +79,7 @@ pub struct Loaded<'a> {
 
 /// The parts of [`Boot`] that are needed once Raft starts.
 struct RaftParts {
-    fs: Arc<dyn disk::Fs>,
-    dirs: bootstrap::DataDir,
+    files: Files,
     wal: wal::Wal,
     snapshotter: wal::snap::Snapshotter,
     start: consensus::Start,
@@ -97,8 +99,10 @@ pub struct Started {
     pub member: Arc<Member>,
     /// Applies committed entries.
     pub apply: ApplyThread,
-    /// Verifies checksums.
-    pub scrubber: Scrubber,
+    /// The extensions. The member calls them only for as long as its owner keeps them.
+    pub extensions: Vec<Arc<dyn Extension>>,
+    /// The blocking work of the extensions.
+    pub workers: Vec<Box<dyn Worker>>,
 }
 
 impl<'a> Loaded<'a> {
@@ -115,14 +119,17 @@ impl<'a> Loaded<'a> {
         if !settings.limits.report_only {
             settings.store.known_corrupt = markers.corrupt.clone().unwrap_or_default();
         }
-        // etcd 3.0 does not respond to pre-votes.
-        settings.raft.pre_vote &= boot.oldest_release >= Version::V3_1 || boot.is_sole_voter;
+        settings.raft.pre_vote &= compat::has_pre_vote(boot.oldest_release) || boot.is_sole_voter;
         let upgrades_at_once = boot.is_sole_voter
             && boot.peers.len() == 1
             && !boot.membership.downgrade().is_enabled();
-        let stored = (boot.backend, boot.db, boot.membership);
-        let scan = boot.deferred_scan;
-        let mut state = State::open(stored, scan, config, &settings, &env.metrics, start_hub)?;
+        let stored = Stored {
+            backend: boot.backend,
+            db: boot.db,
+            membership: boot.membership,
+            deferred_scan: boot.deferred_scan,
+        };
+        let mut state = State::open(stored, config, &settings, &env.metrics, start_hub)?;
         state.machine.set_early_alarms(boot.early_alarms);
         let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
         // Connect before any slow step, so that the leader's messages arrive as soon as Raft
@@ -134,8 +141,10 @@ impl<'a> Loaded<'a> {
             env.network.add_peer(member.id, &member.peer_urls);
         }
         let log = RaftParts {
-            fs: boot.fs,
-            dirs: boot.dirs,
+            files: Files {
+                fs: boot.fs,
+                dirs: boot.dirs,
+            },
             wal: boot.wal,
             snapshotter: boot.snapshotter,
             start: boot.start,
@@ -176,16 +185,18 @@ impl<'a> Loaded<'a> {
         })
     }
 
-    /// Starts Raft with `start_node`, and spawns the background tasks.
-    pub fn start(
+    /// Starts Raft with `start_node`, adds the extensions with `assemble`, and spawns the background
+    /// tasks. Returns the result of `assemble` too.
+    pub fn start<T>(
         self,
+        assemble: impl FnOnce(&mut Host<'_>) -> T,
         start_node: impl FnOnce(
             consensus::Config,
             consensus::Start,
             Wiring,
         ) -> Result<Node, consensus::Error>,
-    ) -> Result<Started, StartError> {
-        let (config, settings, mut env, mut state, log) =
+    ) -> Result<(Started, T), StartError> {
+        let (config, settings, env, mut state, log) =
             (self.config, self.settings, self.env, self.state, self.log);
         let membership::Settings {
             local_id: id,
@@ -209,7 +220,15 @@ impl<'a> Loaded<'a> {
             log.start.snapshot.index,
             log.snapshot_at,
         );
-        let integrity = Integrity::new(self.markers, &log.start, &state.store);
+        let (serving, report_only) = (Arc::default(), settings.limits.report_only);
+        let corruption = Corruption::new(
+            self.markers,
+            &log.start,
+            report_only,
+            &state.store,
+            &serving,
+            &env.metrics,
+        );
         let node = start_node(settings.raft.clone(), log.start, wiring).map_err(failed)?;
         self.peer_sink.start(&node);
         speed_up_first_election(config, &node, log.is_sole_voter, &env);
@@ -223,9 +242,14 @@ impl<'a> Loaded<'a> {
         } else {
             log.oldest_release
         };
-        let backups = env.backup.take().map(|backup| {
-            let machine = &mut state.machine;
-            Arc::new(Backups::new(backup, &env.runtime, machine, &state.store))
+        let space = Arc::new(Space {
+            quota: state.quota,
+            disk_reserve_bytes: settings.disk_reserve_bytes,
+            defrags: Mutex::new(0),
+            backend: state.store.backend(),
+            files: log.files.clone(),
+            metrics: Arc::clone(&env.metrics),
+            extensions: Arc::clone(&state.extensions),
         });
         let read_rounds = Arc::new(ReadRounds {
             reads: Arc::<PendingReads>::default(),
@@ -252,20 +276,19 @@ impl<'a> Loaded<'a> {
             lessor: state.lessor,
             membership: state.membership,
             alarms: state.alarms,
-            digests: Arc::clone(state.machine.digests()),
-            integrity,
-            backups,
-            dirs: log.dirs,
-            quota: state.quota,
-            space: state.space,
+            corruption,
+            space,
             hub: state.hub,
-            large_ranges: LargeRangePool::start().map_err(failed)?,
             auth: state.auth,
-            passwords: state.passwords,
-            inspections: Inspections::default(),
+            pools: Pools {
+                large_ranges: LargeRangePool::start().map_err(failed)?,
+                passwords: state.passwords,
+                inspections: Inspections::default(),
+            },
+            extensions: state.extensions,
             runtime: env.runtime,
             network: env.network,
-            fs: log.fs,
+            files: log.files,
             events: env.events,
             signals,
             reads: Arc::clone(&read_rounds.reads),
@@ -274,28 +297,31 @@ impl<'a> Loaded<'a> {
             metrics: env.metrics,
             epoch,
             applied: AtomicU64::new(applied),
-            stopping: AtomicBool::new(false),
-            serving: Arc::default(),
-            leader_changes: AtomicU64::new(0),
+            serving,
             leadership: Leadership::default(),
         });
         hooks.connect(&member);
         compat::log_closing_rollback(&member, log.oldest_release);
+        let mut host = Host::new(&member, &mut state.machine);
+        let assembled = assemble(&mut host);
+        host.connect();
+        let (extensions, workers) = (host.extensions, host.workers);
         background::start(&member, config);
-        let files = (snapshots, log.snapshotter);
         apply.install(Applier::new(
             state.machine,
             &member,
-            files,
+            snapshots,
+            log.snapshotter,
             conf_state,
             env.observer,
         ));
-        let scrubber = Scrubber::new(&member, settings.scrub_offset);
-        Ok(Started {
+        let started = Started {
             member,
             apply,
-            scrubber,
-        })
+            extensions,
+            workers,
+        };
+        Ok((started, assembled))
     }
 }
 

@@ -22,8 +22,8 @@ use transport::{Dialer, PlainDialer};
 
 use crate::Event;
 use crate::observers::DiskObserver;
+use crate::os::{Inputs, ThreadedMember};
 use crate::propose::pending::Proposed;
-use crate::{Launch, Running};
 
 fn real_fs() -> Arc<dyn Fs> {
     Arc::new(RealFs)
@@ -102,7 +102,7 @@ fn rejection(dir: &Path) -> String {
 }
 
 struct Started {
-    running: Running,
+    running: ThreadedMember,
     events: Receiver<Event>,
 }
 
@@ -121,13 +121,13 @@ fn start_observed(
 ) -> Started {
     let boot = boot(&real_fs(), config, observers).unwrap();
     let metrics = Arc::new(Metrics::new(api::RELEASE, boot.member_id));
-    let launch = Launch {
+    let inputs = Inputs {
         config,
         dialer: &dialer(),
         metrics: &metrics,
         events: sender,
     };
-    let running = launch.run(boot).unwrap();
+    let (running, ()) = ThreadedMember::start(&inputs, boot, |_| {}).unwrap();
     let event = events.recv_timeout(Duration::from_secs(10));
     assert!(matches!(event, Ok(Event::Published)), "{event:?}");
     Started { running, events }

@@ -35,11 +35,18 @@ struct Times {
     elected: Option<Instant>,
     /// When the leader was lost, if none is known now.
     lost: Option<Instant>,
+    /// Number of leader changes since startup. Losing the leader is not counted.
+    changes: u64,
 }
 
 impl Leadership {
     fn lock(&self) -> MutexGuard<'_, Times> {
         self.times.lock()
+    }
+
+    /// Returns the number of leader changes since startup.
+    pub fn changes(&self) -> u64 {
+        self.lock().changes
     }
 
     /// Reports to the subscribers that the member has stopped.
@@ -56,7 +63,7 @@ impl Member {
         let now = self.runtime.now();
         let mut times = self.leadership.lock();
         if change.now.leader != change.before.leader {
-            self.record_leader_change(change.now.leader);
+            times.changes += u64::from(change.now.leader != 0);
             if change.now.leader == self.id {
                 times.elected = Some(now);
             }

@@ -1,12 +1,14 @@
 //! A cluster member: its shared state, its background tasks, and its client and peer APIs.
 //!
-//! [`Member`] is what all frontends share. The `applier` is the only writer of the replicated state; `background` has the
-//! periodic tasks, and `integrity` the safeguards against corrupt data. [`Loaded`] assembles them. [`Launch`] runs the result
-//! on the operating system, and crate `sim` runs it on simulated clocks, disks and networks.
+//! [`Member`] is what all frontends share. The `applier` is the only writer of the replicated state,
+//! and `background` has the periodic tasks. [`Loaded`] assembles them with the [`extension`]s.
+//! [`os::ThreadedMember`] runs the result on real threads and sockets, and crate `sim` runs it on
+//! simulated clocks, disks and networks.
 //!
 //! Architecture invariants:
 //!
 //! * Nothing here knows gRPC, HTTP, bbolt's pages or the WAL's frames.
+//! * Nothing here knows a particular extension.
 //! * Time, tasks and peers are reached only through [`Runtime`] and [`Network`], so the simulator runs every decision.
 
 // Tests use real files, clocks and threads.
@@ -14,18 +16,18 @@
 
 mod applying;
 mod assembly;
-mod backups;
 #[cfg(test)]
 mod boot_tests;
 mod compat;
+mod corruption;
 mod event;
-mod integrity;
-mod launch;
+pub mod extension;
+mod files;
 mod leadership;
 mod member;
 mod network;
 mod observers;
-mod os;
+pub mod os;
 mod peer_api;
 mod peers;
 mod propose;
@@ -35,16 +37,12 @@ mod serving;
 mod settings;
 mod snapshot;
 mod space;
-mod statuses;
 mod tasks;
 
 pub use applying::applier::ApplyObserver;
 pub use applying::scheduling::ApplyThread;
 pub use assembly::{Environment, Loaded, StartHub, Started};
-pub use backups::BackupEnvironment;
 pub use event::Event;
-pub use integrity::Scrubber;
-pub use launch::{Launch, Running};
 pub use leadership::LeaderReceiver;
 pub use member::Member;
 pub use network::{Network, PeerFuture};
@@ -53,8 +51,6 @@ pub use propose::waiter::Wakeups;
 pub use runtime::Runtime;
 pub use serving::log_serving_status;
 pub use settings::{Intervals, Limits, Settings};
-pub use space::{DefragPolicy, GrowthWarning, Turn};
-pub use statuses::MemberStatus;
 
 use peers::PeerSink;
 use propose::ids::IdGenerator;

@@ -1,13 +1,12 @@
 //! Member state shared by all threads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
-use apply::{AlarmView, Digests, Op, Quota, Response};
-use bootstrap::DataDir;
+use apply::{AlarmView, Op, Response};
 use lease::Lessor;
 use locks::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use membership::{Membership, Version};
@@ -15,9 +14,12 @@ use metrics::Metrics;
 use service::Caller;
 
 use crate::Event;
-use crate::backups::Backups;
-use crate::integrity::Integrity;
+use crate::compat::{self, gate};
+use crate::corruption::{Condition, Corruption, records};
+use crate::extension::{Extension, Extensions};
+use crate::files::Files;
 use crate::leadership::Leadership;
+use crate::peer_api::PeerService;
 use crate::propose::proposer::Proposer;
 use crate::propose::read_index::Awaits;
 use crate::propose::read_rounds::ReadRounds;
@@ -39,40 +41,48 @@ pub struct Member {
     /// The release that this member reports.
     pub(crate) release: Version,
     pub(crate) intervals: Intervals,
-    pub(crate) proposer: Proposer,
+
+    // The log.
     pub(crate) node: consensus::Node,
-    pub(crate) store: Arc<mvcc::Store>,
-    pub(crate) backend: Arc<backend::Backend>,
-    pub(crate) lessor: Arc<Mutex<Lessor>>,
-    pub(crate) membership: Arc<RwLock<Membership>>,
-    pub(crate) alarms: Arc<AlarmView>,
-    pub(crate) digests: Arc<Digests>,
-    pub(crate) integrity: Integrity,
-    pub(crate) backups: Option<Arc<Backups>>,
-    pub(crate) dirs: DataDir,
-    pub(crate) quota: Quota,
-    pub(crate) space: Arc<Space>,
-    pub(crate) hub: Arc<watch::Hub>,
-    pub(crate) large_ranges: LargeRangePool,
-    pub(crate) auth: Arc<auth::AuthView>,
-    pub(crate) passwords: auth::PasswordPool,
-    pub(crate) inspections: Inspections,
-    pub(crate) runtime: Arc<dyn Runtime>,
-    pub(crate) network: Arc<dyn Network>,
-    pub(crate) fs: Arc<dyn disk::Fs>,
-    pub(crate) events: Sender<Event>,
-    pub(crate) signals: Arc<Signals>,
+    pub(crate) proposer: Proposer,
     pub(crate) reads: Arc<PendingReads>,
     pub(crate) read_rounds: Arc<ReadRounds>,
     pub(crate) renewals: Renewals,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) epoch: Instant,
-    pub(crate) applied: AtomicU64,
-    pub(crate) stopping: AtomicBool,
-    /// The serving status reported to health checks.
-    pub(crate) serving: Arc<Serving>,
-    pub(crate) leader_changes: AtomicU64,
     pub(crate) leadership: Leadership,
+
+    // The replicated state, which only the applier writes.
+    pub(crate) applied: AtomicU64,
+    pub(crate) store: Arc<mvcc::Store>,
+    pub(crate) backend: Arc<backend::Backend>,
+    pub(crate) hub: Arc<watch::Hub>,
+    pub(crate) lessor: Arc<Mutex<Lessor>>,
+    pub(crate) membership: Arc<RwLock<Membership>>,
+    pub(crate) alarms: Arc<AlarmView>,
+    pub(crate) auth: Arc<auth::AuthView>,
+
+    // The local state.
+    pub(crate) serving: Arc<Serving>,
+    pub(crate) corruption: Corruption,
+    pub(crate) space: Arc<Space>,
+    pub(crate) pools: Pools,
+    pub(crate) signals: Arc<Signals>,
+    /// The origin of [`Member::now`].
+    pub(crate) epoch: Instant,
+
+    // The surroundings.
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) files: Files,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) events: Sender<Event>,
+    pub(crate) extensions: Arc<Extensions>,
+}
+
+/// The threads for requests that would hold up a frontend.
+pub(crate) struct Pools {
+    pub large_ranges: LargeRangePool,
+    pub passwords: auth::PasswordPool,
+    pub inspections: Inspections,
 }
 
 impl Member {
@@ -92,7 +102,7 @@ impl Member {
     }
 
     /// Spawns a background task.
-    pub fn spawn<F>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F)
+    pub(crate) fn spawn<F>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -123,21 +133,9 @@ impl Member {
         self.applied.store(index, Ordering::Release);
     }
 
-    /// Counts a leader change. Losing the leader (ID 0) is not counted.
-    pub(crate) fn record_leader_change(&self, leader: u64) {
-        if leader != 0 {
-            self.leader_changes.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the number of leader changes since startup.
-    pub(crate) fn leader_changes(&self) -> u64 {
-        self.leader_changes.load(Ordering::Relaxed)
-    }
-
     /// Returns whether the member is shutting down.
     pub fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
+        self.serving.is_stopping.load(Ordering::Acquire)
     }
 
     /// Locks the lessor.
@@ -153,6 +151,29 @@ impl Member {
     /// Returns the membership as of the last applied entry.
     pub fn membership(&self) -> RwLockReadGuard<'_, Membership> {
         self.membership.read()
+    }
+
+    /// Returns whether this is the only member of the cluster, learners included.
+    pub(crate) fn is_single_member(&self) -> bool {
+        self.membership()
+            .members()
+            .map(|member| member.id)
+            .eq([self.id])
+    }
+
+    /// Returns the condition of this member's data.
+    pub fn condition(&self) -> Condition {
+        self.corruption.condition()
+    }
+
+    /// Returns whether [`service::Requirement::Overview`] needs no login.
+    pub fn has_open_overview(&self) -> bool {
+        compat::has_open_overview(self.release)
+    }
+
+    /// Returns the handler for peer requests other than Raft messages.
+    pub fn peer_api(self: &Arc<Self>) -> Arc<dyn transport::PeerApi> {
+        Arc::new(PeerService(Arc::clone(self)))
     }
 
     /// Fills in a response header, keeping the revision if the operation has set one.
@@ -190,7 +211,7 @@ impl Member {
         self.wait_until_can_propose(&op).await?;
         self.check_quarantine(caller)?;
         let info = if self.proposer.baseline.needs_checks() {
-            Box::pin(self.check_before_proposing(caller, &op)).await?
+            Box::pin(gate::check_before_proposing(self, caller, &op)).await?
         } else {
             self.identify(caller).await?
         };
@@ -248,8 +269,8 @@ impl Member {
                 Some(wait) => wait.await,
             };
         }
-        if self.proposer.baseline.get() < Version::V3_1 {
-            return Box::pin(self.read_through_log()).await;
+        if !self.proposer.baseline.has_read_index() {
+            return Box::pin(gate::read_through_log(self)).await;
         }
         let wait = self.reads.join(awaits);
         wait.submit_later(&self.read_rounds);
@@ -280,10 +301,8 @@ impl Member {
 
     /// Marks the member as stopping and fails all pending proposals and reads.
     pub(crate) fn begin_stop(&self) {
-        self.stopping.store(true, Ordering::Release);
-        if let Some(backups) = &self.backups {
-            backups.cancel();
-        }
+        self.serving.is_stopping.store(true, Ordering::Release);
+        self.extensions.notify(Extension::stopping);
         self.proposer.pending.fail_all(&api::Error::Stopped);
         self.reads.fail_all(&api::Error::Stopped);
     }
@@ -301,7 +320,7 @@ impl Member {
     pub fn close(&self) -> Result<(), backend::Error> {
         if self.store.has_corrupt_records() {
             // The repair task may not have persisted the latest finding.
-            self.review_now();
+            records::review(self);
         }
         self.backend.close()
     }

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
-use bytes::Bytes;
+use transport::routes::{RouteRequest, RouteResponse};
 use transport::{
-    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
-    PromoteError, SnapshotToSend, SpaceReport, Versions,
+    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, PromoteError,
+    SnapshotToSend, Versions,
 };
 
 /// The pending response to a request to a peer.
@@ -79,27 +79,6 @@ pub trait Network: Send + Sync + 'static {
         revision: i64,
         timeout: Duration,
     ) -> PeerFuture<'a, HashKv, ForwardError<HashKvError>>;
-    /// Fetches the digests and the condition of member `id`.
-    fn integrity<'a>(
-        &'a self,
-        id: u64,
-        urls: &'a [String],
-        timeout: Duration,
-    ) -> PeerFuture<'a, IntegrityReport>;
-    /// Fetches the space report of member `id`; `None` if the member does not have the route.
-    fn space<'a>(
-        &'a self,
-        id: u64,
-        urls: &'a [String],
-        timeout: Duration,
-    ) -> PeerFuture<'a, Option<SpaceReport>>;
-    /// Reads the sizes of member `id` from its metrics, for a member without space reports.
-    fn space_from_metrics<'a>(
-        &'a self,
-        id: u64,
-        client_urls: &'a [String],
-        timeout: Duration,
-    ) -> PeerFuture<'a, SpaceReport>;
     /// Returns whether a member reports a downgrade. The member responds only after a linearizable
     /// read.
     fn downgrade_enabled<'a>(
@@ -107,27 +86,13 @@ pub trait Network: Send + Sync + 'static {
         urls: &'a [String],
         timeout: Duration,
     ) -> PeerFuture<'a, bool>;
-    /// Fetches a member's copy of the record with this position and checksum.
-    fn record<'a>(
+    /// Sends a request on a route of an extension.
+    fn request<'a>(
         &'a self,
-        urls: &'a [String],
-        wanted: (&'a [u8], u32),
+        url: &'a str,
+        request: RouteRequest,
         timeout: Duration,
-    ) -> PeerFuture<'a, Option<Bytes>>;
-    /// Sends a request about backups, and returns the member's report if it has a backup URL.
-    fn backup<'a>(
-        &'a self,
-        urls: &'a [String],
-        request: &'static str,
-        timeout: Duration,
-    ) -> PeerFuture<'a, Option<Bytes>>;
-    /// Notifies a member that this one shuts down because its data is corrupt.
-    fn notify_of_shutdown<'a>(
-        &'a self,
-        urls: &'a [String],
-        reason: &'a str,
-        timeout: Duration,
-    ) -> PeerFuture<'a, ()>;
+    ) -> PeerFuture<'a, RouteResponse>;
 }
 
 /// The network as raft's transport.

@@ -9,7 +9,7 @@ use locks::Mutex;
 use metrics::Metrics;
 
 use crate::Event;
-use crate::space::Space;
+use crate::extension::Extensions;
 
 /// The message of the fatal error after a failed write to the WAL.
 pub const WAL_FAILED: &str = "failed to save Raft hard state and entries";
@@ -106,9 +106,9 @@ impl wal::Observer for DiskObserver {
     }
 }
 
-/// Records compaction metrics, and the peak use of the database between compactions.
+/// Records compaction metrics, and tells the extensions when a compaction has finished.
 #[derive(Debug)]
-pub(crate) struct CompactionObserver(pub Arc<Metrics>, pub Arc<Space>);
+pub(crate) struct CompactionObserver(pub Arc<Metrics>, pub Arc<Extensions>);
 
 impl mvcc::Observer for CompactionObserver {
     fn index_compacted(&self, took: Duration) {
@@ -125,7 +125,7 @@ impl mvcc::Observer for CompactionObserver {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         self.0.mvcc.compaction.compacted(took, unix);
-        self.1.on_compaction();
+        self.1.compacted();
     }
 }
 

@@ -4,19 +4,13 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
+use transport::routes::{self, Route, RouteRequest, RouteResponse};
 use transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
 
 use crate::Member;
 
 /// Implements [`transport::PeerApi`] for a member.
-struct PeerService(Arc<Member>);
-
-impl Member {
-    /// Returns the handler for peer requests other than Raft messages.
-    pub fn peer_api(self: &Arc<Self>) -> Arc<dyn transport::PeerApi> {
-        Arc::new(PeerService(Arc::clone(self)))
-    }
-}
+pub(crate) struct PeerService(pub Arc<Member>);
 
 fn lease_error(error: api::Error) -> LeaseError {
     match error {
@@ -86,28 +80,17 @@ impl transport::PeerApi for PeerService {
         })
     }
 
-    fn integrity(&self) -> transport::IntegrityReport {
-        self.0.integrity_report()
+    fn route(&self, path: &str) -> Option<Route> {
+        Some(self.0.extensions.route(path)?.0)
     }
 
-    fn space(&self) -> transport::SpaceReport {
-        self.0.space_report()
-    }
-
-    /// Serves records even while quarantined, because the checksum proves that the record is
-    /// intact.
-    fn record(&self, position: Vec<u8>, checksum: u32) -> BoxFuture<'_, Option<bytes::Bytes>> {
-        let store = Arc::clone(&self.0.store);
-        let read = move || store.intact_record(&position, checksum);
-        Box::pin(async move { self.0.runtime.blocking("record", read).await.ok()? })
-    }
-
-    fn backup(&self, request: &[u8]) -> Option<String> {
-        serde_json::to_string(&self.0.backup_request(request)?).ok()
-    }
-
-    fn on_corruption_notice(&self, id: u64, reason: String) {
-        self.0.on_shutdown_notice(id, reason);
+    fn serve(&self, request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
+        Box::pin(async move {
+            match self.0.extensions.route(request.route.path) {
+                Some((_, extension)) => extension.serve(request).await,
+                None => routes::not_found(),
+            }
+        })
     }
 
     fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {

@@ -17,8 +17,10 @@ use crate::snapshot::receive::SnapshotReceiver;
 
 /// Another member.
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
+pub struct Peer {
+    /// Its ID.
     pub id: u64,
+    /// Its peer URLs.
     pub urls: Vec<String>,
 }
 

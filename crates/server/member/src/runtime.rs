@@ -30,7 +30,7 @@ pub trait Runtime: Send + Sync + 'static {
 
 impl dyn Runtime {
     /// Returns the time since `earlier`.
-    pub(crate) fn since(&self, earlier: Instant) -> Duration {
+    pub fn since(&self, earlier: Instant) -> Duration {
         self.now().saturating_duration_since(earlier)
     }
 
@@ -44,7 +44,7 @@ impl dyn Runtime {
     }
 
     /// Runs blocking work on its own thread, and waits for the result.
-    pub(crate) async fn blocking<T: Send + 'static>(
+    pub async fn blocking<T: Send + 'static>(
         &self,
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,

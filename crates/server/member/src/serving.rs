@@ -18,6 +18,8 @@ pub(crate) struct Serving {
     /// Lock-free copy of the state, read for every request.
     is_published: AtomicBool,
     is_quarantined: AtomicBool,
+    /// Whether the member is shutting down.
+    pub is_stopping: AtomicBool,
     published: watch::Sender<bool>,
     quarantined: watch::Sender<bool>,
     serves: watch::Sender<bool>,
@@ -36,6 +38,7 @@ impl Default for Serving {
             state: Mutex::default(),
             is_published: AtomicBool::new(false),
             is_quarantined: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             published: watch::Sender::new(false),
             quarantined: watch::Sender::new(false),
             serves: watch::Sender::new(false),
@@ -99,21 +102,22 @@ impl Serving {
     }
 }
 
-impl Member {
-    /// Returns true once this member should serve clients without a leader: after two election
-    /// timeouts, and once it has applied all entries that it knows to be committed. Returns false
-    /// if the member publishes itself or stops first.
-    pub(crate) async fn lacks_leader(&self) -> bool {
-        self.runtime.sleep(2 * self.limits.election_timeout).await;
-        while !self.is_stopping() && !self.serving.is_published() {
-            let status = self.node.status();
-            if status.leader == 0 && self.applied() >= status.committed {
-                return true;
-            }
-            self.runtime.sleep(LEADER_POLL_INTERVAL).await;
+/// Returns true once this member should serve clients without a leader: after two election
+/// timeouts, and once it has applied all entries that it knows to be committed. Returns false
+/// if the member publishes itself or stops first.
+pub(crate) async fn lacks_leader(member: &Member) -> bool {
+    member
+        .runtime
+        .sleep(2 * member.limits.election_timeout)
+        .await;
+    while !member.is_stopping() && !member.serving.is_published() {
+        let status = member.node.status();
+        if status.leader == 0 && member.applied() >= status.committed {
+            return true;
         }
-        false
+        member.runtime.sleep(LEADER_POLL_INTERVAL).await;
     }
+    false
 }
 
 /// Returns the error of a quarantined member. Its code makes clients retry on another endpoint.

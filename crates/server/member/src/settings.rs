@@ -7,8 +7,6 @@ use config::{Config, Feature};
 use process::MemoryBudget;
 use threads::roles::Shortcuts;
 
-use crate::DefragPolicy;
-
 /// Request limits and policies, derived from the flags.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -60,18 +58,11 @@ pub struct Intervals {
     pub leave: Duration,
     /// Timeout of a background request to a peer.
     pub peer_request: Duration,
-    /// Interval between digest comparisons.
-    pub digests: Duration,
     /// Interval between the attempts of a member with corrupt data to repair it, transfer
     /// leadership or shut down.
     pub recovery: Duration,
     /// How long the first attempt to repair a record waits for unreachable peers.
     pub repair: Duration,
-    /// Interval between scrubber steps. The default covers 11 million records or 11 GB a day, at
-    /// less than 0.1% of a core.
-    pub scrub_step: Duration,
-    /// Minimum time between the starts of two passes of the scrubber.
-    pub scrub_pass: Duration,
 }
 
 impl Default for Intervals {
@@ -83,11 +74,8 @@ impl Default for Intervals {
             stable_connection: Duration::from_secs(5),
             leave: Duration::from_secs(1),
             peer_request: Duration::from_secs(2),
-            digests: Duration::from_secs(5),
             recovery: Duration::from_secs(1),
             repair: Duration::from_secs(2),
-            scrub_step: Duration::from_secs(1),
-            scrub_pass: Duration::from_secs(15),
         }
     }
 }
@@ -101,8 +89,8 @@ pub struct Settings {
     pub intervals: Intervals,
     /// The memory for caches and buffers.
     pub memory: MemoryBudget,
-    /// When to defragment automatically.
-    pub defrag: DefragPolicy,
+    /// Free disk space that copies of the database and pinned views must leave.
+    pub disk_reserve_bytes: u64,
     /// Raft and its queues.
     pub raft: consensus::Config,
     /// The key-value store.
@@ -111,15 +99,13 @@ pub struct Settings {
     pub digest_span: u64,
     /// Seed of the request ID counter.
     pub first_request_id: u64,
-    /// Start position of the scrubber, from 0 to 1.
-    pub scrub_offset: f64,
 }
 
 impl Settings {
     /// Returns the settings of member `id`. `random` must be fresh for every start and independent
     /// between members.
-    pub fn new(config: &Config, id: u64, random: [u64; 3]) -> Self {
-        let [election_seed, first_request_id, scrub_seed] = random;
+    pub fn new(config: &Config, id: u64, random: [u64; 2]) -> Self {
+        let [election_seed, first_request_id] = random;
         let memory = MemoryBudget::new(config.memory_budget_bytes);
         let defaults = consensus::Config::new(id);
         let raft = consensus::Config {
@@ -153,13 +139,13 @@ impl Settings {
         Self {
             limits: Limits::new(config),
             intervals: Intervals::default(),
-            defrag: DefragPolicy::new(config),
+            // The next WAL segment, and the growth of both database files until the next check.
+            disk_reserve_bytes: 96 << 20,
             memory,
             raft,
             store,
             digest_span: apply::DIGEST_SPAN,
             first_request_id,
-            scrub_offset: scrub_seed as f64 / u64::MAX as f64,
         }
     }
 }

@@ -220,6 +220,7 @@ impl StateMachine {
     ) -> Result<Applied, Fatal> {
         failpoint::pass!(beforeApplyOneEntryNormal);
         let is_new = at.index > self.consistent.index;
+        let revision = cfg!(debug_assertions).then(|| self.kv.store().current_revision());
         let applied = match request.op {
             Op::ClusterVersionSet(_)
             | Op::ClusterMemberAttrSet(_)
@@ -239,6 +240,15 @@ impl StateMachine {
         if is_new {
             self.end_entry(at);
         }
+        if let Some(before) = revision {
+            let added = self.kv.store().current_revision().wrapping_sub(before);
+            // A replayed entry changes no key, and a new one is a single transaction.
+            debug_assert!(
+                added == 0 || added == 1 && is_new,
+                "entry {} adds {added} revisions",
+                at.index
+            );
+        }
         Ok(applied)
     }
 
@@ -252,6 +262,10 @@ impl StateMachine {
     }
 
     fn end_entry(&mut self, at: Position) {
+        debug_assert!(
+            at.index > self.consistent.index,
+            "the consistent index must rise"
+        );
         self.consistent = at;
         self.db.end_entry(at);
         // Detach only now that the entry is complete. Otherwise the list of corrupt records could

@@ -11,6 +11,7 @@
 mod auth;
 mod caller;
 mod cluster;
+mod extensions;
 mod inspect;
 mod kv;
 mod lease;
@@ -22,6 +23,7 @@ mod state;
 pub use auth::Auth;
 pub use caller::{Caller, Requirement};
 pub use cluster::Cluster;
+pub use extensions::{ActivityRecorder, Backup, BackupFuture, FinishedRequest};
 pub use inspect::Inspect;
 pub use kv::{Kv, is_read_only};
 pub use lease::Lease;

@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use api::Error;
 use api::etcdserverpb as pb;
-use api::stelepb::BackupStatusResponse;
 
 /// A point-in-time image of the database.
 pub trait Image: std::fmt::Debug + Send + Sync {
@@ -69,19 +68,6 @@ pub trait Maintenance {
 
     /// Transfers leadership to another voter.
     fn move_leader(&self, target: u64) -> impl Future<Output = Result<(), Error>> + Send;
-
-    /// Returns the state of the cluster's backups.
-    fn backup_status(&self) -> impl Future<Output = Result<BackupStatusResponse, Error>> + Send {
-        std::future::ready(Err(Error::UnknownMethod))
-    }
-
-    /// Waits until all earlier writes are in the backup, and if `_full`, for a new full copy.
-    fn backup_now(
-        &self,
-        _full: bool,
-    ) -> impl Future<Output = Result<BackupStatusResponse, Error>> + Send {
-        std::future::ready(Err(Error::UnknownMethod))
-    }
 }
 
 /// The Downgrade method of the Maintenance service.

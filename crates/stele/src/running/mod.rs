@@ -8,19 +8,22 @@
 #![allow(clippy::disallowed_methods)]
 
 mod addresses;
+mod clients;
 mod default_host;
 mod initial_members;
 mod local_address;
+mod log;
 mod options;
 mod peer_tls;
 mod port_zero;
 mod ports;
+mod prepare;
 mod ready_file;
 mod reload;
-mod serving;
+mod server;
 mod telemetry;
 
 pub use addresses::Addresses;
 pub use default_host::advertise_default_host;
 pub use options::Options;
-pub use serving::RunningServer;
+pub use server::RunningServer;

@@ -37,14 +37,17 @@ struct Families {
     received_bytes: IntCounterVec,
     received_failures: IntCounterVec,
     round_trip: HistogramVec,
-    send_success: IntCounterVec,
-    send_failures: IntCounterVec,
-    send_inflights: IntGaugeVec,
-    send_duration: HistogramVec,
-    receive_success: IntCounterVec,
-    receive_failures: IntCounterVec,
-    receive_inflights: IntGaugeVec,
-    receive_duration: HistogramVec,
+    send: SnapshotFamilies,
+    receive: SnapshotFamilies,
+}
+
+/// The metrics of snapshot transfers in one direction.
+#[derive(Debug)]
+struct SnapshotFamilies {
+    success: IntCounterVec,
+    failures: IntCounterVec,
+    inflights: IntGaugeVec,
+    duration: HistogramVec,
 }
 
 /// The series of one member.
@@ -74,11 +77,6 @@ impl Families {
         let name = |name: &str| format!("etcd_network_{name}");
         let counter =
             |suffix: &str, help, label| factory.counter_vec(&name(suffix), help, &[label]);
-        let inflights =
-            |suffix: &str, help, label| factory.gauge_vec(&name(suffix), help, &[label]);
-        let duration = |suffix: &str, help, label| {
-            factory.histogram_vec(&name(suffix), help, &[label], SNAPSHOT_SAVE)
-        };
         let pair = ["Local", "Remote"];
         Self {
             active: factory.gauge_vec(
@@ -122,46 +120,8 @@ impl Families {
                 &["To"],
                 ROUND_TRIP,
             ),
-            send_success: counter(
-                "snapshot_send_success",
-                "Database snapshots that the peer accepted from this member.",
-                "To",
-            ),
-            send_failures: counter(
-                "snapshot_send_failures",
-                "Database snapshots that did not reach the peer.",
-                "To",
-            ),
-            send_inflights: inflights(
-                "snapshot_send_inflights_total",
-                "Database snapshots in transit to the peer.",
-                "To",
-            ),
-            send_duration: duration(
-                "snapshot_send_total_duration_seconds",
-                "Time to transfer a database snapshot to the peer.",
-                "To",
-            ),
-            receive_success: counter(
-                "snapshot_receive_success",
-                "Database snapshots that this member accepted from the peer.",
-                "From",
-            ),
-            receive_failures: counter(
-                "snapshot_receive_failures",
-                "Database snapshots from the peer that were rejected or incomplete.",
-                "From",
-            ),
-            receive_inflights: inflights(
-                "snapshot_receive_inflights_total",
-                "Database snapshots in transit from the peer.",
-                "From",
-            ),
-            receive_duration: duration(
-                "snapshot_receive_total_duration_seconds",
-                "Time to download and store a database snapshot from the peer.",
-                "From",
-            ),
+            send: SnapshotFamilies::sent(factory),
+            receive: SnapshotFamilies::received(factory),
         }
     }
 
@@ -177,14 +137,68 @@ impl Families {
             received_bytes: Lazy::new(&self.received_bytes, &one),
             received_failures: Lazy::new(&self.received_failures, &one),
             round_trip: Lazy::new(&self.round_trip, &one),
-            send_success: Lazy::new(&self.send_success, &one),
-            send_failures: Lazy::new(&self.send_failures, &one),
-            send_inflights: Lazy::new(&self.send_inflights, &one),
-            send_duration: Lazy::new(&self.send_duration, &one),
-            receive_success: Lazy::new(&self.receive_success, &one),
-            receive_failures: Lazy::new(&self.receive_failures, &one),
-            receive_inflights: Lazy::new(&self.receive_inflights, &one),
-            receive_duration: Lazy::new(&self.receive_duration, &one),
+            send_success: Lazy::new(&self.send.success, &one),
+            send_failures: Lazy::new(&self.send.failures, &one),
+            send_inflights: Lazy::new(&self.send.inflights, &one),
+            send_duration: Lazy::new(&self.send.duration, &one),
+            receive_success: Lazy::new(&self.receive.success, &one),
+            receive_failures: Lazy::new(&self.receive.failures, &one),
+            receive_inflights: Lazy::new(&self.receive.inflights, &one),
+            receive_duration: Lazy::new(&self.receive.duration, &one),
+        }
+    }
+}
+
+impl SnapshotFamilies {
+    fn sent(factory: &MetricFactory<'_>) -> Self {
+        Self {
+            success: factory.counter_vec(
+                "etcd_network_snapshot_send_success",
+                "Database snapshots that the peer accepted from this member.",
+                &["To"],
+            ),
+            failures: factory.counter_vec(
+                "etcd_network_snapshot_send_failures",
+                "Database snapshots that did not reach the peer.",
+                &["To"],
+            ),
+            inflights: factory.gauge_vec(
+                "etcd_network_snapshot_send_inflights_total",
+                "Database snapshots in transit to the peer.",
+                &["To"],
+            ),
+            duration: factory.histogram_vec(
+                "etcd_network_snapshot_send_total_duration_seconds",
+                "Time to transfer a database snapshot to the peer.",
+                &["To"],
+                SNAPSHOT_SAVE,
+            ),
+        }
+    }
+
+    fn received(factory: &MetricFactory<'_>) -> Self {
+        Self {
+            success: factory.counter_vec(
+                "etcd_network_snapshot_receive_success",
+                "Database snapshots that this member accepted from the peer.",
+                &["From"],
+            ),
+            failures: factory.counter_vec(
+                "etcd_network_snapshot_receive_failures",
+                "Database snapshots from the peer that were rejected or incomplete.",
+                &["From"],
+            ),
+            inflights: factory.gauge_vec(
+                "etcd_network_snapshot_receive_inflights_total",
+                "Database snapshots in transit from the peer.",
+                &["From"],
+            ),
+            duration: factory.histogram_vec(
+                "etcd_network_snapshot_receive_total_duration_seconds",
+                "Time to download and store a database snapshot from the peer.",
+                &["From"],
+                SNAPSHOT_SAVE,
+            ),
         }
     }
 }
@@ -239,7 +253,7 @@ impl PeerMetrics {
 
     /// Counts a snapshot that was rejected before its sender was known.
     pub fn snapshot_rejected(&self) {
-        let failures = &self.families.receive_failures;
+        let failures = &self.families.receive.failures;
         failures.with_label_values(&[UNKNOWN_SENDER]).inc();
     }
 }

@@ -85,7 +85,8 @@ fn took_too_long(
 /// content, and `result` holds the size of the response, if there is one.
 pub fn apply_took_too_long(
     metrics: &Metrics,
-    (took, expected): (Duration, Duration),
+    took: Duration,
+    expected: Duration,
     data: &Bytes,
     result: Result<Option<usize>, &api::Error>,
 ) {
@@ -137,7 +138,8 @@ fn internal_message(error: &api::Error) -> String {
 /// line is written.
 pub fn read_took_too_long(
     metrics: &Metrics,
-    (took, expected): (Duration, Duration),
+    took: Duration,
+    expected: Duration,
     prefix: &'static str,
     request: impl FnOnce() -> String,
     response: Result<String, &api::Error>,

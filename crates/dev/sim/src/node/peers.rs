@@ -7,13 +7,15 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
-use bytes::Bytes;
+use auto_defrag::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
 use locks::Mutex;
 use member::{Network, PeerFuture, Runtime};
+use prost::Message as _;
 use tokio::sync::oneshot;
+use transport::routes::{self, RouteRequest, RouteResponse};
 use transport::{
-    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
-    PeerApi, PromoteError, Sink, SnapshotToSend, SpaceReport, Versions,
+    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, PeerApi, PromoteError,
+    Sink, SnapshotToSend, Versions,
 };
 
 /// Hands a response to the task that waits for it. Dropping it breaks the connection.
@@ -44,7 +46,6 @@ pub enum Outgoing {
 
 /// One process's end of the network.
 pub struct Peers {
-    id: u64,
     runtime: Arc<dyn Runtime>,
     pub outbox: Mutex<Vec<Outgoing>>,
     /// Since when each peer has been reachable.
@@ -56,9 +57,8 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(id: u64, runtime: Arc<dyn Runtime>, hides_claims: bool) -> Self {
+    pub fn new(runtime: Arc<dyn Runtime>, hides_claims: bool) -> Self {
         Self {
-            id,
             runtime,
             outbox: Mutex::default(),
             active: Mutex::default(),
@@ -210,45 +210,6 @@ impl Network for Peers {
         }))
     }
 
-    fn integrity<'a>(
-        &'a self,
-        _: u64,
-        urls: &'a [String],
-        timeout: Duration,
-    ) -> PeerFuture<'a, IntegrityReport> {
-        self.call(first(urls), timeout, async |api, is_etcd| {
-            if is_etcd {
-                IntegrityReport::default()
-            } else {
-                api.integrity()
-            }
-        })
-    }
-
-    fn space<'a>(
-        &'a self,
-        _: u64,
-        urls: &'a [String],
-        timeout: Duration,
-    ) -> PeerFuture<'a, Option<SpaceReport>> {
-        let hides_claims = self.hides_claims;
-        self.call(first(urls), timeout, async move |api, is_etcd| {
-            let mut report = api.space();
-            report.has_turn &= !hides_claims;
-            (!is_etcd).then_some(report)
-        })
-    }
-
-    /// Simulated members have no client ports.
-    fn space_from_metrics<'a>(
-        &'a self,
-        _: u64,
-        _: &'a [String],
-        _: Duration,
-    ) -> PeerFuture<'a, SpaceReport> {
-        Box::pin(std::future::ready(Err(ClientError::NoResponse)))
-    }
-
     fn downgrade_enabled<'a>(
         &'a self,
         urls: &'a [String],
@@ -260,41 +221,33 @@ impl Network for Peers {
         Box::pin(async move { call.await?.map_err(ClientError::InvalidResponse) })
     }
 
-    fn record<'a>(
+    fn request<'a>(
         &'a self,
-        urls: &'a [String],
-        (position, checksum): (&'a [u8], u32),
+        url: &'a str,
+        request: RouteRequest,
         timeout: Duration,
-    ) -> PeerFuture<'a, Option<Bytes>> {
-        let position = position.to_vec();
-        self.call(first(urls), timeout, async move |api, is_etcd| {
-            assert!(!is_etcd, "a member requested a record from etcd");
-            api.record(position, checksum).await
-        })
-    }
-
-    fn backup<'a>(
-        &'a self,
-        urls: &'a [String],
-        request: &'static str,
-        timeout: Duration,
-    ) -> PeerFuture<'a, Option<Bytes>> {
-        self.call(first(urls), timeout, async move |api, _| {
-            api.backup(request.as_bytes()).map(Bytes::from)
-        })
-    }
-
-    fn notify_of_shutdown<'a>(
-        &'a self,
-        urls: &'a [String],
-        reason: &'a str,
-        timeout: Duration,
-    ) -> PeerFuture<'a, ()> {
-        let (id, reason) = (self.id, reason.to_owned());
-        self.call(first(urls), timeout, async move |api, is_etcd| {
-            if !is_etcd {
-                api.on_corruption_notice(id, reason);
+    ) -> PeerFuture<'a, RouteResponse> {
+        let (route, hides_claims) = (request.route, self.hides_claims);
+        if route == METRICS_ROUTE {
+            // Simulated members have no client ports.
+            return Box::pin(std::future::ready(Err(ClientError::NoResponse)));
+        }
+        self.call(Some(url), timeout, async move |api, is_etcd| {
+            if is_etcd {
+                assert_ne!(
+                    route,
+                    integrity::RECORD_ROUTE,
+                    "a member requested a record from etcd"
+                );
+                return routes::not_found();
             }
+            let response = api.serve(request).await;
+            if route == SPACE_ROUTE && hides_claims {
+                let mut report = SpaceReport::decode(response.into_body()).expect("a space report");
+                report.has_turn = false;
+                return routes::protobuf(report.encode_to_vec());
+            }
+            response
         })
     }
 }

@@ -5,7 +5,8 @@ use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
 use locks::Mutex;
-use member::{ApplyThread, Member, Runtime as _, Scrubber};
+use member::extension::{Extension, Worker};
+use member::{ApplyThread, Member, Runtime as _};
 use service::State as _;
 use transport::Sink;
 
@@ -27,7 +28,10 @@ pub struct Process {
     /// The jobs that the log thread is writing to a slow disk.
     pub(crate) writing: Vec<consensus::Job>,
     pub(crate) apply: ApplyThread,
-    pub(crate) scrubber: Scrubber,
+    pub(crate) scrubber: Box<dyn Worker>,
+    pub(crate) standard: standard_extensions::Standard,
+    /// The member calls its extensions only while they are kept here.
+    pub(super) _extensions: Vec<Arc<dyn Extension>>,
     /// The threads of the watch hub.
     pub(crate) watching: watch::ManualDriver,
     pub(crate) peers: Arc<Peers>,
@@ -93,8 +97,8 @@ impl Process {
         }
     }
 
-    /// Stops as [`member::Running::stop`] does, but runs the loops' last iterations instead of
-    /// joining threads.
+    /// Stops as [`member::os::ThreadedMember::stop`] does, but runs the loops' last iterations
+    /// instead of joining threads.
     pub(crate) fn stop(&mut self) -> Result<(), backend::Error> {
         self.member.stop();
         self.raft.run_iteration();

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use api::etcdserverpb::Metadata;
 use api::raftpb::{Entry, HardState, Snapshot};
+use auto_defrag::DefragPolicy;
 use bootstrap::StartError;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use config::{ClusterState, Config, Outcome};
 use consensus::{LogStore, Node, StoreError};
 use disk::Fs;
+use member::extension::Host;
 use member::{Environment, Intervals, Loaded, Runtime, Settings};
 use metrics::Metrics;
 use prost::Message as _;
@@ -42,7 +44,7 @@ const CATCHUP_BYTES: usize = 16 * 1024;
 #[derive(Clone, Debug)]
 pub struct Flags {
     arguments: Vec<String>,
-    /// Seeds for [`Settings::new`].
+    /// Seeds for the settings of the member and its extensions.
     random: [u64; 3],
 }
 
@@ -193,11 +195,7 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
     let hides_claims = start.bug == InjectedBug::Claims;
-    let peers = Arc::new(Peers::new(
-        boot.member_id,
-        Arc::clone(&runtime),
-        hides_claims,
-    ));
+    let peers = Arc::new(Peers::new(Arc::clone(&runtime), hides_claims));
     let (to_main, events) = channel();
     let env = Environment {
         runtime: Arc::clone(&runtime),
@@ -205,8 +203,6 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         metrics: Arc::clone(start.metrics),
         events: to_main,
         observer: Some(Arc::clone(&start.probe) as _),
-        backup: (start.backup_store)
-            .map(|store| crate::backups::environment(store, start.flags.random)),
     };
     let shortcuts = settings.raft.shortcuts;
     let (mut watching, mut raft) = (None, None);
@@ -218,7 +214,9 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         watching = Some(steps);
         Ok(hub)
     })?;
-    let started = loaded.start(|config, log, mut wiring| {
+    let extensions = extension_settings(&config, start);
+    let assemble = |host: &mut Host<'_>| standard_extensions::assemble(host, extensions);
+    let (mut started, standard) = loaded.start(assemble, |config, log, mut wiring| {
         if start.bug == InjectedBug::Votes {
             wiring.log = Box::new(VoteLosingLog(wiring.log));
         }
@@ -228,13 +226,16 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         Ok(node)
     })?;
     start.probe.report(&started.member, true);
+    assert_eq!(started.workers.len(), 1, "only one worker is scheduled");
     Ok(Process {
         member: started.member,
         executor,
         raft: raft.expect("the node has started"),
         writing: Vec::new(),
         apply: started.apply,
-        scrubber: started.scrubber,
+        scrubber: started.workers.pop().expect("the scrubber is a worker"),
+        standard,
+        _extensions: started.extensions,
         watching: watching.expect("the hub has started"),
         peers,
         probe: Arc::clone(&start.probe),
@@ -267,13 +268,10 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config, dialer: &Arc<dyn Dialer>) -> Result<B
 /// seconds reaches them.
 fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
     let ms = Duration::from_millis;
-    let mut settings = Settings::new(config, id, flags.random);
+    let mut settings = Settings::new(config, id, [flags.random[0], flags.random[1]]);
     settings.limits.request_timeout = ms(700);
     settings.digest_span = DIGEST_SPAN;
-    // Any free page makes a defragmentation due, so that members compete for the turn.
-    settings.defrag.size_factor = 1.0;
-    settings.defrag.min_gain_bytes = 1;
-    settings.defrag.disk_reserve_bytes = 1;
+    settings.disk_reserve_bytes = 1;
     // Values that do not fit are read from the database.
     settings.store.value_cache_bytes = 1024;
     settings.store.compaction_sleep = Some(Duration::ZERO);
@@ -284,11 +282,8 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
         stable_connection: ms(200),
         leave: ms(100),
         peer_request: ms(150),
-        digests: ms(300),
         recovery: ms(100),
         repair: ms(150),
-        scrub_step: ms(200),
-        scrub_pass: ms(500),
     };
     settings.raft = consensus::Config {
         max_size_per_message: 2048,
@@ -304,6 +299,26 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
         ..settings.raft
     };
     settings
+}
+
+/// Like [`settings`], for the extensions.
+fn extension_settings(config: &Config, start: &StartParams<'_>) -> standard_extensions::Settings {
+    let (ms, random) = (Duration::from_millis, start.flags.random);
+    standard_extensions::Settings {
+        integrity: integrity::Settings {
+            digests: ms(300),
+            scrub_step: ms(200),
+            scrub_pass: ms(500),
+            ..integrity::Settings::new(random[2])
+        },
+        // Any free page makes a defragmentation due, so that members compete for the turn.
+        defrag: DefragPolicy {
+            size_factor: 1.0,
+            min_gain_bytes: 1,
+            ..DefragPolicy::new(config)
+        },
+        backup: (start.backup_store).map(|store| crate::backups::environment(store, random)),
+    }
 }
 
 /// Returns watch limits small enough to be reached.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use service::{Caller, Kv as _, State as _};
+use service::{Caller, Frontend};
 
 use crate::Console;
 use crate::wire::{Binary, Failure, Response};
@@ -26,7 +26,7 @@ pub(super) struct Delete {
     mod_revision: i64,
 }
 
-impl Console {
+impl<F: Frontend> Console<F> {
     pub(super) async fn put(&self, caller: &Caller, request: Put) -> Response {
         let put = Request::RequestPut(PutRequest {
             key: request.key.0.clone(),

@@ -6,7 +6,7 @@ use api::etcdserverpb::RangeRequest;
 use mvcc::{EventKind, KeyRanges, Page, Store, Usage};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::{Caller, Kv as _};
+use service::{Caller, Frontend};
 
 use crate::Console;
 use crate::wire::{Binary, Failure, Response, base64};
@@ -50,16 +50,19 @@ pub(super) struct Changes {
     from: Option<i64>,
 }
 
-impl Console {
+impl<F: Frontend> Console<F> {
     /// Runs `read` with the keys that the caller may read, away from the frontend threads.
     async fn browse(
         &self,
         caller: &Caller,
         read: impl FnOnce(&Store, &KeyRanges) -> Response + Send + 'static,
     ) -> Response {
-        let visible = self.member.readable_keys(caller).await?;
-        let store = Arc::clone(self.member.store());
-        self.member.inspect(move || read(&store, &visible)).await?
+        let visible = self.sources.inspector.readable_keys(caller).await?;
+        let store = Arc::clone(self.sources.inspector.store());
+        self.sources
+            .inspector
+            .inspect(move || read(&store, &visible))
+            .await?
     }
 
     pub(super) async fn children(&self, caller: &Caller, request: Listing) -> Response {
@@ -115,7 +118,8 @@ impl Console {
 
     pub(super) async fn value(&self, caller: &Caller, request: Lookup) -> Response {
         if !self
-            .member
+            .sources
+            .inspector
             .readable_keys(caller)
             .await?
             .contains(&request.key.0)
@@ -126,7 +130,7 @@ impl Console {
             return Err(api::Error::EmptyKey.into());
         }
         // The value that was current at the last compaction is readable only from then on.
-        let compacted = self.member.store().compact_revision();
+        let compacted = self.sources.inspector.store().compact_revision();
         let range = RangeRequest {
             key: request.key.0.clone(),
             revision: request

@@ -4,17 +4,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use activity::Activity;
 use api::authpb::{Role, User};
 use api::etcdserverpb::LeaseTimeToLiveRequest;
 use api::stelepb::{SlowRequest, TopRequest, Traffic, Watcher};
 use backend::{Bucket, View};
 use futures_util::future::join_all;
-use member::Member;
+use member::extension::Inspector;
 use mvcc::KeyRanges;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::{Caller, Inspect as _, Lease as _, State as _};
+use service::{ActivityRecorder as _, Caller, Frontend};
 
 use crate::Console;
 use crate::wire::{Failure, Response, base64, base64_start};
@@ -45,13 +44,13 @@ pub(super) struct Top {
     window_seconds: u32,
 }
 
-impl Console {
+impl<F: Frontend> Console<F> {
     pub(super) async fn leases(&self, caller: &Caller, request: Leases) -> Response {
-        let visible = self.member.readable_keys(caller).await?;
+        let visible = self.sources.inspector.readable_keys(caller).await?;
         let visible = (!self.is_root(caller).await).then_some(visible);
-        let member = Arc::clone(&self.member);
-        let list = move || list_leases(&member, visible.as_ref(), request.offset);
-        let (count, page) = self.member.inspect(list).await?;
+        let inspector = self.sources.inspector.clone();
+        let list = move || list_leases(&inspector, visible.as_ref(), request.offset);
+        let (count, page) = self.sources.inspector.inspect(list).await?;
         let leases = page.into_iter().map(|(id, mut lease)| async move {
             let query = self
                 .member
@@ -80,7 +79,7 @@ impl Console {
             let (count, watchers) = hub.watchers(user.as_deref(), MAX_WATCHERS);
             json!({ "count": count, "watchers": watchers.iter().map(watcher).collect::<Value>() })
         };
-        Ok(self.member.inspect(list).await?)
+        Ok(self.sources.inspector.inspect(list).await?)
     }
 
     pub(super) async fn top(&self, request: Top) -> Response {
@@ -88,7 +87,10 @@ impl Console {
             window_seconds: request.window_seconds,
             limit: 10,
         };
-        let slow_watchers = self.member.slow_watchers(Activity::limit(&request)).await?;
+        let slow_watchers = self
+            .member
+            .slow_watchers(self.activity.limit(&request))
+            .await?;
         let top = self.activity.report(Instant::now(), &request);
         let list = |rows: &[Traffic]| rows.iter().map(traffic).collect::<Value>();
         Ok(json!({
@@ -107,29 +109,29 @@ impl Console {
     /// each.
     pub(super) async fn access(&self, caller: &Caller) -> Response {
         // As for keys, the member must not be quarantined, and catches up first.
-        self.member.readable_keys(caller).await?;
-        let view = self.member.store().backend().view();
+        self.sources.inspector.readable_keys(caller).await?;
+        let view = self.sources.inspector.store().backend().view();
         let list = move || {
             let (users, more_users) = accounts(&view, Bucket::AuthUsers, user)?;
             let (roles, more_roles) = accounts(&view, Bucket::AuthRoles, role)?;
             Ok(json!({ "users": users, "roles": roles, "has_more": more_users || more_roles }))
         };
-        self.member.inspect(list).await?
+        self.sources.inspector.inspect(list).await?
     }
 }
 
 /// Returns the number of leases, and a page of them by ID. With `visible`, only those count that
 /// have keys, no key outside of it, and few enough keys to check that.
 fn list_leases(
-    member: &Member,
+    inspector: &Inspector,
     visible: Option<&KeyRanges>,
     offset: usize,
 ) -> (usize, Vec<(i64, Value)>) {
-    let listing = member.lessor().leases();
+    let listing = inspector.lessor().leases();
     let mut ids = listing.sorted();
     if let Some(visible) = visible {
         ids.retain(|id| {
-            let lessor = member.lessor();
+            let lessor = inspector.lessor();
             lessor.keys(*id).is_ok_and(|mut keys| {
                 (1..=MAX_CHECKED_KEYS).contains(&keys.len())
                     && keys.all(|key| visible.contains(key))
@@ -138,7 +140,7 @@ fn list_leases(
     }
     ids.sort_unstable();
     let page = ids.iter().skip(offset).take(LEASE_PAGE_LEN).map(|&id| {
-        let lessor = member.lessor();
+        let lessor = inspector.lessor();
         // Keys may have been attached since the check above.
         let keys = || {
             let all = lessor.keys(id).into_iter().flatten().take(MAX_CHECKED_KEYS);

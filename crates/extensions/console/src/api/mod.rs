@@ -9,7 +9,7 @@ use api::etcdserverpb::AuthenticateRequest;
 use net::Incoming;
 use serde::Deserialize;
 use serde_json::json;
-use service::{Auth as _, Caller, Inspect as _, Requirement};
+use service::{Caller, Frontend, Requirement};
 
 pub(crate) use overview::Survey;
 
@@ -27,7 +27,7 @@ struct Login {
     password: String,
 }
 
-impl Console {
+impl<F: Frontend> Console<F> {
     /// Runs a route. Every route checks the caller's permissions again.
     pub(crate) async fn call(&self, route: &str, caller: &Caller, body: &mut Incoming) -> Response {
         match route {
@@ -80,7 +80,7 @@ impl Console {
             .then(|| self.member.user_name(caller))
             .flatten();
         json!({
-            "auth_enabled": self.member.auth_view().enabled(),
+            "auth_enabled": self.sources.inspector.is_auth_enabled(),
             "is_signed_in": is_signed_in,
             "user": user.as_deref(),
             "is_root": is_signed_in && self.is_root(caller).await,

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::AlarmType;
 use api::stelepb::BackupStatusResponse;
 use futures_util::future::join;
-use member::MemberStatus;
 use serde_json::{Value, json};
-use service::{Caller, Maintenance as _, State as _};
+use service::{Caller, Frontend};
 use tokio::sync::Mutex;
 
 use crate::Console;
 use crate::findings::Facts;
+use crate::statuses::MemberStatus;
 use crate::wire::Response;
 
 /// How long the members' statuses are reused, so that open pages do not multiply the requests to
@@ -31,7 +31,7 @@ struct Reports {
 #[derive(Default)]
 pub(crate) struct Survey(Mutex<Option<(Instant, Reports)>>);
 
-impl Console {
+impl<F: Frontend> Console<F> {
     async fn reports(&self) -> Reports {
         let mut cached = self.survey.0.lock().await;
         if let Some((at, reports)) = &*cached
@@ -39,8 +39,8 @@ impl Console {
         {
             return reports.clone();
         }
-        let backup = tokio::time::timeout(BACKUP_TIMEOUT, self.member.backup_status());
-        let (members, backup) = join(self.member.member_statuses(), backup).await;
+        let backup = tokio::time::timeout(BACKUP_TIMEOUT, self.sources.backups.status());
+        let (members, backup) = join(self.sources.member_statuses(), backup).await;
         let reports = Reports {
             members,
             backup: backup.ok(),
@@ -55,13 +55,13 @@ impl Console {
         let Reports { members, backup } = self.reports().await;
         let (gauges, is_root) = (self.member.gauges(), self.is_root(caller).await);
         let backup = backup.filter(|_| is_root);
-        let mut growth = self.member.growth_warning();
+        let mut growth = self.sources.space.growth_warning();
         if !is_root && let Some(growth) = &mut growth {
             growth.prefix.clear();
         }
         let raft = self.member.raft_status();
         let facts = Facts {
-            id: self.member.id,
+            id: self.sources.view.id,
             leader: raft.leader,
             revision: gauges.current_revision,
             compacted: gauges.compact_revision.max(0),
@@ -80,7 +80,7 @@ impl Console {
             .iter()
             .map(|alarm| AlarmType::as_str_name(&alarm.alarm()));
         Ok(json!({
-            "cluster_id": format!("{:x}", self.member.cluster_id),
+            "cluster_id": format!("{:x}", self.sources.view.cluster_id),
             "cluster_version": self.member.versions().cluster,
             "term": raft.term,
             "revision": facts.revision,

@@ -21,11 +21,12 @@ use tokio::runtime::Handle;
 use super::{ClientError, ForwardError, HttpPool, RequestBody, full};
 use crate::io::Dialer;
 use crate::peer_api::LeaseBatch;
+use crate::routes::{RouteRequest, RouteResponse};
 use crate::runtime::{PeerRuntime, run_on};
 use crate::{HashKv, HashKvError, LeaseError, PeerUrl, PromoteError, Versions, headers};
 
 /// Maximum response size for endpoints where etcd has no limit.
-pub(super) const MAX_RESPONSE_BYTES: usize = 16 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// etcd's size limit for lease responses, which may list all attached keys.
 const MAX_LEASE_RESPONSE_BYTES: usize = 100 << 20;
 /// Maximum length of an unexpected response's body that is included in an error.
@@ -57,7 +58,7 @@ impl PeerClient {
         }
     }
 
-    pub(super) async fn fetch(
+    async fn fetch(
         &self,
         url: &str,
         path: &str,
@@ -195,7 +196,7 @@ impl PeerClient {
     }
 
     /// Tries the URLs in order. Returns the last error if all fail.
-    pub(super) async fn try_urls<T, F: Future<Output = Result<T, ClientError>>>(
+    async fn try_urls<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         urls: &[String],
         request: impl Fn(String) -> F,
@@ -208,6 +209,30 @@ impl PeerClient {
             }
         }
         result
+    }
+
+    /// Sends a request on one of the caller's own routes, as a member of cluster `cluster`.
+    pub async fn request(
+        &self,
+        url: &str,
+        cluster: u64,
+        request: RouteRequest,
+        timeout: Duration,
+    ) -> Result<RouteResponse, ClientError> {
+        let RouteRequest {
+            route,
+            suffix,
+            body,
+        } = request;
+        let mut request = Request::new(full(body));
+        *request.method_mut() = route.method();
+        if route.needs_cluster_id {
+            let cluster = headers::value(&go_compat::Hex(cluster));
+            request.headers_mut().insert(headers::CLUSTER_ID, cluster);
+        }
+        let path = format!("{}{suffix}", route.path);
+        self.fetch(url, &path, request, timeout, route.max_response_bytes)
+            .await
     }
 
     /// Forwards a learner promotion to the leader at `url`. Returns the resulting member list.
@@ -354,7 +379,8 @@ impl PeerClient {
     }
 }
 
-pub(super) fn unexpected(response: &Response<Bytes>) -> ClientError {
+/// Returns the error for a response with an unexpected status.
+pub fn unexpected(response: &Response<Bytes>) -> ClientError {
     let body = response.body();
     let shown = &body[..body.len().min(MAX_ERROR_BODY_BYTES)];
     ClientError::Status {

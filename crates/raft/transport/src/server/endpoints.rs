@@ -14,6 +14,7 @@ use super::raft::next_data;
 use super::{PeerServer, Reply, reject_wrong_method, reply};
 use crate::body::Body;
 use crate::peer_api::LeaseBatch;
+use crate::routes::{Route, RouteRequest};
 use crate::{HashKv, LeaseError, PromoteError, Versions, headers};
 
 /// Maximum size of a request body on these endpoints.
@@ -32,10 +33,43 @@ impl PeerServer {
             .unwrap_or_else(|| self.with_cluster_id(members_json(&self.api.members())))
     }
 
-    /// `GET /members/space`: this member's space report. etcd does not have this route.
-    pub(super) fn space<B>(&self, request: &Request<B>) -> Reply {
-        self.reject_foreign(request, &Method::GET)
-            .unwrap_or_else(|| reply::protobuf(&self.api.space()))
+    /// A route that etcd does not have.
+    pub(super) async fn added_route<B>(&self, route: Route, request: Request<B>) -> Reply
+    where
+        B: HttpBody<Data = Bytes> + Send + Unpin,
+        B::Error: std::fmt::Display,
+    {
+        if let Some(rejection) = reject_wrong_method(&request, &route.method()) {
+            return rejection;
+        }
+        let cluster = self.members.shared().config.cluster_id_hex().to_string();
+        if route.needs_cluster_id
+            && headers::text(request.headers(), &headers::CLUSTER_ID) != cluster
+        {
+            return reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
+        }
+        let suffix = request.uri().path().strip_prefix(route.path);
+        let suffix = suffix.unwrap_or_default().to_owned();
+        let mut body = Bytes::new();
+        if route.is_post {
+            match read_body(request.into_body()).await {
+                Ok(read) => body = read,
+                Err(rejection) => return rejection,
+            }
+        }
+        let response = self
+            .api
+            .serve(RouteRequest {
+                route,
+                suffix,
+                body,
+            })
+            .await;
+        match response.status() {
+            StatusCode::OK => self.with_cluster_id(response.map(Body::text)),
+            StatusCode::NO_CONTENT => reply::no_content(),
+            status => reply::error(status, &String::from_utf8_lossy(response.body())),
+        }
     }
 
     /// `POST /members/promote/<id>`.
@@ -194,7 +228,7 @@ impl PeerServer {
 }
 
 /// Reads a body of at most [`MAX_BODY_BYTES`].
-pub(super) async fn read_body<B>(mut body: B) -> Result<Bytes, Reply>
+async fn read_body<B>(mut body: B) -> Result<Bytes, Reply>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,

@@ -1,8 +1,6 @@
 //! Peer port server: request routing and handlers.
 
-mod backup;
 mod endpoints;
-mod integrity;
 mod listen;
 mod raft;
 mod receive;
@@ -59,10 +57,6 @@ impl PeerServer {
             "/raft/snapshot" => self.snapshot(request).await,
             "/members" => self.member_list(&request),
             "/members/hashkv" => self.hash_kv(request).await,
-            "/members/digests" => self.digests(&request),
-            "/members/backup" => self.backup(request).await,
-            "/members/given-up" => self.corruption_notice(request).await,
-            "/members/space" => self.space(&request),
             "/leases" => self.renew_lease(request).await,
             "/leases/batch" => self.renew_leases(request).await,
             "/leases/internal" => self.lease_time_to_live(request).await,
@@ -74,9 +68,11 @@ impl PeerServer {
                 failpoint::pass_async!(afterIsMemberExist);
                 reply
             }
-            _ if path.starts_with("/members/records/") => self.record(request).await,
             _ if path.starts_with("/members/promote/") => self.promote(&request).await,
-            _ => reply::not_found(),
+            _ => match self.api.route(path) {
+                Some(route) => self.added_route(route, request).await,
+                None => reply::not_found(),
+            },
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The Backup service, which etcd does not have.
 
 use api::stelepb as pb;
-use service::{Frontend, Requirement};
+use service::{Backup, Frontend, Requirement};
 use tonic::Status;
 
 use super::call::Call;
@@ -9,6 +9,13 @@ use super::services::{Needs, Services};
 use super::tally::Tally;
 
 impl<F: Frontend> Services<F> {
+    fn backup(&self) -> Result<&dyn Backup, api::Error> {
+        self.settings
+            .backup
+            .as_deref()
+            .ok_or(api::Error::UnknownMethod)
+    }
+
     /// Needs no quorum, because operators ask for the backup when the cluster is down.
     pub(super) async fn backup_status(
         &self,
@@ -20,7 +27,7 @@ impl<F: Frontend> Services<F> {
         self.member
             .authorize(&call.caller(), Requirement::Root)
             .await?;
-        Ok(self.member.backup_status().await?)
+        Ok(self.backup()?.status().await?)
     }
 
     pub(super) async fn backup_now(
@@ -32,6 +39,6 @@ impl<F: Frontend> Services<F> {
         self.member
             .authorize(&call.caller(), Requirement::Root)
             .await?;
-        Ok(self.member.backup_now(request.full).await?)
+        Ok(self.backup()?.back_up(request.full).await?)
     }
 }

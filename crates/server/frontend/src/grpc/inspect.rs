@@ -1,9 +1,7 @@
 //! The Inspect service, which etcd does not have.
 
-use std::sync::Arc;
 use std::time::Instant;
 
-use activity::Activity;
 use api::stelepb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
 use service::{Frontend, Requirement};
 use tonic::Status;
@@ -13,21 +11,21 @@ use super::services::{Needs, Services};
 use super::tally::Tally;
 
 impl<F: Frontend> Services<F> {
-    /// Returns the record of recent client activity.
-    pub fn activity(&self) -> &Arc<Activity> {
-        &self.activity
-    }
-
     pub(super) async fn top(&self, call: &mut Call, tally: &Tally) -> Result<TopResponse, Status> {
         let request: TopRequest = self.receive_with(call, tally, |_| Needs::LocalData).await?;
         self.member
             .authorize(&call.caller(), Requirement::Root)
             .await?;
-        let slow_watchers = self.member.slow_watchers(Activity::limit(&request)).await?;
+        let activity = self
+            .settings
+            .activity
+            .as_ref()
+            .ok_or(api::Error::UnknownMethod)?;
+        let slow_watchers = self.member.slow_watchers(activity.limit(&request)).await?;
         Ok(TopResponse {
             header: Some(self.member.header()),
             slow_watchers,
-            ..self.activity.report(Instant::now(), &request)
+            ..activity.report(Instant::now(), &request)
         })
     }
 

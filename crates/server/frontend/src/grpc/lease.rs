@@ -90,7 +90,8 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
         origin: &watch::Origin,
         at: Instant,
-        (received, sent): (usize, usize),
+        received: usize,
+        sent: usize,
     ) {
         tally.received(received);
         self.metrics.lease.renewed();
@@ -152,7 +153,7 @@ impl<F: Frontend> InlineRenewals<F> {
             };
             response.encode_raw(out);
         });
-        services.count_renewal(&self.tally, &self.origin, at, (message.len(), length));
+        services.count_renewal(&self.tally, &self.origin, at, message.len(), length);
         Some(())
     }
 }

@@ -1,12 +1,11 @@
-//! Recording of calls in the [`activity`]. A request's key and user are looked up only if it is
-//! sampled or slow.
+//! Recording of calls in the [`service::ActivityRecorder`]. A request's key and user are looked up
+//! only if it is sampled or slow.
 
 use std::time::{Duration, Instant};
 
-use activity::Request;
 use prost::encoding::decode_varint;
-use service::Frontend;
 use service::method::Method;
+use service::{FinishedRequest, Frontend};
 use slowlog::Breakdown;
 use watch::Origin;
 
@@ -27,16 +26,19 @@ impl<F: Frontend> Services<F> {
         finished: Instant,
         took: Duration,
     ) {
+        let Some(activity) = self.settings.activity.as_deref() else {
+            return;
+        };
         let took = match call.method {
             // These wait for other clients.
             Method::Lock | Method::Campaign => Duration::ZERO,
             _ => took,
         };
-        let weight = activity::sample(finished, call.request.len() + tally.sent_bytes(), took);
+        let weight = activity.sample(finished, call.request.len() + tally.sent_bytes(), took);
         let is_slow = took > SLOW_THRESHOLD.min(self.settings.warning_unary_duration)
-            && activity::admit_slow();
+            && activity.admit_slow();
         if weight.is_some() || is_slow {
-            self.record_selected(call, tally, (finished, took), weight, is_slow);
+            self.record_selected(call, tally, finished, took, weight, is_slow);
         }
     }
 
@@ -45,12 +47,16 @@ impl<F: Frontend> Services<F> {
         &self,
         call: &Call,
         tally: &Tally,
-        (finished, took): (Instant, Duration),
+        finished: Instant,
+        took: Duration,
         weight: Option<f64>,
         is_slow: bool,
     ) {
+        let Some(activity) = self.settings.activity.as_deref() else {
+            return;
+        };
         let user = self.member.user_name(&call.caller());
-        let request = Request {
+        let request = FinishedRequest {
             method: name(call.method),
             key: first_key(call.method, &call.request).unwrap_or_default(),
             user: user.as_deref(),
@@ -62,7 +68,7 @@ impl<F: Frontend> Services<F> {
             is_watch: false,
         };
         if let Some(weight) = weight {
-            self.activity.record(&request, weight);
+            activity.record(&request, weight);
         }
         if is_slow {
             // Only these methods always leave their own breakdown if they succeed.
@@ -73,8 +79,7 @@ impl<F: Frontend> Services<F> {
                 );
             let parts = Breakdown::peek(tally.started()).filter(|_| has_phases);
             let phases = parts.map(|parts| [parts.queue, parts.raft, parts.sync, parts.apply]);
-            self.activity
-                .record_slow(&request, phases.unwrap_or_default());
+            activity.record_slow(&request, phases.unwrap_or_default());
         }
     }
 
@@ -102,12 +107,15 @@ impl<F: Frontend> Services<F> {
         received: usize,
         sent: usize,
     ) {
-        if let Some(weight) = activity::sample(at, received + sent, Duration::ZERO) {
-            let request = Request {
+        let Some(activity) = self.settings.activity.as_deref() else {
+            return;
+        };
+        if let Some(weight) = activity.sample(at, received + sent, Duration::ZERO) {
+            let request = FinishedRequest {
                 received,
                 ..stream_message(Method::LeaseKeepAlive, origin, at, sent)
             };
-            self.activity.record(&request, weight);
+            activity.record(&request, weight);
         }
     }
 
@@ -121,20 +129,28 @@ impl<F: Frontend> Services<F> {
         started: Instant,
         sent: usize,
     ) {
-        if let Some(weight) = activity::sample(started, sent, Duration::ZERO) {
-            let request = Request {
+        let Some(activity) = self.settings.activity.as_deref() else {
+            return;
+        };
+        if let Some(weight) = activity.sample(started, sent, Duration::ZERO) {
+            let request = FinishedRequest {
                 key: events.iter().next().map_or(&[], |event| &event.key),
                 took: started.elapsed(),
                 is_watch: true,
                 ..stream_message(Method::Watch, origin, started, sent)
             };
-            self.activity.record(&request, weight);
+            activity.record(&request, weight);
         }
     }
 }
 
-fn stream_message(method: Method, origin: &Origin, at: Instant, sent: usize) -> Request<'_> {
-    Request {
+fn stream_message(
+    method: Method,
+    origin: &Origin,
+    at: Instant,
+    sent: usize,
+) -> FinishedRequest<'_> {
+    FinishedRequest {
         method: name(method),
         key: &[],
         user: origin.user.as_deref(),

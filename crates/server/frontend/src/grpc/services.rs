@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use activity::Activity;
 use api::{Error, Headers};
 use bytes::Bytes;
 use http::request::Parts;
@@ -14,8 +13,8 @@ use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, Stat
 use metrics::Metrics;
 use net::{Incoming, Prepared, VARYING_HEADER};
 use prost::Message;
-use service::Frontend;
 use service::method::{self, Method};
+use service::{ActivityRecorder, Backup, Frontend};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -45,6 +44,10 @@ pub struct Settings {
     pub warning_unary_duration: Duration,
     /// The tracer for calls (`--enable-distributed-tracing`).
     pub tracer: Option<Arc<otlp::Tracer>>,
+    /// The extension that records calls and serves Top.
+    pub activity: Option<Arc<dyn ActivityRecorder>>,
+    /// The extension that serves the Backup service.
+    pub backup: Option<Arc<dyn Backup>>,
 }
 
 impl Settings {
@@ -65,7 +68,6 @@ pub struct Services<F> {
     pub(super) admission: Admission,
     /// Encoder for response headers.
     pub(super) headers: Headers,
-    pub(super) activity: Arc<Activity>,
 }
 
 impl<F: Frontend> Services<F> {
@@ -82,7 +84,6 @@ impl<F: Frontend> Services<F> {
             settings,
             metrics,
             stop,
-            activity: Arc::new(Activity::new(Instant::now())),
             admission: Admission::default(),
         })
     }

@@ -70,7 +70,8 @@ fn renew_now<F: Frontend>(opened: &OpenStream<F>, call: &mut Call) -> Option<Byt
         tally,
         &services.origin(call),
         tally.started(),
-        (received, sent),
+        received,
+        sent,
     );
     Some(response)
 }

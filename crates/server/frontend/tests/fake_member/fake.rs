@@ -559,6 +559,8 @@ impl TestServer {
             watch_progress_interval: Duration::from_millis(200),
             warning_unary_duration: Duration::from_millis(300),
             tracer: None,
+            activity: None,
+            backup: None,
         };
         let services = Services::new(
             Arc::clone(&fake),

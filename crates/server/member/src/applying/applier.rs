@@ -13,14 +13,15 @@ use backend::Position;
 use bootstrap::StartError;
 use bytes::Bytes;
 use consensus::ApplyBatch;
-use membership::Version;
 use metrics::op_name;
 use threads::InlinePhase;
 use wal::snap::Snapshotter;
 
 use crate::Event;
 use crate::applying::pause::Pause;
-use crate::compat::V2Requests;
+use crate::compat::{self, V2Requests};
+use crate::corruption::markers;
+use crate::extension::Extension;
 use crate::propose::pending::{Completion, Waiter};
 use crate::snapshot::save::Snapshots;
 use crate::{Member, WakeBatch, snapshot::send as snapshot_sender};
@@ -57,6 +58,8 @@ pub(crate) struct Applier {
     /// The waiter of an entry that has just hit a corrupt record.
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
+    /// The last index that Raft has handed over, for the assertions.
+    last_submitted: Option<u64>,
     /// Set once the member is stopping; nothing is applied after that.
     stopped: bool,
     observer: Option<Arc<dyn ApplyObserver>>,
@@ -66,7 +69,8 @@ impl Applier {
     pub fn new(
         machine: StateMachine,
         member: &Arc<Member>,
-        (snapshots, snapshotter): (Snapshots, Snapshotter),
+        snapshots: Snapshots,
+        snapshotter: Snapshotter,
         conf_state: ConfState,
         observer: Option<Arc<dyn ApplyObserver>>,
     ) -> Self {
@@ -77,9 +81,10 @@ impl Applier {
             snapshotter,
             conf_state,
             reported_work: mvcc::OpCounts::default(),
-            v2_requests: V2Requests::new(member.integrity.replay_end()),
+            v2_requests: V2Requests::new(member.corruption.replay_end),
             postponed: None,
             pause: None,
+            last_submitted: None,
             stopped: false,
             observer,
         }
@@ -87,7 +92,24 @@ impl Applier {
 
     /// Applies a batch, or queues it while apply is paused.
     pub fn submit(&mut self, batch: ApplyBatch) {
+        if cfg!(debug_assertions) {
+            self.assert_in_order(&batch);
+        }
         self.run(|applier| applier.apply_batch(batch));
+    }
+
+    /// Checks that a batch continues the previous one. Only a snapshot may skip entries.
+    fn assert_in_order(&mut self, batch: &ApplyBatch) {
+        if let Some(snapshot) = &batch.snapshot {
+            let index = Some(snapshot.metadata.index);
+            assert!(index > self.last_submitted, "a snapshot goes back");
+            self.last_submitted = index;
+        }
+        for entry in &batch.entries {
+            let last = self.last_submitted.replace(entry.index);
+            let is_next = last.is_none_or(|last| last.wrapping_add(1) == entry.index);
+            assert!(is_next, "entry {} follows {last:?}", entry.index);
+        }
     }
 
     /// Returns whether an entry is waiting for the repair of a record.
@@ -135,6 +157,7 @@ impl Applier {
     }
 
     fn apply_entries(&mut self, entries: Vec<Entry>) -> Result<ApplyFlow, Fatal> {
+        debug_assert!(self.pause.is_none(), "entries overtake a paused one");
         let (mut wakes, mut last) = (WakeBatch::default(), None);
         let mut entries = entries.into_iter();
         let mut count = 0_usize;
@@ -188,7 +211,6 @@ impl Applier {
         // A database that is ahead of its log may already contain the snapshot.
         if self.machine.position().index < metadata.index {
             self.replace_database(snapshot)?;
-            self.member.space.on_restore();
         }
         self.conf_state = metadata.conf_state.clone();
         let index = self.machine.position().index;
@@ -228,7 +250,7 @@ impl Applier {
         let (member, index) = (&self.member, snapshot.metadata.index);
         let database = self.snapshotter.find_db(index);
         let database = database.map_err(|error| Fatal::Restore(error.to_string()))?;
-        member.replace_database(&database, |corrupt| {
+        markers::replace_database(member, &database, |corrupt| {
             self.machine.restore(&database, corrupt)
         })?;
         if let Some(observer) = &self.observer {
@@ -240,14 +262,12 @@ impl Applier {
                 "the database is at entry {found}, the snapshot at {index}"
             )));
         }
-        member.repair_members(snapshot)?;
+        compat::repair_members(member, snapshot)?;
         self.machine.adopt_stored_version();
-        member.update_baseline();
+        compat::update_baseline(member);
         tracing::info!("applySnapshot: opened snapshot backend");
         member.hub.restored();
-        if let Some(backups) = &member.backups {
-            backups.database_replaced(&member.store);
-        }
+        member.extensions.notify(Extension::database_replaced);
         // Streams stay open: the appends that follow the snapshot are already in transit on them.
         let membership = member.membership();
         let is_member = |id| membership.members().any(|peer| peer.id == id);
@@ -290,6 +310,14 @@ impl Applier {
             .mvcc
             .record_work(&work.since(&self.reported_work));
         self.reported_work = work;
+        debug_assert!(
+            index >= self.member.applied(),
+            "the applied index goes back"
+        );
+        debug_assert!(
+            index <= self.machine.position().index,
+            "entry {index} is published before it is written"
+        );
         self.member.set_applied(index);
         // Reads may block on the disk, so they always run on their own threads.
         self.member.reads.applied(index, &mut WakeBatch::default());
@@ -381,7 +409,7 @@ impl ApplyHost for MemberHost<'_> {
             let expected = self.member.limits.warning_apply;
             if took > expected {
                 let size = result.as_ref().map(slowlog::response_size);
-                slowlog::apply_took_too_long(metrics, (took, expected), &entry.data, size);
+                slowlog::apply_took_too_long(metrics, took, expected, &entry.data, size);
             }
             if let Err(error) = result
                 && !matches!(error, api::Error::Compacted)
@@ -399,6 +427,7 @@ impl ApplyHost for MemberHost<'_> {
     }
 
     fn postpone(&mut self, waiter: Option<Waiter>) {
+        debug_assert!(self.postponed.is_none(), "a postponed waiter is lost");
         *self.postponed = waiter;
     }
 
@@ -446,7 +475,7 @@ impl MemberHost<'_> {
     fn run_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::RaiseNoSpace => {
-                let quota = self.member.quota.bytes();
+                let quota = self.member.space.quota.bytes();
                 tracing::warn!(
                     "quota-size-bytes" = quota,
                     "quota-size" = %go_compat::human_bytes(quota.max(0) as u64),
@@ -472,14 +501,12 @@ impl MemberHost<'_> {
                     }
                     self.snapshots.force();
                 }
-                // etcd 3.6 and later cannot replay the v2 requests that earlier releases log.
-                let upgraded_from = self.member.log_upgrade(change);
-                if upgraded_from
-                    .is_some_and(|from| from < Version::V3_6 && change.to >= Version::V3_6)
+                let upgraded_from = compat::log_upgrade(self.member, change);
+                if upgraded_from.is_some_and(|from| compat::upgrade_needs_snapshot(from, change.to))
                 {
                     self.snapshots.force();
                 }
-                self.member.update_baseline();
+                compat::update_baseline(self.member);
                 self.member.signals.cluster_version.notify_one();
             }
         }

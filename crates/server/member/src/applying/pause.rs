@@ -13,6 +13,7 @@ use consensus::ApplyBatch;
 
 use crate::WakeBatch;
 use crate::applying::applier::{Applier, ApplyFlow};
+use crate::corruption::records::may_fail_entry;
 use crate::propose::pending::{Completion, Waiter};
 
 /// The entry at which apply is paused.
@@ -69,7 +70,7 @@ impl Applier {
     /// Fails an entry on a single member, and keeps it from members that join later: they would apply it successfully.
     fn fail(&mut self, entry: &Entry, waiter: Option<Waiter>) -> Result<(), Fatal> {
         let (index, term) = (entry.index, entry.term);
-        if !self.member.may_fail_entry(index) {
+        if !may_fail_entry(&self.member, index) {
             return Err(Fatal::CorruptRecord);
         }
         self.machine.fail_entry(Position { index, term })?;
@@ -126,7 +127,7 @@ impl Applier {
             reject(pause.waiter.take(), api::Error::Timeout);
             applied = self.attempt(&mut pause, false)?;
             if !applied {
-                self.member.set_blocked(Some(pause.entry.index));
+                self.member.corruption.set_blocked(Some(pause.entry.index));
             }
         }
         if !applied {
@@ -134,7 +135,7 @@ impl Applier {
             return Ok(ControlFlow::Continue(()));
         }
         tracing::info!(index = pause.entry.index, "resuming apply");
-        self.member.set_blocked(None);
+        self.member.corruption.set_blocked(None);
         self.observe(&pause.entry);
         self.finish_batch(pause.entry.index, &mut WakeBatch::default());
         for batch in pause.backlog {

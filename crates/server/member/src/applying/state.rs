@@ -14,9 +14,18 @@ use membership::Membership;
 use metrics::Metrics;
 
 use crate::assembly::failed;
+use crate::extension::Extensions;
 use crate::observers::CompactionObserver;
-use crate::space::Space;
 use crate::{Settings, StartHub};
+
+/// An opened database, as the bootstrap leaves it.
+pub(crate) struct Stored {
+    pub backend: Arc<Backend>,
+    /// The write side of the database.
+    pub db: backend::Writer,
+    pub membership: Membership,
+    pub deferred_scan: Option<DeferredScan>,
+}
 
 /// The state machine, and the views of it that other threads read.
 pub(crate) struct State {
@@ -27,24 +36,30 @@ pub(crate) struct State {
     pub membership: Arc<RwLock<Membership>>,
     pub alarms: Arc<AlarmView>,
     pub quota: Quota,
-    pub space: Arc<Space>,
+    /// Empty for now, but the store's observer already refers to it.
+    pub extensions: Arc<Extensions>,
     pub auth: Arc<AuthView>,
     pub passwords: PasswordPool,
 }
 
 impl State {
-    /// Restores everything from the database; `db` is its write side.
+    /// Restores everything from the database.
     pub(crate) fn open(
-        (backend, mut db, membership): (Arc<Backend>, backend::Writer, Membership),
-        deferred_scan: Option<DeferredScan>,
+        stored: Stored,
         config: &Config,
         settings: &Settings,
         metrics: &Arc<Metrics>,
         start_hub: StartHub<'_>,
     ) -> Result<Self, StartError> {
+        let Stored {
+            backend,
+            mut db,
+            membership,
+            deferred_scan,
+        } = stored;
         let (member_id, backend) = (settings.raft.id, &backend);
-        let space = Arc::new(Space::new(backend, settings.defrag));
-        let observer = CompactionObserver(Arc::clone(metrics), Arc::clone(&space));
+        let extensions = Arc::<Extensions>::default();
+        let observer = CompactionObserver(Arc::clone(metrics), Arc::clone(&extensions));
         let store = mvcc::Config {
             observer: Some(Arc::new(observer)),
             ..settings.store.clone()
@@ -88,7 +103,7 @@ impl State {
             membership,
             alarms,
             quota,
-            space,
+            extensions,
             auth,
             passwords: password_pool(cost).map_err(failed)?,
         })

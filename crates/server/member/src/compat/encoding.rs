@@ -52,7 +52,7 @@ impl Proposer {
     }
 
     /// Fails unless the baseline is at least `since`, or gets there shortly.
-    pub(crate) async fn require(&self, since: Version, feature: &str) -> Result<(), api::Error> {
+    pub(super) async fn require(&self, since: Version, feature: &str) -> Result<(), api::Error> {
         let began = self.runtime.now();
         while self.baseline.get() < since {
             if self.baseline.release < since || self.runtime.since(began) > UPGRADE_TIMEOUT {

@@ -22,70 +22,68 @@ fn is_historical(operation: &pb::RequestOp) -> bool {
     matches!(&operation.request, Some(RequestOp::RequestRange(range)) if range.revision != 0)
 }
 
-impl Member {
-    /// Proposes a write transaction so that old members reach the same outcome.
-    pub(crate) async fn txn_for_baseline(
-        &self,
-        caller: &Caller,
-        mut txn: pb::TxnRequest,
-    ) -> Result<Partial<pb::TxnResponse>, api::Error> {
-        if txn.success.iter().chain(&txn.failure).any(is_historical) {
-            self.linearizable().await?;
-        }
-        let success = self.remove_ranges(caller, &mut txn.success).await?;
-        let failure = self.remove_ranges(caller, &mut txn.failure).await?;
-        let mut partial = txn_response(self.propose_for(caller, Op::Txn(txn)).await?);
-        let response = &mut partial.response;
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        for (position, mut range) in if response.succeeded { success } else { failure }? {
-            range.header = Some(pb::ResponseHeader {
-                revision,
-                ..Default::default()
-            });
-            let operation = pb::ResponseOp {
-                response: Some(ResponseOp::ResponseRange(range)),
-            };
-            let position = position.min(response.responses.len());
-            response.responses.insert(position, operation);
-        }
-        Ok(partial)
+/// Proposes a write transaction so that old members reach the same outcome.
+pub(crate) async fn txn_for_baseline(
+    member: &Member,
+    caller: &Caller,
+    mut txn: pb::TxnRequest,
+) -> Result<Partial<pb::TxnResponse>, api::Error> {
+    if txn.success.iter().chain(&txn.failure).any(is_historical) {
+        member.linearizable().await?;
     }
+    let success = remove_ranges(member, caller, &mut txn.success).await?;
+    let failure = remove_ranges(member, caller, &mut txn.failure).await?;
+    let mut partial = txn_response(member.propose_for(caller, Op::Txn(txn)).await?);
+    let response = &mut partial.response;
+    let revision = response.header.as_ref().map_or(0, |header| header.revision);
+    for (position, mut range) in if response.succeeded { success } else { failure }? {
+        range.header = Some(pb::ResponseHeader {
+            revision,
+            ..Default::default()
+        });
+        let operation = pb::ResponseOp {
+            response: Some(ResponseOp::ResponseRange(range)),
+        };
+        let position = position.min(response.responses.len());
+        response.responses.insert(position, operation);
+    }
+    Ok(partial)
+}
 
-    /// Reads and removes the historical ranges of a branch. If one has an invalid revision, the
-    /// branch is emptied, so that taking it changes nothing.
-    async fn remove_ranges(
-        &self,
-        caller: &Caller,
-        branch: &mut Vec<pb::RequestOp>,
-    ) -> Result<Removed, api::Error> {
-        let mut removed = Vec::new();
-        for (position, operation) in branch.iter_mut().enumerate() {
-            let Some(RequestOp::RequestRange(range)) = &mut operation.request else {
-                continue;
-            };
-            let read = match range.revision {
-                0 => continue,
-                1.. => {
-                    range.serializable = true;
-                    self.range(caller, range.clone()).await
-                }
-                negative if negative < self.store.compact_revision() => Err(api::Error::Compacted),
-                // A negative revision that counts as valid means the latest.
-                _ => {
-                    range.revision = 0;
-                    continue;
-                }
-            };
-            match read {
-                Ok(response) => removed.push((position, response)),
-                Err(error @ (api::Error::Compacted | api::Error::FutureRev)) => {
-                    branch.clear();
-                    return Ok(Err(error));
-                }
-                Err(error) => return Err(error),
+/// Reads and removes the historical ranges of a branch. If one has an invalid revision, the
+/// branch is emptied, so that taking it changes nothing.
+async fn remove_ranges(
+    member: &Member,
+    caller: &Caller,
+    branch: &mut Vec<pb::RequestOp>,
+) -> Result<Removed, api::Error> {
+    let mut removed = Vec::new();
+    for (position, operation) in branch.iter_mut().enumerate() {
+        let Some(RequestOp::RequestRange(range)) = &mut operation.request else {
+            continue;
+        };
+        let read = match range.revision {
+            0 => continue,
+            1.. => {
+                range.serializable = true;
+                member.range(caller, range.clone()).await
             }
+            negative if negative < member.store.compact_revision() => Err(api::Error::Compacted),
+            // A negative revision that counts as valid means the latest.
+            _ => {
+                range.revision = 0;
+                continue;
+            }
+        };
+        match read {
+            Ok(response) => removed.push((position, response)),
+            Err(error @ (api::Error::Compacted | api::Error::FutureRev)) => {
+                branch.clear();
+                return Ok(Err(error));
+            }
+            Err(error) => return Err(error),
         }
-        branch.retain(|operation| !is_historical(operation));
-        Ok(Ok(removed))
     }
+    branch.retain(|operation| !is_historical(operation));
+    Ok(Ok(removed))
 }

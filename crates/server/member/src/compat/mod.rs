@@ -2,10 +2,13 @@
 //!
 //! The baseline is the oldest release that must be able to apply this member's proposals. While it
 //! is old, the member proposes only entries that have the same effect on that release.
+//!
+//! Architecture invariant: no other module of the member names a release.
 
 mod encoding;
-mod gate;
+pub(crate) mod gate;
 mod historical_ranges;
+mod membership_repair;
 mod rollback;
 mod v2_requests;
 
@@ -13,7 +16,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use membership::Version;
 
-pub(crate) use rollback::log_closing_rollback;
+pub(crate) use gate::catch_up_without_proposing;
+pub(crate) use historical_ranges::txn_for_baseline;
+pub(crate) use membership_repair::repair_members;
+pub(crate) use rollback::{log_closing_rollback, log_upgrade};
 pub(crate) use v2_requests::V2Requests;
 
 use crate::Member;
@@ -56,24 +62,58 @@ impl Baseline {
         self.is_old() || self.has_unchecked_entries()
     }
 
+    /// Returns whether all members take part in ReadIndex rounds.
+    pub fn has_read_index(&self) -> bool {
+        self.get() >= Version::V3_1
+    }
+
+    /// Returns whether all members can apply a lease checkpoint.
+    pub fn has_lease_checkpoints(&self) -> bool {
+        self.get() >= Version::V3_4
+    }
+
+    /// Returns whether all members take a password hash from the log.
+    pub fn has_password_hashes(&self) -> bool {
+        self.get() >= Version::V3_5
+    }
+
+    /// Returns the auth rules of the baseline.
+    pub fn auth_rules(&self) -> auth::Rules {
+        auth::Rules::of_minor(self.get().minor)
+    }
+
     fn set(&self, cluster: Version) {
         self.minor.store(cluster.minor, Ordering::Release);
         self.cluster_minor.store(cluster.minor, Ordering::Release);
     }
 }
 
-impl Member {
-    /// Returns whether [`service::Requirement::Overview`] needs no login, as in releases before 3.5.
-    /// Only `--act-as-release` decides this, never the cluster version.
-    pub fn has_open_overview(&self) -> bool {
-        self.release < Version::V3_5
-    }
+/// Returns whether [`service::Requirement::Overview`] needs no login in `release`. Only
+/// `--act-as-release` decides this, never the cluster version.
+pub(crate) fn has_open_overview(release: Version) -> bool {
+    release < Version::V3_5
+}
 
-    /// Moves the baseline to the cluster version. Must be called whenever that may have changed.
-    pub(crate) fn update_baseline(&self) {
-        if let Some(version) = self.membership().agreed_version() {
-            self.proposer.baseline.set(version);
-        }
+/// Returns whether `release` responds to pre-votes.
+pub(crate) fn has_pre_vote(release: Version) -> bool {
+    release >= Version::V3_1
+}
+
+/// Returns whether a cluster version has a storage version. The initial placeholder has none.
+pub(crate) fn has_storage_version(cluster: Version) -> bool {
+    cluster >= Version::V3_5
+}
+
+/// Returns whether an upgrade must be followed by a snapshot: etcd 3.6 and later cannot replay the
+/// v2 requests that earlier releases log.
+pub(crate) fn upgrade_needs_snapshot(from: Version, to: Version) -> bool {
+    from < Version::V3_6 && to >= Version::V3_6
+}
+
+/// Moves the baseline to the cluster version. Must be called whenever that may have changed.
+pub(crate) fn update_baseline(member: &Member) {
+    if let Some(version) = member.membership().agreed_version() {
+        member.proposer.baseline.set(version);
     }
 }
 

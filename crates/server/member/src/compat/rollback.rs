@@ -26,30 +26,28 @@ pub(crate) fn log_closing_rollback(member: &Member, oldest: Version) {
     );
 }
 
-impl Member {
-    /// Returns the previous release if the cluster version has just risen from it, and logs that a
-    /// rollback is no longer possible. Must be called before the baseline is updated.
-    pub(crate) fn log_upgrade(&self, change: &VersionChange) -> Option<Version> {
-        // Version 3.0 is a placeholder unless the baseline confirms it.
-        let is_real = |from: &Version| {
-            *from > Version::MIN_CLUSTER || self.proposer.baseline.get() == Version::MIN_CLUSTER
-        };
-        let from = change.from.filter(is_real)?;
-        if change.to <= from.max(Version::MIN_CLUSTER) {
-            return None;
-        }
-        let old = from.short();
-        let hint = if from >= Version::V3_5 {
-            format!("to return to etcd {old}, first downgrade the cluster with 'etcdctl downgrade'")
-        } else {
-            format!("to return to etcd {old}, restore a snapshot from before the upgrade")
-        };
-        tracing::warn!(
-            from = old,
-            to = change.to.short(),
-            hint,
-            "the cluster version has risen; rollback by replacing the binary is no longer possible"
-        );
-        Some(from)
+/// Returns the previous release if the cluster version has just risen from it, and logs that a
+/// rollback is no longer possible. Must be called before the baseline is updated.
+pub(crate) fn log_upgrade(member: &Member, change: &VersionChange) -> Option<Version> {
+    // Version 3.0 is a placeholder unless the baseline confirms it.
+    let is_real = |from: &Version| {
+        *from > Version::MIN_CLUSTER || member.proposer.baseline.get() == Version::MIN_CLUSTER
+    };
+    let from = change.from.filter(is_real)?;
+    if change.to <= from.max(Version::MIN_CLUSTER) {
+        return None;
     }
+    let old = from.short();
+    let hint = if from >= Version::V3_5 {
+        format!("to return to etcd {old}, first downgrade the cluster with 'etcdctl downgrade'")
+    } else {
+        format!("to return to etcd {old}, restore a snapshot from before the upgrade")
+    };
+    tracing::warn!(
+        from = old,
+        to = change.to.short(),
+        hint,
+        "the cluster version has risen; rollback by replacing the binary is no longer possible"
+    );
+    Some(from)
 }

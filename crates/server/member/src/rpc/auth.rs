@@ -7,7 +7,6 @@ use api::Error;
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login, PasswordCheck};
-use membership::Version;
 use service::{Auth, Caller, Requirement};
 use tokio::sync::oneshot;
 
@@ -71,11 +70,11 @@ impl Auth for Member {
     }
 
     async fn auth(&self, caller: &Caller, mut op: AuthOp) -> Result<AuthResponse, Error> {
-        if let Some(status) = self.local_auth_status(&op).await? {
+        if let Some(status) = crate::compat::gate::local_auth_status(self, &op).await? {
             return Ok(status);
         }
-        if self.proposer.baseline.get() < Version::V3_5 {
-            // These releases do not support hashes in the log. Every member, this one included,
+        if !self.proposer.baseline.has_password_hashes() {
+            // Old releases do not support hashes in the log. Every member, this one included,
             // hashes the logged password itself.
             clear_password_hash(&mut op);
         } else if let Some(password) = op.take_password() {
@@ -132,7 +131,7 @@ impl Member {
         loop {
             let credentials = Credentials::Token(token);
             // Tokens normally contain the index before their login, but not those of old releases.
-            let rules = auth::Rules::of_minor(self.proposer.baseline.get().minor);
+            let rules = self.proposer.baseline.auth_rules();
             let applied = self.applied() + u64::from(rules.tokens_have_own_index());
             match self.auth.identify(&credentials, applied, self)? {
                 Identity::Known(info) => return Ok(info),
@@ -152,7 +151,7 @@ impl Member {
         fill_random(&mut salt)?;
         let (done, result) = oneshot::channel();
         // The caller may be gone by the time the hash is ready.
-        let _interest = self.passwords.hash(password, salt, move |hash| {
+        let _interest = self.pools.passwords.hash(password, salt, move |hash| {
             let _ = done.send(hash);
         })?;
         Ok(result.await.map_err(|_| Error::Stopped)??)
@@ -160,9 +159,12 @@ impl Member {
 
     async fn check_password(&self, check: PasswordCheck, password: &str) -> Result<(), Error> {
         let (done, result) = oneshot::channel();
-        let _interest = self.passwords.check(check, password, move |is_valid| {
-            let _ = done.send(is_valid);
-        })?;
+        let _interest = self
+            .pools
+            .passwords
+            .check(check, password, move |is_valid| {
+                let _ = done.send(is_valid);
+            })?;
         if result.await.map_err(|_| Error::Stopped)? {
             Ok(())
         } else {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use membership::{Change, Reconfiguration, Version};
+use membership::{Change, Reconfiguration};
 use prost::Message as _;
 use service::{Caller, Cluster, State as _};
 
@@ -125,12 +125,7 @@ impl Member {
         }
         let as_learner = member.is_learner;
         if as_learner {
-            self.proposer.require(Version::V3_4, "learner").await?;
-            // Apply checks this too, but etcd 3.6 members go by `--max-learners` instead.
-            let membership = self.membership();
-            if membership.predates(Version::V3_6) && membership.members().any(|m| m.is_learner) {
-                return Err(membership::Error::TooManyLearners.into());
-            }
+            crate::compat::gate::check_new_learner(self).await?;
         }
         self.check_strict(if as_learner {
             Reconfiguration::AddLearner
@@ -171,7 +166,11 @@ impl Member {
             return Err(api::Error::LearnerNotReady);
         }
         membership::check_promotable(self.membership().member(id))?;
-        if self.is_suspect_learner(id).await {
+        if self
+            .extensions
+            .any(|extension| extension.suspects_learner(id))
+            .await
+        {
             tracing::error!("learner-id" = %go_compat::Hex(id), "rejecting promote learner: its data is corrupt or incomplete");
             return Err(api::Error::LearnerNotReady);
         }

@@ -70,11 +70,11 @@ impl Inspect for Member {
 
 impl Member {
     /// Runs a bounded piece of diagnostic work on a thread of its own.
-    pub async fn inspect<T: Send + 'static>(
+    pub(crate) async fn inspect<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = Arc::clone(&self.inspections.0).acquire_owned().await;
+        let permit = Arc::clone(&self.pools.inspections.0).acquire_owned().await;
         // The thread holds the permit, because it keeps running if the client disconnects.
         let work = move || (work(), drop(permit)).0;
         self.runtime.blocking("inspect", work).await
@@ -82,7 +82,7 @@ impl Member {
 
     /// Returns the keys that `caller` may read. The member first catches up if it can, so that
     /// callers see their own writes; without a quorum, diagnosis must still work.
-    pub async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, Error> {
+    pub(crate) async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, Error> {
         self.check_quarantine(caller)?;
         if self.has_leader() {
             self.runtime

@@ -10,6 +10,8 @@ use prost::Message;
 use service::{Caller, DeferredRange, Kv, Partial};
 
 use crate::Member;
+use crate::compat::{self, gate};
+use crate::corruption::records::retry_after_repair;
 
 /// Reads of more keys than this run on the large-range pool instead of a frontend thread.
 const MAX_INLINE_RANGE_KEYS: i64 = 1000;
@@ -57,7 +59,7 @@ impl Kv for Member {
             });
             let request = || slowlog::RequestText::of_range(&original);
             let (metrics, prefix) = (&self.metrics, "read-only range ");
-            slowlog::read_took_too_long(metrics, (took, expected), prefix, request, summary);
+            slowlog::read_took_too_long(metrics, took, expected, prefix, request, summary);
         }
         result
     }
@@ -101,10 +103,10 @@ impl Kv for Member {
             self.record_read_only_txn(self.runtime.since(started), &request, &result);
             result?
         } else if self.proposer.baseline.is_old() {
-            Box::pin(self.txn_for_baseline(caller, request)).await?
+            Box::pin(compat::txn_for_baseline(self, caller, request)).await?
         } else {
             let op = Op::Txn(request);
-            self.check_empty_ranges(caller, &op).await?;
+            gate::check_empty_ranges(self, caller, &op).await?;
             txn_response(self.propose_for(caller, op).await?)
         };
         self.fill_header(&mut partial.response.header);
@@ -114,7 +116,7 @@ impl Kv for Member {
     async fn read_deferred(&self, range: &DeferredRange) -> Result<Vec<api::RawKv>, api::Error> {
         match self.next_batch(range).await {
             Err(api::Error::Corrupt) => {
-                Box::pin(self.retry_after_repair(|| self.next_batch(range))).await
+                Box::pin(retry_after_repair(self, || self.next_batch(range))).await
             }
             result => result,
         }
@@ -127,7 +129,7 @@ impl Kv for Member {
         let (revision, physical) = (request.revision, request.physical);
         let op = Op::Compaction(request);
         if self.proposer.baseline.is_old() {
-            Box::pin(self.check_before_proposing(&Caller::Root, &op)).await?;
+            Box::pin(gate::check_before_proposing(self, &Caller::Root, &op)).await?;
         }
         let result = self.propose(op).await;
         if physical && matches!(result, Ok(_) | Err(api::Error::Compacted)) {
@@ -143,7 +145,7 @@ impl Kv for Member {
             };
             let waited = self.runtime.blocking("compact-wait", wait).await?;
             waited.map_err(apply::store_error)?;
-            self.integrity.request_review();
+            self.corruption.review_requested.notify_one();
         }
         let mut response = expect_response!(result?, Compaction);
         response.header.get_or_insert_default().revision = self.store.current_revision();
@@ -162,7 +164,7 @@ impl Member {
             while self.store.is_rebuilding() && !self.is_stopping() {
                 self.runtime.sleep(REBUILD_POLL_INTERVAL).await;
             }
-            match self.retry_after_repair(&read).await {
+            match retry_after_repair(self, &read).await {
                 Err(error) if apply::is_rebuilding(&error) && !self.is_stopping() => {}
                 result => return result,
             }
@@ -177,7 +179,8 @@ impl Member {
         } else {
             range.reserve().await;
             let (store, range) = (Arc::clone(&self.store), range.clone());
-            self.large_ranges
+            self.pools
+                .large_ranges
                 .run(move || store.read_deferred(&range))
                 .await?
         };
@@ -244,7 +247,8 @@ impl Member {
         let started = self.runtime.now();
         let result = if self.keys_read_by(&request, true) > MAX_INLINE_RANGE_KEYS {
             let store = Arc::clone(&self.store);
-            self.large_ranges
+            self.pools
+                .large_ranges
                 .run(move || range_now(&store, &request))
                 .await?
         } else {
@@ -271,7 +275,7 @@ impl Member {
         }
         let (store, request) = (Arc::clone(&self.store), request.clone());
         let read = move || txn_now(&store, &request);
-        self.large_ranges.run(read).await?
+        self.pools.large_ranges.run(read).await?
     }
 
     /// Returns about how many keys a range has to visit. Only one that `is_alone`, outside a
@@ -348,7 +352,7 @@ impl Member {
         });
         let text = || slowlog::RequestText::of_txn(request);
         let (metrics, prefix) = (&self.metrics, "read-only txn ");
-        slowlog::read_took_too_long(metrics, (took, expected), prefix, text, summary);
+        slowlog::read_took_too_long(metrics, took, expected, prefix, text, summary);
     }
 
     async fn read_only_txn(

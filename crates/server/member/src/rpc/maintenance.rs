@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use api::etcdserverpb as pb;
-use api::stelepb::BackupStatusResponse;
 use apply::{Op, Response};
 use locks::Mutex;
 use service::{Maintenance, Snapshot, State as _};
 
+use crate::corruption::records::retry_after_repair;
 use crate::rpc::kv::expect_response;
 use crate::serving::log_serving_status;
 use crate::tasks::versions::storage_version_of;
@@ -44,7 +44,12 @@ impl Maintenance for Member {
         for alarm in self.alarms.list() {
             errors.push(alarm_text(&alarm));
         }
-        errors.extend(self.integrity_errors());
+        errors.extend(self.corruption.errors());
+        errors.extend(
+            self.extensions
+                .iter()
+                .flat_map(|extension| extension.status_errors()),
+        );
         let membership = self.membership();
         let downgrade = membership.downgrade();
         pb::StatusResponse {
@@ -58,8 +63,8 @@ impl Maintenance for Member {
             errors,
             db_size_in_use: self.backend.size_in_use() as i64,
             is_learner: membership.local().is_some_and(|member| member.is_learner),
-            storage_version: self.storage_version(),
-            db_size_quota: self.quota.bytes(),
+            storage_version: storage_version_of(self.backend.as_ref()),
+            db_size_quota: self.space.quota.bytes(),
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: downgrade.is_enabled(),
                 target_version: downgrade
@@ -72,12 +77,15 @@ impl Maintenance for Member {
 
     async fn defragment(&self, deadline: Option<Instant>) -> Result<(), api::Error> {
         tracing::info!("starting defragment");
-        let (backend, metrics) = (Arc::clone(&self.backend), Arc::clone(&self.metrics));
+        let backend = Arc::clone(&self.backend);
         let (serving, stop_serving) = (
             Arc::clone(&self.serving),
             self.limits.stop_serving_on_defrag,
         );
-        let (space, throttle_budget) = (Arc::clone(&self.space), self.throttle_budget(deadline));
+        let (space, throttle_budget) = (
+            Arc::clone(&self.space),
+            self.space.throttle_budget(deadline),
+        );
         // The cleanup runs on the thread too, because the client may disconnect before the end.
         let work = move || {
             if stop_serving {
@@ -90,7 +98,7 @@ impl Maintenance for Member {
                 serving.set_suspended(true);
             }
             // Do not throttle while the member reports NOT_SERVING, so that it serves again sooner.
-            let result = space.defragment(&metrics, || {
+            let result = space.defragment(|| {
                 if stop_serving {
                     backend.defrag()
                 } else {
@@ -139,10 +147,9 @@ impl Maintenance for Member {
         }
         self.check_quarantine(&service::Caller::Anonymous)?;
         // The image is verified while it is sent, and would fail with a record whose repair is in progress.
-        self.retry_after_repair(|| std::future::ready(Ok(())))
-            .await?;
+        retry_after_repair(self, || std::future::ready(Ok(()))).await?;
         let store = Arc::clone(&self.store);
-        let throttle_budget = self.throttle_budget(deadline);
+        let throttle_budget = self.space.throttle_budget(deadline);
         let snapshot = self.runtime.blocking("snapshot", move || {
             let image = store.image()?;
             let throttle = Mutex::new(store.backend().throttle(image.bytes.len(), throttle_budget));
@@ -165,14 +172,6 @@ impl Maintenance for Member {
             version: storage_version_of(&contents),
             image: Box::new(snapshot),
         })
-    }
-
-    async fn backup_status(&self) -> Result<BackupStatusResponse, api::Error> {
-        self.report_backups().await
-    }
-
-    async fn backup_now(&self, full: bool) -> Result<BackupStatusResponse, api::Error> {
-        self.back_up(full).await
     }
 
     async fn move_leader(&self, target: u64) -> Result<(), api::Error> {
@@ -202,19 +201,6 @@ impl Maintenance for Member {
                 .await;
         }
         Ok(())
-    }
-}
-
-impl Member {
-    /// Returns the time and space that a database copy starting now may spend on throttling.
-    pub(crate) fn throttle_budget(&self, deadline: Option<Instant>) -> backend::ThrottleBudget {
-        // A negative quota means no limit.
-        let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
-        let room = quota.saturating_sub(self.backend.size_in_use());
-        backend::ThrottleBudget {
-            deadline,
-            max_growth_bytes: room,
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use api::etcdserverpb as pb;
 use service::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 use crate::Member;
+use crate::tasks::versions::storage_version_of;
 
 impl State for Member {
     fn header(&self) -> pb::ResponseHeader {
@@ -62,9 +63,9 @@ impl State for Member {
             // The request will be rejected anyway. Choose the error as etcd does, from the file
             // size only.
             let size = self.backend.size();
-            self.quota.available(size, size, cost)
+            self.space.quota.available(size, size, cost)
         } else {
-            self.quota.admits(&self.backend, &self.store, cost)
+            self.space.quota.admits(&self.backend, &self.store, cost)
         };
         if fits {
             return Ok(());
@@ -78,7 +79,7 @@ impl State for Member {
         Versions {
             server: self.release.to_string(),
             cluster: cluster.unwrap_or_default(),
-            storage: self.storage_version(),
+            storage: storage_version_of(self.backend.as_ref()),
         }
     }
 
@@ -113,11 +114,11 @@ impl State for Member {
         let store = self.store.stats();
         let watch = self.hub.stats();
         Gauges {
-            leader_changes: self.leader_changes(),
+            leader_changes: self.leadership.changes(),
             committed: self.node.status().committed,
             applied: self.applied(),
             proposals_pending: self.proposer.pending.count() as u64,
-            quota_bytes: self.quota.bytes(),
+            quota_bytes: self.space.quota.bytes(),
             db_size: self.backend.size(),
             db_size_in_use: self.backend.size_in_use(),
             cached_bytes: store.cached_bytes as u64,
@@ -139,12 +140,15 @@ impl State for Member {
     }
 
     fn peer_shutdown_notices(&self) -> Vec<ShutdownNotice> {
-        self.shutdown_notices()
+        let extensions = self.extensions.iter();
+        extensions
+            .flat_map(|extension| extension.shutdown_notices())
+            .collect()
     }
 
     fn corruption(&self) -> Option<String> {
         // Failing readiness takes the member out of service, which is more than a report.
-        let errors = self.corruption_errors();
+        let errors = self.corruption.errors();
         (!errors.is_empty() && !self.limits.report_only).then(|| errors.join("; "))
     }
 

@@ -16,7 +16,8 @@ use mvcc::CorruptList;
 use transport::BoxError;
 use wal::snap::{DbReceiver, Snapshotter};
 
-use crate::integrity::{ReceivedLists, decode_corrupt_list};
+use crate::corruption::markers;
+use crate::corruption::received::ReceivedLists;
 
 /// Bytes of a database that the validation reads before it releases the mapped memory.
 const MAX_MAPPED_BYTES: usize = 64 << 20;
@@ -81,7 +82,7 @@ impl transport::SnapshotFile for Transfer {
         } = &self.receiver;
         let mut corrupt = CorruptList::default();
         if !self.context.is_empty() {
-            let list = decode_corrupt_list(&self.context, u64::MAX);
+            let list = markers::decode(&self.context, u64::MAX);
             corrupt = list.ok_or("invalid list of corrupt records")?;
         }
         let index = validate(fs, self.file.path(), self.settings, &corrupt)

@@ -12,14 +12,19 @@ use backend::View;
 use membership::{Membership, Settings};
 
 use crate::Member;
+use crate::corruption::records::image_with_corrupt_records;
 
 /// Takes an image and sends it to the recipient of `message`. Corrupt records are sent only as
 /// the last resort, and diverged data never.
 pub(crate) fn start(member: &Arc<Member>, message: Message) {
     member.spawn(|member| async move {
         let (sender, to) = (Arc::clone(&member), message.to);
-        let is_last_resort =
-            member.has_corrupt_data() && member.must_send_corrupt_records(to).await;
+        let is_last_resort = member.corruption.has_corrupt_data()
+            && !member.corruption.has_diverged()
+            && member
+                .extensions
+                .any(|extension| extension.needs_corrupt_snapshot(to))
+                .await;
         let send = move || {
             sender.runtime.lower_priority();
             send(&sender, message, is_last_resort).map_err(|error| error.to_string())
@@ -32,7 +37,7 @@ pub(crate) fn start(member: &Arc<Member>, message: Message) {
         if !member.is_stopping() {
             tracing::warn!(error, "failed to open the database for a snapshot");
         }
-        if member.has_corrupt_data() {
+        if member.corruption.has_corrupt_data() {
             // Delay the report, because Raft would retry at once, before a repair or leadership
             // transfer could finish.
             member.runtime.sleep(member.intervals.recovery).await;
@@ -45,7 +50,7 @@ pub(crate) fn start(member: &Arc<Member>, message: Message) {
 /// Fails if this member's data must not be sent. Without a list of the corrupt records, the receiver
 /// would compute its checksums from the image and accept them.
 fn check_data(member: &Member, is_last_resort: bool) -> Result<(), &'static str> {
-    if member.has_diverged() || member.has_corrupt_data() && !is_last_resort {
+    if member.corruption.has_diverged() || member.corruption.has_corrupt_data() && !is_last_resort {
         return Err("this member's data is corrupt");
     }
     Ok(())
@@ -54,7 +59,7 @@ fn check_data(member: &Member, is_last_resort: bool) -> Result<(), &'static str>
 fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(), Box<dyn Error>> {
     check_data(member, is_last_resort)?;
     let image = if is_last_resort {
-        let (image, list) = member.image_with_corrupt_records()?;
+        let (image, list) = image_with_corrupt_records(member)?;
         // etcd and earlier releases ignore the context of a snapshot message.
         message.context = list;
         image

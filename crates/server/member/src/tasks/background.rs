@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use crate::Event;
 use crate::Member;
+use crate::corruption::{hash_check, incomplete_log};
 
 /// How often pending requests are checked for timeouts.
 const TIMEOUT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -50,9 +51,13 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     if let Ok(Some(option)) = config.auto_compaction() {
         member.spawn(|member| crate::tasks::compactor::run(member, option));
     }
-    crate::integrity::start(member, config);
-    crate::space::start(member);
-    crate::backups::start(member);
+    // Applies the findings from the marker files.
+    member.corruption.update_findings(|_| {});
+    member.spawn(incomplete_log::remind);
+    hash_check::start(member, config);
+    for extension in member.extensions.iter() {
+        extension.start();
+    }
     if config.auto_promote_learners {
         member.spawn(crate::tasks::promotion::run);
     }
@@ -69,14 +74,14 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(sweep_store);
     crate::tasks::versions::start(member, config.downgrade_check_time);
     member.spawn(|member| async move {
-        if member.lacks_leader().await {
+        if crate::serving::lacks_leader(&member).await {
             member.notify(Event::Leaderless);
         }
     });
     let config = config.clone();
     member.spawn(|member| async move {
         if publish(&member, &config).await && update_peer_urls(&member, &config).await {
-            member.finish_catching_up().await;
+            incomplete_log::finish_catching_up(&member).await;
             member.serving.publish();
             // `etcdutl migrate` may have taken the database back to an earlier release.
             member.signals.cluster_version.notify_one();
@@ -108,7 +113,7 @@ async fn sweep_tokens(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(TOKEN_SWEEP_INTERVAL).await;
         member.auth.provider().sweep(member.now());
-        member.store.expire_retained(|| member.is_space_short());
+        member.store.expire_retained(|| member.space.is_short());
     }
 }
 
@@ -119,7 +124,7 @@ async fn sweep_store(member: Arc<Member>) {
         member.runtime.sleep(CACHE_SWEEP_STEP_INTERVAL).await;
         let fraction = CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD);
         member.store.age_values(fraction);
-        member.release_harmful_views(CACHE_SWEEP_STEP_INTERVAL);
+        crate::space::release_harmful_views(&member, CACHE_SWEEP_STEP_INTERVAL);
     }
 }
 
@@ -185,7 +190,7 @@ async fn revoke(member: Arc<Member>, id: i64, permit: tokio::sync::OwnedSemaphor
 }
 
 async fn propose_checkpoints(member: &Arc<Member>) {
-    if member.proposer.baseline.get() < membership::Version::V3_4 {
+    if !member.proposer.baseline.has_lease_checkpoints() {
         return;
     }
     for _ in 0..lease::MAX_CHECKPOINT_ENTRIES_PER_SCAN {
@@ -278,7 +283,7 @@ async fn update_peer_urls(member: &Arc<Member>, config: &Config) -> bool {
 
 /// Periodically removes old WAL segments and snapshots.
 async fn purge(member: Arc<Member>, keep: Retention) {
-    let (dirs, interval) = (&member.dirs, member.intervals.purge);
+    let (dirs, interval) = (&member.files.dirs, member.intervals.purge);
     for (dir, suffix, max) in [
         (&dirs.snap, "snap.db", keep.snapshots),
         (&dirs.snap, "snap", keep.snapshots),
@@ -291,7 +296,7 @@ async fn purge(member: Arc<Member>, keep: Retention) {
         }
     }
     while !member.is_stopping() {
-        let (fs, dirs) = (Arc::clone(&member.fs), dirs.clone());
+        let (fs, dirs) = (Arc::clone(&member.files.fs), dirs.clone());
         let applied = member.applied();
         let purge = move || {
             wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots, applied)?;

@@ -22,7 +22,7 @@ pub(crate) async fn run(member: Arc<Member>) {
         if !member.is_leader() {
             continue;
         }
-        for id in member.ready_learners() {
+        for id in ready_learners(&member) {
             let learner = Hex(id);
             match member.promote_as_leader(id).await {
                 Ok(()) => {
@@ -36,32 +36,30 @@ pub(crate) async fn run(member: Arc<Member>) {
     }
 }
 
-impl Member {
-    /// Returns the learners that have started, are responsive and have caught up.
-    fn ready_learners(&self) -> Vec<u64> {
-        let started: Vec<u64> = self
-            .membership()
-            .members()
-            .filter(|member| member.is_learner && member.is_started())
-            .map(|member| member.id)
-            .collect();
-        if started.is_empty() {
-            return started;
-        }
-        let caught_up = self.caught_up_members();
-        started
-            .into_iter()
-            .filter(|id| caught_up.contains(id))
-            .collect()
+/// Returns the learners that have started, are responsive and have caught up.
+fn ready_learners(member: &Member) -> Vec<u64> {
+    let started: Vec<u64> = member
+        .membership()
+        .members()
+        .filter(|peer| peer.is_learner && peer.is_started())
+        .map(|peer| peer.id)
+        .collect();
+    if started.is_empty() {
+        return started;
     }
+    let caught_up = caught_up_members(member);
+    started
+        .into_iter()
+        .filter(|id| caught_up.contains(id))
+        .collect()
+}
 
-    /// Returns the members that respond to this leader and have nearly all of its log.
-    pub(crate) fn caught_up_members(&self) -> Vec<u64> {
-        let progress = self.node.progress().unwrap_or_default();
-        let last = self.node.status().last_index;
-        let caught_up = progress
-            .iter()
-            .filter(|p| p.active && p.matched + MAX_LAG_ENTRIES >= last);
-        caught_up.map(|progress| progress.id).collect()
-    }
+/// Returns the members that respond to this leader and have nearly all of its log.
+pub(crate) fn caught_up_members(member: &Member) -> Vec<u64> {
+    let progress = member.node.progress().unwrap_or_default();
+    let last = member.node.status().last_index;
+    let caught_up = progress
+        .iter()
+        .filter(|p| p.active && p.matched + MAX_LAG_ENTRIES >= last);
+    caught_up.map(|progress| progress.id).collect()
 }

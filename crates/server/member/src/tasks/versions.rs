@@ -127,7 +127,7 @@ async fn monitor_storage_version(member: Arc<Member>) {
         // The update waits for commits and reads the WAL, which must not delay lease expiry or
         // request timeouts.
         let for_thread = Arc::clone(&member);
-        let update = move || for_thread.update_storage_version();
+        let update = move || update_storage_version(&for_thread);
         if member
             .runtime
             .blocking("storage-version", update)
@@ -146,58 +146,50 @@ pub(crate) fn storage_version_of(source: &dyn backend::Source) -> String {
         .unwrap_or_default()
 }
 
-impl Member {
-    /// Returns the database's storage version, or an empty string if it cannot be determined.
-    pub fn storage_version(&self) -> String {
-        storage_version_of(self.backend.as_ref())
+/// Migrates the storage version to the cluster version, one minor version at a time.
+fn update_storage_version(member: &Member) {
+    let Some(target) = member.membership().version().map(Version::cluster) else {
+        return;
+    };
+    if !crate::compat::has_storage_version(target) {
+        return;
     }
-
-    /// Migrates the storage version to the cluster version, one minor version at a time.
-    fn update_storage_version(&self) {
-        let Some(target) = self.membership().version().map(Version::cluster) else {
-            return;
-        };
-        // The cluster version is still the initial placeholder, or predates storage versions.
-        if target < Version::V3_5 {
-            return;
-        }
-        if let Err(error) = self.migrate_storage(target) {
-            tracing::error!("cluster-version" = %target, %error, "failed to update storage version");
-        }
+    if let Err(error) = migrate_storage(member, target) {
+        tracing::error!("cluster-version" = %target, %error, "failed to update storage version");
     }
+}
 
-    fn migrate_storage(&self, target: Version) -> Result<(), StorageVersionError> {
-        let from = membership::detect_storage_version(self.backend.as_ref())?.cluster();
-        if from == target {
+fn migrate_storage(member: &Member, target: Version) -> Result<(), StorageVersionError> {
+    let from = membership::detect_storage_version(member.backend.as_ref())?.cluster();
+    if from == target {
+        return Ok(());
+    }
+    tracing::info!(
+        "cluster-version" = %target,
+        "storage-version" = %from,
+        "cluster version differs from storage version."
+    );
+    let needed = if target < from {
+        wal_version(member.files.fs.as_ref(), &member.files.dirs.wal)?
+    } else {
+        None
+    };
+    let server = member.release;
+    for step in membership::plan_storage_migration(from, target, server, needed)? {
+        let version = step.version;
+        if member.backend.background(vec![step.into()]).wait().is_err() {
             return Ok(());
         }
-        tracing::info!(
-            "cluster-version" = %target,
-            "storage-version" = %from,
-            "cluster version differs from storage version."
-        );
-        let needed = if target < from {
-            wal_version(self.fs.as_ref(), &self.dirs.wal)?
-        } else {
-            None
-        };
-        let server = self.release;
-        for step in membership::plan_storage_migration(from, target, server, needed)? {
-            let version = step.version;
-            if self.backend.background(vec![step.into()]).wait().is_err() {
-                return Ok(());
-            }
-            tracing::info!("new-storage-version" = %version, "updated storage version");
-        }
-        if let Some(target) = self.membership().downgrade().target() {
-            tracing::info!(
-                "target-version" = %target,
-                "server-version" = %server,
-                "The server is ready to downgrade"
-            );
-        }
-        Ok(())
+        tracing::info!("new-storage-version" = %version, "updated storage version");
     }
+    if let Some(target) = member.membership().downgrade().target() {
+        tracing::info!(
+            "target-version" = %target,
+            "server-version" = %server,
+            "The server is ready to downgrade"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the minimum release that can read the WAL entries after the newest snapshot.

@@ -119,7 +119,8 @@ impl<F: Frontend> Gateway<F> {
         self.respond(
             route,
             &method,
-            (headers, remote),
+            headers,
+            remote,
             RequestBody::Http(body, length),
             style,
         )
@@ -131,7 +132,8 @@ impl<F: Frontend> Gateway<F> {
         self: Arc<Self>,
         route: Option<&'static Route>,
         method: &Method,
-        (headers, remote): (&HeaderMap, Option<SocketAddr>),
+        headers: &HeaderMap,
+        remote: Option<SocketAddr>,
         mut body: RequestBody,
         style: ErrorStyle,
     ) -> Reply {
@@ -146,12 +148,10 @@ impl<F: Frontend> Gateway<F> {
                 body.drain().await;
                 rejection
             }
-            Ok((route, metadata)) => {
-                match self.call(route, metadata, (body, remote), style).await {
-                    Ok(reply) => reply,
-                    Err(status) => style.error_response(&status),
-                }
-            }
+            Ok((route, metadata)) => match self.call(route, metadata, body, remote, style).await {
+                Ok(reply) => reply,
+                Err(status) => style.error_response(&status),
+            },
         }
     }
 
@@ -159,7 +159,8 @@ impl<F: Frontend> Gateway<F> {
         self: Arc<Self>,
         route: &'static Route,
         metadata: Metadata,
-        (body, remote): (RequestBody, Option<SocketAddr>),
+        body: RequestBody,
+        remote: Option<SocketAddr>,
         style: ErrorStyle,
     ) -> Result<Reply, Status> {
         let Metadata { headers, timeout } = metadata;

@@ -65,11 +65,7 @@ pub(super) fn accept<F: Frontend>(
     let remote = request.extensions().get().copied();
     let upgrade = hyper::upgrade::on(request);
     tokio::spawn(threads::task(serve(
-        gateway,
-        upgrade,
-        (headers, remote),
-        route,
-        style,
+        gateway, upgrade, headers, remote, route, style,
     )));
     reply
 }
@@ -161,7 +157,8 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
 async fn serve<F: Frontend>(
     gateway: Arc<Gateway<F>>,
     upgrade: OnUpgrade,
-    (headers, remote): (HeaderMap, Option<std::net::SocketAddr>),
+    headers: HeaderMap,
+    remote: Option<std::net::SocketAddr>,
     route: Option<&'static Route>,
     style: ErrorStyle,
 ) {
@@ -176,7 +173,7 @@ async fn serve<F: Frontend>(
     let (controls, replies) = mpsc::channel(0);
     let body = RequestBody::Socket(body);
     // Boxed, so that its memory is freed once the response has started.
-    let reply = Box::pin(gateway.respond(route, &Method::POST, (&headers, remote), body, style));
+    let reply = Box::pin(gateway.respond(route, &Method::POST, &headers, remote, body, style));
     let result = tokio::select! {
         Err(error) = read(input, requests, controls) => Err(error),
         result = write(&mut output, reply, replies) => result,

@@ -1,0 +1,208 @@
+//! Automatic defragmentation (`--auto-defrag`).
+
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use go_compat::{GoDuration, human_bytes};
+
+use super::turn::{Obstacle, Turn};
+use crate::AutoDefrag;
+
+/// Upper bound on the pauses within a turn and between two attempts to get it.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+/// Number of consecutive failed health checks that abort a copy.
+const MAX_FAILED_CHECKS: u32 = 3;
+/// The backoff after a failure doubles from two check intervals up to 2 to the power of this.
+const MAX_BACKOFF_DOUBLINGS: u32 = 6;
+/// How often, and at what interval, the member checks whether its long readers have finished before
+/// it postpones a defragmentation. The scrubber, for example, reads only for milliseconds.
+const READER_CHECKS: u32 = 10;
+const READER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The progress of the task.
+#[derive(Default)]
+struct Attempts {
+    due_since: Option<Instant>,
+    /// Number of consecutive failures.
+    failures: u32,
+    /// The last obstacle logged, to log each only once.
+    logged: Option<Obstacle>,
+}
+
+/// Defragments whenever that is due and this member gets the turn.
+pub(super) async fn run(defrag: Arc<AutoDefrag>) {
+    let member = &defrag.member;
+    let interval = defrag.policy.interval;
+    let (mut attempts, mut delay) = (Attempts::default(), interval);
+    while !member.is_stopping() {
+        member.runtime.sleep(delay).await;
+        delay = interval;
+        if !member.is_published() || !defrag.is_due() {
+            (attempts.due_since, attempts.logged) = (None, None);
+            continue;
+        }
+        let now = member.runtime.now();
+        let waited = now - *attempts.due_since.get_or_insert(now);
+        let outcome = defrag.take_turn(waited, &mut attempts).await;
+        defrag.state().turn = Turn::Idle;
+        let Err(obstacle) = outcome else {
+            continue;
+        };
+        if matches!(obstacle, Obstacle::Queued(_)) {
+            delay = defrag.retry_delay();
+        }
+        if attempts.logged.as_ref() != Some(&obstacle) {
+            tracing::info!(reason = %obstacle, "postponed automatic defragmentation");
+            attempts.logged = Some(obstacle);
+        }
+    }
+}
+
+impl AutoDefrag {
+    /// Gets the turn and defragments. The caller releases the turn.
+    async fn take_turn(
+        self: &Arc<Self>,
+        waited: Duration,
+        attempts: &mut Attempts,
+    ) -> Result<(), Obstacle> {
+        self.wait_for_readers().await?;
+        // Check before claiming too, so that a member that has to wait does not block the others.
+        self.check_turn(waited).await?;
+        self.state().turn = Turn::Claimed;
+        self.check_turn(waited).await?;
+        self.wait_for_readers().await?;
+        if !self.is_due() {
+            return Ok(());
+        }
+        self.state().turn = Turn::Held;
+        let compactions = self.state().peaks.compactions();
+        self.log_start();
+        match self.rewrite_while_healthy().await {
+            Ok(()) => {
+                *attempts = Attempts::default();
+                self.record_success(compactions);
+            }
+            Err(error) => {
+                attempts.failures += 1;
+                self.back_off(attempts.failures, &error);
+            }
+        }
+        // Let the disk and the page cache settle before the next member starts.
+        self.member.runtime.sleep(self.pause()).await;
+        Ok(())
+    }
+
+    /// Fails if a reader would keep the old file on the disk. New writes could not reuse its free
+    /// pages, and might fill the disk.
+    async fn wait_for_readers(&self) -> Result<(), Obstacle> {
+        for _ in 0..READER_CHECKS {
+            if !self.storage.backend.has_long_readers() {
+                return Ok(());
+            }
+            self.member.runtime.sleep(READER_CHECK_INTERVAL).await;
+        }
+        // The member is not due until its next check, so that the leader does not wait for it.
+        let next_check = self.member.runtime.now().checked_add(self.policy.interval);
+        self.state().backoff_until = next_check;
+        Err(Obstacle::LongReader)
+    }
+
+    fn pause(&self) -> Duration {
+        (self.policy.interval / 2).min(MAX_PAUSE)
+    }
+
+    /// Returns the delay until the next attempt to get the turn. It differs between members, so
+    /// that two claims do not keep colliding.
+    fn retry_delay(&self) -> Duration {
+        let lower_ids = self
+            .peers
+            .all()
+            .iter()
+            .filter(|peer| peer.id < self.member.id)
+            .count();
+        self.pause() * (4 + lower_ids as u32) / 4
+    }
+
+    fn log_start(&self) {
+        let (size, peak) = (self.storage.backend.size(), self.needed_bytes());
+        tracing::info!(
+            "current-db-size-bytes" = size,
+            "current-db-size" = human_bytes(size),
+            "current-db-size-in-use" = human_bytes(self.storage.backend.size_in_use()),
+            "peak-db-size-in-use" = human_bytes(peak),
+            "nospace-alarm" = self.member.has_no_space(),
+            "starting automatic defragmentation"
+        );
+    }
+
+    fn record_success(&self, compactions: u64) {
+        self.member.metrics.own.auto_defrags.inc();
+        let size = self.storage.backend.size();
+        tracing::info!(
+            "current-db-size-bytes" = size,
+            "current-db-size" = human_bytes(size),
+            "finished automatic defragmentation"
+        );
+        self.state().last_rewrite = Some((compactions, size));
+    }
+
+    fn back_off(&self, failures: u32, error: &str) {
+        self.member.metrics.own.auto_defrag_failures.inc();
+        let factor = 1 << failures.min(MAX_BACKOFF_DOUBLINGS);
+        let delay = self.policy.interval.saturating_mul(factor);
+        tracing::warn!(error, "retry-in" = %GoDuration(delay), "automatic defragmentation failed");
+        self.state().backoff_until = self.member.runtime.now().checked_add(delay);
+    }
+
+    /// Rewrites the file on its own thread, and aborts if the cluster stays unhealthy.
+    async fn rewrite_while_healthy(self: &Arc<Self>) -> Result<(), String> {
+        let abort = Arc::new(OnceLock::new());
+        let (defrag, reason) = (Arc::clone(self), Arc::clone(&abort));
+        let copy = self
+            .member
+            .runtime
+            .blocking("defrag", move || defrag.rewrite(&reason));
+        let mut copy = pin!(copy);
+        let result = tokio::select! {
+            biased;
+            result = &mut copy => result,
+            obstacle = self.stays_unhealthy() => {
+                abort.get_or_init(|| obstacle.to_string());
+                copy.await
+            }
+        };
+        result.map_err(|error| error.to_string())?
+    }
+
+    async fn stays_unhealthy(&self) -> Obstacle {
+        let mut failed = 0;
+        loop {
+            self.member.runtime.sleep(self.pause()).await;
+            match self.survey_health().await {
+                Ok(_) => failed = 0,
+                Err(obstacle) if failed + 1 == MAX_FAILED_CHECKS => return obstacle,
+                Err(_) => failed += 1,
+            }
+        }
+    }
+
+    /// Rewrites the file, unless `abort` receives a reason or the disk fills up. Blocks.
+    ///
+    /// The member keeps serving even with `StopGRPCServiceOnDefrag`: no operator is watching, and
+    /// the copy blocks no request.
+    fn rewrite(&self, abort: &OnceLock<String>) -> Result<(), String> {
+        let length = self.storage.backend.size_in_use();
+        self.defragmenter.check_disk(length)?;
+        let continues = || {
+            if let Err(reason) = self.defragmenter.check_disk(0) {
+                abort.get_or_init(|| reason);
+            } else if self.defragmenter.count() > 1 {
+                abort.get_or_init(|| "a manual defragmentation is waiting".to_owned());
+            }
+            abort.get().is_none() && !self.member.is_stopping()
+        };
+        let result = self.defragmenter.rewrite_while(length, continues);
+        result.map_err(|error| abort.get().cloned().unwrap_or_else(|| error.to_string()))
+    }
+}

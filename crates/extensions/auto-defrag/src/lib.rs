@@ -1,0 +1,235 @@
+//! Space management: automatic defragmentation, disarming of NOSPACE, and the growth warning.
+//! `docs/internals/backend.md` has the rules and the safety argument.
+//!
+//! * `peaks` tracks how much of the database file the workload needs.
+//! * `defrag` takes the turn and rewrites the file; `turn` decides whether a member may.
+//! * `alarm` disarms NOSPACE.
+//! * `growth` warns before the quota is reached.
+//! * `report` exchanges sizes and claims with the peers.
+
+// Tests use real clocks.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod alarm;
+mod defrag;
+mod growth;
+mod peaks;
+mod report;
+mod turn;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use config::Config;
+use locks::{Mutex, MutexGuard};
+use member::extension::{AlarmControl, Defragmenter, Extension, MemberView, Peers, Storage};
+use prost::Message as _;
+use transport::BoxFuture;
+use transport::routes::{self, Route, RouteRequest, RouteResponse};
+
+pub use growth::GrowthWarning;
+pub use report::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
+pub use turn::Turn;
+
+use peaks::Peaks;
+
+/// Share of its quota below which a database is safe from NOSPACE.
+const SAFE_SHARE_OF_QUOTA: f64 = 0.9;
+
+/// When a member defragments by itself.
+#[derive(Clone, Copy, Debug)]
+pub struct DefragPolicy {
+    /// `--auto-defrag`.
+    pub is_enabled: bool,
+    /// `--auto-defrag-interval`.
+    pub interval: Duration,
+    /// How many times larger than its peak use the file must be.
+    pub size_factor: f64,
+    /// Minimum number of bytes that a defragmentation must free.
+    pub min_gain_bytes: u64,
+}
+
+impl DefragPolicy {
+    /// Reads the policy from the flags.
+    pub fn new(config: &Config) -> Self {
+        Self {
+            is_enabled: config.auto_defrag,
+            interval: config.auto_defrag_interval,
+            size_factor: 2.0,
+            min_gain_bytes: 1 << 20,
+        }
+    }
+
+    /// Returns whether a file of `size` bytes is much larger than `needed` bytes.
+    fn is_oversized(&self, size: u64, needed: u64) -> bool {
+        size as f64 > needed as f64 * self.size_factor
+            && size.saturating_sub(needed) >= self.min_gain_bytes
+    }
+}
+
+/// The extension that manages the size of a member's database. None of its state is stored, so a
+/// restart releases the turn.
+pub struct AutoDefrag {
+    policy: DefragPolicy,
+    member: MemberView,
+    storage: Storage,
+    peers: Peers,
+    defragmenter: Defragmenter,
+    alarms: AlarmControl,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    peaks: Peaks,
+    turn: Turn,
+    /// No attempt is made before this time, because the last one failed or found a long reader.
+    backoff_until: Option<Instant>,
+    /// The number of compactions before the last automatic defragmentation, and the size after it.
+    last_rewrite: Option<(u64, u64)>,
+    /// Whether a snapshot was installed since the last growth sample.
+    is_replaced: bool,
+    warning: Option<GrowthWarning>,
+}
+
+impl AutoDefrag {
+    /// Creates the extension.
+    pub fn new(
+        policy: DefragPolicy,
+        member: MemberView,
+        storage: Storage,
+        peers: Peers,
+        defragmenter: Defragmenter,
+        alarms: AlarmControl,
+    ) -> Self {
+        let state = State {
+            peaks: Peaks::new(storage.backend.size()),
+            turn: Turn::Idle,
+            backoff_until: None,
+            last_rewrite: None,
+            is_replaced: false,
+            warning: None,
+        };
+        Self {
+            policy,
+            member,
+            storage,
+            peers,
+            defragmenter,
+            alarms,
+            state: Mutex::new(state),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Returns the highest use of the database over the last few compactions.
+    fn needed_bytes(&self) -> u64 {
+        let peaks = &mut self.state().peaks;
+        peaks.observe(self.storage.backend.take_peak_in_use());
+        peaks.highest()
+    }
+
+    /// Returns the size of this member's database and its part in automatic defragmentation.
+    pub fn report(&self) -> SpaceReport {
+        let policy = &self.policy;
+        let interval_millis = (policy.interval.as_millis() as u64).max(1);
+        SpaceReport {
+            id: self.member.id,
+            // Read this first: a compaction that has finished is then reflected in `is_due`.
+            compacted: self.storage.store.finished_compaction(),
+            size: self.storage.backend.size(),
+            in_use: self.storage.backend.size_in_use(),
+            quota: self.storage.quota.bytes(),
+            applied: self.member.applied(),
+            is_corrupt: self.member.is_corrupt(),
+            interval_millis: if policy.is_enabled {
+                interval_millis
+            } else {
+                0
+            },
+            is_due: self.is_due(),
+            has_turn: self.turn() != Turn::Idle || self.is_defragmenting(),
+        }
+    }
+
+    /// Returns how far this member is in its turn to defragment.
+    pub fn turn(&self) -> Turn {
+        self.state().turn
+    }
+
+    /// Returns the forecast if the database is about to reach its quota.
+    pub fn growth_warning(&self) -> Option<GrowthWarning> {
+        self.state().warning.clone()
+    }
+
+    /// Returns whether this member should defragment by itself as soon as it may.
+    pub fn is_due(&self) -> bool {
+        let now = self.member.runtime.now();
+        if !self.policy.is_enabled || self.member.is_corrupt() {
+            return false;
+        }
+        let (size, needed) = (self.storage.backend.size(), self.needed_bytes());
+        let state = self.state();
+        if state.backoff_until.is_some_and(|until| now < until) {
+            return false;
+        }
+        // No write succeeds during the alarm, so the old peak says nothing about future use.
+        let quota = self.storage.quota.bytes();
+        let clears_alarm = self.member.has_no_space()
+            && !is_safely_below(size, quota)
+            && is_safely_below(self.storage.backend.size_in_use(), quota);
+        // A second rewrite gains nothing unless a compaction has freed pages, or the file has grown.
+        let is_unchanged = state.last_rewrite.is_some_and(|(compactions, rewritten)| {
+            compactions == state.peaks.compactions()
+                && size < rewritten.saturating_add(self.policy.min_gain_bytes)
+        });
+        (clears_alarm || self.policy.is_oversized(size, needed)) && !is_unchanged
+    }
+
+    fn is_defragmenting(&self) -> bool {
+        self.defragmenter.count() > 0
+    }
+}
+
+impl Extension for AutoDefrag {
+    fn start(self: Arc<Self>) {
+        self.member.spawn(growth::run(Arc::clone(&self)));
+        if self.policy.is_enabled {
+            self.member.spawn(defrag::run(Arc::clone(&self)));
+            self.member.spawn(alarm::run(Arc::clone(&self)));
+        }
+    }
+
+    fn routes(&self) -> &'static [Route] {
+        &[SPACE_ROUTE]
+    }
+
+    fn serve(&self, _: RouteRequest) -> BoxFuture<'_, RouteResponse> {
+        Box::pin(async { routes::protobuf(self.report().encode_to_vec()) })
+    }
+
+    fn compacted(&self) {
+        let (peaks, backend) = (&mut self.state().peaks, &self.storage.backend);
+        peaks.observe(backend.take_peak_in_use());
+        peaks.on_compaction(backend.size_in_use());
+    }
+
+    fn defragmented(&self) {
+        // A peak above the new size would hide the growth from here on.
+        self.storage.backend.take_peak_in_use();
+        self.state().peaks.forget(self.storage.backend.size());
+    }
+
+    fn database_replaced(&self) {
+        let mut state = self.state();
+        (state.is_replaced, state.last_rewrite) = (true, None);
+    }
+}
+
+/// Returns whether `bytes` leave enough room below `quota`, which is unlimited if negative.
+fn is_safely_below(bytes: u64, quota: i64) -> bool {
+    quota < 0 || (bytes as f64) < quota as f64 * SAFE_SHARE_OF_QUOTA
+}

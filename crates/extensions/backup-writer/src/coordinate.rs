@@ -1,0 +1,214 @@
+//! Coordination: members exchange reports, and so agree on the history and on the writer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::Id;
+use backup::write::{Lineage, Report, elect, url_id};
+use member::extension::{MemberView, Peers};
+
+use super::requests::{REPORT, ask};
+use super::{Backups, Shared, marker};
+
+/// Until there is a history and a writer, reports are exchanged this many times per election
+/// timeout.
+const EAGER_POLLS_PER_ELECTION: u32 = 20;
+
+/// The responses of the other members.
+pub(super) struct Poll {
+    /// The reports of those that have a backup URL.
+    pub reports: Vec<Report>,
+    /// Whether the leader and every other connected member have responded.
+    is_complete: bool,
+}
+
+impl Poll {
+    /// Asks all other members at once.
+    pub async fn take(member: &MemberView, peers: &Peers) -> Self {
+        let others = peers.all();
+        let requests = others.iter().map(|peer| ask(member, peers, peer, REPORT));
+        let responses = futures_util::future::join_all(requests).await;
+        let is_needed = |id| id == member.leader() || peers.active_since(id).is_some();
+        let mut all = others.iter().zip(&responses);
+        Self {
+            is_complete: all.all(|(peer, response)| response.is_ok() || !is_needed(peer.id)),
+            reports: responses.into_iter().flatten().flatten().collect(),
+        }
+    }
+}
+
+/// Exchanges reports until the member stops.
+pub(super) async fn run(backups: Arc<Backups>) {
+    let member = &backups.member;
+    let (usual, mut pause) = (backups.settings.poll_interval, Duration::ZERO);
+    let eager = usual.min(member.limits.election_timeout / EAGER_POLLS_PER_ELECTION);
+    while !member.is_stopping() {
+        let is_current = backups.confirm_current().await;
+        let started = member.now();
+        let poll = Poll::take(member, &backups.peers).await;
+        let known = backups.shared().lineage;
+        learn(&backups, &poll, member.now().saturating_sub(started));
+        let is_settled = decide(&backups, &poll, is_current, started);
+        marker::store(&backups).await;
+        backups.wake.notify_one();
+        // Poll quickly after a change, and more slowly the longer it stays unresolved.
+        if known != backups.shared().lineage {
+            pause = Duration::ZERO;
+        }
+        pause = if is_settled {
+            Duration::ZERO
+        } else {
+            (pause * 9 / 8).clamp(eager, usual)
+        };
+        member
+            .runtime
+            .sleep(if is_settled { usual } else { pause })
+            .await;
+    }
+}
+
+/// Waits until the peers with this member's URL know which history it has stored there, or should
+/// have polled for it.
+pub(super) async fn wait_for_peers(backups: &Backups) {
+    let member = &backups.member;
+    let own = backups.report();
+    let knows = |peer: &Report| {
+        peer.stored == own.stored || url_id(&peer.status.url) != url_id(&own.status.url)
+    };
+    let pause = member.limits.election_timeout / EAGER_POLLS_PER_ELECTION;
+    let wait = async {
+        while !Poll::take(member, &backups.peers)
+            .await
+            .reports
+            .iter()
+            .all(knows)
+        {
+            member.runtime.sleep(pause).await;
+        }
+    };
+    let limit = 2 * backups.settings.poll_interval;
+    member.runtime.timeout(limit, wait).await;
+}
+
+/// Adopts what the peers know about the history, from a poll that has taken `took`.
+fn learn(backups: &Backups, poll: &Poll, took: Duration) {
+    let mut shared = backups.shared();
+    let reports = || poll.reports.iter();
+    shared.does_peer_encrypt = reports().any(|r| r.is_eligible && r.status.is_encrypted);
+    // Until then, the peers may be those that `--force-new-cluster` has removed.
+    if shared.current_at.is_none() {
+        return;
+    }
+    let newest = reports().filter_map(|report| report.lineage).max();
+    if newest > shared.lineage {
+        (shared.lineage, shared.unannounced_since) = (newest, None);
+    }
+    let (Some(lineage), url) = (shared.lineage, url_id(&shared.status.url)) else {
+        return;
+    };
+    for report in reports().filter(|report| report.lineage == Some(lineage)) {
+        // Earlier releases report only the head.
+        let has_head = report.status.progress.head.is_some();
+        let stored = report.stored.or(has_head.then_some(lineage.history));
+        let is_news = |history: &Id| *history == lineage.history || shared.stored.is_none();
+        if let Some(history) = stored.filter(is_news)
+            && url_id(&report.status.url) == url
+        {
+            backups.note_stored(&mut shared, history);
+        }
+        if report.is_writer && !report.has_yielded && has_head && !shared.is_writer {
+            shared.was_encrypted = report.status.is_encrypted;
+            shared.yielded.take_if(|_| !report.status.is_encrypted);
+            if let Some(clock) = report.clock {
+                backups.journal.clocks().align_with_peer(clock, took);
+            }
+        }
+    }
+}
+
+/// Updates the member's history and role from a poll that began at `started`. Returns whether there
+/// is a writer that has stored a history.
+fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -> bool {
+    let member = &backups.member;
+    let own = backups.report();
+    let is_writer = elect(poll.reports.iter().chain([&own])) == Some(member.id);
+    let suspects = suspects(member, poll);
+    let mut shared = backups.shared();
+    shared.suspects.extend(suspects);
+    // A member that has not responded may know the history.
+    if shared.lineage.is_none() && is_writer && is_current && poll.is_complete {
+        let ancestor = shared.ancestor;
+        shared.start_history(member, ancestor.as_ref(), "the data directory has none");
+    }
+    // If the writer died before its peers knew the history, they would start another one.
+    let lineage = shared.lineage;
+    let is_known = poll.reports.iter().all(|report| report.lineage == lineage);
+    let limit = 2 * (backups.settings.poll_interval + member.intervals.peer_request);
+    shared
+        .unannounced_since
+        .take_if(|since| is_known || started > *since + limit);
+    // A member that has never been up to date has nothing to write, and must not claim the role.
+    let is_writer = is_writer && (shared.current_at.is_some() || lineage.is_some());
+    if is_writer != shared.is_writer {
+        tracing::info!(writer = is_writer, "changed backup role");
+        member.metrics.backup.writer.set(is_writer.into());
+        shared.is_writer = is_writer;
+    }
+    let writer = poll
+        .reports
+        .iter()
+        .find(|r| r.is_writer && r.lineage == lineage);
+    let mut saved = None;
+    if let Some(writer) = writer.filter(|_| !is_writer) {
+        let age = writer.status.age_micros.map(Duration::from_micros);
+        shared.saved_at = shared
+            .saved_at
+            .max(age.and_then(|age| started.checked_sub(age)));
+        saved = writer.status.progress.head;
+    }
+    let has_stored = writer.is_some_and(|writer| writer.status.progress.head.is_some());
+    let is_settled =
+        lineage.is_some() && shared.unannounced_since.is_none() && (is_writer || has_stored);
+    drop(shared);
+    if let Some((point, _)) = saved {
+        member.metrics.backup.revision.set(point.revision);
+        backups.journal.saved(point);
+    }
+    is_settled && is_current
+}
+
+/// Returns the members whose uploads may differ from the cluster's data.
+fn suspects(member: &MemberView, poll: &Poll) -> Vec<u64> {
+    let reported = poll.reports.iter().filter(|report| report.is_suspect);
+    let stopped = member
+        .shutdown_notices()
+        .into_iter()
+        .map(|notice| notice.id);
+    // A member that merely has corrupt records cannot make a better copy itself.
+    let own = member.condition().is_quarantined().then_some(member.id);
+    reported
+        .map(|report| report.member)
+        .chain(stopped)
+        .chain(own)
+        .collect()
+}
+
+impl Shared {
+    /// Starts a new history for data that belonged to `parent`.
+    pub(super) fn start_history(
+        &mut self,
+        member: &MemberView,
+        parent: Option<&Lineage>,
+        reason: &str,
+    ) {
+        let lineage = Lineage::new(&mut self.ids, parent, member.applied());
+        tracing::info!(
+            history = %lineage.history,
+            parent = lineage.parent.map(|parent| parent.to_string()).unwrap_or_default(),
+            reason,
+            "starting a new backup history"
+        );
+        self.lineage = Some(lineage);
+        self.unannounced_since = Some(member.now());
+    }
+}

@@ -1,0 +1,114 @@
+//! Health: what is wrong with the backups, for the log, the status and the metrics.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::write::{Plaintext, Settings};
+use go_compat::{GoDuration, Hex};
+use member::extension::MemberView;
+
+use super::{Backups, Shared, write};
+
+/// How often the pinned views and the health are checked, which is as often as the database commits
+/// by default.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The problem of a retention that is ignored.
+const SHORT_RETENTION: &str = "--backup-retention is shorter than --backup-interval, so no backups are deleted; give it a \
+                               unit, as in 168h";
+
+impl Shared {
+    /// Returns why this member leaves the writing to others, if it does.
+    pub(super) fn objection(&self, settings: &Settings) -> Option<&'static str> {
+        let is_outranked = self.does_peer_encrypt && settings.may_object();
+        let by_peer = settings.plaintext.objection(Some(true));
+        self.yielded.or(by_peer.filter(|_| is_outranked))
+    }
+
+    /// Returns the age of the backup, counted from the member's start if there is none.
+    fn age(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.saved_at.unwrap_or_default())
+    }
+
+    /// Returns whether the backup is older than it may be, whatever the reason.
+    fn is_overdue(&self, settings: &Settings, now: Duration) -> bool {
+        let interval = self.saved_at.map_or(Duration::ZERO, |_| settings.interval);
+        self.age(now) > interval.saturating_add(settings.grace)
+    }
+
+    /// Returns what is wrong with this member's settings.
+    pub(super) fn misconfiguration(&self, settings: &Settings, id: u64) -> Option<String> {
+        let id = Hex(id);
+        match self.objection(settings) {
+            Some(reason) => Some(format!("member {id} does not write backups: {reason}")),
+            None => {
+                (settings.is_retention_ignored).then(|| format!("member {id}: {SHORT_RETENTION}"))
+            }
+        }
+    }
+
+    /// Returns the most serious problem, or an empty string.
+    pub(super) fn problem(&self, settings: &Settings, member: &MemberView) -> String {
+        let (now, has_yielded) = (member.now(), self.objection(settings).is_some());
+        if !has_yielded && !self.status.error.is_empty() {
+            return self.status.error.clone();
+        }
+        if !has_yielded && self.is_overdue(settings, now) {
+            let age = GoDuration(Duration::from_secs(self.age(now).as_secs()));
+            return format!("the backup is overdue: none has completed for {age}");
+        }
+        (self.misconfiguration(settings, member.id)).unwrap_or_default()
+    }
+}
+
+/// Logs the settings that are probably mistakes.
+pub(super) fn warn_of_settings(settings: &Settings) {
+    if settings.is_retention_ignored {
+        tracing::warn!(reason = SHORT_RETENTION, "ignoring the backup retention");
+    }
+    if !settings.encrypts() && settings.plaintext == Plaintext::ContinueOnly {
+        tracing::warn!(
+            "--backup-encryption-recipient is empty; this member continues an unencrypted backup history, but starts none"
+        );
+    }
+}
+
+/// Limits the pinned views and reports the health, also while the writer waits for its store.
+pub(super) async fn watch_over(backups: Arc<Backups>) {
+    let member = &backups.member;
+    let (settings, metrics) = (&backups.settings, &member.metrics.backup);
+    let (mut was_overdue, mut last_objection) = (false, None);
+    while !member.is_stopping() {
+        write::limit_pins(&backups);
+        let (now, activity) = (member.now(), backups.store.activity());
+        let (age, is_overdue, objection, is_failing) = {
+            let mut shared = backups.shared();
+            let (is_overdue, is_working) = (shared.is_overdue(settings, now), shared.is_working);
+            if shared.watchdog.is_stalled(now, activity, is_working) && is_overdue {
+                shared.failing_until = now + settings.hold;
+            }
+            let is_failing = shared.is_writer && !shared.status.error.is_empty();
+            (
+                shared.age(now),
+                is_overdue,
+                shared.objection(settings),
+                is_failing,
+            )
+        };
+        if is_overdue && !was_overdue {
+            tracing::warn!(age = %GoDuration(age), "the backup is overdue");
+        }
+        if let Some(reason) = objection.filter(|_| objection != last_objection) {
+            tracing::warn!(
+                reason,
+                "not writing backups, because they would not be encrypted"
+            );
+        }
+        (was_overdue, last_objection) = (is_overdue, objection);
+        metrics.age.set(age.as_secs_f64());
+        metrics.overdue.set(is_overdue.into());
+        metrics.failing.set(is_failing.into());
+        metrics.unencrypted.set(objection.is_some().into());
+        (metrics.short_retention).set(settings.is_retention_ignored.into());
+        member.runtime.sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,314 @@
+//! Continuous backups (docs/operating/backup-restore.md). Crate `backup` decides what to upload;
+//! these tasks give it the time, the peers and threads.
+//!
+//! * `coordinate` chooses the writer and the history together with the peers.
+//! * `write` drives the writer, and limits the space that its views pin.
+//! * `health` reports problems, and detects a store that hangs or trickles.
+//! * `marker` keeps the history across restarts.
+//! * `requests` serves `etcdctl backup`.
+//!
+//! Architecture invariant: nothing here proposes an entry, stops the member or makes another thread
+//! wait for the store.
+
+mod coordinate;
+mod environment;
+mod health;
+mod marker;
+mod requests;
+mod write;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use backup::Id;
+use backup::store::Store;
+use backup::write::{Clocks, Ids, Journal, Lineage, Marker, Report, Settings, Status, Watchdog};
+use locks::{Mutex, MutexGuard};
+use member::extension::{Condition, Extension, MarkerFile, MemberView, Peers, Storage};
+use tokio::sync::Notify;
+use transport::BoxFuture;
+use transport::routes::{self, Route, RouteRequest, RouteResponse};
+
+pub use self::environment::BackupEnvironment;
+
+/// A member counts as up to date for this many exchanges of reports after a linearizable read, plus
+/// their timeouts. One election then does not change the writer.
+const CURRENT_FOR_POLLS: u32 = 3;
+/// The times that a member notes count as exact until its next linearizable read is this late.
+const READ_SLACK: Duration = Duration::from_millis(500);
+
+/// The extension that writes backups if the member has a backup URL. Without one, it still serves
+/// `etcdctl backup`.
+pub struct BackupWriter {
+    member: MemberView,
+    peers: Peers,
+    backups: Option<Arc<Backups>>,
+}
+
+impl BackupWriter {
+    /// Creates the extension. The member must not have applied anything yet.
+    pub fn new(
+        env: Option<BackupEnvironment>,
+        member: MemberView,
+        storage: Storage,
+        peers: Peers,
+        marker_file: MarkerFile,
+    ) -> Self {
+        let backups =
+            env.map(|env| Backups::new(env, member.clone(), storage, peers.clone(), marker_file));
+        Self {
+            member,
+            peers,
+            backups: backups.map(Arc::new),
+        }
+    }
+
+    /// Returns the journal, which must see all writes to the database, if there is a backup URL.
+    pub fn tap(&self) -> Option<Arc<dyn backend::Tap>> {
+        Some(Arc::clone(&self.backups.as_ref()?.journal) as _)
+    }
+}
+
+impl std::fmt::Debug for BackupWriter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BackupWriter").finish_non_exhaustive()
+    }
+}
+
+impl Extension for BackupWriter {
+    fn start(self: Arc<Self>) {
+        if let Some(backups) = &self.backups {
+            start(backups);
+        }
+    }
+
+    fn routes(&self) -> &'static [Route] {
+        &[requests::ROUTE]
+    }
+
+    /// Without a backup URL, responds as etcd does.
+    fn serve(&self, request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
+        let report = self.handle(&request.body);
+        let json = report.and_then(|report| serde_json::to_string(&report).ok());
+        Box::pin(std::future::ready(
+            json.map_or_else(routes::not_found, routes::json),
+        ))
+    }
+
+    fn database_replaced(&self) {
+        if let Some(backups) = &self.backups {
+            backups.journal.restart(&backups.storage.store);
+        }
+    }
+
+    fn finish(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.write_last_increment())
+    }
+
+    fn stopping(&self) {
+        if let Some(backups) = &self.backups {
+            backups.cancelled.store(true, Ordering::Release);
+        }
+    }
+}
+
+/// The backup state of a member with a backup URL.
+struct Backups {
+    member: MemberView,
+    storage: Storage,
+    peers: Peers,
+    marker_file: MarkerFile,
+    settings: Settings,
+    store: Arc<dyn Store>,
+    journal: Arc<Journal>,
+    /// Set when the member stops. It aborts requests to the store.
+    cancelled: Arc<AtomicBool>,
+    /// Wakes the writing task.
+    wake: Arc<Notify>,
+    /// A compaction has pinned records that are not uploaded.
+    is_urgent: Arc<AtomicBool>,
+    /// What this process has last written to the marker file, without the directory.
+    marker: tokio::sync::Mutex<Option<Marker>>,
+    shared: Mutex<Shared>,
+}
+
+/// State that the tasks share. Times are on the clock of [`MemberView::now`].
+#[allow(clippy::struct_excessive_bools)] // They are independent facts.
+struct Shared {
+    ids: Ids,
+    lineage: Option<Lineage>,
+    /// The history from which the data came, until the cluster has its own.
+    ancestor: Option<Lineage>,
+    /// When this member created `lineage`, until its peers know it.
+    unannounced_since: Option<Duration>,
+    /// The history in the marker file.
+    recorded: Option<Lineage>,
+    /// The history that the marker file failed to take. It is written to all the same.
+    unrecordable: Option<Lineage>,
+    /// The last history that is known to have been written to this member's URL.
+    stored: Option<Id>,
+    /// Whether the cluster's last known backup is encrypted.
+    was_encrypted: bool,
+    /// Whether a peer that can write has recipients.
+    does_peer_encrypt: bool,
+    /// Why the writer has refused to write, until a peer has written without encryption.
+    yielded: Option<&'static str>,
+    is_writer: bool,
+    /// Whether the writing task is doing anything but waiting for its next round or its turn.
+    is_working: bool,
+    watchdog: Watchdog,
+    /// The start of the last successful linearizable read.
+    current_at: Option<Duration>,
+    /// Until when other members are preferred as the writer.
+    failing_until: Duration,
+    /// The newest moment that is known to be restorable.
+    saved_at: Option<Duration>,
+    wants_full: bool,
+    /// The members that have reported corrupt or diverged data since this one's last full copy.
+    suspects: BTreeSet<u64>,
+    /// The member is about to stop, and waits for one last increment.
+    is_closing: bool,
+    status: Status,
+}
+
+impl Backups {
+    fn new(
+        env: BackupEnvironment,
+        member: MemberView,
+        storage: Storage,
+        peers: Peers,
+        marker_file: MarkerFile,
+    ) -> Self {
+        let runtime = &member.runtime;
+        let (wake, is_urgent) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
+        let (wall, monotonic, epoch) = (Arc::clone(runtime), Arc::clone(runtime), runtime.now());
+        let clocks = Clocks::new(
+            Box::new(move || wall.unix_time()),
+            Box::new(move || monotonic.since(epoch)),
+        );
+        let (waker, flag) = (Arc::clone(&wake), Arc::clone(&is_urgent));
+        let journal = Arc::new(Journal::new(clocks, move || {
+            flag.store(true, Ordering::Release);
+            waker.notify_one();
+        }));
+        journal.restart(&storage.store);
+        let shared = Shared {
+            ids: Ids::new(&env.seed),
+            lineage: None,
+            ancestor: None,
+            unannounced_since: None,
+            recorded: None,
+            unrecordable: None,
+            stored: None,
+            was_encrypted: false,
+            does_peer_encrypt: false,
+            yielded: None,
+            is_writer: false,
+            is_working: false,
+            watchdog: Watchdog::new(env.settings.stall_timeout),
+            current_at: None,
+            failing_until: Duration::ZERO,
+            saved_at: None,
+            wants_full: false,
+            suspects: BTreeSet::new(),
+            is_closing: false,
+            status: Status {
+                url: env.url,
+                is_encrypted: env.settings.encrypts(),
+                ..Status::default()
+            },
+        };
+        Self {
+            member,
+            storage,
+            peers,
+            marker_file,
+            settings: env.settings,
+            store: env.store,
+            journal,
+            cancelled: env.cancelled,
+            wake,
+            is_urgent,
+            marker: tokio::sync::Mutex::default(),
+            shared: Mutex::new(shared),
+        }
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock()
+    }
+
+    fn report(&self) -> Report {
+        let member = &self.member;
+        let (now, condition) = (member.now(), member.condition());
+        let poll = self.settings.poll_interval + 2 * member.intervals.peer_request;
+        let shared = self.shared();
+        let has_yielded = shared.objection(&self.settings).is_some();
+        Report {
+            member: member.id,
+            // A member with corrupt records can still save the others, and never uploads those.
+            is_eligible: !condition.is_quarantined() && !member.is_stopping() && !has_yielded,
+            has_yielded,
+            is_suspect: condition.is_quarantined() || condition == Condition::Degraded,
+            is_current: shared
+                .current_at
+                .is_some_and(|at| now <= at + CURRENT_FOR_POLLS * poll),
+            is_failing: now < shared.failing_until || condition == Condition::Degraded,
+            is_writer: shared.is_writer,
+            is_leader: member.is_leader(),
+            lineage: shared.lineage,
+            stored: shared.stored,
+            clock: self.journal.clocks().aligned_reading(),
+            status: Status {
+                age_micros: shared
+                    .saved_at
+                    .map(|at| now.saturating_sub(at).as_micros() as u64),
+                error: shared.problem(&self.settings, member),
+                ..shared.status.clone()
+            },
+        }
+    }
+
+    /// Runs a linearizable read, and returns whether it succeeded in time.
+    async fn confirm_current(&self) -> bool {
+        let member = &self.member;
+        let started = member.now();
+        if member.leader() == 0 {
+            return false;
+        }
+        let read = member
+            .runtime
+            .timeout(member.intervals.peer_request, member.catch_up());
+        let is_current = matches!(read.await, Some(Ok(())));
+        if is_current {
+            self.shared().current_at = Some(started);
+            // The next read follows an exchange of reports, which can wait for a peer.
+            let next = started + self.settings.poll_interval + member.intervals.peer_request;
+            let validity = (next + READ_SLACK).saturating_sub(member.now());
+            self.journal.confirm_current(validity);
+        }
+        is_current
+    }
+}
+
+/// Spawns the backup tasks.
+fn start(backups: &Arc<Backups>) {
+    let member = &backups.member;
+    member.metrics.backup.enabled.set(1);
+    tracing::info!(
+        url = backups.shared().status.url,
+        interval = %go_compat::GoDuration(backups.settings.interval),
+        retention = %go_compat::GoDuration(backups.settings.retention),
+        encrypted = backups.settings.encrypts(),
+        "enabled continuous backups"
+    );
+    health::warn_of_settings(&backups.settings);
+    marker::load(backups);
+    // Replaying the log can already pin a view, which needs a first reading of the free space.
+    write::limit_pins(backups);
+    member.spawn(coordinate::run(Arc::clone(backups)));
+    member.spawn(write::run(Arc::clone(backups)));
+    member.spawn(health::watch_over(Arc::clone(backups)));
+}

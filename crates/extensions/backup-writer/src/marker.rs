@@ -1,0 +1,73 @@
+//! The marker file, in which a member remembers its history and what it knows about it.
+
+use backup::Id;
+use backup::write::{Marker, url_id};
+
+use super::{Backups, Shared};
+
+/// Reads the marker file. A copied directory, or one that `--force-new-cluster` has split off, may
+/// run next to the original, so it does not continue the history.
+pub(super) fn load(backups: &Backups) {
+    let content = backups.marker_file.read().ok().flatten();
+    let Some(marker) = content.and_then(|content| Marker::decode(&content)) else {
+        return;
+    };
+    let mut shared = backups.shared();
+    shared.was_encrypted = marker.is_encrypted;
+    let url = url_id(&shared.status.url);
+    if let Some((_, history)) = marker.stored.filter(|(at, _)| *at == url) {
+        backups.note_stored(&mut shared, history);
+    }
+    if backups.marker_file.directory() == Some(marker.directory) {
+        (shared.lineage, shared.recorded) = (Some(marker.lineage), Some(marker.lineage));
+    } else {
+        shared.ancestor = Some(marker.lineage);
+    }
+}
+
+impl Backups {
+    /// Records that `history` has been written to this member's URL.
+    pub(super) fn note_stored(&self, shared: &mut Shared, history: Id) {
+        shared.stored = Some(history);
+        self.store.expect_history(history);
+    }
+}
+
+/// Writes the marker file if it is outdated. Without it, a restart costs only a new history.
+pub(super) async fn store(backups: &Backups) {
+    // The coordinating and the writing task both call this.
+    let mut written = backups.marker.lock().await;
+    let marker = {
+        let shared = backups.shared();
+        shared.lineage.map(|lineage| Marker {
+            directory: 0,
+            lineage,
+            stored: (shared.stored).map(|history| (url_id(&shared.status.url), history)),
+            is_encrypted: shared.was_encrypted,
+        })
+    };
+    let Some(marker) = marker.filter(|_| marker != *written) else {
+        return;
+    };
+    let file = backups.marker_file.clone();
+    let write = move || {
+        let directory = file.directory().unwrap_or_default();
+        let content = Marker {
+            directory,
+            ..marker
+        }
+        .encode();
+        file.write(&content)
+    };
+    let lineage = Some(marker.lineage);
+    match backups.member.runtime.blocking("marker", write).await {
+        Ok(Ok(())) => (*written, backups.shared().recorded) = (Some(marker), lineage),
+        Ok(Err(error)) => {
+            if std::mem::replace(&mut backups.shared().unrecordable, lineage) != lineage {
+                tracing::warn!(%error, "failed to record the backup history");
+            }
+        }
+        // No thread could be started, and the next poll tries again.
+        Err(_) => {}
+    }
+}

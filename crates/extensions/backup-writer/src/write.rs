@@ -1,0 +1,331 @@
+//! The writing task, which runs each blocking call of the writer on a low-priority thread, and the
+//! task that watches over pinned views.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use backup::Error;
+use backup::write::{Lineage, Outcome, Progress, Round, Settings, Writer, WriterParts};
+use locks::Mutex;
+use member::extension::MemberView;
+
+use super::{Backups, coordinate, marker};
+
+/// While clients write, a full copy is limited to this rate, as snapshots are.
+const COPY_BYTES_PER_SEC: f64 = (64 << 20) as f64;
+/// Maximum pause after a step of a full copy.
+const MAX_COPY_PAUSE: Duration = Duration::from_millis(250);
+/// After this many consecutive failures, another member gets to try.
+const FAILURES_BEFORE_HANDOVER: u32 = 3;
+/// Minimum time between two warnings while backups keep failing.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// Without a quota, pinned views are limited as if the database could grow by this many bytes.
+const ROOM_WITHOUT_QUOTA_BYTES: u64 = 2 << 30;
+
+/// The state of the writing task. Times are on the clock of [`MemberView::now`].
+struct Driver {
+    member: MemberView,
+    backups: Arc<Backups>,
+    /// Locked only by the one call that is in progress.
+    writer: Arc<Mutex<Writer>>,
+    /// The writer's state after its last call.
+    state: WriterState,
+    /// Whether the writer has worked since it last resigned.
+    is_active: bool,
+    next_round: Duration,
+    /// The start of the round in progress, if the member was up to date then.
+    round_started: Option<Duration>,
+    /// The last request that the round in progress satisfies.
+    round_request: u64,
+    consecutive_failures: u32,
+    next_warning: Duration,
+}
+
+#[derive(Clone, Copy)]
+struct WriterState {
+    is_busy: bool,
+    can_begin: bool,
+    was_copying: bool,
+    progress: Progress,
+}
+
+impl WriterState {
+    fn of(writer: &Writer) -> Self {
+        Self {
+            is_busy: writer.is_busy(),
+            can_begin: writer.can_begin(),
+            was_copying: writer.was_copying(),
+            progress: writer.progress(),
+        }
+    }
+}
+
+/// Writes backups whenever this member is the writer, until it stops.
+pub(super) async fn run(backups: Arc<Backups>) {
+    let member = &backups.member;
+    let (cancelled, clock) = (Arc::clone(&backups.cancelled), member.clone());
+    let parts = WriterParts {
+        settings: backups.settings.clone(),
+        store: Arc::clone(&backups.store),
+        source: Arc::clone(&backups.storage.store),
+        journal: Arc::clone(&backups.journal),
+        cluster: member.cluster_id,
+        member: member.id,
+        uptime: Box::new(move || clock.now()),
+        cancel: Arc::new(move || cancelled.load(Ordering::Acquire)),
+    };
+    let writer = Writer::new(parts, backups.shared().ids.split());
+    let mut driver = Driver {
+        member: member.clone(),
+        backups,
+        state: WriterState::of(&writer),
+        writer: Arc::new(Mutex::new(writer)),
+        is_active: false,
+        next_round: Duration::ZERO,
+        round_started: None,
+        round_request: 0,
+        consecutive_failures: 0,
+        next_warning: Duration::ZERO,
+    };
+    while !driver.member.is_stopping() {
+        driver.turn().await;
+    }
+}
+
+impl Driver {
+    async fn turn(&mut self) {
+        let (lineage, is_requested) = {
+            let shared = self.backups.shared();
+            let is_recorded = [shared.recorded, shared.unrecordable].contains(&shared.lineage);
+            let is_announced = shared.unannounced_since.is_none();
+            let objection = shared.objection(&self.backups.settings);
+            let may_write = shared.is_writer && is_recorded && is_announced && objection.is_none();
+            (
+                shared.lineage.filter(|_| may_write),
+                shared.status.requested > self.round_request,
+            )
+        };
+        let Some(lineage) = lineage.filter(|_| !self.member.condition().is_quarantined()) else {
+            return self.stand_by().await;
+        };
+        self.is_active = true;
+        let now = self.member.now();
+        let is_due = is_requested || now >= self.next_round;
+        if self.state.can_begin && (self.backups.is_urgent.swap(false, Ordering::AcqRel) || is_due)
+        {
+            self.begin(lineage).await;
+        } else if self.state.is_busy {
+            self.step(lineage).await;
+        } else {
+            let wake = self.backups.wake.notified();
+            let pause = self.next_round.saturating_sub(now);
+            self.rest(self.member.runtime.timeout(pause, wake)).await;
+        }
+    }
+
+    /// Waits for `wake`. The watchdog does not count that time.
+    async fn rest<T>(&self, wake: impl Future<Output = T>) {
+        self.backups.shared().is_working = false;
+        wake.await;
+        let mut shared = self.backups.shared();
+        shared.watchdog.reset(self.member.now());
+        shared.is_working = true;
+    }
+
+    async fn stand_by(&mut self) {
+        if std::mem::take(&mut self.is_active) {
+            let resign = |writer: &mut Writer| {
+                writer.resign();
+                Ok(Outcome::Waiting)
+            };
+            // It fails only if the member is stopping.
+            let _ = self.call(resign).await;
+            (self.next_round, self.consecutive_failures) = (Duration::ZERO, 0);
+            self.round_request = self.backups.shared().status.completed;
+        }
+        self.rest(self.backups.wake.notified()).await;
+    }
+
+    async fn begin(&mut self, lineage: Lineage) {
+        let now = self.member.now();
+        let (request, is_forced, wants_full, is_closing) = {
+            let shared = self.backups.shared();
+            let is_requested = shared.status.requested > shared.status.completed;
+            let is_forced = is_requested && !shared.is_closing;
+            (
+                shared.status.requested,
+                is_forced,
+                shared.wants_full,
+                shared.is_closing,
+            )
+        };
+        // When a whole cluster stops, there is no quorum to wait for.
+        let is_current = !is_closing && self.backups.confirm_current().await;
+        // Only a round of a member that is up to date completes a request and resets the age.
+        let Settings {
+            interval,
+            poll_interval,
+            ..
+        } = self.backups.settings;
+        self.next_round = now
+            + if is_current {
+                interval
+            } else {
+                poll_interval.min(interval)
+            };
+        (self.round_started, self.round_request) = (is_current.then_some(now), request);
+        let was_encrypted = self.backups.shared().was_encrypted;
+        let round = Round {
+            was_encrypted,
+            lineage,
+            is_current,
+            is_forced: is_forced && is_current,
+            wants_full,
+            suspects: self.backups.shared().suspects.iter().copied().collect(),
+        };
+        let outcome = self.call(move |writer| writer.begin(&round)).await;
+        self.conclude(outcome, lineage).await;
+    }
+
+    async fn step(&mut self, lineage: Lineage) {
+        let (started, applied) = (self.member.now(), self.member.applied());
+        let uploaded = self.state.progress.uploaded_bytes;
+        let outcome = self.call(Writer::step).await;
+        let took = self.member.now().saturating_sub(started);
+        self.conclude(outcome, lineage).await;
+        if self.state.was_copying && self.state.is_busy && self.member.applied() != applied {
+            let bytes = self.state.progress.uploaded_bytes - uploaded;
+            let due = Duration::from_secs_f64(bytes as f64 / COPY_BYTES_PER_SEC);
+            self.member
+                .runtime
+                .sleep(due.saturating_sub(took).min(MAX_COPY_PAUSE))
+                .await;
+        }
+    }
+
+    /// Runs one call of the writer on its own thread, and publishes the progress.
+    async fn call(
+        &mut self,
+        call: impl FnOnce(&mut Writer) -> Result<Outcome, Error> + Send + 'static,
+    ) -> Result<Outcome, Error> {
+        let (writer, runtime) = (Arc::clone(&self.writer), Arc::clone(&self.member.runtime));
+        let work = move || {
+            runtime.lower_priority();
+            let mut writer = writer.lock();
+            (call(&mut writer), WriterState::of(&writer))
+        };
+        let done = self.member.runtime.blocking("backup", work).await;
+        let (outcome, state) = done.map_err(|error| Error::Store(error.to_string()))?;
+        let (before, after) = (
+            std::mem::replace(&mut self.state, state).progress,
+            state.progress,
+        );
+        let metrics = &self.member.metrics.backup;
+        metrics.fulls.inc_by(after.fulls - before.fulls);
+        metrics.gaps.inc_by(after.gaps - before.gaps);
+        metrics
+            .uploaded_bytes
+            .inc_by(after.uploaded_bytes - before.uploaded_bytes);
+        if let Some((point, _)) = after.head {
+            metrics.revision.set(point.revision);
+        }
+        let mut shared = self.backups.shared();
+        if after.fulls > before.fulls {
+            shared.wants_full = false;
+            shared.suspects.clear();
+        }
+        shared.status.progress = after;
+        (shared.watchdog).call_ended(self.member.now(), outcome.is_ok());
+        outcome
+    }
+
+    async fn conclude(&mut self, outcome: Result<Outcome, Error>, lineage: Lineage) {
+        match outcome {
+            Ok(Outcome::Working) => return,
+            Ok(Outcome::Saved) => return self.saved(lineage).await,
+            Ok(Outcome::Yielded(reason)) => {
+                self.member.metrics.backup.failures.inc();
+                let mut shared = self.backups.shared();
+                shared.yielded = Some(reason);
+                shared.status.failures += 1;
+                return;
+            }
+            Ok(Outcome::Waiting) | Err(Error::Cancelled) => {}
+            Ok(Outcome::Forked(reason)) => {
+                let mut shared = self.backups.shared();
+                if shared.lineage == Some(lineage) {
+                    shared.start_history(&self.member, Some(&lineage), reason);
+                }
+            }
+            Err(error) => self.failed(&error),
+        }
+        self.next_round = Duration::ZERO;
+        self.member
+            .runtime
+            .sleep(self.backups.settings.poll_interval)
+            .await;
+    }
+
+    async fn saved(&mut self, lineage: Lineage) {
+        let is_news = {
+            let (mut shared, encrypts) = (self.backups.shared(), self.backups.settings.encrypts());
+            let is_news =
+                shared.stored != Some(lineage.history) || shared.was_encrypted != encrypts;
+            self.backups.note_stored(&mut shared, lineage.history);
+            shared.was_encrypted = encrypts;
+            is_news
+        };
+        // A restart or a takeover right after a completed request must already know both.
+        if is_news {
+            marker::store(&self.backups).await;
+            coordinate::wait_for_peers(&self.backups).await;
+        }
+        if std::mem::take(&mut self.consecutive_failures) > 0 {
+            tracing::info!("backups work again");
+        }
+        self.next_warning = Duration::ZERO;
+        let mut shared = self.backups.shared();
+        shared.saved_at = shared.saved_at.max(self.round_started);
+        if self.round_started.is_some() || shared.is_closing {
+            shared.status.completed = self.round_request;
+        }
+        shared.status.error.clear();
+        shared.failing_until = Duration::ZERO;
+        shared.watchdog.reset(self.member.now());
+    }
+
+    fn failed(&mut self, error: &Error) {
+        let now = self.member.now();
+        self.consecutive_failures += 1;
+        self.member.metrics.backup.failures.inc();
+        if now >= self.next_warning {
+            self.next_warning = now + WARNING_INTERVAL;
+            tracing::warn!(%error, "failed to write a backup");
+        }
+        let mut shared = self.backups.shared();
+        // The client that asked for a full copy gets the error.
+        shared.wants_full = false;
+        shared.status.failures += 1;
+        shared.status.error = error.to_string();
+        if self.consecutive_failures >= FAILURES_BEFORE_HANDOVER {
+            shared.failing_until = now + self.backups.settings.hold;
+        }
+    }
+}
+
+/// Releases the pinned views that have been held for too long, or endanger the quota.
+pub(super) fn limit_pins(backups: &Backups) {
+    let (member, storage) = (&backups.member, &backups.storage);
+    let in_use = storage.backend.size_in_use();
+    let quota = u64::try_from(storage.quota.bytes()).unwrap_or(in_use + ROOM_WITHOUT_QUOTA_BYTES);
+    let released = backups
+        .journal
+        .release_pins(member.now(), backups.settings.hold, in_use, quota);
+    if !released.is_empty() {
+        // The last view of a replaced file unmaps it. If no thread starts, that happens here.
+        let _ = member
+            .runtime
+            .spawn_blocking("backup", Box::new(move || drop(released)));
+    }
+}

@@ -1,0 +1,69 @@
+//! A survey of all members, for display.
+
+use std::time::Duration;
+
+use auto_defrag::SpaceReport;
+use futures_util::future::{join, join_all};
+
+use crate::Sources;
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a member has reported about itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberStatus {
+    /// Its record in the membership.
+    pub member: membership::Member,
+    /// Its release; `None` if it did not respond.
+    pub version: Option<String>,
+    /// Whether it sends space reports, which etcd does not.
+    pub is_stele: bool,
+    /// Its sizes and applied index, if they are known.
+    pub space: Option<SpaceReport>,
+}
+
+impl Sources {
+    /// Asks all members for their status.
+    pub(crate) async fn member_statuses(&self) -> Vec<MemberStatus> {
+        let members: Vec<_> = self.view.membership().members().cloned().collect();
+        join_all(members.into_iter().map(|member| self.member_status(member))).await
+    }
+
+    async fn member_status(&self, member: membership::Member) -> MemberStatus {
+        if member.id == self.view.id {
+            let release = self.view.membership().settings().server_version;
+            let (version, space) = (Some(release.to_string()), Some(self.space.report()));
+            return MemberStatus {
+                member,
+                version,
+                is_stele: true,
+                space,
+            };
+        }
+        let (versions, report) = join(
+            self.peers.versions(&member.peer_urls, TIMEOUT),
+            self.space.fetch_report(&member, TIMEOUT),
+        )
+        .await;
+        let is_stele = matches!(report, Ok(Some(_)));
+        let space = match report {
+            Ok(None) => {
+                // A TLS port may reject the peer certificate, and would log that every time.
+                let mut urls = member.client_urls.clone();
+                urls.retain(|url| url.starts_with("http://"));
+                self.space
+                    .scrape_report(member.id, &urls, TIMEOUT)
+                    .await
+                    .ok()
+            }
+            report => report.ok().flatten(),
+        };
+        let version = versions.ok().map(|versions| versions.server);
+        MemberStatus {
+            member,
+            version,
+            is_stele,
+            space,
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The peer routes for data integrity, with both of their sides. etcd has none of them.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use go_compat::Hex;
+use http::{HeaderName, HeaderValue, StatusCode};
+use member::extension::{Condition, Peer};
+use transport::ClientError;
+use transport::routes::{self, Route, RouteRequest, RouteResponse};
+
+use crate::Integrity;
+
+/// The digests of recent log spans, and the member's condition.
+const DIGESTS: Route = Route {
+    needs_cluster_id: false,
+    ..Route::get("/members/digests")
+};
+/// `<position>/<checksum>`: one record, for a member that repairs its own copy.
+pub const RECORDS: Route = Route {
+    // Far above any `--max-request-bytes` that etcd recommends.
+    max_response_bytes: 256 << 20,
+    ..Route::get("/members/records/")
+};
+/// The sender is shutting down because its data is corrupt.
+const NOTICE: Route = Route::post("/members/given-up");
+pub(crate) const ALL: [Route; 3] = [DIGESTS, RECORDS, NOTICE];
+
+const CONDITION_HEADER: HeaderName = HeaderName::from_static("x-stele-integrity");
+/// Length to which a shutdown reason is truncated.
+const MAX_REASON_CHARS: usize = 1024;
+
+/// A member's response to `GET /members/digests`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct IntegrityReport {
+    /// For each recent span of the log: the index of its last entry, and the checksum of what it changed.
+    pub digests: Vec<(u64, u32)>,
+    /// `None` from etcd, and from a Stele release that neither reports a condition nor serves records.
+    pub condition: Option<Condition>,
+}
+
+impl Integrity {
+    pub(crate) async fn respond(&self, request: RouteRequest) -> RouteResponse {
+        match request.route {
+            DIGESTS => self.serve_report(),
+            RECORDS => self.serve_record(&request.suffix).await,
+            NOTICE => self.serve_notice(&request.body),
+            _ => routes::not_found(),
+        }
+    }
+
+    fn serve_report(&self) -> RouteResponse {
+        let report = self.integrity_report();
+        let body = (Hex(self.member.id).to_string(), report.digests);
+        // Numbers always serialize.
+        let mut response = routes::json(serde_json::to_string(&body).unwrap_or_default());
+        if let Some(condition) = report.condition {
+            let name = HeaderValue::from_static(condition.name());
+            response.headers_mut().insert(CONDITION_HEADER, name);
+        }
+        response
+    }
+
+    /// Fetches a peer's digests and condition. An etcd member yields an empty report.
+    pub(crate) async fn fetch_report(&self, peer: &Peer) -> Result<IntegrityReport, ClientError> {
+        let parse = |url: &str, response| {
+            let Some(response) = routes::found(response)? else {
+                return Ok(IntegrityReport::default());
+            };
+            let (from, digests): (String, _) = serde_json::from_slice(response.body())
+                .map_err(|error| ClientError::InvalidResponse(error.to_string()))?;
+            if from != Hex(peer.id).to_string() {
+                return Err(ClientError::InvalidResponse(format!(
+                    "{url} is member {from}"
+                )));
+            }
+            let condition = response.headers().get(CONDITION_HEADER);
+            let condition = condition.map(|name| Condition::parse(name.as_bytes()));
+            Ok(IntegrityReport { digests, condition })
+        };
+        let (request, timeout) = (DIGESTS.request(""), self.member.intervals.peer_request);
+        self.peers
+            .request(&peer.urls, request, timeout, parse)
+            .await
+    }
+
+    /// Serves records even while quarantined, because the checksum proves that the record is intact.
+    async fn serve_record(&self, suffix: &str) -> RouteResponse {
+        let Some((position, checksum)) = parse_record_path(suffix) else {
+            return routes::respond(
+                StatusCode::BAD_REQUEST,
+                "invalid record position or checksum",
+            );
+        };
+        let store = Arc::clone(&self.storage.store);
+        let read = move || store.intact_record(&position, checksum);
+        match self.member.runtime.blocking("record", read).await {
+            Ok(Some(record)) => routes::protobuf(record),
+            _ => routes::respond(StatusCode::NOT_FOUND, "no record with this checksum"),
+        }
+    }
+
+    /// Fetches a peer's record at `position` of bucket `key`. Returns `None` if it has no record with
+    /// this checksum there. The caller must verify the bytes.
+    pub(crate) async fn fetch_record(
+        &self,
+        peer: &Peer,
+        position: &[u8],
+        checksum: u32,
+    ) -> Result<Option<Bytes>, ClientError> {
+        let request = RouteRequest {
+            suffix: format!("{}/{checksum}", URL_SAFE_NO_PAD.encode(position)),
+            ..RECORDS.request("")
+        };
+        let parse = |_: &str, response| Ok(routes::found(response)?.map(RouteResponse::into_body));
+        let timeout = self.member.intervals.peer_request;
+        self.peers
+            .request(&peer.urls, request, timeout, parse)
+            .await
+    }
+
+    fn serve_notice(&self, body: &[u8]) -> RouteResponse {
+        let notice = serde_json::from_slice::<(String, String)>(body).ok();
+        let Some((id, reason)) = notice.and_then(|(id, text)| Some((Hex::parse(&id)?, text)))
+        else {
+            return routes::respond(StatusCode::BAD_REQUEST, "error unmarshalling request");
+        };
+        self.on_shutdown_notice(id, reason.chars().take(MAX_REASON_CHARS).collect());
+        routes::respond(StatusCode::NO_CONTENT, "")
+    }
+
+    /// Notifies a peer that this member is shutting down because its data is corrupt.
+    pub(crate) async fn send_notice(&self, peer: &Peer, reason: &str) -> Result<(), ClientError> {
+        // Strings always serialize.
+        let body = serde_json::to_string(&(Hex(self.member.id).to_string(), reason));
+        let request = NOTICE.request(body.unwrap_or_default());
+        let parse = |_: &str, response: RouteResponse| match response.status() {
+            StatusCode::NO_CONTENT => Ok(()),
+            _ => Err(routes::unexpected(&response)),
+        };
+        let timeout = self.member.intervals.peer_request;
+        self.peers
+            .request(&peer.urls, request, timeout, parse)
+            .await
+    }
+}
+
+fn parse_record_path(suffix: &str) -> Option<(Vec<u8>, u32)> {
+    let (position, checksum) = suffix.split_once('/')?;
+    Some((
+        URL_SAFE_NO_PAD.decode(position).ok()?,
+        checksum.parse().ok()?,
+    ))
+}

@@ -1,0 +1,83 @@
+//! The extensions that every member runs, and the handles that each of them gets
+//! (docs/internals/extensions.md). The server and the simulator both call [`assemble`].
+
+use std::sync::Arc;
+
+use auto_defrag::{AutoDefrag, DefragPolicy};
+use backup_writer::{BackupEnvironment, BackupWriter};
+use bootstrap::{Marker, StartError};
+use config::Config;
+use integrity::{Integrity, Powers, Scrubber};
+use member::extension::Host;
+
+/// The settings of the extensions. The simulator shrinks some, so that short runs reach them.
+pub struct Settings {
+    /// The timing of the safeguards against corruption.
+    pub integrity: integrity::Settings,
+    /// When to defragment automatically.
+    pub defrag: DefragPolicy,
+    /// Where backups go, if the member has a backup URL.
+    pub backup: Option<BackupEnvironment>,
+}
+
+impl Settings {
+    /// Returns the settings that the flags describe. Fails if one is malformed; touches no data.
+    pub fn from_config(config: &Config) -> Result<Self, StartError> {
+        let random = getrandom::u64()
+            .map_err(|_| StartError::Failed("failed to generate random bytes".to_owned()))?;
+        Ok(Self {
+            integrity: integrity::Settings::new(random),
+            defrag: DefragPolicy::new(config),
+            backup: BackupEnvironment::from_config(config)?,
+        })
+    }
+}
+
+/// The extensions that have something to report to clients.
+pub struct Standard {
+    /// Reports the sizes of the members, and the growth of this one.
+    pub defrag: Arc<AutoDefrag>,
+    /// Serves the Backup service.
+    pub backups: Arc<BackupWriter>,
+}
+
+/// Adds the extensions to a member.
+pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
+    let powers = Powers {
+        repair: host.repair(),
+        quarantine: host.quarantine(),
+        transfer: host.leader_transfer(),
+        shutdown: host.shutdown(),
+    };
+    host.add(Integrity::new(
+        settings.integrity,
+        host.view(),
+        host.storage(),
+        host.peers(),
+        powers,
+    ));
+    host.add_worker(Scrubber::new(
+        settings.integrity,
+        host.view(),
+        host.storage(),
+    ));
+    let defrag = host.add(AutoDefrag::new(
+        settings.defrag,
+        host.view(),
+        host.storage(),
+        host.peers(),
+        host.defragmenter(),
+        host.alarm_control(),
+    ));
+    let backups = host.add(BackupWriter::new(
+        settings.backup,
+        host.view(),
+        host.storage(),
+        host.peers(),
+        host.marker_file(Marker::BackupHistory),
+    ));
+    if let Some(tap) = backups.tap() {
+        host.tap_writes(tap);
+    }
+    Standard { defrag, backups }
+}

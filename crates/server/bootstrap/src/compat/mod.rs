@@ -1,0 +1,5 @@
+//! The steps of a start that exist only for old etcd releases (docs/internals/old-releases.md).
+
+pub(crate) mod alarms;
+pub(crate) mod members;
+pub(crate) mod v2_keys;

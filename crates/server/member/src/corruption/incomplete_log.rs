@@ -1,0 +1,45 @@
+//! The end of an incomplete log (docs/internals/consensus.md#incomplete-log). Until then, the member
+//! does not vote.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bootstrap::Marker;
+
+use crate::Member;
+
+/// Interval between warnings while a member with an incomplete log waits for a leader.
+const INCOMPLETE_LOG_WARN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Warns for as long as the member lacks both a complete log and a leader.
+pub(crate) async fn remind(member: Arc<Member>) {
+    while member.corruption.findings().catching_up {
+        if member.node.leader() == 0 {
+            tracing::warn!(
+                recovery = "start the other members. If they cannot form a quorum, restart one that has a complete log with \
+                            --force-new-cluster, or restore a snapshot. If this log has lost nothing that the member \
+                            acknowledged, --integrity-report-only lets it vote",
+                "the write-ahead log is incomplete; waiting for a leader without voting"
+            );
+        }
+        member.runtime.sleep(INCOMPLETE_LOG_WARN_INTERVAL).await;
+    }
+}
+
+/// Lets a member with an incomplete log vote again. To be called once an entry that this process proposed is applied:
+/// that entry follows everything that an earlier process can have acknowledged, and is durable here.
+pub(crate) async fn finish_catching_up(member: &Arc<Member>) {
+    if !member.corruption.findings().catching_up {
+        return;
+    }
+    let files = member.files.clone();
+    let remove = move || files.save_marker(Marker::IncompleteLog, None);
+    // If the marker stays, the next start catches up once more, which is safe.
+    let _ = member.runtime.blocking("marker", remove).await;
+    if member.node.resume_voting().is_ok() {
+        member
+            .corruption
+            .update_findings(|findings| findings.catching_up = false);
+        tracing::info!("caught up with the leader's log; voting again");
+    }
+}

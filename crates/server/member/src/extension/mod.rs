@@ -1,0 +1,155 @@
+//! The boundary between the core and its extensions (docs/internals/extensions.md).
+//!
+//! The core calls an extension through [`Extension`]. An extension reaches the core only through the
+//! handles that it gets from [`Host`], so the handles that it takes are the list of its permissions.
+
+mod host;
+mod peers;
+mod powers;
+mod view;
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use locks::Mutex;
+use service::ShutdownNotice;
+use transport::BoxFuture;
+use transport::routes::{self, Route, RouteRequest, RouteResponse};
+
+pub use self::host::Host;
+pub use self::peers::Peers;
+pub use self::powers::{
+    AlarmControl, Defragmenter, LeaderTransfer, MarkerFile, Quarantine, Repair, Shutdown,
+};
+pub use self::view::{Inspector, MemberView, Storage};
+pub use crate::corruption::{Condition, Findings};
+pub use crate::peers::Peer;
+
+/// The calls from the core to an extension. None of them may block.
+pub trait Extension: Send + Sync + 'static {
+    /// Spawns the extension's tasks. No entry has been applied yet.
+    fn start(self: Arc<Self>) {}
+
+    /// Returns the peer routes that the extension serves.
+    fn routes(&self) -> &'static [Route] {
+        &[]
+    }
+
+    /// Handles a request on one of [`Extension::routes`].
+    fn serve(&self, _request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
+        Box::pin(std::future::ready(routes::not_found()))
+    }
+
+    /// Called when a compaction has finished its deletions.
+    fn compacted(&self) {}
+
+    /// Called when the database file has been rewritten.
+    fn defragmented(&self) {}
+
+    /// Called when the leader's database has replaced this member's, before the next entry.
+    fn database_replaced(&self) {}
+
+    /// Returns the errors that Status reports after those of the core.
+    fn status_errors(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns the notices of members that have shut down on corruption.
+    fn shutdown_notices(&self) -> Vec<ShutdownNotice> {
+        Vec::new()
+    }
+
+    /// Returns whether a learner that has caught up has corrupt or incomplete data.
+    fn suspects_learner(&self, _id: u64) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
+    /// Returns whether this leader must send a snapshot to member `_to` despite its corrupt records.
+    fn needs_corrupt_snapshot(&self, _to: u64) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
+    /// Finishes urgent work before a graceful stop, within about a second. Raft still runs.
+    fn finish(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Called at least once when the member stops, for whatever reason.
+    fn stopping(&self) {}
+}
+
+/// Blocking work with a low-priority thread of its own, which ends before the database is closed.
+/// That thread alternates between sleeping for [`Worker::pause`] and calling [`Worker::step`].
+pub trait Worker: Send + 'static {
+    /// Returns the name of the thread.
+    fn name(&self) -> &'static str;
+
+    /// Returns how long to sleep before the next step.
+    fn pause(&self) -> Duration;
+
+    /// Does a bounded amount of work.
+    fn step(&mut self);
+}
+
+/// The extensions of a member; empty until it is assembled. The references are weak, because the
+/// handles of an extension refer to the member.
+#[derive(Debug, Default)]
+pub(crate) struct Extensions {
+    list: OnceLock<Vec<Weak<dyn Extension>>>,
+    /// A compaction has finished that the extensions have not been told of.
+    is_compacted: Mutex<bool>,
+}
+
+impl Extensions {
+    fn connect(&self, extensions: &[Arc<dyn Extension>]) {
+        let is_compacted = self.is_compacted.lock();
+        self.list
+            .get_or_init(|| extensions.iter().map(Arc::downgrade).collect());
+        if *is_compacted {
+            self.notify(Extension::compacted);
+        }
+    }
+
+    /// Reports a compaction. One that a restart resumes may finish before the extensions exist.
+    pub fn compacted(&self) {
+        let mut is_compacted = self.is_compacted.lock();
+        *is_compacted = self.list.get().is_none();
+        self.notify(Extension::compacted);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Arc<dyn Extension>> {
+        self.list
+            .get()
+            .into_iter()
+            .flatten()
+            .filter_map(Weak::upgrade)
+    }
+
+    /// Calls each extension, in the order in which they were added.
+    pub fn notify(&self, call: fn(&dyn Extension)) {
+        for extension in self.iter() {
+            call(&*extension);
+        }
+    }
+
+    /// Asks one extension after the other, until one says yes.
+    pub async fn any(&self, ask: impl Fn(&dyn Extension) -> BoxFuture<'_, bool>) -> bool {
+        for extension in self.iter().collect::<Vec<_>>() {
+            if ask(&*extension).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns the route that `path` belongs to, and the extension that serves it.
+    pub fn route(&self, path: &str) -> Option<(Route, Arc<dyn Extension>)> {
+        self.iter().find_map(|extension| {
+            let route = extension
+                .routes()
+                .iter()
+                .find(|route| route.matches(path))?;
+            Some((*route, extension))
+        })
+    }
+}

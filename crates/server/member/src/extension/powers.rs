@@ -1,0 +1,183 @@
+//! The handles that change something, one for each kind of change.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::Arc;
+
+use api::etcdserverpb::{AlarmMember, AlarmRequest, alarm_request::AlarmAction};
+use bootstrap::{Marker, StartError};
+use bytes::Bytes;
+use mvcc::CorruptRecord;
+use service::Maintenance as _;
+
+use super::Findings;
+use crate::corruption::{markers, records};
+use crate::files::Files;
+use crate::space::Space;
+use crate::{Event, Member};
+
+/// Proposes the end of alarms.
+pub struct AlarmControl(pub(super) Arc<Member>);
+
+impl AlarmControl {
+    /// Disarms an alarm, and returns whether it was still active.
+    pub async fn disarm(&self, alarm: AlarmMember) -> Result<bool, api::Error> {
+        let request = AlarmRequest {
+            action: AlarmAction::Deactivate as i32,
+            member_id: alarm.member_id,
+            alarm: alarm.alarm,
+        };
+        Ok(!self.0.alarm(request).await?.alarms.is_empty())
+    }
+}
+
+/// Rewrites the database file.
+pub struct Defragmenter(pub(super) Arc<Space>);
+
+impl Defragmenter {
+    /// Returns the number of defragmentations that are running or waiting, manual ones included.
+    pub fn count(&self) -> u32 {
+        *self.0.defrags.lock()
+    }
+
+    /// Fails unless the disk has room for `bytes` more of the copy, and for the log.
+    pub fn check_disk(&self, bytes: u64) -> Result<(), String> {
+        self.0.check_disk(bytes)
+    }
+
+    /// Copies the `length` bytes in use to a new file, throttled, and gives up once `continues`
+    /// returns false. Blocks.
+    pub fn rewrite_while(
+        &self,
+        length: u64,
+        continues: impl Fn() -> bool,
+    ) -> Result<(), backend::Error> {
+        let backend = &self.0.backend;
+        let throttle = RefCell::new(backend.throttle(length, self.0.throttle_budget(None)));
+        let step = |copied| {
+            throttle.borrow_mut().on_progress(copied);
+            continues()
+        };
+        self.0.defragment(|| backend.defrag_while(&step))
+    }
+}
+
+/// Transfers this member's leadership.
+pub struct LeaderTransfer(pub(super) consensus::Node);
+
+impl LeaderTransfer {
+    /// Starts a transfer to a voter. Proposals are blocked until it ends.
+    pub fn start(&self, to: u64) {
+        // A stopped node is no longer the leader anyway.
+        let _ = self.0.transfer_leader(to);
+    }
+}
+
+/// Reads and writes one marker file. All methods block.
+#[derive(Clone)]
+pub struct MarkerFile {
+    pub(super) files: Files,
+    pub(super) marker: Marker,
+}
+
+impl MarkerFile {
+    /// Returns the content, or `None` if there is no such file.
+    pub fn read(&self) -> io::Result<Option<Vec<u8>>> {
+        self.files.dirs.read_marker(&*self.files.fs, self.marker)
+    }
+
+    /// Replaces the content, atomically and durably. Calls must not overlap.
+    pub fn write(&self, content: &[u8]) -> io::Result<()> {
+        self.files
+            .dirs
+            .write_marker(&*self.files.fs, self.marker, content)
+    }
+
+    /// Returns the inode number of the file's directory, which differs in a copy.
+    pub fn directory(&self) -> Option<u64> {
+        Some(self.files.fs.id(&self.files.dirs.member).ok()?.inode)
+    }
+}
+
+/// Replaces corrupt records by copies that match their checksums.
+pub struct Repair(pub(super) Arc<Member>);
+
+impl Repair {
+    /// Completes when the set of corrupt records may have changed. Only one task may wait.
+    pub async fn review_requested(&self) {
+        self.0.corruption.review_requested.notified().await;
+    }
+
+    /// Returns the records that are currently corrupt, and updates their marker file. There are none
+    /// while the database is being replaced.
+    pub async fn review(&self) -> Vec<CorruptRecord> {
+        let member = Arc::clone(&self.0);
+        let reviewed = self
+            .0
+            .runtime
+            .blocking("repair", move || records::review(&member));
+        reviewed.await.unwrap_or_default()
+    }
+
+    /// Writes member `from`'s copy of a record, if it matches the checksum.
+    pub async fn write_back(&self, record: CorruptRecord, copy: Bytes, from: u64) {
+        let member = Arc::clone(&self.0);
+        let write = move || records::write_back(&member, &record, copy, from);
+        // The record stays corrupt if this fails, so the next attempt retries it.
+        let _ = self.0.runtime.blocking("repair", write).await;
+    }
+
+    /// Ends the first attempt to repair these records, so that reads and apply stop waiting for it.
+    pub fn give_up(&self, records: &[CorruptRecord]) {
+        self.0.store.mark_unrepaired(records);
+    }
+}
+
+/// Starts and ends the quarantine, in which a member votes but serves no data.
+pub struct Quarantine(pub(super) Arc<Member>);
+
+impl Quarantine {
+    /// Returns a copy of the findings.
+    pub fn findings(&self) -> Findings {
+        self.0.corruption.findings()
+    }
+
+    /// Returns whether the member withholds its data from snapshots.
+    pub fn has_corrupt_data(&self) -> bool {
+        self.0.corruption.has_corrupt_data()
+    }
+
+    /// Changes the findings atomically, and starts or ends the quarantine accordingly.
+    pub fn update(&self, change: impl FnOnce(&mut Findings)) {
+        self.0.corruption.update_findings(change);
+    }
+
+    /// Makes [`Findings::diverged`] last across restarts. The next call repeats a write that failed.
+    pub async fn save(&self) {
+        let member = Arc::clone(&self.0);
+        let save = move || markers::save_divergence(&member);
+        let _ = self.0.runtime.blocking("marker", save).await;
+    }
+}
+
+/// Shuts a member down whose data is corrupt.
+pub struct Shutdown(pub(super) Arc<Member>);
+
+impl Shutdown {
+    /// Marks the data directory so that the member does not start again, stops serving, awaits
+    /// `notify_peers`, and shuts the server down.
+    pub async fn on_corruption(&self, reason: &str, notify_peers: impl Future<Output = ()>) {
+        let (member, files, text) = (&self.0, self.0.files.clone(), reason.to_owned());
+        let mark = move || files.dirs.mark_diverged(files.fs.as_ref(), &text);
+        if let Ok(Err(error)) = member.runtime.blocking("marker", mark).await {
+            tracing::error!(%error, "failed to mark the data directory");
+        }
+        member.begin_stop();
+        member.hub.shutdown();
+        notify_peers.await;
+        member.notify(Event::Fatal(StartError::Fatal {
+            message: bootstrap::DATA_DIVERGED,
+            error: reason.to_owned(),
+        }));
+    }
+}

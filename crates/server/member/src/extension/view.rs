@@ -1,0 +1,196 @@
+//! The handles that only read.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb::{AlarmMember, ResponseHeader};
+use apply::{Digests, Quota};
+use membership::Membership;
+use metrics::Metrics;
+use mvcc::KeyRanges;
+use service::{Caller, ShutdownNotice, State as _};
+
+use super::Condition;
+use crate::{Intervals, Limits, Member, Runtime};
+
+/// A member's identity, membership and progress, and its clocks, tasks and metrics.
+#[derive(Clone)]
+pub struct MemberView {
+    /// This member's ID.
+    pub id: u64,
+    /// The cluster's ID.
+    pub cluster_id: u64,
+    /// Limits and policies.
+    pub limits: Limits,
+    /// Timing of background work.
+    pub intervals: Intervals,
+    /// Clocks, timers, tasks and threads.
+    pub runtime: Arc<dyn Runtime>,
+    /// The member's metrics.
+    pub metrics: Arc<Metrics>,
+    member: Arc<Member>,
+}
+
+impl MemberView {
+    pub(super) fn new(member: &Arc<Member>) -> Self {
+        Self {
+            id: member.id,
+            cluster_id: member.cluster_id,
+            limits: member.limits,
+            intervals: member.intervals,
+            runtime: Arc::clone(&member.runtime),
+            metrics: Arc::clone(&member.metrics),
+            member: Arc::clone(member),
+        }
+    }
+
+    /// Runs a task until it completes or the member stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(Box::pin(task));
+    }
+
+    /// Returns the time since the member started.
+    pub fn now(&self) -> Duration {
+        self.member.now()
+    }
+
+    /// Returns whether the member has published its attributes, and so has replayed its log.
+    pub fn is_published(&self) -> bool {
+        self.member.serving.is_published()
+    }
+
+    /// Returns whether the member is shutting down.
+    pub fn is_stopping(&self) -> bool {
+        self.member.is_stopping()
+    }
+
+    /// Returns the index of the last applied entry.
+    pub fn applied(&self) -> u64 {
+        self.member.applied()
+    }
+
+    /// Returns a response header for the current state.
+    pub fn header(&self) -> ResponseHeader {
+        self.member.header()
+    }
+
+    /// Returns the membership as of the last applied entry. Apply waits while this is held.
+    pub fn membership(&self) -> impl Deref<Target = Membership> {
+        self.member.membership()
+    }
+
+    /// Returns whether this is the only member of the cluster, learners included.
+    pub fn is_single_member(&self) -> bool {
+        self.member.is_single_member()
+    }
+
+    /// Returns the ID of the leader, or 0 if none is known.
+    pub fn leader(&self) -> u64 {
+        self.member.node.leader()
+    }
+
+    /// Returns whether this member is the leader.
+    pub fn is_leader(&self) -> bool {
+        self.member.is_leader()
+    }
+
+    /// Returns the status of Raft.
+    pub fn raft_status(&self) -> consensus::Status {
+        self.member.node.status()
+    }
+
+    /// Returns the replication progress of the members; empty once Raft has stopped.
+    pub fn progress(&self) -> Vec<consensus::MemberProgress> {
+        self.member.node.progress().unwrap_or_default()
+    }
+
+    /// Returns the members that respond to this leader and have nearly all of its log.
+    pub fn caught_up_members(&self) -> Vec<u64> {
+        crate::tasks::promotion::caught_up_members(&self.member)
+    }
+
+    /// Returns the active alarms.
+    pub fn alarms(&self) -> Vec<AlarmMember> {
+        self.member.alarms.list()
+    }
+
+    /// Returns whether a NOSPACE alarm is active.
+    pub fn has_no_space(&self) -> bool {
+        self.member.alarms.no_space()
+    }
+
+    /// Returns the condition of this member's data.
+    pub fn condition(&self) -> Condition {
+        self.member.corruption.condition()
+    }
+
+    /// Returns whether this member knows that its data is corrupt.
+    pub fn is_corrupt(&self) -> bool {
+        self.member.serving.is_quarantined() || !self.member.corruption.errors().is_empty()
+    }
+
+    /// Returns the notices of members that have shut down on corruption.
+    pub fn shutdown_notices(&self) -> Vec<ShutdownNotice> {
+        self.member.peer_shutdown_notices()
+    }
+
+    /// Waits until everything that was committed when the call began is applied locally.
+    pub async fn linearizable(&self) -> Result<(), api::Error> {
+        self.member.linearizable().await
+    }
+
+    /// Like [`Self::linearizable`], but never writes to the log, and is therefore weaker beside
+    /// members without a read index.
+    pub async fn catch_up(&self) -> Result<(), api::Error> {
+        crate::compat::catch_up_without_proposing(&self.member).await
+    }
+}
+
+/// The stored data. Its holder must change it only through [`super::Repair`] and
+/// [`super::Defragmenter`].
+#[derive(Clone)]
+pub struct Storage {
+    /// The key-value store.
+    pub store: Arc<mvcc::Store>,
+    /// The database.
+    pub backend: Arc<backend::Backend>,
+    /// The digests of the applied entries.
+    pub digests: Arc<Digests>,
+    /// The database's quota.
+    pub quota: Quota,
+}
+
+/// Diagnostic reads on behalf of clients.
+#[derive(Clone)]
+pub struct Inspector(pub(super) Arc<Member>);
+
+impl Inspector {
+    /// Returns whether authentication is enabled.
+    pub fn is_auth_enabled(&self) -> bool {
+        self.0.auth.enabled()
+    }
+
+    /// Returns the keys that `caller` may read, after catching up if that is possible.
+    pub async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, api::Error> {
+        self.0.readable_keys(caller).await
+    }
+
+    /// Runs a bounded piece of diagnostic work on a thread of its own.
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, api::Error> {
+        self.0.inspect(work).await
+    }
+
+    /// Returns the key-value store.
+    pub fn store(&self) -> &Arc<mvcc::Store> {
+        &self.0.store
+    }
+
+    /// Locks the lessor for reading.
+    pub fn lessor(&self) -> impl Deref<Target = lease::Lessor> {
+        self.0.lessor()
+    }
+}

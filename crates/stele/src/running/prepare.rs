@@ -1,0 +1,152 @@
+//! The first half of a start: everything before the member's threads run.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+
+use bootstrap::{Boot, Bootstrap, DataDir, Observers, StartError};
+use config::Config;
+use disk::Fs;
+use member::{DiskObserver, Event};
+use metrics::{Metrics, TlsMetrics};
+use tokio_util::sync::CancellationToken;
+use transport::Dialer;
+
+use super::local_address::local_address;
+use super::log::{log_configuration, log_kind};
+use super::ports::{self, Ports};
+use super::ready_file::ReadyFile;
+use super::{Options, initial_members, port_zero, telemetry};
+
+/// A server whose ports and data directory are open.
+pub(super) struct Prepared {
+    /// The configuration, with the bound ports in place of port 0.
+    pub config: Config,
+    pub ports: Ports,
+    /// Maximum number of connections per client port.
+    pub max_connections: usize,
+    pub boot: Boot,
+    pub metrics: Arc<Metrics>,
+    pub ready_file: Option<ReadyFile>,
+}
+
+impl Prepared {
+    /// Checks the configuration, opens the ports, and restarts, bootstraps or joins.
+    pub fn open(
+        mut configured: Config,
+        options: &Options,
+        events: &Sender<Event>,
+        abort: &CancellationToken,
+    ) -> Result<Self, StartError> {
+        let local_address = check(&configured)?;
+        let (data_dir, wal_dir) = (&configured.data_dir, configured.wal_dir.as_deref());
+        let (fs, dirs) = (
+            disk::for_member(data_dir, wal_dir),
+            DataDir::new(data_dir, wal_dir),
+        );
+        log_kind(&dirs, dirs.kind(fs.as_ref())?);
+        // Reject malformed flags of extensions before a new member is bootstrapped.
+        standard_extensions::Settings::from_config(&configured)?;
+        let tls_metrics = TlsMetrics::default();
+        let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
+        let max_connections = process::connection_limit()?;
+        telemetry::log(&configured);
+        let initialized = wal::exists(fs.as_ref(), &dirs.wal);
+        if !initialized {
+            port_zero::check_new_member(&configured)?;
+            initial_members::prepare(&mut configured, abort)?;
+        }
+        let mut config = port_zero::resolve(&configured, &ports.chosen);
+        log_configuration(&config, options, initialized, local_address);
+
+        // The IDs derive from the URLs as configured, with port 0, so that a restart can complete
+        // an interrupted bootstrap. The member writes the bound ports to its record later.
+        let observer = DiskObserver::new(events.clone());
+        let bootstrap = MemberBootstrap {
+            config: &configured,
+            options,
+            initialized,
+            abort,
+        };
+        let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
+        port_zero::keep_shared_peer_urls(&mut config, &configured, &boot);
+        // Only now is it certain that the file is not that of a running member.
+        let ready_file = ReadyFile::prepare(&configured.ready_file)?;
+        let metrics = telemetry::metrics(&config, &boot);
+        observer.set(&metrics);
+        metrics.register_tls(&tls_metrics);
+        Ok(Self {
+            config,
+            ports,
+            max_connections,
+            boot,
+            metrics,
+            ready_file,
+        })
+    }
+}
+
+pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
+    StartError::Failed(error.to_string())
+}
+
+pub(super) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Runs the configuration checks that are not part of flag parsing. Returns the source address for
+/// peer connections, if one is required.
+fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
+    membership::select_release(&config.act_as_release).map_err(failed)?;
+    config.auto_compaction().map_err(failed)?;
+    let address = local_address(config);
+    if config.data_dir_is_default {
+        tracing::warn!(
+            "data-dir" = %config.data_dir.display(),
+            "'data-dir' was empty; using default"
+        );
+    }
+    Ok(address)
+}
+
+/// The inputs that decide how a member bootstraps.
+struct MemberBootstrap<'a> {
+    config: &'a Config,
+    options: &'a Options,
+    /// Whether a WAL exists.
+    initialized: bool,
+    abort: &'a CancellationToken,
+}
+
+impl MemberBootstrap<'_> {
+    /// Builds the member's initial state: restarts, bootstraps or joins.
+    fn run(
+        &self,
+        fs: &Arc<dyn Fs>,
+        dialer: &Arc<dyn Dialer>,
+        observer: &Arc<DiskObserver>,
+    ) -> Result<Boot, StartError> {
+        let find_members = || {
+            let mut config = self.config.clone();
+            // An interrupted bootstrap has a WAL, so `open` did not resolve the initial cluster.
+            if self.initialized {
+                initial_members::prepare(&mut config, self.abort)?;
+            }
+            initial_members::members(&config, self.abort)
+        };
+        let mut log = wal::Options::default();
+        log.segment_size = self.options.wal_segment_bytes.unwrap_or(log.segment_size);
+        let start = Bootstrap {
+            fs,
+            config: self.config,
+            log,
+            dialer,
+            observers: &Observers {
+                backend: observer.clone(),
+                wal: observer.clone(),
+            },
+            initial_members: &find_members,
+        };
+        start.run()
+    }
+}
