@@ -55,6 +55,8 @@ declare global {
   interface Overview {
     cluster_id: string;
     cluster_version: string;
+    stele_version: string;
+    stele_commit: string;
     term: number;
     revision: number;
     compacted: number;

@@ -17,7 +17,7 @@ use crate::{Cluster, Error, Server};
 /// The version in the startup log line.
 const VERSION: Version<'static> = Version {
     release: api::RELEASE,
-    commit: "embedded",
+    commit: build_info::COMMIT,
     compiler: concat!("rust", env!("CARGO_PKG_RUST_VERSION")),
 };
 

@@ -60,6 +60,10 @@ const RESPONSE_HEADERS: [(&str, &str); 7] = [
 /// The console's settings.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
+    /// Stele's version.
+    pub version: &'static str,
+    /// The commit that the server was built from.
+    pub commit: &'static str,
     /// Whether users may change keys.
     pub allows_edits: bool,
     /// The host names that plaintext requests may use, besides `localhost` and IP addresses.

@@ -134,6 +134,8 @@ fn console_options(config: &Config) -> console::Options {
     let urls = config.advertise_client_urls.iter();
     let advertised = urls.map(|url| url.hostname().to_owned());
     console::Options {
+        version: build_info::VERSION,
+        commit: build_info::COMMIT,
         allows_edits: config.enable_console_edit,
         hosts: advertised.chain(config.host_whitelist.clone()).collect(),
     }

@@ -30,6 +30,7 @@ pub(super) fn log(config: &Config) {
 pub(super) fn metrics(config: &Config, boot: &bootstrap::Boot) -> Arc<Metrics> {
     let release = boot.release().to_string();
     let metrics = Metrics::with(&release, boot.member_id, config.extensive_metrics);
+    metrics.register_build(build_info::VERSION, build_info::COMMIT);
     for (_, name, stage, enabled) in config.feature_gates.all() {
         metrics.set_feature(name, stage.name(), enabled);
     }

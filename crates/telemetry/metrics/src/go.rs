@@ -15,9 +15,6 @@ use tokio::runtime::RuntimeMetrics;
 use super::COMPILER;
 use super::factory::family;
 
-/// Bytes per page in `/proc`, on the supported machines.
-const PAGE_BYTES: u64 = 4096;
-
 /// A sample of the process state.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sample {
@@ -226,7 +223,7 @@ impl GoMetrics {
         let runtimes = self.runtimes.lock();
         let tasks: usize = runtimes.iter().map(RuntimeMetrics::num_alive_tasks).sum();
         Sample {
-            heap: resident.saturating_sub(of_files) * PAGE_BYTES,
+            heap: resident.saturating_sub(of_files) * rustix::param::page_size() as u64,
             threads,
             tasks: threads + tasks as u64,
             processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),

@@ -142,6 +142,18 @@ impl Metrics {
         }
     }
 
+    /// Adds `stele_build_info`. Must be called only once.
+    pub fn register_build(&self, version: &str, commit: &str) {
+        let help =
+            "Always 1. The labels are the version of Stele and the commit it was built from.";
+        let info = MetricFactory(&self.registry).gauge_vec(
+            "stele_build_info",
+            help,
+            &["version", "commit"],
+        );
+        info.with_label_values(&[version, commit]).set(1);
+    }
+
     /// Counts the tasks of these runtimes in `go_goroutines`.
     pub fn watch_runtimes(&self, runtimes: Vec<tokio::runtime::RuntimeMetrics>) {
         self.go.watch(runtimes);

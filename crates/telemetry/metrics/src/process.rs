@@ -9,8 +9,6 @@ use super::factory::MetricFactory;
 
 /// Clock ticks per second in `/proc/*/stat`, fixed by the Linux user-space ABI.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Bytes per page in `/proc/*/stat`, on the supported machines.
-const PAGE_BYTES: i64 = 4096;
 
 /// `process_*`, `os_fd_*` and `stele_process_*`, read from `/proc`. A value that cannot be read
 /// keeps its last value.
@@ -82,7 +80,8 @@ impl ProcessMetrics {
             self.cpu_seconds
                 .inc_by((used - self.cpu_seconds.get()).max(0.0));
             self.threads.set(stat.threads);
-            self.resident.set(stat.resident_pages * PAGE_BYTES);
+            self.resident
+                .set(stat.resident_pages * rustix::param::page_size() as i64);
             self.virtual_bytes.set(stat.virtual_bytes);
             if let Some(boot) = boot_time() {
                 self.start_time

@@ -80,6 +80,8 @@ impl Probe {
 
 impl ApplyObserver for Probe {
     fn applied(&self, member: &Member, entry: &Entry) {
+        // The probe does the work of other threads, which may block.
+        let _role = threads::roles::Role::Other.enter();
         self.oracle.record_entry(self.number, entry);
         finish_compaction(member.store());
         if self.forgets_leases && entry.index.is_multiple_of(FORGET_INTERVAL) {

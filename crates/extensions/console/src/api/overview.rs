@@ -81,6 +81,8 @@ impl<F: Frontend> Console<F> {
             .map(|alarm| AlarmType::as_str_name(&alarm.alarm()));
         Ok(json!({
             "cluster_id": format!("{:x}", self.sources.view.cluster_id),
+            "stele_version": self.options.version,
+            "stele_commit": self.options.commit,
             "cluster_version": self.member.versions().cluster,
             "term": raft.term,
             "revision": facts.revision,

@@ -129,9 +129,10 @@ export function overviewPage({ signal }) {
   const { element } = live(2000, signal, async () => {
     const data = await call("overview", {}, signal);
     const name = data.members.find((member) => member.is_local)?.name;
+    const build = `Stele ${data.stele_version}, commit ${data.stele_commit.slice(0, 12)}`;
     title
       .querySelector("p")
-      ?.replaceChildren(`Cluster ${data.cluster_id}, as seen by member ${name}`);
+      ?.replaceChildren(`Cluster ${data.cluster_id}, as seen by member ${name} (${build})`);
     update(summary, tiles(data));
     const healthy = h(
       "div",

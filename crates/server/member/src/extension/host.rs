@@ -82,11 +82,6 @@ impl<'a> Host<'a> {
         LeaderTransfer(self.member.node.clone())
     }
 
-    /// Returns the handle for adding, promoting and removing members.
-    pub fn cluster(&self) -> Arc<impl service::Cluster + Send + Sync + use<>> {
-        Arc::clone(self.member)
-    }
-
     /// Returns the handle for requests to other members.
     pub fn peers(&self) -> Peers {
         Peers(Arc::clone(self.member))

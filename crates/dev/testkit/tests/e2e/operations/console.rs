@@ -386,6 +386,41 @@ fn client_certificates_and_jwt_identify_users() {
 }
 
 #[test]
+fn the_build_shows_in_the_log_the_metrics_the_console_and_the_migration_check() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let mut server = Server::fresh(own::etcd());
+    server.add_arg("--enable-console");
+    server.restart().unwrap();
+    let printed = Command::new(own::etcd()).arg("--version").output().unwrap();
+    let printed = String::from_utf8(printed.stdout).unwrap();
+    let line = |label: &str| {
+        printed
+            .lines()
+            .find_map(|line| line.strip_prefix(label))
+            .unwrap()
+    };
+    let (version, commit) = (line("Stele Version: "), line("Stele Commit: "));
+
+    let fields = format!(r#""stele-version":"{version}","stele-commit":"{commit}""#);
+    assert!(server.log().contains(&fields), "{}", server.log());
+    let overview = Api::new(&server).ok("overview", json!({}));
+    assert_eq!(overview["stele_version"], version);
+    assert_eq!(overview["stele_commit"], commit);
+    // The check reads the member's build from `stele_build_info`.
+    let report = server
+        .etcdctl(own::etcdctl())
+        .ok(&["check", "migration", "-w", "json"]);
+    let report: Value = serde_json::from_str(&report).unwrap();
+    let build = json!({ "version": version, "commit": commit });
+    assert_eq!(
+        (&report["stele"], &report["members"][0]["stele"]),
+        (&build, &build)
+    );
+}
+
+#[test]
 fn overview_includes_etcd_members() {
     if third_party::skip_if_missing(&["curl"]) {
         return;
