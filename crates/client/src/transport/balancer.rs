@@ -225,8 +225,7 @@ impl Balancer {
 
 impl Slot {
     fn open_connection(&self) -> Option<Connection> {
-        let connection = self.connection.lock();
-        let connection = connection.clone();
+        let connection = self.connection.lock().clone();
         connection.filter(|connection| !connection.is_closed())
     }
 

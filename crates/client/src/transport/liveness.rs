@@ -54,8 +54,7 @@ impl Liveness {
 
     /// Records that bytes arrived.
     pub(crate) fn record_read(&self) {
-        let mut last_read = self.last_read.lock();
-        *last_read = Instant::now();
+        *self.last_read.lock() = Instant::now();
         self.is_urgent.store(false, Ordering::Relaxed);
         if self.suspect.swap(false, Ordering::Relaxed) {
             self.stalled.send_replace(false);
@@ -68,8 +67,7 @@ impl Liveness {
     }
 
     pub(crate) fn last_read(&self) -> Instant {
-        let last_read = self.last_read.lock();
-        *last_read
+        *self.last_read.lock()
     }
 
     pub(crate) fn is_suspect(&self) -> bool {

@@ -326,53 +326,6 @@ fn stream_starts_with_etcd_headers_and_link_heartbeats() {
     }
 }
 
-/// Corruption notices and record requests must be well-formed and carry this cluster's ID.
-#[test]
-fn integrity_endpoints_validate_cluster_id_and_input() {
-    let ours = OurPort::start(0xa, 0xc1, Vec::new());
-    let notice = br#"["b","the disk"]"#;
-    for (cluster, body, status) in [
-        ("c1", &notice[..], "204"),
-        ("c2", notice, "412"),
-        ("", notice, "412"),
-        ("c1", br#"["x","the disk"]"#, "400"),
-        ("c1", b"[", "400"),
-    ] {
-        let request = Request {
-            line: "POST /members/given-up",
-            headers: vec![("X-Etcd-Cluster-ID", cluster.to_owned())],
-            body,
-        };
-        let response = normalize(&exchange(&ours.address, &request.bytes()));
-        let line = format!("HTTP/1.1 {status} ");
-        assert!(
-            response.starts_with(&line),
-            "{cluster} {body:?}: {response}"
-        );
-    }
-    for (cluster, line, status) in [
-        ("c1", "GET /members/records/AAAA/7", "404"),
-        ("c2", "GET /members/records/AAAA/7", "412"),
-        ("", "GET /members/records/AAAA/7", "412"),
-        ("c1", "POST /members/records/AAAA/7", "405"),
-        ("c1", "GET /members/records/AAAA", "400"),
-        ("c1", "GET /members/records/!/7", "400"),
-        ("c1", "GET /members/records/AAAA/4294967296", "400"),
-    ] {
-        let headers = vec![("X-Etcd-Cluster-ID", cluster.to_owned())];
-        let request = Request {
-            line,
-            headers,
-            body: b"",
-        };
-        let response = normalize(&exchange(&ours.address, &request.bytes()));
-        assert!(
-            response.starts_with(&format!("HTTP/1.1 {status} ")),
-            "{cluster} {line}: {response}"
-        );
-    }
-}
-
 #[test]
 fn a_removed_member_gets_410() {
     let ours = OurPort::start(0xa, 0xc1, Vec::new());

@@ -103,8 +103,7 @@ impl transport::Sink for PeerSink {
         if self.node.get().is_none() {
             return Err("the member is not started yet".into());
         }
-        let membership = self.membership.read();
-        let settings = membership.settings();
+        let settings = self.membership.read().settings();
         self.receiver.begin(index, settings)
     }
 

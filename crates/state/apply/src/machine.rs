@@ -325,11 +325,7 @@ impl StateMachine {
         }
         let mut caller = request.caller();
         // etcd 3.0 logs a user without an auth revision.
-        let may_be_3_0 = || {
-            let membership = self.membership.read();
-            let membership = membership;
-            membership.agreed_version().is_none()
-        };
+        let may_be_3_0 = || self.membership.read().agreed_version().is_none();
         if caller.revision == 0 && !caller.username.is_empty() && may_be_3_0() {
             caller.revision = permissions.revision();
         }

@@ -30,8 +30,7 @@ impl DialLog {
 
     /// Logs the line that etcd's client logs when its deadline passes without a connection.
     fn timed_out(&self, limit: Duration) {
-        let mut last_error = self.last_error.lock();
-        let cause = last_error.take();
+        let cause = self.last_error.lock().take();
         let error = format!(
             "no connection within {} (--dial-timeout): {}",
             GoDuration(limit),

@@ -559,7 +559,7 @@ impl TestServer {
             watch_progress_interval: Duration::from_millis(200),
             warning_unary_duration: Duration::from_millis(300),
             tracer: None,
-            activity: None,
+            activity: Some(Arc::new(activity::Activity::new(std::time::Instant::now()))),
             backup: None,
         };
         let services = Services::new(

@@ -1,8 +1,7 @@
 //! Buggy and malicious clients. Memory must stay bounded, and a well-behaved client must still be
 //! served.
 //!
-//! Each test prints its measurements (`--nocapture`); `docs/reference/guarantees.md` has the
-//! figures. `STELE_LONG=1` uses more clients.
+//! Each test prints its measurements (`--nocapture`). `STELE_LONG=1` uses more clients.
 
 use std::time::Duration;
 

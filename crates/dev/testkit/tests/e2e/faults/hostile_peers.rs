@@ -1,11 +1,14 @@
 //! Garbage on the peer port. The member keeps running, its memory stays bounded, and clients are
 //! unaffected.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use rng::Rng;
 use testkit::isolation_fixture::{IsolationFixture, scaled};
 use testkit::raw::RawConnection;
+use testkit::{Server, own};
 
 const PATHS: [&str; 18] = [
     "/raft",
@@ -101,4 +104,44 @@ async fn garbage_at_the_peer_port() {
         }
     }
     scene.finish("garbage at the peer port", 100.0).await;
+}
+
+/// Corruption notices and record requests must be well-formed and carry this cluster's ID.
+#[test]
+fn integrity_endpoints_validate_cluster_id_and_input() {
+    if own::is_real() {
+        return;
+    }
+    let server = Server::fresh(own::etcd());
+    let (post, notice) = ("POST /members/given-up", r#"["b","the disk"]"#);
+    for (cluster, line, body, status) in [
+        (CLUSTER_ID, post, notice, 204),
+        ("c2", post, notice, 412),
+        ("", post, notice, 412),
+        (CLUSTER_ID, post, r#"["x","the disk"]"#, 400),
+        (CLUSTER_ID, post, "[", 400),
+        (CLUSTER_ID, "GET /members/records/AAAA/7", "", 404),
+        ("c2", "GET /members/records/AAAA/7", "", 412),
+        ("", "GET /members/records/AAAA/7", "", 412),
+        (CLUSTER_ID, "POST /members/records/AAAA/7", "", 405),
+        (CLUSTER_ID, "GET /members/records/AAAA", "", 400),
+        (CLUSTER_ID, "GET /members/records/!/7", "", 400),
+        (CLUSTER_ID, "GET /members/records/AAAA/4294967296", "", 400),
+    ] {
+        let request = format!(
+            "{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX-Etcd-Cluster-ID: {cluster}\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut stream = TcpStream::connect(server.peer_endpoint()).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut start = [0; 12];
+        stream.read_exact(&mut start).unwrap();
+        let start = String::from_utf8_lossy(&start);
+        assert_eq!(
+            start,
+            format!("HTTP/1.1 {status}"),
+            "{cluster} {line} {body}"
+        );
+    }
 }
