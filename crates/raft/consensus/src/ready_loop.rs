@@ -1,8 +1,8 @@
 //! Ready loop scheduling.
 //!
 //! The consensus thread runs the loop. While it sleeps, a thread that supplies input may run a few
-//! iterations as its guest; see [`threads::roles`]. Ticks, control requests and WAL writes stay on
-//! the consensus thread.
+//! iterations as its guest; see [`threads::roles`]. A guest never ticks, handles control requests
+//! or writes the WAL.
 
 use std::sync::Arc;
 use std::time::Instant;

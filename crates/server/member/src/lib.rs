@@ -1,7 +1,7 @@
 //! A cluster member: its shared state, its background tasks, and its client and peer APIs.
 //!
-//! [`Member`] is what all frontends share. The `applier` is the only writer of the replicated state,
-//! and `background` has the periodic tasks. [`Loaded`] assembles them with the [`extension`]s.
+//! [`Member`] is what all frontends share. `applying` is the only writer of the replicated state,
+//! and `tasks` has the periodic tasks. [`Loaded`] assembles them with the [`extension`]s.
 //! [`os::ThreadedMember`] runs the result on real threads and sockets, and crate `sim` runs it on
 //! simulated clocks, disks and networks.
 //!
