@@ -277,7 +277,7 @@ impl Node {
     }
 
     /// Like [`Node::step`], but does not wake the consensus thread. [`Node::run_waiting`] must
-    /// follow right after the last message of the batch.
+    /// follow right after the last message of the batch. The server's transport uses this pair.
     pub fn enqueue_message(&self, message: Message) -> Result<(), StepError> {
         self.step_with(message, |add| self.inner.inbox.enqueue(add))
     }

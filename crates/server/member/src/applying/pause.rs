@@ -10,6 +10,7 @@ use api::raftpb::Entry;
 use apply::{Fatal, Request};
 use backend::Position;
 use consensus::ApplyBatch;
+use threads::roles::Role;
 
 use crate::WakeBatch;
 use crate::applying::applier::{Applier, ApplyFlow};
@@ -21,6 +22,8 @@ pub(crate) struct Pause {
     entry: Entry,
     /// The client that waits for it, if it was proposed here.
     waiter: Option<Waiter>,
+    /// Whether the apply thread fails the entry instead of retrying it.
+    must_fail: bool,
     /// [`mvcc::Store::corruption_changes`] before the last retry.
     retried_at: Option<u64>,
     /// The batches after the entry. Raft bounds them, because none of them is reported as applied.
@@ -42,18 +45,22 @@ impl Applier {
         rest: impl FnOnce() -> Vec<Entry>,
     ) -> Result<bool, Fatal> {
         let waiter = self.postponed.take();
-        if self.member.is_single_member() {
-            self.fail(entry, waiter)?;
-            return Ok(true);
-        }
-        if self.member.limits.report_only {
+        let must_fail = self.member.is_single_member();
+        if must_fail {
+            // Failing waits for a commit, so the Ready loop leaves it to the apply thread.
+            if Role::current() == Role::Apply {
+                self.fail(entry, waiter)?;
+                return Ok(true);
+            }
+        } else if self.member.limits.report_only {
             // The record cannot even be decoded, and no repair will come. etcd stops here too.
             return Err(Fatal::CorruptRecord);
+        } else {
+            tracing::warn!(
+                index = entry.index,
+                "pausing apply until a corrupt record is repaired"
+            );
         }
-        tracing::warn!(
-            index = entry.index,
-            "pausing apply until a corrupt record is repaired"
-        );
         let rest = ApplyBatch {
             entries: rest(),
             ..ApplyBatch::default()
@@ -61,6 +68,7 @@ impl Applier {
         self.pause = Some(Pause {
             entry: entry.clone(),
             waiter,
+            must_fail,
             retried_at: None,
             backlog: VecDeque::from([rest]),
         });
@@ -118,6 +126,10 @@ impl Applier {
         else {
             return Ok(ControlFlow::Continue(()));
         };
+        if pause.must_fail {
+            self.fail(&pause.entry, pause.waiter.take())?;
+            return self.resume(pause);
+        }
         pause.retried_at = Some(changes);
         let was_pending = self.member.store.is_repair_pending();
         let mut applied = self.attempt(&mut pause, true)?;
@@ -136,6 +148,11 @@ impl Applier {
         }
         tracing::info!(index = pause.entry.index, "resuming apply");
         self.member.corruption.set_blocked(None);
+        self.resume(pause)
+    }
+
+    /// Finishes the paused entry, and continues with the backlog.
+    fn resume(&mut self, pause: Pause) -> Result<ApplyFlow, Fatal> {
         self.observe(&pause.entry);
         self.finish_batch(pause.entry.index, &mut WakeBatch::default());
         for batch in pause.backlog {

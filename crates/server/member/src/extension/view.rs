@@ -100,7 +100,8 @@ impl MemberView {
         self.member.node.status()
     }
 
-    /// Returns the replication progress of the members; empty once Raft has stopped.
+    /// Returns the replication progress of the members; empty once Raft has stopped. Blocks for one
+    /// iteration of the Ready loop.
     pub fn progress(&self) -> Vec<consensus::MemberProgress> {
         self.member.node.progress().unwrap_or_default()
     }
