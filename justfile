@@ -9,11 +9,17 @@ test *args:
 ci:
     bash .ci/run
 
-# Licences, advisories and bans of the dependency tree (installs cargo-deny when missing).
+# The checks of scripts, workflows and dependencies that CI runs.
+lint:
+    scripts/lint.sh
+
+# Licences, bans and sources of the dependency tree, and advisories, which need a network.
 deny:
-    command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
-    cargo deny check licenses bans sources
-    cargo deny check advisories
+    "$(scripts/tool.sh linters)/bin/cargo-deny" --locked check --hide-inclusion-graph
+
+# Installs etcd, etcdctl and etcdutl from one build.
+install *dir:
+    scripts/install.sh {{dir}}
 
 # Side-by-side measurement with real etcd; see docs/reference/performance.md.
 bench *args:
@@ -52,9 +58,33 @@ clients:
 # Fuzzes every parser of untrusted input (docs/internals/testing.md); installs cargo-fuzz when missing.
 fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway headers tokens entries config":
     command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
-    cp Cargo.lock fuzz/Cargo.lock
-    for target in {{targets}}; do mkdir -p fuzz/corpus/$target fuzz/seeds/$target && RUSTC_BOOTSTRAP=1 cargo fuzz run -O -a $target fuzz/corpus/$target fuzz/seeds/$target -- -max_total_time={{seconds}} || exit 1; done
+    for target in {{targets}}; do mkdir -p fuzz/corpus/$target fuzz/seeds/$target && RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_LTO=off cargo fuzz run --features libfuzzer -O -a $target fuzz/corpus/$target fuzz/seeds/$target -- -max_total_time={{seconds}} || exit 1; done
 
-# Builds a Debian package, static binaries and a container image context into dist/.
+# Builds the archives, Debian packages and container image into dist/; `--arch amd64` builds only that architecture.
 package *args:
     bash packaging/build.sh {{args}}
+
+# Runs clusters from each artifact in dist/, with arm64 under emulation; needs root or sudo.
+package-test:
+    for tools in containers qemu; do scripts/tool.sh $tools >/dev/null || exit 1; done
+    $([ "$(id -u)" = 0 ] || echo sudo) python3 -B packaging/check.py dist
+
+# The tests of the storage crates for arm64, under emulation.
+test-arm64 *args:
+    packaging/cargo.sh arm64 test --locked --no-fail-fast -p stele-bbolt -p stele-wal -p stele-backend -p stele-mvcc {{args}}
+
+# Packs and builds the libraries as a registry would get them, and publishes nothing.
+package-crates *args:
+    cargo package --locked -p stele -p 'stele-*' {{args}}
+
+# Checks that the checkout is a tag that can be released (CONTRIBUTING.md).
+release-check:
+    packaging/release.sh check
+
+# Attaches dist/ to a draft release on GitHub.
+release-draft:
+    packaging/release.sh draft
+
+# Pushes the image in dist/ to the repository of packaging/settings.sh, with all its tags.
+release-image:
+    packaging/release.sh image

@@ -1,72 +1,90 @@
 #!/usr/bin/env bash
-# Makes what people install, into dist/:
+# Makes what people install, into dist/. docs/operating/install.md lists the files.
 #
-#   stele_VERSION_ARCH.deb            programs, unit, manual pages, completions
-#   stele-VERSION-MACHINE-linux.tar.gz  the same as a folder, with static programs for any Linux
-#   image/                            a folder to build a container image from
+#   --arch amd64|arm64  one architecture instead of both
+#   --out DIR           another output directory
+#   --programs DIR      packs etcd, etcdctl and etcdutl of DIR instead of building them; DIR also has `manual`.
+#                       The architecture defaults to this machine's.
+#   --base DIR          the image's root file system, instead of the pinned C library and CA certificates
+#   --fast              compresses less
 #
-# packaging/build.sh [--out DIR] [--programs DIR]
-#
-# Without --programs both kinds of programs are built; that takes a Rust toolchain, musl-gcc (Debian: musl-tools) and
-# some minutes. With it, those of DIR (etcd, etcdctl, etcdutl, manual) are packed.
+# This needs Cargo, Python 3.10, `ar`, and micromamba to install the compilers. With both --programs and --base, it
+# installs nothing.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here/.."
+# shellcheck source=packaging/settings.sh
+. "$here/settings.sh"
 
+usage() {
+  echo "usage: packaging/build.sh [--arch amd64|arm64] [--out DIR] [--programs DIR] [--base DIR] [--fast]" >&2
+  exit 2
+}
+
+architectures=()
 out=dist
 programs=
+base=
+level=6
 while [ $# -gt 0 ]; do
-  case $1 in
-    --out) out=$2 ;;
-    --programs) programs=$2 ;;
-    *) echo "usage: packaging/build.sh [--out DIR] [--programs DIR]" >&2; exit 2 ;;
+  case $1:${2:-} in
+    --fast:*) level=1 && shift && continue ;;
+    --arch:amd64 | --arch:arm64) architectures=("$2") ;;
+    --out:?*) out=$2 ;;
+    --programs:?*) programs=$(realpath -e "$2") ;;
+    --base:?*) base=$(realpath -e "$2") ;;
+    *) usage ;;
   esac
   shift 2
 done
+if [ ${#architectures[@]} = 0 ]; then
+  architectures=(amd64 arm64)
+  [ -z "$programs" ] || architectures=("$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')")
+fi
 
-version=$(sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/\1/p' Cargo.toml)
-machine=$(uname -m)
 # The same commit gives the same bytes.
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
-target=${CARGO_TARGET_DIR:-target}
+commit=${STELE_COMMIT:-$(git rev-parse HEAD 2>/dev/null || echo unknown)}
+umask 022
 
-build() {
-  cargo build --profile dist --locked "$@" -p etcd -p etcdctl -p etcdutl -p manual
-}
-
-if [ -n "$programs" ]; then
-  dynamic=$programs
-  static=$programs
-else
-  command -v musl-gcc >/dev/null || { echo "static programs need musl-gcc: install musl-tools" >&2; exit 1; }
-  musl=$machine-unknown-linux-musl
-  rustup target add "$musl"
-  build
-  build --target "$musl"
-  dynamic=$target/dist
-  static=$target/$musl/dist
-fi
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+made=$scratch/made
+mkdir "$made"
 
 # pack NAME FOLDER [NAME…]: a tar archive that depends on its contents only.
 pack() {
   local to=$1 folder=$2
   shift 2
-  tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
-    --directory="$folder" "$@" | gzip -n >"$to"
+  tar --create --format=gnu --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
+    --directory="$folder" "$@" | gzip -n "-$level" >"$to"
 }
 
-# tree PROGRAMS FOLDER: everything at its place below FOLDER/usr.
+# The functions below work on one architecture: $arch, or $machine as the kernel names it. $from has its programs,
+# and $work is its scratch directory.
+
+# Writes the files that several artifacts share.
+prepare() {
+  local run=()
+  [ "$machine" = "$(uname -m)" ] || run=("$here/run.sh" "$arch")
+  # In the repository's root, `manual` would also update docs/.
+  (cd "$work" && "${run[@]}" "$from/manual" pages)
+  install -D -m 644 -t "$work/legal" LICENSE NOTICE
+  python3 "$here/dependencies.py" --target "$machine-unknown-linux-gnu" --version "$version" --commit "$commit" \
+    --licenses "$work/legal/THIRD-PARTY-LICENSES" --sbom "$work/legal/sbom.cdx.json"
+  cp "$work/legal/sbom.cdx.json" "$made/stele-$version-$arch.cdx.json"
+}
+
+# tree FOLDER: everything at its place below FOLDER/usr.
 tree() {
-  local from=$1 usr=$2/usr pages
+  local usr=$1/usr pages=$work/pages
   install -d "$usr/bin" "$usr/lib/systemd/system" "$usr/share/doc/stele/examples" \
     "$usr/share/bash-completion/completions" "$usr/share/zsh/vendor-completions" "$usr/share/fish/vendor_completions.d"
   install -m 755 "$from"/{etcd,etcdctl,etcdutl} "$usr/bin"
-  strip "$usr"/bin/* 2>/dev/null || true
   install -m 644 "$here/etcd.service" "$usr/lib/systemd/system"
   install -m 644 "$here/etcd.default" "$usr/share/doc/stele/examples/etcd"
   install -m 644 LICENSE "$usr/share/doc/stele/copyright"
-  pages=$(mktemp -d)
-  "$dynamic/manual" "$pages"
+  install -m 644 "$work"/legal/{NOTICE,THIRD-PARTY-LICENSES,sbom.cdx.json} "$usr/share/doc/stele"
   local page section
   for page in "$pages"/*.[18]; do
     section=$usr/share/man/man${page##*.}
@@ -78,7 +96,6 @@ tree() {
   done
   install -m 644 "$pages"/_* "$usr/share/zsh/vendor-completions"
   install -m 644 "$pages"/*.fish "$usr/share/fish/vendor_completions.d"
-  rm -r "$pages"
 }
 
 # The newest glibc that a program asks for.
@@ -87,22 +104,16 @@ glibc() {
 }
 
 deb() {
-  local folder arch
-  folder=$(mktemp -d)
-  case $machine in
-    x86_64) arch=amd64 ;;
-    aarch64) arch=arm64 ;;
-    *) arch=$machine ;;
-  esac
-  tree "$dynamic" "$folder/data"
+  local folder=$work/deb
+  tree "$folder/data"
   install -d "$folder/control"
   install -m 755 "$here"/debian/{preinst,postinst,prerm,postrm} "$folder/control"
   cat >"$folder/control/control" <<END
 Package: stele
 Version: $version
 Architecture: $arch
-Maintainer: Stele maintainers <maintainers@stele.example>
-Installed-Size: $(du -sk "$folder/data" | cut -f1)
+Maintainer: $STELE_MAINTAINER
+Installed-Size: $(($(find "$folder/data" -type f -exec cat {} + | wc -c) / 1024))
 Depends: libc6 (>= $(glibc "$folder"/data/usr/bin/*)), libgcc-s1, passwd
 Provides: etcd, etcd-server, etcd-client
 Conflicts: etcd, etcd-server, etcd-client
@@ -116,32 +127,82 @@ END
   pack "$folder/control.tar.gz" "$folder/control" .
   pack "$folder/data.tar.gz" "$folder/data" .
   echo 2.0 >"$folder/debian-binary"
-  rm -f "$out/stele_${version}_$arch.deb"
-  (cd "$folder" && ar rcD package.deb debian-binary control.tar.gz data.tar.gz)
-  mv "$folder/package.deb" "$out/stele_${version}_$arch.deb"
-  rm -r "$folder"
+  (cd "$folder" && ar rcD "$made/stele_${version}_$arch.deb" debian-binary control.tar.gz data.tar.gz)
 }
 
 folder() {
-  local name=stele-$version-$machine-linux folder
-  folder=$(mktemp -d)
-  tree "$static" "$folder/$name"
-  pack "$out/$name.tar.gz" "$folder" "$name"
-  rm -r "$folder"
+  local name=stele-$version-$machine-linux
+  tree "$work/$name"
+  pack "$made/$name.tar.gz" "$work" "$name"
 }
 
-image() {
-  rm -rf "$out/image"
-  install -d "$out/image"
-  install -m 755 "$static"/{etcd,etcdctl,etcdutl} "$out/image"
-  strip "$out"/image/etcd* 2>/dev/null || true
-  install -m 644 "$here/Containerfile" "$out/image"
-  # Authorities that this machine trusts; without any the file is empty, and only given ones count.
-  cat /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt 2>/dev/null >"$out/image/ca-certificates.crt" || true
+# The name and layout of etcd's own release archives.
+upstream_folder() {
+  local name=etcd-v$release-linux-$arch
+  install -D -m 755 -t "$work/$name" "$from"/{etcd,etcdctl,etcdutl}
+  install -m 644 "$work"/legal/* "$work/$name"
+  pack "$made/$name.tar.gz" "$work" "$name"
 }
 
+# runtime FOLDER: the C library with its resolver, CA certificates, and their licenses.
+runtime() {
+  local root=$1 compilers certificates sysroot
+  compilers=$(scripts/tool.sh compilers)
+  certificates=$(scripts/tool.sh certificates)
+  sysroot=$compilers/$machine-conda-linux-gnu/sysroot
+  local doc=$root/usr/share/doc
+
+  install -D -m 755 -t "$root/lib64" "$sysroot"/lib64/ld-linux-*.so.? \
+    "$sysroot"/lib64/lib{c.so.6,m.so.6,dl.so.2,pthread.so.0,rt.so.1,resolv.so.2,nss_files.so.2,nss_dns.so.2} \
+    "$compilers/lib/gcc/$machine-conda-linux-gnu"/*/libgcc_s.so.1
+  # On arm64, binaries name the loader in /lib.
+  ln -s lib64 "$root/lib"
+  install -D -m 644 "$certificates/ssl/cacert.pem" "$root/etc/ssl/certs/ca-certificates.crt"
+
+  install -D -m 644 -t "$doc/glibc" "$sysroot"/usr/share/licenses/glibc/*
+  install -D -m 644 -t "$doc/libgcc" "$compilers"/share/doc/rust/licenses/{GPL-3.0-or-later,GCC-exception-3.1}.txt
+  install -D -m 644 -t "$doc/ca-certificates" "$here/image/MPL-2.0.txt"
+  install -m 644 "$here/image/SOURCES" "$doc"
+  python3 "$here/dependencies.py" --target "$machine-unknown-linux-gnu" --version "$version" --commit "$commit" \
+    --sbom "$made/stele-$version-image-$arch.cdx.json" --runtime "$compilers" "$certificates"
+}
+
+# The image has two layers, and only the second changes with Stele.
+layers() {
+  local root=$work/base top=$work/top
+  if [ -n "$base" ]; then cp -a "$base" "$root"; else runtime "$root"; fi
+  install -D -m 644 -t "$root/etc" "$here"/image/{nsswitch.conf,passwd,group}
+  # A new volume inherits the mode of its mount point, so that any user can write to it.
+  install -d -m 1777 "$root/tmp" "$root/var/lib/etcd"
+  SOURCE_DATE_EPOCH=0 pack "$work/base.tar.gz" "$root" .
+
+  install -D -m 755 -t "$top/usr/local/bin" "$from"/{etcd,etcdctl,etcdutl}
+  install -D -m 644 -t "$top/usr/share/doc/stele" "$work"/legal/*
+  pack "$work/top.tar.gz" "$top" .
+  platforms+=(--platform "$arch" "$work/base.tar.gz" "$work/top.tar.gz")
+}
+
+platforms=()
+for arch in "${architectures[@]}"; do
+  machine=${arch/amd64/x86_64}
+  machine=${machine/arm64/aarch64}
+  from=$programs
+  if [ -z "$programs" ]; then
+    "$here/cargo.sh" "$arch" build --release --locked -p etcd -p etcdctl -p etcdutl -p manual
+    from=$PWD/target/cross/$arch/$machine-unknown-linux-gnu/release
+  fi
+  work=$scratch/$arch
+  mkdir "$work"
+  prepare
+  deb
+  folder
+  upstream_folder
+  layers
+done
+python3 "$here/image.py" --out "$made/stele-$version-image.tar" --name "$STELE_IMAGE" --tags "${tags[@]}" \
+  --version "$version" --commit "$commit" --source "$STELE_SOURCE_URL" "${platforms[@]}"
+
+(cd "$made" && export LC_ALL=C && sha256sum -- * >"$scratch/SHA256SUMS")
 mkdir -p "$out"
-deb
-folder
-image
+mv "$made"/* "$scratch/SHA256SUMS" "$out"
 ls -l "$out"

@@ -1,29 +1,66 @@
 //! The output of `just package` works when installed: the server starts from the path in its
 //! systemd unit, and the tools can reach it.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use serde_json::{Value, json};
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
-use testkit::{Etcdctl, Server, Skip, cache, need, own, skip, wait};
+use testkit::{Etcdctl, Server, Skip, cache, need, own, skip, third_party, wait};
 
-/// Packages the binaries of this build into `out`.
-fn package(out: &Path) {
-    let binaries = own::etcd();
-    own::etcdctl();
-    own::etcdutl();
+const BINARIES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Packages the binaries of this build into `out`. The image gets this machine's libraries, because
+/// the binaries were linked against them. `base` is a new directory for those.
+fn package(out: &Path, base: &Path) {
+    let binaries = [own::etcd(), own::etcdctl(), own::etcdutl()];
     own::manual();
+    for binary in &binaries {
+        let needed = run("ldd", &[path_str(binary)], out);
+        let words = needed.split_whitespace();
+        for library in words.filter(|word| word.starts_with('/')) {
+            let to = base.join(library.trim_start_matches('/'));
+            std::fs::create_dir_all(to.parent().expect("below the root")).expect("a folder");
+            std::fs::copy(library, to).expect("the library exists");
+        }
+    }
     let script = cache::workspace().join("packaging/build.sh");
-    let binaries = binaries.parent().expect("a binary has a parent directory");
+    let programs = binaries[0].parent().expect("a binary is in a directory");
     let args = [
-        &script,
-        Path::new("--programs"),
-        binaries,
-        Path::new("--out"),
-        out,
+        &format!("STELE_IMAGE={}", image_name()),
+        "bash",
+        path_str(&script),
+        "--fast",
+        "--programs",
+        path_str(programs),
+        "--base",
+        path_str(base),
+        "--out",
+        path_str(out),
     ];
-    run("bash", &args.map(path_str), out);
+    run("env", &args, out);
+}
+
+/// A name that no image of the user has.
+fn image_name() -> String {
+    format!("localhost/stele-test-{}", std::process::id())
+}
+
+fn image_tags() -> [String; 4] {
+    let release = api::RELEASE;
+    [
+        release.to_owned(),
+        format!("v{release}"),
+        format!("{release}-0"),
+        format!("{release}-stele.{VERSION}"),
+    ]
+}
+
+fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(path).expect("the file exists")).expect("valid JSON")
 }
 
 fn path_str(path: &Path) -> &str {
@@ -99,34 +136,79 @@ fn check_debian_package(packages: &Path, root: &Path) {
     }
 }
 
-/// Emulates the Containerfile in a plain directory and checks the result.
-fn image(image: &Path, root: &Path) {
-    let file =
-        std::fs::read_to_string(image.join("Containerfile")).expect("the Containerfile exists");
-    let mut command = None;
-    for line in file.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        match &words[..] {
-            ["COPY", from @ .., to] => {
-                let to = root.join(to.trim_start_matches('/'));
-                std::fs::create_dir_all(to.parent().expect("below the root")).expect("a folder");
-                for name in from {
-                    // With several sources, the target is a directory.
-                    let target = if from.len() > 1 {
-                        to.join(name)
-                    } else {
-                        to.clone()
-                    };
-                    std::fs::create_dir_all(target.parent().expect("below the root"))
-                        .expect("a folder");
-                    std::fs::copy(image.join(name), target).expect("the file exists");
-                }
-            }
-            ["CMD", binary] => command = Some(binary.trim_matches(['[', ']', '"', '/'])),
-            _ => {}
-        }
+/// Checks the licenses and the bill of materials in `dir`.
+fn check_legal_files(dir: &Path) {
+    assert!(dir.join("NOTICE").is_file());
+    let licenses = std::fs::read_to_string(dir.join("THIRD-PARTY-LICENSES"));
+    let licenses = licenses.expect("the licenses exist");
+    let sbom = read_json(&dir.join("sbom.cdx.json"));
+    let components = sbom["components"].as_array().expect("a list");
+    let names: Vec<&str> = components
+        .iter()
+        .map(|component| component["name"].as_str().expect("a name"))
+        .collect();
+    for name in &names {
+        assert!(licenses.contains(&format!("{name} ")), "{name}");
     }
-    assert_eq!(command, Some("usr/local/bin/etcd"));
+    for name in ["raft", "aws-lc-sys", "uplot"] {
+        assert!(names.contains(&name), "{name}");
+    }
+    assert!(!names.contains(&"proptest"), "only tests use it");
+}
+
+/// Checks the checksums, and the layout of both archives.
+fn check_archives(packages: &Path, root: &Path) {
+    let verified = run("sha256sum", &["--check", "SHA256SUMS"], packages);
+    let files = std::fs::read_dir(packages).expect("the package directory exists");
+    assert_eq!(verified.lines().count() + 1, files.count());
+
+    let machine = std::env::consts::ARCH;
+    let arch = machine
+        .replace("x86_64", "amd64")
+        .replace("aarch64", "arm64");
+    let upstream = format!("etcd-v{}-linux-{arch}", api::RELEASE);
+    let ours = format!("stele-{VERSION}-{machine}-linux");
+    for (name, bin, doc) in [
+        (upstream, ".", "."),
+        (ours, "usr/bin", "usr/share/doc/stele"),
+    ] {
+        let archive = packages.join(format!("{name}.tar.gz"));
+        run("tar", &["xzf", path_str(&archive)], root);
+        let top = root.join(name);
+        for binary in BINARIES {
+            run(path_str(&top.join(bin).join(binary)), &["--help"], root);
+        }
+        check_legal_files(&top.join(doc));
+    }
+}
+
+/// Unpacks the image into `root` and checks the result.
+fn check_image(archive: &Path, layout: &Path, root: &Path) {
+    run("tar", &["xf", path_str(archive)], layout);
+    let blob = |descriptor: &Value| {
+        let digest = descriptor["digest"].as_str().expect("a digest");
+        layout.join("blobs").join(digest.replace(':', "/"))
+    };
+    let tagged = &read_json(&layout.join("index.json"))["manifests"];
+    for (at, tag) in image_tags().iter().enumerate() {
+        let name = &tagged[at]["annotations"]["org.opencontainers.image.ref.name"];
+        assert_eq!(name.as_str(), Some(tag.as_str()));
+        assert_eq!(tagged[at]["digest"], tagged[0]["digest"]);
+    }
+    let platforms = read_json(&blob(&tagged[0]));
+    let manifest = read_json(&blob(&platforms["manifests"][0]));
+    let config = &read_json(&blob(&manifest["config"]))["config"];
+    assert_eq!(config["Cmd"], json!(["/usr/local/bin/etcd"]));
+    assert_eq!(config["Env"], json!(["PATH=/usr/local/bin"]));
+
+    for layer in manifest["layers"].as_array().expect("a list") {
+        run("tar", &["xpzf", path_str(&blob(layer))], root);
+    }
+    for dir in ["tmp", "var/lib/etcd"] {
+        let metadata = root.join(dir).metadata().expect("the directory exists");
+        assert_eq!(metadata.mode() & 0o7777, 0o1777, "{dir}");
+    }
+    check_legal_files(&root.join("usr/share/doc/stele"));
     check_binaries(&root.join("usr/local/bin"));
 }
 
@@ -134,46 +216,24 @@ fn image(image: &Path, root: &Path) {
 struct Container {
     tool: &'static str,
     name: String,
+    images: [String; 4],
 }
 
 impl Container {
-    /// Builds the image with the first container tool that works on this machine.
-    fn build(image: &Path) -> Option<Self> {
+    /// Loads the image with the first container tool that works on this machine.
+    fn load(archive: &Path) -> Option<Self> {
         let has_engine = |tool: &&str| {
             let info = Command::new(tool).arg("info").output();
             info.is_ok_and(|output| output.status.success())
         };
         let tool = ["podman", "docker"].into_iter().find(has_engine)?;
-        let name = format!("stele-test-{}", std::process::id());
-        run(tool, &["build", "--tag", &name, "."], image);
-        Some(Self { tool, name })
-    }
-
-    /// Adds a layer with shared libraries, because test binaries are not static like those of
-    /// `just package`.
-    fn add_libraries(&self, image: &Path, layer: &Path) {
-        std::fs::create_dir(layer).expect("a new folder");
-        for binary in ["etcd", "etcdctl", "etcdutl"] {
-            let ldd = Command::new("ldd").arg(image.join(binary)).output();
-            let needed = ldd.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-            let needed = needed.unwrap_or_default();
-            for library in needed
-                .split_whitespace()
-                .filter(|word| word.starts_with('/'))
-            {
-                let to = layer.join(library.trim_start_matches('/'));
-                std::fs::create_dir_all(to.parent().expect("below the root")).expect("a folder");
-                std::fs::copy(library, to).expect("the library exists");
-            }
-        }
-        let file = layer.with_extension("Containerfile");
-        let contents = format!("FROM {}\nCOPY . /\n", self.name);
-        std::fs::write(&file, contents).expect("a file");
-        run(
-            self.tool,
-            &["build", "--tag", &self.name, "--file", path_str(&file), "."],
-            layer,
-        );
+        let args = ["load", "--input", path_str(archive)];
+        run(tool, &args, &cache::workspace());
+        Some(Self {
+            tool,
+            name: format!("stele-test-{}", std::process::id()),
+            images: image_tags().map(|tag| format!("{}:{tag}", image_name())),
+        })
     }
 
     /// Starts the server in the background. Returns the tool's stderr if it cannot start containers
@@ -193,7 +253,7 @@ impl Container {
             .args(["--env", &format!("ETCD_LISTEN_PEER_URLS={peer}")])
             .args(["--env", &format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={peer}")])
             .args(["--env", &format!("ETCD_INITIAL_CLUSTER=default={peer}")])
-            .arg(&self.name)
+            .arg(&self.images[0])
             .output()
             .expect("the container tool runs");
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -217,21 +277,21 @@ impl Container {
 
 impl Drop for Container {
     fn drop(&mut self) {
-        for command in [&["rm", "--force"][..], &["rmi", "--force"]] {
+        let container = std::slice::from_ref(&self.name);
+        for (command, names) in [("rm", container), ("rmi", &self.images[..])] {
             let mut remove = Command::new(self.tool);
             // Removal fails if the object was never created.
-            let _ = remove.args(command).arg(&self.name).output();
+            let _ = remove.args([command, "--force"]).args(names).output();
         }
     }
 }
 
-/// Builds and starts the image, if a container tool is available.
-fn check_container(image: &Path, layer: &Path) {
-    let Some(container) = Container::build(image) else {
+/// Loads and starts the image, if a container tool is available.
+fn check_container(archive: &Path) {
+    let Some(container) = Container::load(archive) else {
         println!("no container tool is available: the image was only tested in a plain directory");
         return;
     };
-    container.add_libraries(image, layer);
     let (client, peer) = (Port::reserve(), Port::reserve());
     let [client, peer] = [&client, &peer].map(|port| format!("http://127.0.0.1:{}", port.number()));
     if let Err(stderr) = container.start(&client, &peer) {
@@ -243,7 +303,7 @@ fn check_container(image: &Path, layer: &Path) {
     wait::until(wait::TIMEOUT, || put().then_some(())).expect("the container serves");
     assert!(container.succeeds(&["etcdctl", &endpoints, "snapshot", "save", "copy.db"]));
     assert!(container.succeeds(&["etcdutl", "snapshot", "status", "copy.db"]));
-    println!("{} has built and started the image", container.tool);
+    println!("{} has loaded and started the image", container.tool);
 }
 
 /// Returns the first `sh` block after a heading of the installation page.
@@ -292,15 +352,39 @@ fn check_replacement(packages: &Path, scratch: &Path) {
 
 #[test]
 fn installed_packages_work_outside_the_checkout() {
-    let dir = tempfile::tempdir().unwrap();
-    let [packages, installed, unpacked] =
-        ["packages", "installed", "unpacked"].map(|name| dir.path().join(name));
-    for subdir in [&packages, &installed, &unpacked] {
-        std::fs::create_dir(subdir).unwrap();
+    if third_party::skip_if_missing(&["python3"]) {
+        return;
     }
-    package(&packages);
-    check_debian_package(&packages, &installed);
+    let dir = tempfile::tempdir().unwrap();
+    let subdir = |name: &str| {
+        let path = dir.path().join(name);
+        std::fs::create_dir(&path).unwrap();
+        path
+    };
+    let packages = subdir("packages");
+    package(&packages, &subdir("base"));
+    check_archives(&packages, &subdir("archives"));
+    check_debian_package(&packages, &subdir("installed"));
+    let image = find_by_suffix(&packages, "-image.tar");
+    check_image(&image, &subdir("layout"), &subdir("unpacked"));
+    check_container(&image);
     check_replacement(&packages, &dir.path().join("system"));
-    image(&packages.join("image"), &unpacked);
-    check_container(&packages.join("image"), &dir.path().join("libraries"));
+}
+
+/// Builds the real artifacts of both architectures, and runs clusters from each. That takes two
+/// release builds, so this runs only with `STELE_LONG`.
+#[test]
+fn released_artifacts_run_clusters_in_empty_roots() {
+    if std::env::var_os("STELE_LONG").is_none() {
+        return;
+    }
+    need!(skip::require_online());
+    let probe = Command::new("unshare").args(["--net", "true"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return skip::report(&Skip::new("needs root and namespaces"));
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (out, workspace) = (path_str(dir.path()), cache::workspace());
+    run("bash", &["packaging/build.sh", "--out", out], &workspace);
+    run("python3", &["packaging/check.py", out], &workspace);
 }

@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Installs a pinned set of tools from conda-forge, unless it is installed already, and prints its prefix.
+#
+#   scripts/tool.sh NAME     the programs are then in target/tools/NAME/bin
+#
+# Callers may run concurrently: a lock serialises them, and a stamp marks a complete installation.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+name=${1:-}
+case $name in
+  # For an x86-64 host. Rust has the minimum version of Cargo.toml. The sysroots determine the oldest glibc that the
+  # binaries run on, and provide the image's C library. Newer ones do not run on all x86-64 processors.
+  compilers)
+    packages=(rust==1.94.0 rust-std-{x86_64,aarch64}-unknown-linux-gnu==1.94.0
+      gcc_impl_linux-64=14.3.0=h054831b_20 binutils_impl_linux-64==2.46.1 sysroot_linux-64=2.28=h4ee821c_9
+      gcc_impl_linux-aarch64=14.3.0=h5aab4ac_18 binutils_impl_linux-aarch64==2.45.1
+      sysroot_linux-aarch64=2.28=h585391f_9)
+    ;;
+  certificates) packages=(ca-certificates==2026.10.18) ;;
+  qemu) packages=(qemu-execve-aarch64==10.2.2) ;;
+  containers) packages=(skopeo==1.22.0 docker-compose==5.5.1) ;;
+  linters)
+    packages=(actionlint==1.7.12 shellcheck==0.11.0 ruff==0.16.9 mypy==2.3.0 cargo-deny==0.19.0 just==1.48.1)
+    ;;
+  *)
+    echo "usage: scripts/tool.sh compilers|certificates|qemu|containers|linters" >&2
+    exit 2
+    ;;
+esac
+
+prefix=$PWD/target/tools/$name
+mkdir -p target/tools
+exec 9>"$prefix.lock"
+flock 9
+if [ "$(cat "$prefix/.stamp" 2>/dev/null)" != "$prefix ${packages[*]}" ]; then
+  if ! command -v micromamba >/dev/null; then
+    echo "cannot install ${packages[*]}: micromamba is not on the PATH" >&2
+    exit 3
+  fi
+  echo "installing ${packages[*]}" >&2
+  rm -rf "$prefix"
+  if ! micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge \
+    "${packages[@]}" >&2; then
+    echo "cannot install ${packages[*]} from conda-forge" >&2
+    exit 3
+  fi
+  echo "$prefix ${packages[*]}" >"$prefix/.stamp"
+fi
+echo "$prefix"
