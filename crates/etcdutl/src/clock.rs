@@ -9,3 +9,8 @@ use std::time::SystemTime;
 pub(crate) fn now() -> i64 {
     go_compat::unix_nanos(SystemTime::now())
 }
+
+/// Returns the current time in the form that backups use.
+pub(crate) fn backup_time() -> backup::Time {
+    backup::Time::from_micros(now() / 1000)
+}

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use backup::{History, Id, Manifest, Name, Origin, Target};
+use backup::{History, Id, Manifest, Name, Origin, Target, Time};
 
 use crate::Error;
 use crate::backups::{Backups, Source, ends};
@@ -25,7 +25,7 @@ pub struct Outline {
 impl Outline {
     /// Returns whether the history is known to have begun after `time`. Its first manifest proves
     /// nothing, because retention moves that forward.
-    pub(crate) fn began_after(&self, time: i64) -> bool {
+    pub(crate) fn began_after(&self, time: Time) -> bool {
         self.origin.is_some_and(|origin| origin.time > time)
     }
 
@@ -85,7 +85,7 @@ impl Lineage {
 
     /// Returns whether `time` may have been in backups of which no trace is left: the beginning of
     /// a history, or all of its parent.
-    pub fn may_have_lost(&self, time: i64) -> bool {
+    pub fn may_have_lost(&self, time: Time) -> bool {
         self.0.iter().any(|history| {
             let lacks_parent = history.parent.is_some_and(|id| self.get(id).is_none());
             time < history.first.time && (history.origin.is_none() || lacks_parent)

@@ -195,6 +195,6 @@ impl Planner<'_> {
 }
 
 fn age(manifest: &Name) -> Duration {
-    let micros = (clock::now() / 1000).saturating_sub(manifest.time);
+    let micros = clock::backup_time().micros_since(manifest.time);
     Duration::from_micros(micros.max(0) as u64)
 }

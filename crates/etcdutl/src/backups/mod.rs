@@ -4,6 +4,7 @@ mod restore;
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use backup::read::{Moment, Reader};
 use backup::store::{Location, OpenOptions};
@@ -223,9 +224,9 @@ fn parse_choice(text: &str) -> Result<(Option<Id>, Option<Id>), Error> {
 }
 
 /// Formats the error of a clock, which is in microseconds.
-pub fn format_error(micros: i64) -> go_compat::GoDuration {
-    let millis = micros.unsigned_abs().saturating_add(500) / 1000;
-    go_compat::GoDuration(std::time::Duration::from_millis(millis))
+pub fn format_error(error: Duration) -> go_compat::GoDuration {
+    let millis = (error.as_micros() + 500) / 1000;
+    go_compat::GoDuration(Duration::from_millis(millis as u64))
 }
 
 fn warn_if_inexact(moment: &Moment) {
@@ -239,7 +240,7 @@ fn warn_if_inexact(moment: &Moment) {
              and did not record when the following revisions were created. Select one of them by its number"
         );
     }
-    if moment.clock_error > 0 {
+    if !moment.clock_error.is_zero() {
         tracing::warn!(
             revision = moment.revision,
             "clock-error" = %format_error(moment.clock_error),
@@ -267,7 +268,7 @@ fn check_time(line: &Line, target: Target) -> Result<(), Error> {
         return Ok(());
     }
     let (asked, end) = (format_time(time), format_time(last.time));
-    if time > clock::now() / 1000 + MAX_CLOCK_SKEW_MICROS {
+    if time > clock::backup_time().add_micros(MAX_CLOCK_SKEW_MICROS) {
         return Err(Error::Other(format!(
             "{asked} is in the future; the backup ends at {end}"
         )));

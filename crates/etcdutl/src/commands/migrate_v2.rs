@@ -123,7 +123,7 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
             format!(
                 "{}, for keys with a time to live, counted from {}",
                 migrated.leases,
-                go_compat::format_rfc3339(migrated.lease_start)
+                go_compat::format_rfc3339(migrated.lease_start.0)
             ),
         )?;
     }

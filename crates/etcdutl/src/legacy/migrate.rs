@@ -46,6 +46,10 @@ pub struct MigrateV2 {
     pub timeout: Option<Duration>,
 }
 
+/// A wall-clock time in nanoseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnixNanos(pub i64);
+
 /// The result of a migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Migrated {
@@ -55,8 +59,8 @@ pub struct Migrated {
     pub revisions: (i64, i64),
     /// Number of leases created.
     pub leases: usize,
-    /// The time that the leases' TTLs count from, in nanoseconds since the Unix epoch.
-    pub lease_start: i64,
+    /// The time that the leases' TTLs count from.
+    pub lease_start: UnixNanos,
     /// Number of keys that lost their TTL.
     pub made_permanent: usize,
     /// Number of keys omitted because they have expired, or because of [`MigrateV2::no_ttl`].
@@ -121,7 +125,7 @@ impl MigrateV2 {
             ..Migrated::default()
         };
         let keys = self.keys(&store, &mut migrated);
-        migrated.lease_start = self.lease_start(fs.as_ref(), &old, &keys)?;
+        migrated.lease_start = UnixNanos(self.lease_start(fs.as_ref(), &old, &keys)?);
         let staging = match &self.output {
             Some(dir) => Staging::new(fs.as_ref(), dir, None, &old)?,
             None => Staging::replacing(fs.as_ref(), &old, self.wal_dir.as_deref())?,
@@ -139,7 +143,7 @@ impl MigrateV2 {
                 conf_state: Some(cluster.conf_state()),
             },
             replace: self.replace,
-            now: migrated.lease_start,
+            now: migrated.lease_start.0,
         };
         let added = write_member(&fs, new, &history, &additions, interrupt)?;
         (migrated.revisions, migrated.leases) = (added.revisions, added.leases);

@@ -16,5 +16,5 @@ pub(crate) use history::History;
 pub use kubernetes::{Kubernetes, KubernetesOutcome};
 pub(crate) use log::create_empty_wal;
 pub(crate) use migrate::save_snapshot;
-pub use migrate::{MigrateV2, Migrated};
+pub use migrate::{MigrateV2, Migrated, UnixNanos};
 pub(crate) use staging::ensure_stopped;

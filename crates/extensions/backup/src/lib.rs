@@ -29,6 +29,7 @@ pub use catalog::{Entry, History};
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use format::{
-    ClockReading, Dating, Digest, FORMAT, Id, Kind, Manifest, Name, Origin, Point, format_time,
+    ClockReading, Dating, Digest, FORMAT, Id, Kind, Manifest, Name, Origin, Point, Time,
+    format_time,
 };
 pub use line::{Gap, Line, Plan, Span, Target};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::{Digest, Entry, Error, History, Kind, Name, format_time};
+use crate::{Digest, Entry, Error, History, Kind, Name, Time, format_time};
 
 /// Number of manifests at the end of a line among which a readable one is searched.
 const MAX_ENDS: usize = 8;
@@ -14,8 +14,8 @@ pub enum Target {
     Latest,
     /// The moment at which this revision was created.
     Revision(i64),
-    /// This time, in microseconds since the Unix epoch.
-    Time(i64),
+    /// This time.
+    Time(Time),
 }
 
 /// An interval in which every moment can be restored.

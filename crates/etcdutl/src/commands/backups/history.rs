@@ -71,7 +71,7 @@ fn to_line(event: &Event) -> String {
     let (revision, key) = (event.revision, quote_bytes(&event.kv.key));
     let before = if event.is_time_upper_bound {
         "before "
-    } else if event.clock_error > 0 {
+    } else if !event.clock_error.is_zero() {
         "about "
     } else {
         ""
@@ -93,7 +93,7 @@ fn to_json(event: &Event) -> serde_json::Value {
         "revision": event.revision,
         "time": format_time(event.time),
         "time_is_upper_bound": event.is_time_upper_bound,
-        "clock_error_seconds": event.clock_error as f64 / 1e6,
+        "clock_error_seconds": event.clock_error.as_micros() as f64 / 1e6,
         "from_full_copy": event.is_from_full_copy,
         "type": if event.is_deletion { "DELETE" } else { "PUT" },
         "key": base64(&event.kv.key),

@@ -9,7 +9,7 @@ mod verify;
 
 use std::io::Write as _;
 
-use backup::Target;
+use backup::{Target, Time};
 use cli::{Command, Failure, Flag, Invocation, exit};
 
 use super::print::Format;
@@ -88,7 +88,7 @@ fn parse_time(flag: &str, text: &str) -> Result<Target, Failure> {
         go_compat::parse_rfc3339(text)
     };
     let nanos = nanos.ok_or_else(invalid)?;
-    Ok(Target::Time(nanos.div_euclid(1000)))
+    Ok(Target::Time(Time::from_micros(nanos.div_euclid(1000))))
 }
 
 fn base64(bytes: &[u8]) -> String {

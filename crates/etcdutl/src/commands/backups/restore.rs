@@ -199,7 +199,7 @@ impl Report {
             );
             lines.push(("Left out", text));
         }
-        if moment.clock_error > 0 {
+        if !moment.clock_error.is_zero() {
             let error = format_error(moment.clock_error);
             let text = format!("that time may be wrong by {error}, because a clock was changed");
             lines.push(("Uncertain", text));
@@ -248,7 +248,7 @@ impl Report {
             "time": format_time(moment.time),
             "time_is_upper_bound": moment.is_time_upper_bound,
             "may_lack_until_revision": moment.may_lack_until,
-            "clock_error_seconds": moment.clock_error as f64 / 1e6,
+            "clock_error_seconds": moment.clock_error.as_micros() as f64 / 1e6,
             "approximate": !moment.is_exact(),
             "path": self.path,
             "bytes": restored.bytes,

@@ -1,6 +1,10 @@
 //! Dating: how far the times in a manifest can be trusted.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+
+use super::Time;
 
 /// Two clocks count as equal if they differ by at most this many microseconds.
 pub(crate) const CLOCK_TOLERANCE_MICROS: i64 = 250_000;
@@ -8,8 +12,8 @@ pub(crate) const CLOCK_TOLERANCE_MICROS: i64 = 250_000;
 /// A reading of a wall clock, and the setting of that clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReading {
-    /// What the clock showed, in microseconds since the Unix epoch.
-    pub time: i64,
+    /// What the clock showed.
+    pub time: Time,
     /// The sum of the clock's steps in microseconds, including its difference from the clocks of
     /// earlier writers. Only the difference between two shifts has a meaning.
     pub shift: i64,
@@ -17,17 +21,17 @@ pub struct ClockReading {
 
 impl ClockReading {
     /// Returns what a clock that was never stepped would have shown.
-    pub(crate) fn steady(self) -> i64 {
-        self.time.saturating_sub(self.shift)
+    pub(crate) fn steady(self) -> Time {
+        self.time.sub_micros(self.shift)
     }
 
-    /// Returns by how many microseconds the settings of two clocks differ, or 0 if they agree.
-    pub(crate) fn error(self, other: Self) -> i64 {
+    /// Returns by how much the settings of two clocks differ, or zero if they agree.
+    pub(crate) fn error(self, other: Self) -> Duration {
         let error = self.shift.saturating_sub(other.shift).saturating_abs();
         if error > CLOCK_TOLERANCE_MICROS {
-            error
+            Duration::from_micros(error.unsigned_abs())
         } else {
-            0
+            Duration::ZERO
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{ClockReading, Dating, Digest, Id, Kind, Name, data_dir, sequence_prefix};
+use super::{ClockReading, Dating, Digest, Id, Kind, Name, Time, data_dir, sequence_prefix};
 use crate::Error;
 
 /// The format version that this release writes, and the newest that it reads.
@@ -28,8 +28,8 @@ pub struct Point {
 pub struct Origin {
     /// Its revision.
     pub revision: i64,
-    /// Its time, in microseconds since the Unix epoch.
-    pub time: i64,
+    /// Its time.
+    pub time: Time,
 }
 
 /// The description of a full copy or an increment. Readers ignore fields that they do not know.
@@ -58,8 +58,8 @@ pub struct Manifest {
     pub member: Id,
     /// The state at its end.
     pub end: Point,
-    /// The time at its end, in microseconds since the Unix epoch.
-    pub time: i64,
+    /// The time at its end.
+    pub time: Time,
     /// In an increment, the leases and users of revisions below this one are approximate.
     pub exact_from: i64,
     /// Absent in the manifests of earlier releases. Read it through [`Manifest::dating`].
@@ -100,8 +100,8 @@ pub(crate) struct Piece {
     pub first_revision: i64,
     /// The revision of the last key record, or 0.
     pub last_revision: i64,
-    /// The time of the last key record of an increment, or 0.
-    pub last_time: i64,
+    /// The time of the last key record of an increment, or the Unix epoch.
+    pub last_time: Time,
 }
 
 impl Manifest {

@@ -6,6 +6,7 @@ mod manifest;
 mod name;
 pub(crate) mod piece;
 pub(crate) mod record;
+mod time;
 
 pub(crate) use dating::CLOCK_TOLERANCE_MICROS;
 pub use dating::{ClockReading, Dating};
@@ -16,8 +17,4 @@ pub use name::{Kind, Name};
 pub(crate) use name::{
     data_dir, is_group, manifest_dir, may_be_manifest, own_sequence, parse_piece, sequence_prefix,
 };
-
-/// Formats a time of the format, in microseconds since the Unix epoch, as RFC 3339.
-pub fn format_time(micros: i64) -> String {
-    go_compat::format_rfc3339(micros.saturating_mul(1000))
-}
+pub use time::{Time, format_time};

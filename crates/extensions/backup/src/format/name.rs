@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Digest, Id};
+use super::{Digest, Id, Time};
 
 /// Number of consecutive sequence numbers that share a directory.
 const SEQUENCES_PER_DIR: u64 = 1000;
@@ -40,8 +40,8 @@ pub struct Name {
     pub kind: Kind,
     /// The revision at its end.
     pub revision: i64,
-    /// The time at its end, in microseconds since the Unix epoch.
-    pub time: i64,
+    /// The time at its end.
+    pub time: Time,
     /// The total size of its pieces in bytes.
     pub bytes: u64,
     /// The random ID in the names of its pieces.
@@ -61,7 +61,7 @@ impl Name {
             sequence_prefix(&manifest_dir(self.history), self.sequence),
             kind.map_or("", |(_, word)| word),
             self.revision,
-            self.time,
+            self.time.as_micros(),
             self.bytes,
             self.upload,
             self.previous,
@@ -83,14 +83,14 @@ impl Name {
             sequence: sequence_of(object)?,
             kind: KIND_NAMES.iter().find(|(_, word)| *word == kind)?.0,
             revision: revision.parse().ok()?,
-            time: time.parse().ok()?,
+            time: Time::from_micros(time.parse().ok()?),
             bytes: bytes.parse().ok()?,
             upload: upload.parse().ok()?,
             previous: previous.parse().ok()?,
             id: id.parse().ok()?,
         };
         // Far from overflow, whatever is added to them.
-        let is_plausible = name.revision.max(name.time) < i64::MAX / 2;
+        let is_plausible = name.revision.max(name.time.as_micros()) < i64::MAX / 2;
         (is_plausible && name.object() == object).then_some(name)
     }
 

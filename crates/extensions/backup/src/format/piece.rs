@@ -5,7 +5,7 @@ use std::io::Read as _;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use super::{Content, Piece};
+use super::{Content, Piece, Time};
 use crate::{Error, Identities, Recipients};
 
 /// The Zstandard level. It is the cheapest that still entropy-codes, and it skips quickly over
@@ -40,7 +40,7 @@ pub(crate) fn seal(
         sha256: sha256(&stored),
         first_revision: 0,
         last_revision: 0,
-        last_time: 0,
+        last_time: Time::EPOCH,
     };
     Ok((piece, stored.into()))
 }

@@ -4,6 +4,8 @@ use backend::Bucket;
 use mvcc::Revision;
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::Time;
+
 const TIME: u8 = 1;
 const PUT: u8 = 2;
 const TOMBSTONE: u8 = 3;
@@ -14,13 +16,13 @@ const REMOVE: u8 = 7;
 
 /// The place of a change of the small buckets among the revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct Stamp<T = Time> {
     /// The revision after the change.
     pub revision: i64,
     /// Whether the same Raft entry created that revision, as a lease revocation does.
     pub with_revision: bool,
-    /// The time in microseconds since the Unix epoch.
-    pub time: i64,
+    /// The time of the change. The journal notes it on the monotonic clock.
+    pub time: T,
 }
 
 /// A record of the `key` bucket.
@@ -36,7 +38,7 @@ pub(crate) struct Row<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Record<'a> {
     /// The following rows were applied at this time, or shortly before it.
-    Time(i64),
+    Time(Time),
     Row(Row<'a>),
     /// The following changes happened together, at this point.
     Stamp(Stamp),
@@ -60,12 +62,15 @@ impl Record<'_> {
             }
         };
         match *self {
-            Self::Time(time) => put(TIME, &[time], &[]),
+            Self::Time(time) => put(TIME, &[time.as_micros()], &[]),
             Self::Row(row) => {
                 let tag = if row.is_tombstone { TOMBSTONE } else { PUT };
                 put(tag, &[row.revision.main, row.revision.sub], &[row.value]);
             }
-            Self::Stamp(at) => put(STAMP, &[at.revision, at.with_revision.into(), at.time], &[]),
+            Self::Stamp(at) => {
+                let time = at.time.as_micros();
+                put(STAMP, &[at.revision, at.with_revision.into(), time], &[]);
+            }
             Self::Reset => put(RESET, &[], &[]),
             Self::Change(bucket, key, Some(value)) => {
                 put(SET, &[], &[bucket.name().as_bytes(), key, value]);
@@ -96,7 +101,7 @@ impl<'a> Records<'a> {
 
     fn record(&mut self, tag: u8) -> Result<Record<'a>, Malformed> {
         Ok(match tag {
-            TIME => Record::Time(self.number()?),
+            TIME => Record::Time(Time::from_micros(self.number()?)),
             PUT | TOMBSTONE => Record::Row(Row {
                 revision: Revision::new(self.number()?, self.number()?),
                 is_tombstone: tag == TOMBSTONE,
@@ -105,7 +110,7 @@ impl<'a> Records<'a> {
             STAMP => Record::Stamp(Stamp {
                 revision: self.number()?,
                 with_revision: self.number()? != 0,
-                time: self.number()?,
+                time: Time::from_micros(self.number()?),
             }),
             RESET => Record::Reset,
             SET | REMOVE => {

@@ -23,7 +23,7 @@ pub use self::verify::Verification;
 use crate::format::record::{Record, Records, Row};
 use crate::format::{Content, Piece, piece};
 use crate::store::Store;
-use crate::{Error, Identities, Manifest, Name};
+use crate::{Error, Identities, Manifest, Name, Time};
 
 /// Number of threads that fetch manifests, which are small, so that latency dominates.
 const MANIFEST_THREADS: usize = 16;
@@ -74,7 +74,7 @@ impl<'m> PieceRef<'m> {
 
     /// Parses the decoded content of a piece with keys. Returns each row with its time, which is
     /// `None` in a full copy.
-    fn rows(self, raw: &[u8]) -> Result<Vec<(Row<'_>, Option<i64>)>, Error> {
+    fn rows(self, raw: &[u8]) -> Result<Vec<(Row<'_>, Option<Time>)>, Error> {
         let (mut rows, mut time) = (Vec::new(), None);
         for record in Records(raw) {
             match record.map_err(|error| self.corrupt(error))? {

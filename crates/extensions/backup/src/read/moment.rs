@@ -1,9 +1,11 @@
 //! Moments: a plan whose manifests are loaded and whose revision is known.
 
+use std::time::Duration;
+
 use super::{PieceRef, Progress, Reader};
 use crate::format::Content;
 use crate::format::record::Stamp;
-use crate::{ClockReading, Error, Manifest, Name, Plan, Target};
+use crate::{ClockReading, Error, Manifest, Name, Plan, Target, Time};
 
 /// One state of a backed-up cluster.
 #[derive(Clone, Debug)]
@@ -14,17 +16,16 @@ pub struct Moment {
     until: Target,
     /// Its revision.
     pub revision: i64,
-    /// Its time, in microseconds since the Unix epoch. With `may_lack_until`, that is earlier than
-    /// the requested time.
-    pub time: i64,
+    /// Its time. With `may_lack_until`, that is earlier than the requested time.
+    pub time: Time,
     /// Whether its revision may have been created long before `time`.
     pub is_time_upper_bound: bool,
     /// For a moment that was selected by time: the later revisions up to this one were noted late,
     /// and so may have been created before the requested time.
     pub may_lack_until: Option<i64>,
     /// For a moment that was selected by time: the clock that dated it was later changed by this
-    /// many microseconds, so the state may be that of an earlier or later time. Otherwise 0.
-    pub clock_error: i64,
+    /// much, so the state may be that of an earlier or later time. Otherwise zero.
+    pub clock_error: Duration,
     /// Whether the requested time is after the end of the backup, which is then the moment.
     pub is_after_end: bool,
     /// Whether no member noted the changes around it as they happened, as after a crash. Its keys
@@ -36,7 +37,8 @@ pub struct Moment {
 impl Moment {
     /// Returns whether this is known to be the state at the requested revision or time.
     pub fn is_exact(&self) -> bool {
-        let is_dated = self.may_lack_until.is_none() && self.clock_error == 0 && !self.is_after_end;
+        let is_dated =
+            self.may_lack_until.is_none() && self.clock_error.is_zero() && !self.is_after_end;
         is_dated && !self.is_approximate
     }
 
@@ -112,7 +114,7 @@ impl Reader {
                 let end = end.unwrap_or(to);
                 from.error(to).max(from.error(end)).max(to.error(end))
             }
-            _ => 0,
+            _ => Duration::ZERO,
         };
         Ok(Moment {
             clock_error,
@@ -141,7 +143,7 @@ impl Reader {
         Ok(None)
     }
 
-    fn time_of(&self, increment: &Manifest, revision: i64) -> Result<i64, Error> {
+    fn time_of(&self, increment: &Manifest, revision: i64) -> Result<Time, Error> {
         let mut pieces = PieceRef::all(std::slice::from_ref(increment), Content::Keys);
         let missing = || Error::Target(format!("the backup lacks revision {revision}"));
         let piece = pieces.find(|piece| piece.description().last_revision >= revision);
@@ -155,7 +157,7 @@ impl Reader {
     }
 
     /// Returns the last revision of an increment that was applied by `time`, if there is one.
-    fn revision_at(&self, increment: &Manifest, time: i64) -> Result<Option<i64>, Error> {
+    fn revision_at(&self, increment: &Manifest, time: Time) -> Result<Option<i64>, Error> {
         let mut revision = None;
         for piece in PieceRef::all(std::slice::from_ref(increment), Content::Keys) {
             if piece.description().last_time <= time {

@@ -1,6 +1,7 @@
 //! Searches: the changes of a key, and the differences between two moments.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::mvccpb::KeyValue;
 
@@ -8,19 +9,19 @@ use super::newest::{Newest, Rank};
 use super::{Moment, PieceRef, Progress, Reader};
 use crate::format::Content;
 use crate::format::record::Row;
-use crate::{Digest, Error, Line};
+use crate::{Digest, Error, Line, Time};
 
 /// One change of a key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
     /// The revision of the change.
     pub revision: i64,
-    /// Its time in microseconds since the Unix epoch.
-    pub time: i64,
+    /// Its time.
+    pub time: Time,
     /// Whether the change may be much older than `time`.
     pub is_time_upper_bound: bool,
-    /// By how many microseconds the clock that dated the change was changed later.
-    pub clock_error: i64,
+    /// By how much the clock that dated the change was changed later.
+    pub clock_error: Duration,
     /// Whether the change is known only from a full copy, which has no times.
     pub is_from_full_copy: bool,
     /// Whether the key was deleted.
@@ -78,7 +79,7 @@ impl Reader {
                             time: time.unwrap_or(piece.manifest.time),
                             is_time_upper_bound: time.is_none()
                                 || row.revision.main <= dating.undated_until,
-                            clock_error: end.map_or(0, |end| end.error(dating.clock)),
+                            clock_error: end.map_or(Duration::ZERO, |end| end.error(dating.clock)),
                             is_from_full_copy: time.is_none(),
                             is_deletion: row.is_tombstone,
                             kv: piece.decode(&row)?,

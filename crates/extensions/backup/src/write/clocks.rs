@@ -5,14 +5,25 @@ use std::time::Duration;
 
 use locks::Mutex;
 
-use crate::ClockReading;
 use crate::format::CLOCK_TOLERANCE_MICROS;
+use crate::{ClockReading, Time};
 
 /// The two clocks are compared this many times, because the thread can be preempted in between.
 const SAMPLES: usize = 3;
 
 /// Returns the current time of a clock.
 pub type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// A time on the monotonic clock, in microseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Uptime(pub i64);
+
+impl Uptime {
+    /// Converts it to a wall-clock time. The monotonic clock showed zero at `zero`.
+    pub fn to_wall(self, zero: Time) -> Time {
+        zero.add_micros(self.0)
+    }
+}
 
 /// The wall clock and the monotonic clock. All numbers are microseconds.
 pub struct Clocks {
@@ -46,16 +57,17 @@ impl Clocks {
         clocks
     }
 
-    pub(super) fn monotonic(&self) -> i64 {
-        micros((self.monotonic)())
+    pub(super) fn monotonic(&self) -> Uptime {
+        Uptime(micros((self.monotonic)()))
     }
 
-    /// Reads the wall clock. Also returns what converts monotonic times to its current setting.
-    pub(super) fn read(&self) -> (ClockReading, i64) {
+    /// Reads the wall clock. Also returns the time at which the monotonic clock showed zero, according
+    /// to the current setting of the wall clock.
+    pub(super) fn read(&self) -> (ClockReading, Time) {
         let mut setting = self.setting.lock();
         let sample = |_| {
-            let (before, time) = (self.monotonic(), micros((self.wall)()));
-            let after = self.monotonic();
+            let (before, time) = (self.monotonic().0, micros((self.wall)()));
+            let after = self.monotonic().0;
             (after - before, time, time - after)
         };
         let (_, time, offset) = (0..SAMPLES).map(sample).min().unwrap_or_default();
@@ -63,8 +75,8 @@ impl Clocks {
         if step.abs() > CLOCK_TOLERANCE_MICROS {
             (setting.offset, setting.shift) = (Some(offset), setting.shift.saturating_add(step));
         }
-        let shift = setting.shift;
-        (ClockReading { time, shift }, offset)
+        let (time, shift) = (Time::from_micros(time), setting.shift);
+        (ClockReading { time, shift }, Time::from_micros(offset))
     }
 
     /// Returns a reading for the other members, once its shift is that of the history.
@@ -76,7 +88,7 @@ impl Clocks {
     /// Compares this clock with a reading that the writer has taken within the last `max_age`, so
     /// that their difference counts as a step if this member takes over.
     pub fn align_with_peer(&self, peer: ClockReading, max_age: Duration) {
-        let highest = self.read().0.time.saturating_sub(peer.steady());
+        let highest = self.read().0.time.micros_since(peer.steady());
         let lowest = highest.saturating_sub(micros(max_age));
         let possible = lowest.saturating_sub(CLOCK_TOLERANCE_MICROS)
             ..=highest.saturating_add(CLOCK_TOLERANCE_MICROS);
@@ -97,7 +109,7 @@ impl Clocks {
         if !was_aligned {
             setting.shift = setting.shift.saturating_add(last.shift);
         }
-        let highest = now.time.saturating_sub(last.steady());
+        let highest = now.time.micros_since(last.steady());
         if setting.shift > highest.saturating_add(CLOCK_TOLERANCE_MICROS) {
             setting.shift = highest;
         }

@@ -14,10 +14,10 @@ use locks::Mutex;
 use mvcc::Revision;
 
 use super::chunks::{Chunks, dump_state};
-use super::clocks::{Clocks, micros};
+use super::clocks::{Clocks, Uptime, micros};
 use super::pins::{Pins, Reading};
 use crate::format::record::{Record, Stamp};
-use crate::{Error, Point};
+use crate::{Error, Point, Time};
 
 /// Maximum number of noted times. Beyond that, neighbouring revisions share the later time.
 const MAX_TIMES: usize = 1 << 17;
@@ -41,24 +41,23 @@ impl std::fmt::Debug for Journal {
     }
 }
 
-/// All times are microseconds on the monotonic clock.
 #[derive(Default)]
 struct Notes {
     /// `changes` is complete for the entries after this index.
     since: u64,
     /// The content of the small buckets at `since`, if the journal was restarted there.
-    initial: Option<(Stamp, Vec<Bytes>)>,
+    initial: Option<(Stamp<Uptime>, Vec<Bytes>)>,
     /// The index of the last entry.
     index: u64,
     /// The revision after the last entry.
     revision: i64,
     /// Pairs of a revision and the time by which it and all earlier ones were applied.
-    times: VecDeque<(i64, i64)>,
+    times: VecDeque<(i64, Uptime)>,
     /// Times that differ only in this many low bits share a note.
     ignored_time_bits: u32,
     /// Until this time the member counts as up to date, so that it applies entries as they are
     /// committed.
-    current_until: Option<i64>,
+    current_until: Option<Uptime>,
     /// The last revision whose time is not known: it was applied late, shares a note with a later
     /// one, or its note was dropped.
     undated_until: i64,
@@ -69,7 +68,7 @@ struct Notes {
 #[derive(Clone)]
 struct Change {
     index: u64,
-    stamp: Stamp,
+    stamp: Stamp<Uptime>,
     bucket: Bucket,
     key: Bytes,
     value: Option<Bytes>,
@@ -86,7 +85,7 @@ pub(super) struct Extract {
     /// The records of the small buckets.
     pub state: Chunks,
     /// Pairs of a revision and the time by which it and all earlier ones were applied.
-    pub times: Vec<(i64, i64)>,
+    pub times: Vec<(i64, Time)>,
     /// The revisions up to this one may have been created long before their times.
     pub undated_until: i64,
     /// The first revision whose leases and users `state` has exactly. `None` if changes were
@@ -105,8 +104,8 @@ impl Journal {
         }
     }
 
-    /// Returns the wall-clock time in microseconds since the Unix epoch.
-    pub(super) fn now(&self) -> i64 {
+    /// Returns the wall-clock time.
+    pub(super) fn now(&self) -> Time {
         self.clocks.read().0.time
     }
 
@@ -143,8 +142,8 @@ impl Journal {
     /// Records that the member is up to date, and counts as such for `validity`. After that it may
     /// be catching up, and the times that it notes are only upper bounds.
     pub fn confirm_current(&self, validity: Duration) {
-        let until = self.clocks.monotonic().saturating_add(micros(validity));
-        self.notes.lock().current_until = Some(until);
+        let until = self.clocks.monotonic().0.saturating_add(micros(validity));
+        self.notes.lock().current_until = Some(Uptime(until));
     }
 
     /// Records that the backup contains everything up to `point`.
@@ -224,9 +223,9 @@ impl Journal {
         from.index < to.index && (is_noted || notes.since > from.index || notes.index < to.index)
     }
 
-    /// Returns the notes on the entries after `from`, up to `to`. `offset` converts monotonic times
-    /// to wall-clock times.
-    pub(super) fn extract(&self, from: Point, to: Point, offset: i64) -> Result<Extract, Error> {
+    /// Returns the notes on the entries after `from`, up to `to`. `zero` is the wall-clock time at
+    /// which the monotonic clock showed zero.
+    pub(super) fn extract(&self, from: Point, to: Point, zero: Time) -> Result<Extract, Error> {
         let notes = self.notes.lock();
         let is_forgotten = notes.since > from.index;
         let initial = notes.initial.clone().filter(|_| is_forgotten);
@@ -238,18 +237,20 @@ impl Journal {
         // Encode outside the lock, which the apply thread needs.
         let changes: Vec<Change> = notes.changes.iter().filter(wanted).cloned().collect();
         let (older, newer) = notes.times.as_slices();
-        let mut times = [older, newer].concat();
+        let times = [older, newer].concat();
         let undated_until =
             Some(notes.undated_until.min(to.revision)).filter(|last| *last > from.revision);
         drop(notes);
 
-        times.retain(|(revision, _)| *revision > from.revision);
-        for (_, time) in &mut times {
-            *time += offset;
-        }
-        let dated = |stamp: Stamp| Stamp {
-            time: (stamp.time + offset).max(0),
-            ..stamp
+        let times = times
+            .into_iter()
+            .filter(|(revision, _)| *revision > from.revision)
+            .map(|(revision, time)| (revision, time.to_wall(zero)))
+            .collect();
+        let dated = |stamp: Stamp<Uptime>| Stamp {
+            revision: stamp.revision,
+            with_revision: stamp.with_revision,
+            time: stamp.time.to_wall(zero).max(Time::EPOCH),
         };
         let mut state = Chunks::default();
         let mut exact_from = (!is_forgotten).then_some(0);
@@ -335,7 +336,7 @@ impl Tap for Journal {
 }
 
 impl Notes {
-    fn add_time(&mut self, revision: i64, time: i64) {
+    fn add_time(&mut self, revision: i64, time: Uptime) {
         self.revision = revision;
         let bits = self.ignored_time_bits;
         if self.current_until.is_none_or(|until| time > until) || bits > 0 {
@@ -343,7 +344,7 @@ impl Notes {
         }
         match self.times.back_mut() {
             Some(last) if last.0 >= revision => return,
-            Some(last) if last.1 >> bits == time >> bits => *last = (revision, time),
+            Some(last) if last.1.0 >> bits == time.0 >> bits => *last = (revision, time),
             _ => self.times.push_back((revision, time)),
         }
         if self.times.len() > MAX_TIMES {
@@ -353,7 +354,7 @@ impl Notes {
                 keep = !keep;
                 keep
             });
-            let span = time.saturating_sub(self.times[0].1).max(0);
+            let span = time.0.saturating_sub(self.times[0].1.0).max(0);
             let spacing = (span / self.times.len() as i64).max(1);
             (self.ignored_time_bits, self.undated_until) = (spacing.ilog2(), revision);
         }
@@ -378,18 +379,18 @@ mod tests {
     #[test]
     fn times_stay_bounded_and_are_never_too_early() {
         let (mut notes, last) = (Notes::default(), 5 * MAX_TIMES as i64);
-        notes.current_until = Some(i64::MAX);
+        notes.current_until = Some(Uptime(i64::MAX));
         for revision in 1..=last {
-            notes.add_time(revision, 10 * revision);
+            notes.add_time(revision, Uptime(10 * revision));
             assert!(notes.times.len() <= MAX_TIMES);
         }
         assert_eq!(notes.undated_until, last);
-        assert_eq!(notes.times.back(), Some(&(last, 10 * last)));
+        assert_eq!(notes.times.back(), Some(&(last, Uptime(10 * last))));
         assert!(
             notes
                 .times
                 .iter()
-                .all(|(revision, time)| *time == 10 * revision)
+                .all(|(revision, time)| *time == Uptime(10 * revision))
         );
         let revisions: Vec<i64> = notes.times.iter().map(|(revision, _)| *revision).collect();
         assert!(

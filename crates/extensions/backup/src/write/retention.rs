@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::clocks::micros;
-use crate::{History, Id, Name, Target, format};
+use crate::{History, Id, Name, Target, Time, format};
 
 /// A forward jump of the wall clock is believed at once if it is below this part of the retention.
 const BELIEVED_JUMP_DIVISOR: u32 = 4;
@@ -13,8 +13,8 @@ const BELIEVED_JUMP_DIVISOR: u32 = 4;
 /// whole retention, when the earlier backups have expired on either clock.
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// The believed wall-clock time minus the monotonic time, in microseconds.
-    offset: Option<i64>,
+    /// The believed wall-clock time at which the monotonic clock showed zero.
+    zero: Option<Time>,
     /// The monotonic time at which the jump was first seen.
     jumped_at: Option<Duration>,
 }
@@ -25,10 +25,10 @@ impl Window {
     pub fn start(
         &mut self,
         history: &History,
-        wall: i64,
+        wall: Time,
         uptime: Duration,
         retention: Duration,
-    ) -> Option<i64> {
+    ) -> Option<Time> {
         if retention.is_zero() {
             return None;
         }
@@ -38,17 +38,18 @@ impl Window {
                 .first()
                 .map_or(wall, |tip| tip.time.min(wall))
         };
-        let offset = *self
-            .offset
-            .get_or_insert_with(|| last_backup() - micros(uptime));
-        let limit =
-            (offset + micros(uptime)).saturating_add(micros(retention / BELIEVED_JUMP_DIVISOR));
+        let zero = *self
+            .zero
+            .get_or_insert_with(|| last_backup().sub_micros(micros(uptime)));
+        let limit = zero
+            .add_micros(micros(uptime))
+            .add_micros(micros(retention / BELIEVED_JUMP_DIVISOR));
         let has_lasted = self
             .jumped_at
             .is_some_and(|at| uptime.saturating_sub(at) >= retention);
         if wall <= limit || has_lasted {
-            (self.offset, self.jumped_at) = (Some(wall - micros(uptime)), None);
-            return Some(wall.saturating_sub(micros(retention)));
+            (self.zero, self.jumped_at) = (Some(wall.sub_micros(micros(uptime))), None);
+            return Some(wall.sub_micros(micros(retention)));
         }
         if self.jumped_at.is_none() {
             self.jumped_at = Some(uptime);
@@ -56,7 +57,7 @@ impl Window {
                 "the clock is far ahead of the last backup; old backups are kept longer in case it is wrong"
             );
         }
-        Some(limit.saturating_sub(micros(retention)))
+        Some(limit.sub_micros(micros(retention)))
     }
 }
 
@@ -72,9 +73,9 @@ pub(super) struct Obsolete {
 
 /// Returns what can be deleted so that every moment since `oldest_time` stays restorable, and the
 /// latest, however old it is. `abandoned` are uploads of this writer that never got a manifest.
-pub(super) fn obsolete(history: &History, oldest_time: Option<i64>, abandoned: &[Id]) -> Obsolete {
+pub(super) fn obsolete(history: &History, oldest_time: Option<Time>, abandoned: &[Id]) -> Obsolete {
     let line = history.line();
-    let is_old_enough = |time: i64| oldest_time.is_some_and(|oldest| time <= oldest);
+    let is_old_enough = |time: Time| oldest_time.is_some_and(|oldest| time <= oldest);
     let kept = line.full_copies().rfind(|copy| is_old_enough(copy.time));
     // A history that is damaged at its end keeps everything until it has a new full copy.
     let kept = kept.filter(|_| line.plan(Target::Latest).is_ok());

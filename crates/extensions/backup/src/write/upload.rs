@@ -10,7 +10,7 @@ use mvcc::Revision;
 use super::WriterParts;
 use crate::format::record::{self, Record, Row};
 use crate::format::{Content, Piece, piece};
-use crate::{Error, Kind, Manifest, Name, Recipients};
+use crate::{Error, Kind, Manifest, Name, Recipients, Time};
 
 /// A full copy releases the database's mapped pages after this many pieces.
 const PIECES_PER_RELEASE: usize = 16;
@@ -38,7 +38,7 @@ pub(super) struct Upload {
     /// The position from which the next piece reads.
     next: Revision,
     /// Pairs of a revision and the time by which it was applied, ascending in both.
-    times: Vec<(i64, i64)>,
+    times: Vec<(i64, Time)>,
     /// Whether a record was not in the index.
     is_doubtful: bool,
     /// The object that is being stored. A retry repeats the same name and content.
@@ -50,7 +50,7 @@ struct Batch {
     raw: Vec<u8>,
     first_revision: i64,
     last: Revision,
-    last_time: i64,
+    last_time: Time,
     /// The record at which the piece was full.
     stopped_at: Option<Revision>,
     is_contiguous: bool,
@@ -63,7 +63,7 @@ impl Upload {
         recipients: Recipients,
         state: Vec<Bytes>,
         after: i64,
-        times: Vec<(i64, i64)>,
+        times: Vec<(i64, Time)>,
     ) -> Self {
         Self {
             manifest,
@@ -195,7 +195,7 @@ impl Upload {
             raw: Vec::with_capacity(limit + limit / 8),
             first_revision: 0,
             last: self.last,
-            last_time: 0,
+            last_time: Time::EPOCH,
             stopped_at: None,
             is_contiguous: true,
         };
@@ -234,7 +234,7 @@ impl Upload {
     }
 
     /// Returns the time of a revision. A full copy has no times.
-    fn time_of(&self, revision: i64) -> Option<i64> {
+    fn time_of(&self, revision: i64) -> Option<Time> {
         let at = self.times.partition_point(|(noted, _)| *noted < revision);
         let time = self
             .times

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::Target;
 use backup::read::Event;
 use backup::store::{Memory, Store as _};
 use backup::write::Outcome;
+use backup::{Target, Time};
 
 use crate::rig::{Rig, SECOND};
 
@@ -87,7 +87,7 @@ fn a_clock_that_stays_ahead_is_believed_after_one_retention() {
 }
 
 /// Writes and backs up for `rounds` of ten seconds. Returns true times with their revisions.
-fn work(rig: &mut Rig, rounds: usize) -> Vec<(i64, i64)> {
+fn work(rig: &mut Rig, rounds: usize) -> Vec<(Time, i64)> {
     let round = |_| {
         let mut moments = Vec::new();
         for _ in 0..2 {
@@ -103,9 +103,9 @@ fn work(rig: &mut Rig, rounds: usize) -> Vec<(i64, i64)> {
 }
 
 /// Returns how many of `moments` are restored as exact, and asserts that those are right.
-fn count_exact(rig: &Rig, moments: &[(i64, i64)]) -> usize {
+fn count_exact(rig: &Rig, moments: &[(Time, i64)]) -> usize {
     let (reader, line) = (rig.reader(), rig.history().line());
-    let is_exact = |(time, revision): &&(i64, i64)| {
+    let is_exact = |(time, revision): &&(Time, i64)| {
         let plan = line.plan(Target::Time(*time)).unwrap();
         let moment = reader.open(&plan, &|_| Ok(())).unwrap();
         assert!(
@@ -149,7 +149,7 @@ fn a_correction_is_recorded_in_an_idle_cluster_and_casts_doubt_on_earlier_times(
     rig.save();
     assert_eq!(count_exact(&rig, &moments), 0);
     let moment = rig.restore(Target::Time(moments[0].0)).unwrap().0;
-    assert_eq!(moment.clock_error, 20 * SECOND as i64);
+    assert_eq!(moment.clock_error, Duration::from_secs(20));
     assert!(rig.restore(Target::Revision(3)).unwrap().0.is_exact());
 }
 

@@ -119,7 +119,7 @@ fn retention_keeps_its_window_and_the_last_chain() {
         rig.save();
     }
     let first = rig.history().line().spans()[0].first;
-    let age = (rig.tick(0) - first.time) as u64 / SECOND;
+    let age = rig.tick(0).micros_since(first.time) as u64 / SECOND;
     assert!((100..=170).contains(&age), "{age}");
     assert_eq!(
         rig.reader()

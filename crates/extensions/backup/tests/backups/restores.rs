@@ -48,11 +48,11 @@ fn every_revision_and_every_time_is_restored_byte_for_byte() {
             assert!(!moment.is_approximate);
         }
         for (revision, time, expected) in &rig.moments[1..] {
-            let (moment, content) = rig.restore(Target::Time(*time + 5)).unwrap();
+            let (moment, content) = rig.restore(Target::Time(time.add_micros(5))).unwrap();
             assert_eq!(
                 (moment.revision, &content),
                 (*revision, expected),
-                "seed {seed}, time {time}"
+                "seed {seed}, {time:?}"
             );
         }
     }

@@ -32,7 +32,7 @@ fn a_corrupt_full_copy_never_replaces_an_intact_one() {
         corrupt(&memory, &objects_of(&memory, next.upload)[object]);
         let mut errors = Vec::new();
         // The window moves past the corrupt copy, but not past the one after it.
-        while rig.tick(0) + 10 * (SECOND as i64) < next.time + 130 * SECOND as i64 {
+        while rig.tick(0).micros_since(next.time) < 120 * SECOND as i64 {
             rig.tick(5 * SECOND);
             rig.restart();
             errors.extend(rig.back_up(false).err());

@@ -10,7 +10,7 @@ use backend::{Bucket, Position, SnapshotImage, View};
 use backup::read::{Leases, Moment, Reader};
 use backup::store::{Memory, Store};
 use backup::write::{Clocks, Ids, Journal, Lineage, Outcome, Round, Settings, Writer, WriterParts};
-use backup::{Error, History, Identities, Target};
+use backup::{Error, History, Identities, Target, Time};
 use disk::{Fs as _, OpenOptions, RealFs};
 use rng::Rng;
 use tempfile::TempDir;
@@ -40,7 +40,7 @@ pub struct Rig {
     index: u64,
     starts: u8,
     /// The time and the content after each entry, with its revision.
-    pub moments: Vec<(i64, i64, Content)>,
+    pub moments: Vec<(i64, Time, Content)>,
     _dir: TempDir,
 }
 
@@ -84,7 +84,8 @@ fn writer(
     journal: &Arc<Journal>,
     store: &Arc<dyn Store>,
     settings: &Settings,
-    (clock, seed): (&Arc<AtomicU64>, &[u8]),
+    clock: &Arc<AtomicU64>,
+    seed: &[u8],
 ) -> Writer {
     let clock = Arc::clone(clock);
     let parts = WriterParts {
@@ -120,7 +121,8 @@ impl Rig {
                 &journal,
                 &store,
                 &settings,
-                (&clock, name.as_bytes()),
+                &clock,
+                name.as_bytes(),
             ),
             kv: opened.writer,
             db,
@@ -177,12 +179,13 @@ impl Rig {
             &self.journal,
             &self.store,
             &self.settings,
-            (&self.clock, &[self.starts]),
+            &self.clock,
+            &[self.starts],
         );
     }
 
-    pub fn tick(&self, micros: u64) -> i64 {
-        (self.clock.fetch_add(micros, Ordering::SeqCst) + micros) as i64
+    pub fn tick(&self, micros: u64) -> Time {
+        Time::from_micros((self.clock.fetch_add(micros, Ordering::SeqCst) + micros) as i64)
     }
 
     /// Sets how many seconds the wall clock is ahead.

@@ -142,7 +142,7 @@ fn a_slow_listing_is_followed_by_a_longer_pause() {
         let before = rig.tick(pause * SECOND);
         rig.put("k", "v", 0);
         rig.save();
-        (rig.tick(0) - before) as u64 > SECOND
+        rig.tick(0).micros_since(before) as u64 > SECOND
     });
     assert_eq!(listed, [true, false, true]);
 }

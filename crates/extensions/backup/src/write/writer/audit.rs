@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Round, Writer};
 use crate::write::chain::{Chain, Verdict};
 use crate::write::retention::{self, Window};
-use crate::{Error, History, Id};
+use crate::{Error, History, Id, Time};
 
 /// Number of abandoned uploads that are remembered. Older ones stay until retention removes them.
 const MAX_ABANDONED: usize = 64;
@@ -133,14 +133,14 @@ impl Writer {
         self.schedule_audit(started);
     }
 
-    fn oldest_time(&mut self, history: &History) -> Option<i64> {
+    fn oldest_time(&mut self, history: &History) -> Option<Time> {
         let (wall, uptime) = (self.parts.journal.now(), self.now());
         self.audits
             .window
             .start(history, wall, uptime, self.parts.settings.retention)
     }
 
-    fn find_garbage(&mut self, history: &History, oldest_time: Option<i64>) {
+    fn find_garbage(&mut self, history: &History, oldest_time: Option<Time>) {
         let obsolete = retention::obsolete(history, oldest_time, &self.audits.abandoned);
         self.upkeep.plan_deletions(history, obsolete);
     }

@@ -20,7 +20,7 @@ use super::upload::{self, Upload};
 use super::witness::Capture;
 use super::{Clock, Ids, Journal, Lineage, Settings};
 use crate::store::{Cancel, Store};
-use crate::{Error, History, Point};
+use crate::{Error, History, Point, Time};
 
 /// Times in a history never decrease, so a history whose end is more than this many microseconds
 /// ahead of the clock cannot record the times of further changes.
@@ -85,10 +85,10 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {
-    /// The newest restorable state, and its time in microseconds since the Unix epoch.
-    pub head: Option<(Point, i64)>,
+    /// The newest restorable state, and its time.
+    pub head: Option<(Point, Time)>,
     /// The revision and the time of the newest full copy.
-    pub full: Option<(i64, i64)>,
+    pub full: Option<(i64, Time)>,
     /// The number of full copies written.
     pub fulls: u64,
     /// The number of gaps recorded.
@@ -224,7 +224,7 @@ impl Writer {
         let lead = |head: Head| {
             head.name
                 .time
-                .saturating_sub(head.clock.time.max(self.parts.journal.now()))
+                .micros_since(head.clock.time.max(self.parts.journal.now()))
         };
         if round.is_current && self.chain.head.map_or(0, lead) > MAX_HEAD_LEAD_MICROS {
             return Ok(Outcome::Forked(
@@ -278,8 +278,11 @@ impl Writer {
         let is_saved = |head: Head| {
             head.end.revision == point.revision
                 && !self.parts.journal.has_changes(head.end, point)
-                && self.parts.journal.now() - head.name.time < MAX_IDLE_MICROS
-                && head.clock.error(self.parts.journal.clocks().read().0) == 0
+                && self.parts.journal.now().micros_since(head.name.time) < MAX_IDLE_MICROS
+                && head
+                    .clock
+                    .error(self.parts.journal.clocks().read().0)
+                    .is_zero()
                 && self.chain.is_encrypted == Some(self.parts.settings.encrypts())
         };
         let is_restorable = self.chain.base.is_some() && self.chain.head.is_some_and(is_saved);
@@ -291,7 +294,8 @@ impl Writer {
             return false;
         };
         let settings = &self.parts.settings;
-        let age = Duration::from_micros((self.parts.journal.now() - base.time).max(0) as u64);
+        let age = self.parts.journal.now().micros_since(base.time);
+        let age = Duration::from_micros(age.max(0) as u64);
         let is_old = age >= settings.full_interval && head.name.sequence > base.sequence;
         let is_long =
             self.chain.bytes_since_base > base.bytes.max(settings.min_bytes_between_fulls);

@@ -10,7 +10,7 @@ use crate::write::chain::Head;
 use crate::write::chunks::{Chunks, dump_state};
 use crate::write::upload::Upload;
 use crate::write::witness::Capture;
-use crate::{ClockReading, Dating, Error, FORMAT, Id, Kind, Manifest, Origin, Recipients};
+use crate::{ClockReading, Dating, Error, FORMAT, Id, Kind, Manifest, Origin, Recipients, Time};
 
 impl Writer {
     /// Returns the manifest that follows the head, without pieces.
@@ -24,7 +24,8 @@ impl Writer {
         let head = self.chain.head.map(|head| head.name);
         let version = capture.view.get(Bucket::Meta, b"storageVersion")?;
         // The previous writer's clock may have been ahead.
-        let time = clock.time.max(head.map_or(0, |head| head.time) + 1);
+        let previous_time = head.map_or(Time::EPOCH, |head| head.time);
+        let time = clock.time.max(previous_time.add_micros(1));
         let revision = capture.point.revision;
         Ok(Manifest {
             format: FORMAT,
@@ -92,9 +93,9 @@ impl Writer {
         capture: Capture,
         head: Head,
     ) -> Result<(), Error> {
-        let (clock, offset) = self.parts.journal.clocks().read();
+        let (clock, zero) = self.parts.journal.clocks().read();
         let mut manifest = self.manifest(Kind::Increment, &round.lineage, &capture, clock)?;
-        let mut extract = (self.parts.journal).extract(head.end, capture.point, offset)?;
+        let mut extract = (self.parts.journal).extract(head.end, capture.point, zero)?;
         manifest.exact_from = extract.exact_from.unwrap_or(capture.point.revision);
         if extract.exact_from.is_none() || self.chain.is_adopted {
             let with_revision =
@@ -104,9 +105,10 @@ impl Writer {
                 dump_state(&capture.view)?,
             );
         }
-        let (mut earliest, mut undated_until) = (head.name.time + 1, extract.undated_until);
+        let (mut earliest, mut undated_until) =
+            (head.name.time.add_micros(1), extract.undated_until);
         for (revision, time) in &mut extract.times {
-            if *time < earliest - CLOCK_TOLERANCE_MICROS {
+            if *time < earliest.sub_micros(CLOCK_TOLERANCE_MICROS) {
                 undated_until = undated_until.max(manifest.end.revision.min(*revision));
             }
             earliest = (*time).clamp(earliest, manifest.time);
