@@ -74,7 +74,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         let mut table = Table::new(&format!("Scale: {name}"), note, &COLUMNS);
         for side in args.sides() {
             check_disk_space(keys * (value_bytes + KEY_OVERHEAD_BYTES))?;
-            let subject = Subject::new(binaries, *side, (keys, value_bytes), args.tail_time())?;
+            let subject = Subject::new(binaries, *side, keys, value_bytes, args.tail_time())?;
             run_steps(subject, *side, &mut table);
         }
         tables.push(table);
@@ -140,7 +140,8 @@ impl Subject {
     fn new(
         binaries: &Binaries,
         side: Side,
-        (keys, value_bytes): (usize, usize),
+        keys: usize,
+        value_bytes: usize,
         profile_time: Duration,
     ) -> Result<Self, Error> {
         let mut flags = binaries.flags(side);

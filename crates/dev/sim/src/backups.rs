@@ -173,7 +173,7 @@ impl World {
             if let Some(problem) = problems.first() {
                 return Err(problem.clone().into());
             }
-            let times: Vec<i64> = line.names().map(|name| name.time).collect();
+            let times: Vec<_> = line.names().map(|name| name.time).collect();
             if !times.is_sorted_by(|a, b| a < b) {
                 return Err(format!("times run backwards: {times:?}").into());
             }
@@ -184,7 +184,7 @@ impl World {
                     .map(|_| self.rng.between(first, last))
                     .collect();
                 for revision in inner.into_iter().chain([first, last]) {
-                    self.check_restore(reader, (history, &line), revision)?;
+                    self.check_restore(reader, history, &line, revision)?;
                 }
             }
         }
@@ -211,7 +211,8 @@ impl World {
     fn check_restore(
         &mut self,
         reader: &Reader,
-        (history, line): (&History, &Line),
+        history: &History,
+        line: &Line,
         revision: i64,
     ) -> Result<(), Box<dyn std::error::Error>> {
         let moment = reader.open(&line.plan(Target::Revision(revision))?, &|_| Ok(()))?;

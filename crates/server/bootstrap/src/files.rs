@@ -111,7 +111,7 @@ impl<'a> Files<'a> {
         let is_from_v2 =
             self.is_before_v3() && index == 0 && self.snapshotter.find_db(snapshot_index).is_err();
         if self.had_database && snapshot_index > index && !is_from_v2 {
-            (backend, db) = self.install_received_database((backend, db))?;
+            (backend, db) = self.install_received_database(backend, db)?;
             checks::database_reaches_snapshot(&self.dirs, &backend, &self.snapshot)?;
         } else if self.initialized {
             tracing::info!(
@@ -221,9 +221,10 @@ impl<'a> Files<'a> {
     /// snapshot.
     fn install_received_database(
         &self,
-        old: (Arc<Backend>, backend::Writer),
+        old: Arc<Backend>,
+        old_writer: backend::Writer,
     ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
-        let index = old.0.position().map_or(0, |p| p.index);
+        let index = old.position().map_or(0, |p| p.index);
         let snapshot_index = self.snapshot.index;
         let panic = |error: String| {
             tracing::warn!(
@@ -244,10 +245,8 @@ impl<'a> Files<'a> {
             "snapshot-index" = snapshot_index,
             "Recovering from snapshot backend"
         );
-        old.0
-            .close()
-            .map_err(|e| StartError::Failed(e.to_string()))?;
-        drop(old);
+        old.close().map_err(|e| StartError::Failed(e.to_string()))?;
+        drop((old, old_writer));
         let fs = self.bootstrap.fs;
         for marker in Marker::OF_DATABASE {
             let removed = self.dirs.remove_marker(fs.as_ref(), marker);

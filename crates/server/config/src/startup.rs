@@ -16,13 +16,13 @@ impl Config {
     /// names and order, and then Stele's version.
     ///
     /// `member_initialized` says whether a WAL exists. `local_address` is the source address for
-    /// peer connections, or empty. `cpus` holds the numbers of used and available CPUs.
+    /// peer connections, or empty. `cpus` is the number of available CPUs, all of which are used.
     pub fn startup_record(
         &self,
         version: &Version<'_>,
         member_initialized: bool,
         local_address: &str,
-        cpus: (usize, usize),
+        cpus: usize,
     ) -> Record {
         let record = Record::new(Level::Info, "starting an etcd server")
             .field("etcd-version", version.release)
@@ -30,8 +30,8 @@ impl Config {
             .field("go-version", version.compiler)
             .field("go-os", std::env::consts::OS)
             .field("go-arch", go_arch())
-            .field("max-cpu-set", cpus.0)
-            .field("max-cpu-available", cpus.1)
+            .field("max-cpu-set", cpus)
+            .field("max-cpu-available", cpus)
             .field("member-initialized", member_initialized)
             .field("name", self.name.clone());
         let record = self.member_fields(record);

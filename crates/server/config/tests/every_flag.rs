@@ -378,7 +378,7 @@ fn record_difference(etcd: &Path, more: &[String], dir: &Path) -> Option<String>
     let Outcome::Run(start) = run_stele(etcd, (&args, &[])) else {
         return Some(format!("{more:?}: rejected"));
     };
-    let mut got = as_json(&start.config.startup_record(&VERSION, false, "", (1, 1)));
+    let mut got = as_json(&start.config.startup_record(&VERSION, false, "", 1));
     let machine = [
         "ts",
         "caller",

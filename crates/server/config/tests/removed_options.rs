@@ -221,7 +221,7 @@ fn discovery_user_with_a_colon_is_redacted_at_startup() {
         &[],
     );
     let record =
-        common::as_json(&config.startup_record(&common::VERSION, false, "", (1, 1))).to_string();
+        common::as_json(&config.startup_record(&common::VERSION, false, "", 1)).to_string();
     assert!(
         record.contains("a:[redacted]") && !record.contains("swordfish"),
         "{record}"

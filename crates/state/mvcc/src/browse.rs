@@ -189,7 +189,8 @@ impl Store {
     pub fn search(
         &self,
         visible: &KeyRanges,
-        (prefix, text): (&[u8], &[u8]),
+        prefix: &[u8],
+        text: &[u8],
         from: &[u8],
         limit: usize,
     ) -> Page {

@@ -67,7 +67,7 @@ fn check(store: &Store, visible: &KeyRanges) {
             "{prefix:?}"
         );
         assert_eq!(sum, total);
-        let (_, matches) = pages(|from| store.search(visible, (prefix, b"7"), from, 7));
+        let (_, matches) = pages(|from| store.search(visible, prefix, b"7", from, 7));
         assert_eq!(
             matches.iter().map(|c| c.name.to_vec()).collect::<Vec<_>>(),
             found

@@ -147,7 +147,8 @@ impl Encoder {
     /// between events, so that each fragment is below the limit unless it holds a single event.
     /// Fragments must not be interleaved with other messages of the stream.
     pub fn new(
-        (header, watch_id): (ResponseHeader, i64),
+        header: ResponseHeader,
+        watch_id: i64,
         events: Events,
         history: Arc<dyn History>,
         fragment_bytes: usize,

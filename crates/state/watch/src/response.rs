@@ -22,8 +22,14 @@ impl WatchItem {
         let Body::Events(events) = &self.body else {
             return Ok(vec![head]);
         };
-        let head = (head.header.unwrap_or_default(), self.watch_id);
-        let mut encoder = Encoder::new(head, events.clone(), history, fragment_bytes)?;
+        let header = head.header.unwrap_or_default();
+        let mut encoder = Encoder::new(
+            header,
+            self.watch_id,
+            events.clone(),
+            history,
+            fragment_bytes,
+        )?;
         let mut responses = Vec::new();
         while let Some(message) = encoder.begin_message(|_, _| ()) {
             let mut bytes = Vec::with_capacity(message.length);

@@ -417,8 +417,9 @@ fn compact_during_a_response() -> (Member, watch::Encoder, Vec<u8>) {
     let Body::Events(events) = next(&mut receiver).body else {
         panic!("no events");
     };
-    let head = (api::etcdserverpb::ResponseHeader::default(), 0);
-    let mut encoder = watch::Encoder::new(head, events, member.hub.history(), usize::MAX).unwrap();
+    let header = api::etcdserverpb::ResponseHeader::default();
+    let mut encoder =
+        watch::Encoder::new(header, 0, events, member.hub.history(), usize::MAX).unwrap();
     encoder.begin_message(|_, _| ()).unwrap();
     let first = encoder.next_chunk().unwrap().to_vec();
     member.compact(last);

@@ -37,8 +37,7 @@ pub(super) fn log_configuration(
     from: Option<IpAddr>,
 ) {
     let from = from.map_or_else(String::new, |address| address.to_string());
-    let cpus = (cores(), cores());
-    logging::emit(&config.startup_record(&options.version, initialized, &from, cpus));
+    logging::emit(&config.startup_record(&options.version, initialized, &from, cores()));
 }
 
 pub(super) fn log_bound(addresses: &Addresses) {

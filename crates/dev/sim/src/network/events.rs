@@ -90,7 +90,7 @@ impl Network {
                 incarnation,
                 address,
                 ok,
-            } => self.finish_post(now, (from, to), incarnation, (address, ok)),
+            } => self.finish_post(now, (from, to), incarnation, address, ok),
         }
     }
 
@@ -340,7 +340,8 @@ impl Network {
         now: u64,
         (from, to): (usize, usize),
         incarnation: u64,
-        (address, ok): (usize, bool),
+        address: usize,
+        ok: bool,
     ) {
         if self.links[from * MAX_MEMBERS + to].incarnation != incarnation {
             return;

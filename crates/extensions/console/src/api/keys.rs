@@ -79,10 +79,10 @@ impl<F: Frontend> Console<F> {
 
     pub(super) async fn search(&self, caller: &Caller, request: Listing) -> Response {
         self.browse(caller, move |store, visible| {
-            let wanted = (&request.prefix.0[..], &request.text.0[..]);
             Ok(page(&store.search(
                 visible,
-                wanted,
+                &request.prefix.0,
+                &request.text.0,
                 &request.from.0,
                 PAGE_LEN,
             )))

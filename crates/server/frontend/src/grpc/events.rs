@@ -139,7 +139,7 @@ impl<F: Frontend> WatchResponses<F> {
                 ..self.services.member.header()
             };
             let limit = self.services.settings.max_receive_bytes();
-            let encoder = Encoder::new((header, item.watch_id), events.clone(), history, limit);
+            let encoder = Encoder::new(header, item.watch_id, events.clone(), history, limit);
             self.current = Some(if let Ok(encoder) = encoder {
                 Current::Chunked(Box::new(Chunked {
                     encoder,

@@ -33,11 +33,18 @@ const BYTES_PER_RENEWAL: usize = 2048;
 /// Number of requests in a batch that do not depend on free memory.
 const GUARANTEED_BATCH_REQUESTS: usize = 256;
 
+/// A request to renew one lease.
+#[derive(Clone, Copy)]
+struct Request {
+    id: i64,
+    /// Its length on the wire, in bytes.
+    length: usize,
+}
+
 /// Requests that are renewed together.
 #[derive(Default)]
 struct Batch {
-    /// The lease ID and the wire length of each request.
-    requests: Vec<(i64, usize)>,
+    requests: Vec<Request>,
     /// How the stream ends after these requests, if it does.
     end: Option<Result<(), Status>>,
     charge: Option<Charge>,
@@ -49,7 +56,9 @@ impl Batch {
         let mut next = Some(messages.next::<pb::LeaseKeepAliveRequest>().await);
         while let Some(message) = next {
             match message {
-                Ok(Some((request, length))) => self.requests.push((request.id, length)),
+                Ok(Some((pb::LeaseKeepAliveRequest { id }, length))) => {
+                    self.requests.push(Request { id, length });
+                }
                 end => self.end = Some(end.map(drop)),
             }
             let count = self.requests.len();
@@ -135,15 +144,15 @@ impl<F: Frontend> Services<F> {
 }
 
 impl<F: Frontend> Responder<'_, F> {
-    async fn renew_one(&self, request: (i64, usize)) -> Result<(), Status> {
+    async fn renew_one(&self, request: Request) -> Result<(), Status> {
         let member = &self.services.member;
         // The header reflects the state before the renewal.
         let header = member.header();
-        let ttl = member.lease_renew(&self.caller, request.0).await;
+        let ttl = member.lease_renew(&self.caller, request.id).await;
         self.respond(header, request, ttl).await
     }
 
-    async fn renew_all(&self, mut requests: &[(i64, usize)]) -> Result<(), Status> {
+    async fn renew_all(&self, mut requests: &[Request]) -> Result<(), Status> {
         while !requests.is_empty() {
             requests = &requests[self.renew_prefix(requests).await?..];
         }
@@ -152,10 +161,10 @@ impl<F: Frontend> Responder<'_, F> {
 
     /// Renews the leases, and responds until a renewal has waited too long for earlier ones. Returns
     /// the number of responses, which is at least one.
-    async fn renew_prefix(&self, requests: &[(i64, usize)]) -> Result<usize, Status> {
+    async fn renew_prefix(&self, requests: &[Request]) -> Result<usize, Status> {
         let member = &self.services.member;
         let header = member.header();
-        let ids: Vec<i64> = requests.iter().map(|(id, _)| *id).collect();
+        let ids: Vec<i64> = requests.iter().map(|request| request.id).collect();
         let mut ttls = member.lease_renew_batch(&self.caller, &ids).await;
         let batch_renewed = Instant::now();
         ttls.resize(ids.len(), 0);
@@ -180,9 +189,10 @@ impl<F: Frontend> Responder<'_, F> {
     async fn respond(
         &self,
         header: pb::ResponseHeader,
-        (id, length): (i64, usize),
+        request: Request,
         ttl: Result<i64, Error>,
     ) -> Result<(), Status> {
+        let Request { id, length } = request;
         self.out.tally.received(length);
         let (header, ttl) = (Some(header), ttl?);
         if ttl > 0 {

@@ -128,7 +128,9 @@ impl<F: Frontend> Services<F> {
         method: Method,
         headers: HeaderMap,
         timeout: Option<Duration>,
-        (messages, upload, remote): (LocalMessages, Upload, Option<SocketAddr>),
+        messages: LocalMessages,
+        upload: Upload,
+        remote: Option<SocketAddr>,
     ) -> Response<ResponseBody> {
         let mut messages = Messages::local(messages, self.settings.max_receive_bytes());
         messages.upload = upload;

@@ -22,7 +22,7 @@ use crate::applying::pause::Pause;
 use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
 use crate::extension::Extension;
-use crate::propose::pending::{Completion, Waiter};
+use crate::propose::pending::{ApplyTiming, Completion, Waiter};
 use crate::snapshot::save::Snapshots;
 use crate::{Member, WakeBatch, snapshot::send as snapshot_sender};
 
@@ -421,7 +421,7 @@ impl ApplyHost for MemberHost<'_> {
             self.run_effect(&effect);
         }
         if let Some((outcome, waiter)) = applied.result.zip(waiter) {
-            let applied = Some((started, took));
+            let applied = Some(ApplyTiming { started, took });
             waiter.complete(Completion { outcome, applied }, self.wakes);
         }
     }

@@ -20,9 +20,17 @@ pub type Outcome = Result<Response, api::Error>;
 pub struct Completion {
     /// The response or error.
     pub outcome: Outcome,
-    /// When applying the entry started, on the member's clock, and how long it took. `None` if it
-    /// was not applied.
-    pub applied: Option<(Duration, Duration)>,
+    /// `None` if the entry was not applied.
+    pub applied: Option<ApplyTiming>,
+}
+
+/// When an entry was applied.
+#[derive(Clone, Copy, Debug)]
+pub struct ApplyTiming {
+    /// When applying started, on the member's clock.
+    pub started: Duration,
+    /// How long it took.
+    pub took: Duration,
 }
 
 impl Completion {

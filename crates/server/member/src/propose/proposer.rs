@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::compat::Baseline;
 use crate::propose::overload;
-use crate::propose::pending::{Outcome, Proposed};
+use crate::propose::pending::{ApplyTiming, Outcome, Proposed};
 use crate::{Environment, IdGenerator, Limits, Pending, Runtime};
 
 /// Number of committed but unapplied entries above which proposals are delayed, and then rejected.
@@ -112,7 +112,7 @@ impl Proposer {
         let synced = self.metrics.disk.total_sync_time();
         let completion = wait.await;
         if let Some(applied) = completion.applied {
-            self.record_latency((began, started), synced, applied);
+            self.record_latency(began, started, synced, applied);
         }
         self.record_metrics(name, started, &completion.outcome);
         completion.outcome
@@ -132,20 +132,21 @@ impl Proposer {
     }
 
     /// Records the latency breakdown for the slow-request log. `synced` is the cumulative WAL sync
-    /// time when the wait began, and `apply_start` is on the member's clock.
+    /// time when the wait began.
     fn record_latency(
         &self,
-        (began, started): (Instant, Instant),
+        began: Instant,
+        started: Instant,
         synced: Duration,
-        (apply_start, took): (Duration, Duration),
+        applied: ApplyTiming,
     ) {
-        let apply_start = self.epoch + apply_start;
+        let apply_start = self.epoch + applied.started;
         let breakdown = slowlog::Breakdown {
             began,
             queue: started.saturating_duration_since(began),
             raft: apply_start.saturating_duration_since(started),
             sync: self.metrics.disk.total_sync_time().saturating_sub(synced),
-            apply: took,
+            apply: applied.took,
         };
         breakdown.record();
     }

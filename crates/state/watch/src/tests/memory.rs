@@ -207,7 +207,7 @@ proptest! {
         let Body::Events(events) = drain(&mut receiver).remove(1).body else { panic!() };
         let written = sim.store.events(3);
         let mut expected = written.iter().filter(|event| event.key < key("k8"));
-        let mut encoder = Encoder::new((ResponseHeader::default(), 7), events, sim.store.clone(), MIB).unwrap();
+        let mut encoder = Encoder::new(ResponseHeader::default(), 7, events, sim.store.clone(), MIB).unwrap();
         while let Some(message) = encoder.begin_message(|_, _| ()) {
             let mut bytes = Vec::new();
             while encoder.is_in_message() {

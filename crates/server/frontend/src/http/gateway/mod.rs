@@ -196,7 +196,9 @@ impl<F: Frontend> Gateway<F> {
                 method,
                 headers,
                 deadline.remaining()?,
-                (requests, upload, remote),
+                requests,
+                upload,
+                remote,
             )
             .await;
         let reply =
