@@ -27,6 +27,7 @@ fn shape(line: &Line) -> String {
         .keys()
         .map(String::as_str)
         .filter(|key| !["level", "ts", "caller", "msg", "logger", "stacktrace"].contains(key))
+        .filter(|key| !["stele-version", "stele-commit"].contains(key))
         .collect();
     let logger = line.get("logger").and_then(Value::as_str);
     let level = line["level"].as_str().unwrap_or_default();
