@@ -223,7 +223,7 @@ fn parse_choice(text: &str) -> Result<(Option<Id>, Option<Id>), Error> {
     }
 }
 
-/// Formats the error of a clock, which is in microseconds.
+/// Formats the error of a clock, rounded to milliseconds.
 pub fn format_error(error: Duration) -> go_compat::GoDuration {
     let millis = (error.as_micros() + 500) / 1000;
     go_compat::GoDuration(Duration::from_millis(millis as u64))

@@ -61,8 +61,8 @@ impl Clocks {
         Uptime(micros((self.monotonic)()))
     }
 
-    /// Reads the wall clock. Also returns the time at which the monotonic clock showed zero, according
-    /// to the current setting of the wall clock.
+    /// Reads the wall clock. Also returns the time at which the monotonic clock showed zero,
+    /// according to the current setting of the wall clock.
     pub(super) fn read(&self) -> (ClockReading, Time) {
         let mut setting = self.setting.lock();
         let sample = |_| {
