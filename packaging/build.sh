@@ -6,10 +6,12 @@
 #   --programs DIR      packs etcd, etcdctl and etcdutl of DIR instead of building them; DIR also has `manual`.
 #                       The architecture defaults to this machine's.
 #   --base DIR          the image's root file system, instead of the pinned C library and CA certificates
+#                       With --programs, the image is made only if this is given, because those programs may need
+#                       another C library. `--base pinned` selects the pinned one.
 #   --fast              compresses less
 #
-# This needs Cargo, Python 3.10, `ar`, and micromamba to install the compilers. With both --programs and --base, it
-# installs nothing.
+# This needs Cargo, Python 3.10, `ar`, and micromamba to install the compilers. With --programs, it installs
+# nothing, unless the base is `pinned`.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here/.."
@@ -32,11 +34,13 @@ while [ $# -gt 0 ]; do
     --arch:amd64 | --arch:arm64) architectures=("$2") ;;
     --out:?*) out=$2 ;;
     --programs:?*) programs=$(realpath -e "$2") ;;
+    --base:pinned) base=pinned ;;
     --base:?*) base=$(realpath -e "$2") ;;
     *) usage ;;
   esac
   shift 2
 done
+[ -n "$programs" ] || base=${base:-pinned}
 if [ ${#architectures[@]} = 0 ]; then
   architectures=(amd64 arm64)
   [ -z "$programs" ] || architectures=("$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')")
@@ -68,7 +72,7 @@ prepare() {
   local run=()
   [ "$machine" = "$(uname -m)" ] || run=("$here/run.sh" "$arch")
   # In the repository's root, `manual` would also update docs/.
-  (cd "$work" && "${run[@]}" "$from/manual" pages)
+  (cd "$work" && mkdir pages && "${run[@]}" "$from/manual" pages)
   install -D -m 644 -t "$work/legal" LICENSE NOTICE
   python3 "$here/dependencies.py" --target "$machine-unknown-linux-gnu" --version "$version" --commit "$commit" \
     --licenses "$work/legal/THIRD-PARTY-LICENSES" --sbom "$work/legal/sbom.cdx.json"
@@ -170,7 +174,7 @@ runtime() {
 # The image has two layers, and only the second changes with Stele.
 layers() {
   local root=$work/base top=$work/top
-  if [ -n "$base" ]; then cp -a "$base" "$root"; else runtime "$root"; fi
+  if [ "$base" = pinned ]; then runtime "$root"; else cp -a "$base" "$root"; fi
   install -D -m 644 -t "$root/etc" "$here"/image/{nsswitch.conf,passwd,group}
   # A new volume inherits the mode of its mount point, so that any user can write to it.
   install -d -m 1777 "$root/tmp" "$root/var/lib/etcd"
@@ -197,10 +201,10 @@ for arch in "${architectures[@]}"; do
   deb
   folder
   upstream_folder
-  layers
+  [ -z "$base" ] || layers
 done
-python3 "$here/image.py" --out "$made/stele-$version-image.tar" --name "$STELE_IMAGE" --tags "${tags[@]}" \
-  --version "$version" --commit "$commit" --source "$STELE_SOURCE_URL" "${platforms[@]}"
+[ -z "$base" ] || python3 "$here/image.py" --out "$made/stele-$version-image.tar" --name "$STELE_IMAGE" \
+  --tags "${tags[@]}" --version "$version" --commit "$commit" --source "$STELE_SOURCE_URL" "${platforms[@]}"
 
 (cd "$made" && export LC_ALL=C && sha256sum -- * >"$scratch/SHA256SUMS")
 mkdir -p "$out"

@@ -552,6 +552,11 @@ impl TestServer {
         let fake = Arc::new(Fake::default());
         let metrics = Arc::new(Metrics::new("3.7.1", MEMBER_ID));
         let stop = CancellationToken::new();
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "the frontend uses the real clock"
+        )]
+        let now = std::time::Instant::now();
         let settings = Settings {
             max_request_bytes: MAX_REQUEST_BYTES,
             max_txn_ops: 128,
@@ -559,7 +564,7 @@ impl TestServer {
             watch_progress_interval: Duration::from_millis(200),
             warning_unary_duration: Duration::from_millis(300),
             tracer: None,
-            activity: Some(Arc::new(activity::Activity::new(std::time::Instant::now()))),
+            activity: Some(Arc::new(activity::Activity::new(now))),
             backup: None,
         };
         let services = Services::new(
