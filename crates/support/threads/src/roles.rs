@@ -1,7 +1,7 @@
 //! Thread roles: which thread may do which work of the request path.
 //!
 //! Each kind of [`Work`] has one owner. Waking that thread can cost more than the work itself, so
-//! while the owner is idle, a few other threads may do it *inline*. [`Work::rule`] lists them, and
+//! while the owner is idle, a few other threads may do it *inline*. `Work::rule` lists them, and
 //! [`Shortcuts`] turns all of that off. Debug builds check the rules whenever work begins.
 //!
 //! The Ready loop waits for everything that runs inside it, so each shortcut is bounded by one of

@@ -109,7 +109,8 @@ async fn stele_cluster_survives_kills() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stele_cluster_without_thread_shortcuts_survives_kills() {
-    if !own::is_real() {
+    // `just faults` sets the variable for all tests, and the server rejects it next to the flag.
+    if !own::is_real() && std::env::var_os("ETCD_THREAD_SHORTCUTS").is_none() {
         let binaries = [own::etcd(), own::etcd(), own::etcd()];
         kill_members(&binaries, &["--thread-shortcuts=false"], 20).await;
     }
