@@ -5,7 +5,7 @@
 //! * `monitor` compares digests with the peers, and decides on quarantine, leadership and shutdown by
 //!   the rules in `survey`.
 //! * `last_resort` decides whether a leader sends corrupt records in a snapshot.
-//! * `notices` tells the peers of a shutdown.
+//! * `notices` notifies the peers of a shutdown.
 //! * `routes` has the peer protocol of all these.
 //!
 //! Architecture invariant: a safeguard may always report. It changes data or stops the member only

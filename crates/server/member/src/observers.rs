@@ -106,7 +106,7 @@ impl wal::Observer for DiskObserver {
     }
 }
 
-/// Records compaction metrics, and tells the extensions when a compaction has finished.
+/// Records compaction metrics, and notifies the extensions when a compaction has finished.
 #[derive(Debug)]
 pub(crate) struct CompactionObserver(pub Arc<Metrics>, pub Arc<Extensions>);
 

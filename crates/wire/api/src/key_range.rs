@@ -216,7 +216,7 @@ mod tests {
         (key(), key()).prop_map(|(key, end)| KeyRange { key, end })
     }
 
-    /// Returns keys that tell all generated bounds apart: they are one byte longer.
+    /// Returns keys that distinguish all generated bounds: they are one byte longer.
     fn universe() -> Vec<Vec<u8>> {
         let digits = |n: u8| [n / 9, n / 3 % 3, n % 3];
         let prefixes = |n| (0..=3).map(move |len| digits(n)[..len].to_vec());

@@ -36,7 +36,7 @@ pub(crate) struct State {
     pub membership: Arc<RwLock<Membership>>,
     pub alarms: Arc<AlarmView>,
     pub quota: Quota,
-    /// Empty for now, but the store's observer already refers to it.
+    /// Filled when the member is assembled. The store's observer needs it before that.
     pub extensions: Arc<Extensions>,
     pub auth: Arc<AuthView>,
     pub passwords: PasswordPool,

@@ -96,7 +96,7 @@ pub trait Worker: Send + 'static {
 #[derive(Debug, Default)]
 pub(crate) struct Extensions {
     list: OnceLock<Vec<Weak<dyn Extension>>>,
-    /// A compaction has finished that the extensions have not been told of.
+    /// A compaction has finished that the extensions have not been notified of.
     is_compacted: Mutex<bool>,
 }
 
