@@ -14,7 +14,7 @@ use threads::{Group, Panic};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::running::{Addresses, Options, RunningServer};
+use crate::running::{Addresses, Options, Removal, RunningServer};
 use crate::standalone::Hooks;
 use crate::{LeadershipWatch, StopReason};
 
@@ -209,6 +209,12 @@ impl Supervisor {
         // An owner that no longer waits has requested a stop.
         let _ = started.send(describe(&server));
         match self.serve(&mut server, on_ready) {
+            Ok(StopReason::Removed) if server.config().auto_join => {
+                let removal = Removal::record(server.config(), server.member().id);
+                server.stop();
+                removal.idle(|| self.wait_for_stop());
+                StopReason::Shutdown
+            }
             Ok(reason) => {
                 server.stop();
                 reason
@@ -250,6 +256,12 @@ impl Supervisor {
                 Event::Fatal(error) => return Err(error),
             }
         }
+    }
+
+    fn wait_for_stop(&self) {
+        while !self.control.abort.is_cancelled()
+            && !matches!(self.events.recv(), Ok(Event::Stop) | Err(_))
+        {}
     }
 
     fn serve_clients(&self, server: &mut RunningServer) -> Result<(), StartError> {

@@ -4,11 +4,12 @@ use std::io::Read as _;
 
 use api::raftpb::{Message, MessageType};
 use consensus::{Role, Status};
+use futures_util::FutureExt as _;
 use member::Runtime as _;
 use transport::SnapshotToSend;
 
 use crate::network::{Packet, TransportEvent};
-use crate::node::{Outgoing, Request, Respond};
+use crate::node::{Outgoing, Request, Respond, Target};
 use crate::oracle::hash;
 use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
@@ -87,8 +88,14 @@ impl World {
         let (until, is_etcd) = (host.paused_until, host.is_etcd);
         if until > self.now {
             self.schedule(until, Event::Request { from, to, request });
+        } else if let Some(waiting) = &host.waiting {
+            let response = (request.serve)(Target::StandIn(waiting.announcement.clone()));
+            let respond = response
+                .now_or_never()
+                .expect("a stand-in responds at once");
+            self.dispatch(to, Outgoing::Response(from, respond));
         } else if let Some(process) = host.enter(self.now) {
-            let response = (request.serve)(process.member.peer_api(), is_etcd);
+            let response = (request.serve)(Target::Member(process.member.peer_api(), is_etcd));
             let peers = std::sync::Arc::clone(&process.peers);
             process.executor.handle.spawn(Box::pin(async move {
                 let respond = response.await;
@@ -195,10 +202,14 @@ impl World {
     fn send_database(&mut self, from: usize, mut snapshot: SnapshotToSend) {
         let mut database = Vec::new();
         let is_read = snapshot.database.read_to_end(&mut database).is_ok();
-        let to = self
-            .network
-            .find(snapshot.message.to)
-            .expect("raft sends to members only");
+        let Some(to) = self.network.find(snapshot.message.to) else {
+            // The member has not started yet, or its host has a new ID.
+            assert!(self.deployment.is_some(), "raft sends to members only");
+            if let Some(process) = &self.hosts[from].process {
+                process.sink().report_snapshot(snapshot.message.to, false);
+            }
+            return;
+        };
         self.report.transfers += 1;
         self.check_corrupt_records(from, to, &snapshot.message.context, &mut database);
         let is_withheld = self.withhold_database(from, to);

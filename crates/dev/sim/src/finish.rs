@@ -15,6 +15,9 @@ impl World {
     /// history.
     pub fn finish(&mut self) {
         self.heal();
+        if !self.settle_deployment() {
+            return self.check_history();
+        }
         self.check_safeguards();
         if self.operators.lacks_healthy_source {
             // No member with the cluster's data can catch up. The client history must still be
@@ -149,7 +152,11 @@ impl World {
     pub fn describe(&self) -> String {
         let describe_host = |host: &crate::node::Host| {
             let Some(process) = &host.process else {
-                return format!("{} is down (gone: {})", host.number, host.gone);
+                let (id, waits) = (host.id, host.waiting.is_some());
+                return format!(
+                    "{} ({id:x}) is down (gone: {}, waits: {waits})",
+                    host.number, host.gone
+                );
             };
             let member = &process.member;
             format!(

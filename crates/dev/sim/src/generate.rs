@@ -30,6 +30,9 @@ pub fn focused_on(action: Action, seed: u64) -> Script {
     ) {
         return with_backups(seed);
     }
+    if matches!(action, Action::AutoJoin | Action::Grow | Action::Shrink) {
+        return with_auto_join(seed);
+    }
     if action == Action::Wipe {
         return with_wipes(seed);
     }
@@ -132,6 +135,57 @@ fn with_wipes(seed: u64) -> Script {
     build(seed, &mut rng, initial_members, &kinds)
 }
 
+/// Returns a script in which members with `--auto-join` lose volumes and scale, with faults that
+/// also strike while the cluster forms.
+fn with_auto_join(seed: u64) -> Script {
+    use Action::{
+        Blackout, Cut, FailSync, Grow, Isolate, Kill, Noise, Pause, Power, Shrink, SlowApply,
+        SlowDisk, Stop, ThinLink, Transfer, Wipe,
+    };
+    /// By this time, an undisturbed cluster has formed.
+    const FORMING_MILLIS: usize = 400;
+    let mut rng = Rng::new(seed ^ 0xa070_7017);
+    let members = rng.pick(&[1, 2, 3, 3, 3, 3, 5]);
+    let others = [
+        Blackout, Cut, FailSync, Isolate, Kill, Noise, Pause, Power, SlowApply, SlowDisk, Stop,
+        ThinLink, Transfer,
+    ];
+    let others = (0..rng.between(1, 4)).map(|_| rng.pick(&others));
+    let kinds: Vec<Action> = others.chain([Wipe, Wipe]).collect();
+    let mut script = build(seed, &mut rng, members, &kinds);
+    for _ in 0..rng.pick(&[0, 0, 2, 5]) {
+        let action = rng.pick(&[Grow, Grow, Shrink]);
+        script.steps.push(fault(&mut rng, action, members));
+    }
+    for _ in 0..rng.pick(&[0, 2, 8]) {
+        let action = rng.pick(&[Cut, Isolate, Kill, Pause, Power, Power, Stop, Wipe, Wipe]);
+        let mut step = fault(&mut rng, action, members);
+        step.time = rng.below(FORMING_MILLIS) as u64;
+        if matches!(action, Kill | Power) {
+            // A first start makes about 60 mutating disk calls.
+            step.a = rng.below(70);
+        }
+        script.steps.push(step);
+    }
+    let may_cost_quorum = rng.chance(25);
+    for step in script.steps.iter_mut().filter(|step| step.action == Wipe) {
+        step.b = may_cost_quorum.into();
+    }
+    script.steps.push(auto_join_step(rng.pick(&[1, 1, 200])));
+    script.steps.sort_by_key(|step| step.time);
+    script
+}
+
+fn auto_join_step(start_millis: u64) -> Step {
+    Step {
+        time: 0,
+        action: Action::AutoJoin,
+        member: 0,
+        a: start_millis,
+        b: 0,
+    }
+}
+
 /// Returns a script that consists of one trial. Consecutive seeds cover its variants.
 fn trial(action: Action, seed: u64) -> Script {
     let mut rng = Rng::new(seed ^ 0x0007_41a1);
@@ -149,6 +203,12 @@ fn trial(action: Action, seed: u64) -> Script {
             }
             (changes_before_power_failure(&mut rng) as u64, seed % 2)
         }
+        Action::TryRejoin | Action::TryOldVolume => {
+            if seed % 8 == 2 {
+                initial_members = 2;
+            }
+            (0, seed % 2)
+        }
         _ => (0, 0),
     };
     let step = Step {
@@ -158,11 +218,14 @@ fn trial(action: Action, seed: u64) -> Script {
         a,
         b,
     };
+    let mode = Action::AUTO_JOIN_TRIALS
+        .contains(&action)
+        .then(|| auto_join_step(1));
     Script {
         seed,
         initial_members,
         injected_bug: InjectedBug::Nothing,
-        steps: vec![step],
+        steps: mode.into_iter().chain([step]).collect(),
     }
 }
 

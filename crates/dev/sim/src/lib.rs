@@ -18,7 +18,8 @@
 //! * `work` runs the loops that production runs on threads. `operators` and `versions` reconfigure
 //!   the cluster. `corruption` corrupts data and checks how members react. `defrag` checks the
 //!   turns of automatic defragmentation. `backups` disturbs the backup store and restores from it.
-//!   `wipe` takes a member's volume away.
+//!   `wipe` takes a member's volume away. `deployment` scales and wipes a cluster that has
+//!   `--auto-join`.
 //! * `trials` hold one fault in place and require progress while it lasts.
 //! * [`network`]: connections break, stall, have little bandwidth or are cut in one direction.
 //!   Messages are delayed, lost, duplicated and reordered.
@@ -42,6 +43,7 @@ mod corruption;
 pub mod crash_image;
 mod defrag;
 mod delivery;
+mod deployment;
 mod finish;
 pub mod generate;
 pub mod network;

@@ -1,8 +1,8 @@
 //! Simulator binary: runs new seeds until one fails, then shrinks its script.
 //!
 //! Usage: `sim [seconds] [first seed] [runs] [fault]`. `runs` limits the runs spent on shrinking.
-//! Each seed gives a general run and a degraded one. `fault` instead focuses every run on one kind
-//! of fault or trial, by its name in scripts. `sim --play FILE` replays a script.
+//! Each seed gives a general run, a degraded one and one with `--auto-join`. `fault` instead focuses
+//! every run on one kind of fault or trial, by its name in scripts. `sim --play FILE` replays a script.
 
 // The time limit and the default first seed come from the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -60,7 +60,11 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
     let mut seeds_run = 0;
     let scripts = (first..).flat_map(|seed| match fault {
         Some(fault) => vec![generate::focused_on(fault, seed)],
-        None => vec![generate::script(seed), generate::degraded(seed)],
+        None => vec![
+            generate::script(seed),
+            generate::degraded(seed),
+            generate::focused_on(Action::AutoJoin, seed),
+        ],
     });
     for script in scripts {
         let seed = script.seed;
@@ -78,6 +82,7 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
         total.downgrades += report.downgrades;
         total.wipes += report.wipes;
         total.trials += report.trials;
+        total.joins += report.joins;
         let over = start.elapsed() >= time_limit;
         if over
             || !report.violations.is_empty()
@@ -86,7 +91,7 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
             last_progress = Instant::now();
             println!(
                 "{seeds_run} runs up to seed {seed}: {} operations, {} changes, {} faults, {} starts, {} snapshots sent, {} \
-                 elections, {} records repaired, {} members stopped, {} old logs, {} downgrades, {} wipes, {} trials",
+                 elections, {} records repaired, {} members stopped, {} old logs, {} downgrades, {} wipes, {} joins, {} trials",
                 total.completed,
                 total.changes,
                 total.faults,
@@ -98,6 +103,7 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
                 total.old_logs,
                 total.downgrades,
                 total.wipes,
+                total.joins,
                 total.trials
             );
         }

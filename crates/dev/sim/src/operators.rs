@@ -202,6 +202,9 @@ impl World {
     /// member with corrupt data.
     pub fn reconcile_members(&mut self) {
         self.schedule(self.now + RECONCILE_INTERVAL, Event::Operate);
+        if self.deployment.is_some() {
+            return self.reconcile_deployment();
+        }
         let members = self.oracle.conf_state();
         let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
         for number in 0..self.hosts.len() {

@@ -49,6 +49,15 @@ impl Oracle {
         self.0.lock().violations.push(violation);
     }
 
+    /// Forgets a cluster of which nothing is left.
+    pub fn start_over(&self) {
+        let mut observed = self.0.lock();
+        *observed = Observations {
+            violations: std::mem::take(&mut observed.violations),
+            ..Observations::default()
+        };
+    }
+
     /// Returns the violations found so far.
     pub fn violations(&self) -> Vec<String> {
         self.0.lock().violations.clone()

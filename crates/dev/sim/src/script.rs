@@ -30,9 +30,11 @@ pub enum InjectedBug {
     Reads,
     /// Members do not see each other's claims to the turn to defragment.
     Claims,
+    /// An empty member takes a peer that does not respond for an empty one.
+    Silence,
 }
 
-const BUG_NAMES: [(InjectedBug, &str); 11] = [
+const BUG_NAMES: [(InjectedBug, &str); 12] = [
     (InjectedBug::Nothing, "nothing"),
     (InjectedBug::Syncs, "syncs"),
     (InjectedBug::Votes, "votes"),
@@ -44,6 +46,7 @@ const BUG_NAMES: [(InjectedBug, &str); 11] = [
     (InjectedBug::Leases, "leases"),
     (InjectedBug::Reads, "reads"),
     (InjectedBug::Claims, "claims"),
+    (InjectedBug::Silence, "silence"),
 ];
 
 /// The action of a [`Step`]. It targets the step's `member`; `a` and `b` are the step's arguments.
@@ -139,6 +142,18 @@ pub enum Action {
     /// Kills the member and empties its directory. It restarts as an existing member, and loses
     /// power after `a` mutating disk calls of that start, unless `a` is 0.
     Wipe,
+    /// In a script with this step, members have `--auto-join`, and each first starts within `a`
+    /// milliseconds. [`Action::Wipe`] then keeps the flags, and may cost the quorum if `b` is 1.
+    AutoJoin,
+    /// Lists one more member, and restarts the others within `a` milliseconds.
+    Grow,
+    /// Removes the last listed member, and restarts the others within `a` milliseconds.
+    Shrink,
+    /// Trial: a member with `--auto-join` is wiped under writes; the leader if `b` is 1.
+    TryRejoin,
+    /// Trial: a follower with `--auto-join` returns with an old copy of its volume. If `b` is 1, only
+    /// it could then give lagging members a quorum.
+    TryOldVolume,
     /// Trial: syncs take `a` milliseconds on the leader (`b` is 0), a follower (1), both (2) or all
     /// members (3).
     TrySlowDisks,
@@ -158,7 +173,7 @@ pub enum Action {
     TryNoSpace,
 }
 
-const ACTION_NAMES: [(Action, &str); 49] = [
+const ACTION_NAMES: [(Action, &str); 54] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -201,6 +216,11 @@ const ACTION_NAMES: [(Action, &str); 49] = [
     (Action::SlowDisk, "slow-disk"),
     (Action::ThinLink, "thin-link"),
     (Action::Wipe, "wipe"),
+    (Action::AutoJoin, "auto-join"),
+    (Action::Grow, "grow"),
+    (Action::Shrink, "shrink"),
+    (Action::TryRejoin, "try-rejoin"),
+    (Action::TryOldVolume, "try-old-volume"),
     (Action::TrySlowDisks, "try-slow-disks"),
     (Action::TrySlowElection, "try-slow-election"),
     (Action::TrySlowPartition, "try-slow-partition"),
@@ -222,9 +242,12 @@ impl Action {
         Self::TryNoSpace,
     ];
 
-    /// Returns whether this is one of [`Action::TRIALS`].
+    /// The trials that need [`Action::AutoJoin`].
+    pub const AUTO_JOIN_TRIALS: [Self; 2] = [Self::TryRejoin, Self::TryOldVolume];
+
+    /// Returns whether this is a trial.
     pub fn is_trial(self) -> bool {
-        Self::TRIALS.contains(&self)
+        Self::TRIALS.contains(&self) || Self::AUTO_JOIN_TRIALS.contains(&self)
     }
 
     /// Returns the action with this name in scripts.

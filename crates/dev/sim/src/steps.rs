@@ -27,7 +27,9 @@ impl World {
             }
             Action::Lease => self.send_lease_grant(member, step.a as i64, step.b),
             Action::Compact => self.send_compaction(member),
-            _ if self.hosts[member].process.is_none() => {}
+            Action::Grow => self.grow(step.a),
+            Action::Shrink => self.shrink(step.a),
+            _ if !self.hosts[member].is_up() => {}
             _ => {
                 self.report.faults += 1;
                 self.fault(member, other, step);
@@ -61,7 +63,7 @@ impl World {
             Action::Blackout => {
                 for member in 0..self.hosts.len() {
                     self.hosts[member].loses_power = true;
-                    if self.hosts[member].process.is_some() {
+                    if self.hosts[member].is_up() {
                         self.terminate(member);
                     }
                 }
@@ -80,6 +82,7 @@ impl World {
             Action::SlowLog => host.log_until = later,
             Action::SlowDisk => host.slow_syncs = (a * MS, now + b * MS),
             Action::ThinLink => self.network.limit_bandwidth(member, a, now + b * MS),
+            Action::Wipe if self.deployment.is_some() => self.lose_volume(member, a, b == 1),
             Action::Wipe => self.wipe(member, a),
             Action::SlowApply => host.apply_until = later,
             Action::FailSync | Action::FailWrite => host.disk.fail(Fault {
@@ -127,6 +130,9 @@ impl World {
 
     /// Shuts a process down gracefully: it flushes its data before it exits.
     pub fn stop(&mut self, member: usize) {
+        if self.hosts[member].waiting.is_some() {
+            return self.terminate(member);
+        }
         let Some(process) = self.hosts[member].enter(self.now) else {
             return;
         };

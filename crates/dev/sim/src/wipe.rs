@@ -43,10 +43,16 @@ impl World {
     /// Returns the peers that a starting member can query. Only a wiped member needs any: initial
     /// members start together, and added members start from a prepared WAL.
     pub fn peers_at_startup(&mut self, member: usize) -> StartupPeers {
-        let mut peers = StartupPeers::default();
-        if !self.hosts[member].was_wiped {
-            return peers;
+        if self.hosts[member].was_wiped {
+            self.reachable_peers(member)
+        } else {
+            StartupPeers::default()
         }
+    }
+
+    /// Returns the running peers that a member can reach.
+    pub fn reachable_peers(&mut self, member: usize) -> StartupPeers {
+        let mut peers = StartupPeers::default();
         for (other, host) in self.hosts.iter().enumerate() {
             if let Some(process) = &host.process
                 && self.is_awake(other)

@@ -115,6 +115,9 @@ impl World {
 
     /// Runs a process's tasks, delivers what they have produced, and schedules its next work.
     pub fn settle(&mut self, member: usize) {
+        if self.hosts[member].waiting.is_some() {
+            return self.run_waiting(member);
+        }
         if !self.is_awake(member) {
             return;
         }
@@ -231,6 +234,7 @@ impl World {
             self.check_reactions(member);
         }
         self.check_defrag(member);
+        self.check_removals(member);
     }
 
     /// Handles an event as the `server` thread does.
@@ -266,7 +270,8 @@ impl World {
         let mut others = self
             .hosts
             .iter()
-            .filter(|host| host.id != id && !host.gone && !is_removed(host.id));
+            .filter(|host| host.id != id && !host.gone && !is_removed(host.id))
+            .filter(|host| host.waiting.is_none());
         let is_counted_on = others.any(|host| {
             let process = host.process.as_ref();
             process.is_none_or(|process| {
@@ -276,7 +281,9 @@ impl World {
                 voters.contains(&id) || voters.len() == 1 && may_forget
             })
         });
-        if !is_counted_on {
+        if !is_counted_on && self.deployment.is_some() {
+            self.idle(member);
+        } else if !is_counted_on {
             self.hosts[member].gone = true;
             self.terminate(member);
         } else if let Some(process) = &mut self.hosts[member].process {

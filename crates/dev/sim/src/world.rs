@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use auto_join::Arrival;
 use rng::Rng;
 use tempfile::TempDir;
 
 use crate::clients::Clients;
 use crate::defrag::Defrags;
 use crate::delivery::Transfer;
+use crate::deployment::Deployment;
 use crate::network::{Network, Packet, TransportEvent};
-use crate::node::{Flags, Host, LogCopy, Process, Request, Respond, StartFailure};
+use crate::node::{Flags, Host, LogCopy, Process, Request, Respond, StartFailure, StartupPeers};
 use crate::operators::Operators;
 use crate::oracle::Oracle;
 use crate::script::{InjectedBug, Script, Step};
@@ -31,6 +33,8 @@ const MAX_CLOCK_SKEW_MICROS: usize = 1_000_000;
 pub(crate) enum Event {
     Step(Step),
     Start(usize),
+    /// A timer of a process that waits to join is due.
+    WaitingTimer(usize),
     Work {
         member: usize,
         incarnation: u64,
@@ -96,6 +100,10 @@ pub struct Report {
     pub old_logs: usize,
     /// Number of times that a member lost its volume.
     pub wipes: usize,
+    /// Number of members that started under a new ID in a running cluster, with `--auto-join`.
+    pub joins: usize,
+    /// Number of times that a removed member set its data aside.
+    pub set_aside: usize,
     /// Number of trials that ran.
     pub trials: usize,
     /// Number of runs in which the cluster was downgraded.
@@ -122,6 +130,8 @@ pub(crate) struct World {
     pub initial_members: usize,
     pub operators: Operators,
     pub defrags: Defrags,
+    /// Set if the members have `--auto-join`.
+    pub deployment: Option<Deployment>,
     /// The script's trials.
     pub trials: Vec<Step>,
     /// Until this time, databases are sent with the snapshot of an earlier entry.
@@ -187,7 +197,8 @@ impl World {
         let mut trials = script.steps.clone();
         trials.retain(|step| step.action.is_trial());
         // Some clusters have etcd members, which neither report digests nor supply records.
-        if rng.below(5) == 0 && trials.is_empty() {
+        let deployment = Deployment::of(script);
+        if rng.below(5) == 0 && trials.is_empty() && deployment.is_none() {
             for host in hosts.iter_mut().skip(1) {
                 host.is_etcd = rng.below(3) > 0;
             }
@@ -198,6 +209,7 @@ impl World {
             event_count: 0,
             operators: Operators::new(&mut rng),
             defrags: Defrags::default(),
+            deployment,
             trials,
             rng,
             injected_bug: script.injected_bug,
@@ -219,7 +231,13 @@ impl World {
     /// Runs all steps of `script`, except its trials.
     pub fn run(&mut self, script: &Script) {
         for member in 0..script.initial_members {
-            self.start(member);
+            match &self.deployment {
+                Some(deployment) => {
+                    let delay = self.rng.below(deployment.start_millis * MS);
+                    self.schedule(delay, Event::Start(member));
+                }
+                None => self.start(member),
+            }
         }
         for step in script.steps.iter().filter(|step| !step.action.is_trial()) {
             self.schedule(step.time * MS, Event::Step(*step));
@@ -273,6 +291,7 @@ impl World {
                 self.step(step);
             }
             Event::Start(member) => self.start(member),
+            Event::WaitingTimer(member) => self.run_waiting(member),
             Event::Work {
                 member,
                 incarnation,
@@ -316,12 +335,13 @@ impl World {
     /// Starts a member's process, or schedules another attempt.
     pub fn start(&mut self, member: usize) {
         let host = &self.hosts[member];
-        if host.process.is_some() || host.gone || host.is_held_down {
+        if host.is_up() || host.gone || host.is_held_down {
             return;
         }
         host.disk.restart();
         host.disk.clear_faults();
         let max_learners = self.choose_max_learners(member);
+        self.hosts[member].max_learners = max_learners;
         let mut flags = Flags::draw(&mut self.rng, max_learners);
         if let Some(interval) = self.defrags.intervals.get(&member) {
             flags.add_auto_defrag(*interval);
@@ -329,17 +349,36 @@ impl World {
         if !self.trials.is_empty() {
             flags.add(&format!("--snapshot-catchup-entries={CATCHUP_ENTRIES}"));
         }
+        if self.deployment.is_some() {
+            return self.start_waiting(member, flags);
+        }
         let peers = self.peers_at_startup(member);
+        self.start_member(member, flags, peers, None);
+    }
+
+    /// Loads the data directory, and starts the member.
+    pub fn start_member(
+        &mut self,
+        member: usize,
+        mut flags: Flags,
+        peers: StartupPeers,
+        arrival: Option<Arrival>,
+    ) {
         let host = &mut self.hosts[member];
         if let Some(bytes) = host.quota_bytes {
             flags.add(&format!("--quota-backend-bytes={bytes}"));
         }
-        host.max_learners = max_learners;
         if let Some(store) = self.backup_store.as_ref().filter(|_| !host.is_etcd) {
             (host.backup_store).get_or_insert_with(|| Arc::new(store.client()));
         }
         self.report.starts += 1;
-        match host.start(self.now, &flags, peers, self.injected_bug, &self.oracle) {
+        match host.start(
+            self.now,
+            &flags,
+            (peers, arrival),
+            self.injected_bug,
+            &self.oracle,
+        ) {
             Ok(()) if host.marked_corrupt => {
                 let violation =
                     format!("member {member} starts with data that it had marked as corrupt");
@@ -360,6 +399,7 @@ impl World {
                 return;
             }
         }
+        self.check_arrival(member);
         for work in [Work::Connect, Work::Commit, Work::Scrub] {
             let delay = self.rng.below(10) as u64;
             self.schedule_work(member, work, delay * MS);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use auto_defrag::{AutoDefrag, DefragPolicy};
+use auto_join::AutoJoin;
 use backup_writer::{BackupEnvironment, BackupWriter};
 use bootstrap::{Marker, StartError};
 use config::Config;
@@ -18,6 +19,8 @@ pub struct Settings {
     pub defrag: DefragPolicy,
     /// Where backups go, if the member has a backup URL.
     pub backup: Option<BackupEnvironment>,
+    /// What the start has recorded, if the member has `--auto-join`.
+    pub auto_join: Option<auto_join::Record>,
 }
 
 impl Settings {
@@ -29,6 +32,7 @@ impl Settings {
             integrity: integrity::Settings::new(random),
             defrag: DefragPolicy::new(config),
             backup: BackupEnvironment::from_config(config)?,
+            auto_join: None,
         })
     }
 }
@@ -78,6 +82,14 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
     ));
     if let Some(tap) = backups.tap() {
         host.tap_writes(tap);
+    }
+    if let Some(record) = settings.auto_join {
+        host.add(AutoJoin::new(
+            record,
+            host.view(),
+            host.peers(),
+            host.reconfigure(),
+        ));
     }
     Standard { defrag, backups }
 }

@@ -127,6 +127,9 @@ pub struct Start {
     pub incomplete_log: bool,
     /// With an incomplete log: the other voter, if the peers have just listed exactly two.
     pub other_voter: Option<u64>,
+    /// The files may be an old copy. Until [`crate::Node::resume_voting`], a leader that counts on
+    /// entries beyond the log starts the recovery of an incomplete log.
+    pub may_be_old_copy: bool,
 }
 
 impl Start {

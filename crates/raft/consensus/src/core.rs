@@ -110,6 +110,8 @@ pub struct Core {
     last_ack: (u64, u64),
     /// Set while the member recovers from an incomplete log.
     catch_up: Option<CatchUp>,
+    /// See [`Start::may_be_old_copy`].
+    may_be_old_copy: bool,
     /// Output accumulated since the last poll.
     out: Output,
 }
@@ -181,6 +183,7 @@ impl Core {
             catch_up: start
                 .incomplete_log
                 .then(|| CatchUp::new(start.conf_index, start.other_voter, config.seed)),
+            may_be_old_copy: start.may_be_old_copy,
             out: Output::default(),
             node,
             config,

@@ -360,6 +360,9 @@ impl Driver {
         if let Some(term) = out.first_commit_in_term {
             self.sinks.events.first_commit_in_term(term);
         }
+        if out.is_log_incomplete {
+            self.sinks.events.log_incomplete();
+        }
         for outcome in out.reads {
             self.sinks.reads.read_done(outcome);
         }

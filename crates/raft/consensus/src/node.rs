@@ -63,6 +63,9 @@ pub trait Events: Send + Sync {
     fn leadership(&self, _change: LeadershipChange) {}
     /// An entry of the current term was committed for the first time. It may not be applied yet.
     fn first_commit_in_term(&self, _term: u64) {}
+    /// A leader has revealed lost entries ([`Start::may_be_old_copy`]), and this member has stopped
+    /// voting.
+    fn log_incomplete(&self) {}
     /// This member dropped the proposals with these IDs. One that was forwarded may still be
     /// appended by the leader. etcd lets such requests time out.
     fn proposals_dropped(&self, _ids: &[u64]) {}

@@ -167,6 +167,8 @@ pub struct Output {
     pub leadership: Option<LeadershipChange>,
     /// The current term, if one of its entries was committed for the first time.
     pub first_commit_in_term: Option<u64>,
+    /// The member has just found that its log is incomplete, and has stopped voting.
+    pub is_log_incomplete: bool,
     /// IDs of dropped proposals.
     pub dropped: Vec<u64>,
 }
@@ -181,6 +183,7 @@ impl Output {
             && self.reads.is_empty()
             && self.leadership.is_none()
             && self.first_commit_in_term.is_none()
+            && !self.is_log_incomplete
             && self.dropped.is_empty()
     }
 }

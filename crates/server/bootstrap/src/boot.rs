@@ -87,6 +87,23 @@ impl Boot {
     }
 }
 
+/// The place in a cluster that a member without data has agreed on with its peers. The member is
+/// the one with its name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Placement {
+    /// It is one of these initial members.
+    Initial(Vec<membership::Member>),
+    /// It is a member of a running cluster.
+    Existing {
+        /// The cluster's ID.
+        cluster_id: u64,
+        /// All members.
+        members: Vec<membership::Member>,
+        /// Set if it is one of two voters and has lost its volume.
+        other_voter: Option<u64>,
+    },
+}
+
 /// Where a member's identity comes from.
 pub(super) enum Origin {
     /// It restarts from its data directory.
@@ -111,16 +128,23 @@ pub(super) enum Origin {
 impl Bootstrap<'_> {
     /// Opens the data directory or creates it for a new cluster.
     pub fn run(&self) -> Result<Boot, StartError> {
+        self.run_with(None)
+    }
+
+    /// Like [`Bootstrap::run`], but a `placement` overrides the flags of a member without a WAL.
+    pub fn run_with(&self, placement: Option<Placement>) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
         dirs.prepare(self.fs.as_ref())?;
         dirs.check_not_diverged(self.fs.as_ref(), self.config.integrity_report_only)?;
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
-        let origin = self.origin(initialized)?;
+        let origin = self.origin(initialized, placement)?;
         let files = Files::inspect(self, dirs, initialized)?;
         let (backend, db) = files.open_database(&origin)?;
         tracing::info!("bootstrapping raft");
         let mut identity = files.identity(&origin, &backend)?;
         super::compat::members::tag_log(&mut identity.wal, identity.oldest_release)?;
+        identity.start.may_be_old_copy =
+            self.config.auto_join && !self.config.integrity_report_only;
         tracing::info!("bootstrap successfully");
         let peers = match origin {
             Origin::Restart => identity.membership.members().cloned().collect(),
@@ -155,9 +179,19 @@ impl Bootstrap<'_> {
     }
 
     /// Decides whether the member restarts or, without a WAL, bootstraps or joins a cluster.
-    fn origin(&self, initialized: bool) -> Result<Origin, StartError> {
+    fn origin(
+        &self,
+        initialized: bool,
+        placement: Option<Placement>,
+    ) -> Result<Origin, StartError> {
         if initialized {
             return Ok(Origin::Restart);
+        }
+        if let Some(placement) = placement {
+            return self.placed(placement);
+        }
+        if self.config.auto_join {
+            return Err(super::checks::database_without_log(self.config));
         }
         if self.config.initial_cluster_state == ClusterState::Existing {
             return self.existing_cluster();

@@ -65,6 +65,18 @@ pub(super) fn no_foreign_database(dirs: &DataDir, backend: &Backend) -> Result<(
     )))
 }
 
+/// Returns the error for a member with `--auto-join` that is neither empty nor able to restart.
+pub(super) fn database_without_log(config: &config::Config) -> StartError {
+    let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
+    failed(format!(
+        "there is a database file ({}), but no write-ahead log in {}: check --wal-dir, or move {} away to join as a new \
+         member",
+        dirs.db().display(),
+        dirs.wal.display(),
+        dirs.member.display()
+    ))
+}
+
 /// Returns the error for a WAL that ends before the database when no other member can send the
 /// missing entries. A leader with this WAL would reuse their indexes for new entries, which the
 /// database would skip as applied.

@@ -193,6 +193,9 @@ impl Files<'_> {
         let membership = members::repair(backend, database, &sources, must_start)?;
         if config.force_new_cluster {
             force_new_cluster::end_backup_history(self.bootstrap.fs.as_ref(), &self.dirs)?;
+            // The marker may say that the old cluster has removed this member.
+            let removed = (self.dirs).remove_marker(self.bootstrap.fs.as_ref(), Marker::AutoJoin);
+            removed.map_err(|error| self.marker_failed(Marker::AutoJoin, &error))?;
             force_new_cluster::force_new_cluster(&mut wal, &mut recovered, &membership, index)?;
         } else {
             tracing::info!(

@@ -10,7 +10,7 @@ use resolve::same_urls;
 use transport::{PeerClient, PeerRuntime};
 
 use super::Bootstrap;
-use super::boot::Origin;
+use super::boot::{Origin, Placement};
 use super::wiped::LostVolume;
 use crate::StartError;
 
@@ -104,10 +104,40 @@ impl Bootstrap<'_> {
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
         let lost_volume = self.lost_volume(cluster.id, &members, cluster.members)?;
+        self.join(cluster.id, members, lost_volume)
+    }
+
+    /// Returns the origin of a member whose place is agreed.
+    pub(super) fn placed(&self, placement: Placement) -> Result<Origin, StartError> {
+        match placement {
+            Placement::Initial(members) => Ok(Origin::NewCluster {
+                members,
+                oldest_release: self.release()?.cluster(),
+            }),
+            Placement::Existing {
+                cluster_id,
+                members,
+                other_voter,
+            } => {
+                let lost_volume = other_voter.map(|_| LostVolume { other_voter });
+                self.join(cluster_id, members, lost_volume)
+            }
+        }
+    }
+
+    /// Checks that this member can run beside `members`, which include it.
+    fn join(
+        &self,
+        cluster_id: u64,
+        members: Vec<membership::Member>,
+        lost_volume: Option<LostVolume>,
+    ) -> Result<Origin, StartError> {
         let (name, own) = (&self.config.name, self.release()?);
         let (compatible, version) =
             self.query_peers(|client| check_compatibility(client, name, own, &members))?;
-        if !compatible {
+        // A cluster that has just formed may need this member's vote to agree on a version.
+        let is_undecided = self.config.auto_join && version.is_none();
+        if !compatible && !is_undecided {
             return Err(failed("incompatible with current running cluster".into()));
         }
         let oldest = match version.filter(|version| *version > Version::MIN_CLUSTER) {
@@ -119,7 +149,7 @@ impl Bootstrap<'_> {
             return Err(failed(membership::Error::TooManyLearners.to_string()));
         }
         Ok(Origin::Existing {
-            cluster_id: cluster.id,
+            cluster_id,
             members,
             oldest_release: oldest.unwrap_or(own).min(own).cluster(),
             lost_volume,

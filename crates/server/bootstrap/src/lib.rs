@@ -19,10 +19,11 @@ mod join;
 mod markers;
 mod members;
 mod page_scan;
+mod set_aside;
 mod short_log;
 mod wiped;
 
-pub use boot::{Boot, Bootstrap, Observers};
+pub use boot::{Boot, Bootstrap, Observers, Placement};
 pub use datadir::{DATA_DIVERGED, DataDir};
 pub use error::StartError;
 pub use initial_members::configured_initial_members;

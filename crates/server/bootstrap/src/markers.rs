@@ -24,6 +24,8 @@ pub enum Marker {
     SnapshotAhead,
     /// The backup history that this directory's cluster writes to.
     BackupHistory,
+    /// The name and ID of a member that runs with `--auto-join`.
+    AutoJoin,
 }
 
 impl Marker {
@@ -39,6 +41,7 @@ impl Marker {
             Self::IncompleteLog => "incomplete-log",
             Self::SnapshotAhead => "snapshot-ahead",
             Self::BackupHistory => "backup-history",
+            Self::AutoJoin => "auto-join",
         }
     }
 }

@@ -161,6 +161,8 @@ pub struct Config {
     pub auto_defrag: bool,
     /// `--auto-defrag-interval`; never zero.
     pub auto_defrag_interval: Duration,
+    /// `--auto-join`
+    pub auto_join: bool,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
     /// Continuous backups.

@@ -77,7 +77,7 @@ mod tests {
             assert_eq!(listed, !flag.help.is_empty(), "{}", flag.name);
         }
         let options = flags().filter(|f| f.kind != Kind::Ignored && f.section != Section::FileOnly);
-        assert_eq!(options.count(), 129);
+        assert_eq!(options.count(), 130);
     }
 
     #[test]

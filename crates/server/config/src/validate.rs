@@ -129,6 +129,11 @@ fn check_bootstrap(s: &Settings) -> Result<(), String> {
                 .to_owned(),
         );
     }
+    if s.flag(table::AUTO_JOIN) && methods[1..].contains(&true) {
+        return Err(
+            "--auto-join needs --initial-cluster, and does not work with discovery".to_owned(),
+        );
+    }
     if endpoints.is_empty() != s.text(table::DISCOVERY_TOKEN).is_empty() {
         return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
     }

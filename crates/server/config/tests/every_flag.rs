@@ -26,6 +26,7 @@ const EXCLUDED: &[&str] = &[
     "act-as-release",
     "auto-defrag",
     "auto-defrag-interval",
+    "auto-join",
     "auto-promote-learners",
     "backup-encryption-recipient",
     "backup-full-interval",

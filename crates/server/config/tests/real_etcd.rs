@@ -463,6 +463,7 @@ const EXTENSIONS: &[&str] = &[
     "act-as-release",
     "auto-defrag",
     "auto-defrag-interval",
+    "auto-join",
     "auto-promote-learners",
     "backup-encryption-recipient",
     "backup-full-interval",

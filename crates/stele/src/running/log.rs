@@ -74,9 +74,9 @@ pub(super) fn log_open_overview(member: &Member, config: &Config) {
 }
 
 pub(super) fn log_tls(config: &Config, ports: &Ports) {
-    if let Some(info) = &ports.client_info {
+    if !ports.client_files.is_empty() {
         tracing::info!(
-            "tls-info" = info,
+            "tls-info" = %ports.client_files,
             "cipher-suites" = %logging::Json(&config.cipher_suites),
             "starting with client TLS"
         );

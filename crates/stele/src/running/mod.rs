@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod addresses;
+mod auto_join;
 mod clients;
 mod default_host;
 mod initial_members;
@@ -21,9 +22,11 @@ mod prepare;
 mod ready_file;
 mod reload;
 mod server;
+mod stand_in;
 mod telemetry;
 
 pub use addresses::Addresses;
+pub use auto_join::Removal;
 pub use default_host::advertise_default_host;
 pub use options::Options;
 pub use server::RunningServer;

@@ -40,8 +40,8 @@ pub(super) struct Ports {
     pub dialer: Arc<dyn Dialer>,
     pub clients: Vec<ClientPort>,
     pub metrics: Vec<MetricsPort>,
-    /// The `tls-info` log field for the client ports, if they have certificates.
-    pub client_info: Option<String>,
+    pub client_files: TlsFiles,
+    pub protocol: Protocol,
     /// TLS configurations whose files are polled for changes.
     pub watched: Vec<ServerTls>,
     /// The bound port of each listen URL with port 0: peers, clients, HTTP clients, then metrics.
@@ -123,7 +123,8 @@ pub(super) fn open(
         dialer,
         clients,
         metrics,
-        client_info: (!client_files.is_empty()).then(|| client_files.to_string()),
+        client_files,
+        protocol: opener.protocol,
         watched: opener.watched,
         chosen: opener.chosen,
     })

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
+use auto_join::{Arrival, Record};
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, StartError};
 use config::Config;
 use disk::Fs;
@@ -16,6 +17,7 @@ use super::local_address::local_address;
 use super::log::{log_configuration, log_kind};
 use super::ports::{self, Ports};
 use super::ready_file::ReadyFile;
+use super::stand_in::StandIn;
 use super::{Options, initial_members, port_zero, telemetry};
 
 /// A server whose ports and data directory are open.
@@ -28,6 +30,8 @@ pub(super) struct Prepared {
     pub boot: Boot,
     pub metrics: Arc<Metrics>,
     pub ready_file: Option<ReadyFile>,
+    /// With `--auto-join`: the member's record, and the server of its ports until it runs.
+    pub auto_join: Option<(Record, StandIn)>,
 }
 
 impl Prepared {
@@ -51,11 +55,13 @@ impl Prepared {
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         let max_connections = process::connection_limit()?;
         telemetry::log(&configured);
-        let initialized = wal::exists(fs.as_ref(), &dirs.wal);
-        if !initialized {
+        if !wal::exists(fs.as_ref(), &dirs.wal) {
             port_zero::check_new_member(&configured)?;
             initial_members::prepare(&mut configured, abort)?;
         }
+        let arrive = || super::auto_join::arrive(&configured, &fs, &ports, abort);
+        let (arrival, stand_in) = configured.auto_join.then(arrive).transpose()?.unzip();
+        let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         let mut config = port_zero::resolve(&configured, &ports.chosen);
         log_configuration(&config, options, initialized, local_address);
 
@@ -66,9 +72,11 @@ impl Prepared {
             config: &configured,
             options,
             initialized,
+            arrival: arrival.as_ref(),
             abort,
         };
         let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
+        let record = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
         port_zero::keep_shared_peer_urls(&mut config, &configured, &boot);
         // Only now is it certain that the file is not that of a running member.
         let ready_file = ReadyFile::prepare(&configured.ready_file)?;
@@ -82,6 +90,7 @@ impl Prepared {
             boot,
             metrics,
             ready_file,
+            auto_join: record.zip(stand_in),
         })
     }
 }
@@ -115,6 +124,8 @@ struct MemberBootstrap<'a> {
     options: &'a Options,
     /// Whether a WAL exists.
     initialized: bool,
+    /// The outcome of `--auto-join`.
+    arrival: Option<&'a Arrival>,
     abort: &'a CancellationToken,
 }
 
@@ -127,6 +138,9 @@ impl MemberBootstrap<'_> {
         observer: &Arc<DiskObserver>,
     ) -> Result<Boot, StartError> {
         let find_members = || {
+            if let Some(members) = self.arrival.and_then(Arrival::initial_members) {
+                return Ok(members);
+            }
             let mut config = self.config.clone();
             // An interrupted bootstrap has a WAL, so `open` did not resolve the initial cluster.
             if self.initialized {
@@ -147,6 +161,6 @@ impl MemberBootstrap<'_> {
             },
             initial_members: &find_members,
         };
-        start.run()
+        start.run_with(self.arrival.and_then(|arrival| arrival.placement.clone()))
     }
 }

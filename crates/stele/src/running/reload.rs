@@ -11,7 +11,7 @@ use tls::ServerTls;
 
 /// Interval between checks. Certificates are also checked for every connection; polling detects
 /// invalid or expiring ones on idle ports.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Handle of the reload thread.
 #[derive(Debug)]

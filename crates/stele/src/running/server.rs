@@ -63,7 +63,9 @@ impl RunningServer {
             boot,
             metrics,
             ready_file,
+            auto_join,
         } = Prepared::open(configured, options, events, abort)?;
+        let (record, stand_in) = auto_join.unzip();
         let tracing = telemetry::start_tracing(&config, &metrics)?;
         let inputs = Inputs {
             config: &config,
@@ -71,7 +73,8 @@ impl RunningServer {
             metrics: &metrics,
             events,
         };
-        let (threaded, sources) = start_member(&inputs, boot)?;
+        let (threaded, sources) = start_member(&inputs, boot, record)?;
+        drop(stand_in);
         peer_tls::warn_if_rejected(&ports.peer_files, &config, &threaded.member);
 
         let serving = CancellationToken::new();
@@ -231,10 +234,14 @@ impl RunningServer {
 fn start_member(
     inputs: &Inputs<'_>,
     boot: Boot,
+    auto_join: Option<auto_join::Record>,
 ) -> Result<(ThreadedMember, console::Sources), StartError> {
     let config = inputs.config;
     in_flight::set_budget(MemoryBudget::new(config.memory_budget_bytes).bytes());
-    let settings = standard_extensions::Settings::from_config(config)?;
+    let settings = standard_extensions::Settings {
+        auto_join,
+        ..standard_extensions::Settings::from_config(config)?
+    };
     let (threaded, sources) = ThreadedMember::start(inputs, boot, |host| {
         let standard = standard_extensions::assemble(host, settings);
         console::Sources {

@@ -315,6 +315,18 @@ pub fn read_metadata(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<Vec
         .ok_or(Error::SnapshotNotFound)
 }
 
+/// Returns the metadata record at the start of the newest segment, without reading the rest.
+pub fn peek_metadata(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<u8>>, Error> {
+    let newest = all_segments(fs, dir)?.pop();
+    let mut decoder = Decoder::new(newest.into_iter().collect())?;
+    while let Some(record) = decoder.next()? {
+        if record.kind == kind::METADATA {
+            return Ok(Some(record.data.to_vec()));
+        }
+    }
+    Ok(None)
+}
+
 fn read(
     fs: &dyn Fs,
     dir: &Path,

@@ -56,6 +56,11 @@ impl UnixSocket {
         })
     }
 
+    /// Returns the socket.
+    pub fn listener(&self) -> &std::os::unix::net::UnixListener {
+        &self.listener
+    }
+
     /// Splits off the file guard, so that closing the listener does not remove the file.
     pub fn into_parts(self) -> (std::os::unix::net::UnixListener, SocketFile) {
         (self.listener, self.file)

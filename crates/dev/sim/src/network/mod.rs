@@ -103,6 +103,11 @@ impl Network {
         self.ids.push(id);
     }
 
+    /// Gives a member another ID. Messages to the old one are lost from now on.
+    pub fn set_id(&mut self, member: usize, id: u64) {
+        self.ids[member] = id;
+    }
+
     /// Returns the number of the member with this ID.
     pub fn find(&self, id: u64) -> Option<usize> {
         self.ids.iter().position(|known| *known == id)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api::RawKv;
+use auto_join::Arrival;
 use bootstrap::StartError;
 use bootstrap::{DataDir, Marker};
 use disk::Fs;
@@ -17,6 +18,7 @@ use super::dialer::StartupPeers;
 use super::probe::Probe;
 use super::process::Process;
 use super::start::{self, Flags, StartParams};
+use super::waiting::Waiting;
 use crate::cached::CachedFs;
 use crate::oracle::Oracle;
 use crate::script::InjectedBug;
@@ -57,6 +59,8 @@ pub struct Host {
     pub disk: CachedFs,
     /// The running process, if any.
     pub process: Option<Process>,
+    /// The process with `--auto-join`, while it runs no member.
+    pub waiting: Option<Waiting>,
     /// Number of process starts. Work scheduled for an earlier incarnation is dropped.
     pub incarnation: u64,
     /// The process is paused until this time.
@@ -77,6 +81,8 @@ pub struct Host {
     pub loses_power_at_start: Option<u64>,
     /// The members that the database file lists as started.
     pub stored_members: Vec<u64>,
+    /// The voters that the database file lists.
+    pub stored_voters: Vec<u64>,
     /// The member must not be started: it has left the cluster, or has not joined yet.
     pub gone: bool,
     /// The next process exit is a power failure.
@@ -115,12 +121,14 @@ pub struct Host {
     pub(super) dirs: DataDir,
     /// The member's peer URL.
     pub url: String,
-    initial_cluster: String,
-    existing: bool,
+    /// The value of `--initial-cluster`.
+    pub initial_cluster: String,
+    /// Whether `--initial-cluster-state` is `existing`.
+    pub existing: bool,
     /// Whether the initial WAL of a joining member has been created.
     prepared: bool,
     /// The disk's count of injected failures when the process started.
-    faults: u64,
+    pub(super) faults: u64,
 }
 
 impl Host {
@@ -162,6 +170,7 @@ impl Host {
             id,
             disk: CachedFs::new(&root)?,
             process: None,
+            waiting: None,
             incarnation: 0,
             paused_until: 0,
             log_until: 0,
@@ -172,6 +181,7 @@ impl Host {
             was_wiped: false,
             loses_power_at_start: None,
             stored_members: Vec::new(),
+            stored_voters: Vec::new(),
             gone: false,
             loses_power: false,
             damage: Damage::default(),
@@ -248,16 +258,33 @@ impl Host {
             let membership = process.member.membership();
             let started = membership.members().filter(|member| member.is_started());
             self.stored_members = started.map(|member| member.id).collect();
+            self.stored_voters = membership.conf_state().voters;
         }
     }
 
     /// Gives a stopped initial member an empty disk. It keeps its flags, except that it joins the
     /// existing cluster.
     pub fn wipe(&mut self) -> io::Result<()> {
-        self.disk = self.disk.replace()?;
         (self.existing, self.was_wiped) = (true, true);
+        self.replace_disk()
+    }
+
+    /// Gives a stopped member an empty disk.
+    pub fn replace_disk(&mut self) -> io::Result<()> {
+        self.disk = self.disk.replace()?;
         self.stored_members.clear();
+        self.stored_voters.clear();
         Ok(())
+    }
+
+    /// Returns whether there is a process, with or without a member.
+    pub fn is_up(&self) -> bool {
+        self.process.is_some() || self.waiting.is_some()
+    }
+
+    /// Returns the member ID and the cluster ID in the WAL, if there is one.
+    pub fn stored_ids(&self) -> Option<(u64, u64)> {
+        self.dirs.stored_ids(&disk::RealFs)
     }
 
     /// Injects `bug` if it concerns the host's disk or clocks.
@@ -298,7 +325,7 @@ impl Host {
         &mut self,
         now: u64,
         flags: &Flags,
-        peers: StartupPeers,
+        (peers, arrival): (StartupPeers, Option<Arrival>),
         bug: InjectedBug,
         oracle: &Arc<Oracle>,
     ) -> Result<(), StartFailure> {
@@ -317,24 +344,10 @@ impl Host {
             records_moments: self.backup_store.is_some(),
             forgets_leases: bug == InjectedBug::Leases && self.number == 1,
         };
-        let start = StartParams {
-            initial_cluster: &self.initial_cluster,
-            url: &self.url,
-            existing: self.existing,
-            peers: Arc::new(peers),
-            is_etcd: self.is_etcd,
-            dir: &self.dirs.root,
-            incarnation: self.incarnation,
-            unix_time: self.clocks.unix_time(now),
-            flags,
-            bug,
-            probe: Arc::new(probe),
-            metrics: &self.metrics,
-            backup_store: self.backup_store.as_ref(),
-        };
         self.faults = self.disk.failures();
         let fs: Arc<dyn Fs> = Arc::new(self.disk.clone());
-        match start::start(&fs, &start) {
+        let start = self.start_params(now, flags, bug);
+        match start::start(&fs, &start, &Arc::new(probe), (peers, arrival)) {
             Ok(process) => {
                 self.process = Some(process);
                 Ok(())
@@ -350,6 +363,28 @@ impl Host {
         }
     }
 
+    pub(super) fn start_params<'a>(
+        &'a self,
+        now: u64,
+        flags: &'a Flags,
+        bug: InjectedBug,
+    ) -> StartParams<'a> {
+        StartParams {
+            initial_cluster: &self.initial_cluster,
+            url: &self.url,
+            existing: self.existing,
+            number: self.number,
+            is_etcd: self.is_etcd,
+            dir: &self.dirs.root,
+            incarnation: self.incarnation,
+            unix_time: self.clocks.unix_time(now),
+            flags,
+            bug,
+            metrics: &self.metrics,
+            backup_store: self.backup_store.as_ref(),
+        }
+    }
+
     /// Returns whether the current process, or the last failed start, hit an injected disk fault.
     pub fn has_hit_faults(&self) -> bool {
         self.disk.failures() > self.faults
@@ -359,6 +394,7 @@ impl Host {
     pub fn kill(&mut self) {
         let is_intact = !self.disk.killed() && !self.has_hit_faults();
         self.disk.kill_after(0);
+        self.waiting = None;
         if let Some(process) = self.process.take() {
             // A record is in the marker file before it counts as unrepaired, unless the disk has failed.
             let unrepaired = process.member.store().unrepaired_records();

@@ -10,13 +10,15 @@ mod probe;
 mod process;
 mod start;
 mod tampering;
+mod waiting;
 
 pub use dialer::StartupPeers;
 pub use host::{Host, StartFailure};
-pub use peers::{Outgoing, Request, Respond};
+pub use peers::{Outgoing, Request, Respond, Target};
 pub use process::Process;
 pub use start::Flags;
-pub use tampering::LogCopy;
+pub use tampering::{LogCopy, VolumeCopy};
+pub use waiting::Waiting;
 
 use std::time::Duration;
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
 use auto_defrag::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
+use auto_join::Announcement;
 use locks::Mutex;
 use member::{Network, PeerFuture, Runtime};
 use prost::Message as _;
@@ -21,14 +22,21 @@ use transport::{
 /// Hands a response to the task that waits for it. Dropping it breaks the connection.
 pub type Respond = Box<dyn FnOnce() + Send>;
 
-type Serve = Box<dyn FnOnce(Arc<dyn PeerApi>, bool) -> BoxFuture<'static, Respond> + Send>;
+/// The process that serves a request.
+pub enum Target {
+    /// A member. The flag is set if it stands in for etcd and lacks Stele's own routes.
+    Member(Arc<dyn PeerApi>, bool),
+    /// A process with `--auto-join` that runs no member.
+    StandIn(Announcement),
+}
+
+type Serve = Box<dyn FnOnce(Target) -> BoxFuture<'static, Respond> + Send>;
 
 /// A request to a peer.
 pub struct Request {
     /// The peer's URL.
     pub url: String,
-    /// Computes the response on the peer. The flag is set if the peer stands in for etcd and lacks
-    /// Stele's own routes.
+    /// Computes the response on the peer.
     pub serve: Serve,
 }
 
@@ -77,10 +85,27 @@ impl Peers {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
+        self.call_any(url, timeout, async |target| match target {
+            Target::Member(api, is_etcd) => Some(serve(api, is_etcd).await),
+            Target::StandIn(_) => None,
+        })
+    }
+
+    /// Like [`Peers::call`], but also reaches a stand-in. A result of `None` is an error.
+    fn call_any<T, F>(
+        &self,
+        url: Option<&str>,
+        timeout: Duration,
+        serve: impl FnOnce(Target) -> F + Send + 'static,
+    ) -> PeerFuture<'_, T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Option<T>> + Send + 'static,
+    {
         let (respond, response) = oneshot::channel();
-        let serve: Serve = Box::new(|api, is_etcd| {
+        let serve: Serve = Box::new(|target| {
             Box::pin(async move {
-                let result = serve(api, is_etcd).await;
+                let result = serve(target).await;
                 Box::new(move || drop(respond.send(result))) as Respond
             })
         });
@@ -92,6 +117,7 @@ impl Peers {
             let response = self.runtime.timeout(timeout, response).await;
             response
                 .and_then(Result::ok)
+                .flatten()
                 .ok_or_else(|| ClientError::Io("no response".to_owned()))
         })
     }
@@ -232,22 +258,26 @@ impl Network for Peers {
             // Simulated members have no client ports.
             return Box::pin(std::future::ready(Err(ClientError::NoResponse)));
         }
-        self.call(Some(url), timeout, async move |api, is_etcd| {
+        self.call_any(Some(url), timeout, async move |target| {
+            let (api, is_etcd) = match target {
+                Target::Member(api, is_etcd) => (api, is_etcd),
+                Target::StandIn(announcement) => return Some(announcement.respond(route.path)),
+            };
             if is_etcd {
                 assert_ne!(
                     route,
                     integrity::RECORD_ROUTE,
                     "a member requested a record from etcd"
                 );
-                return routes::not_found();
+                return Some(routes::not_found());
             }
             let response = api.serve(request).await;
             if route == SPACE_ROUTE && hides_claims {
                 let mut report = SpaceReport::decode(response.into_body()).expect("a space report");
                 report.has_turn = false;
-                return routes::protobuf(report.encode_to_vec());
+                return Some(routes::protobuf(report.encode_to_vec()));
             }
-            response
+            Some(response)
         })
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use api::etcdserverpb::Metadata;
 use api::raftpb::{Entry, HardState, Snapshot};
 use auto_defrag::DefragPolicy;
+use auto_join::{Arrival, Record};
 use bootstrap::StartError;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use config::{ClusterState, Config, Outcome};
@@ -38,6 +39,7 @@ pub(super) const MAX_APPLYING_ENTRIES: usize = 12;
 /// Upper bound on the in-memory log: four times the catch-up window for followers, plus unwritten
 /// entries.
 pub(super) const MAX_LOG_BYTES: usize = 4 * CATCHUP_BYTES + 64 * 1024;
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 const CATCHUP_BYTES: usize = 16 * 1024;
 
 /// The flags of one start. They differ between members, and between the starts of one member.
@@ -89,7 +91,7 @@ pub(super) struct StartParams<'a> {
     pub initial_cluster: &'a str,
     pub url: &'a str,
     pub existing: bool,
-    pub peers: Arc<StartupPeers>,
+    pub number: usize,
     /// The member stands in for etcd, which has none of Stele's safeguards.
     pub is_etcd: bool,
     pub dir: &'a std::path::Path,
@@ -97,7 +99,6 @@ pub(super) struct StartParams<'a> {
     pub unix_time: Duration,
     pub flags: &'a Flags,
     pub bug: InjectedBug,
-    pub probe: Arc<Probe>,
     pub metrics: &'a Arc<Metrics>,
     /// The member's client of the backup store, if it has a backup URL.
     pub backup_store: Option<&'a Arc<backup::store::Memory>>,
@@ -117,10 +118,10 @@ fn log_options() -> wal::Options {
     }
 }
 
-fn config(start: &StartParams<'_>) -> Result<Config, StartError> {
+pub(super) fn config(start: &StartParams<'_>) -> Result<Config, StartError> {
     let mut args = vec![
         "etcd".to_owned(),
-        format!("--name=m{}", start.probe.number),
+        format!("--name=m{}", start.number),
         format!("--data-dir={}", start.dir.display()),
         format!("--initial-cluster={}", start.initial_cluster),
         format!("--initial-cluster-token={}", super::host::TOKEN),
@@ -188,9 +189,15 @@ fn failed(error: impl std::fmt::Display) -> StartError {
 }
 
 /// Starts the process.
-pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process, StartError> {
+pub(super) fn start(
+    fs: &Arc<dyn Fs>,
+    start: &StartParams<'_>,
+    probe: &Arc<Probe>,
+    (peers, arrival): (StartupPeers, Option<Arrival>),
+) -> Result<Process, StartError> {
     let config = config(start)?;
-    let boot = boot(fs, &config, &(Arc::clone(&start.peers) as _))?;
+    let boot = boot(fs, &config, &(Arc::new(peers) as _), arrival.as_ref())?;
+    let auto_join = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
     let settings = settings(&config, boot.member_id, start.flags);
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
@@ -202,19 +209,19 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         network: Arc::clone(&peers) as _,
         metrics: Arc::clone(start.metrics),
         events: to_main,
-        observer: Some(Arc::clone(&start.probe) as _),
+        observer: Some(Arc::clone(probe) as _),
     };
     let shortcuts = settings.raft.shortcuts;
     let (mut watching, mut raft) = (None, None);
     let loaded = Loaded::open(boot, &config, settings, env, &mut |store| {
-        start.probe.opened(store);
+        probe.opened(store);
         let (hub, steps) =
             watch::Hub::without_threads(Arc::clone(store) as _, watch_config(shortcuts));
-        store.set_sink(start.probe.sink(hub.sink()));
+        store.set_sink(probe.sink(hub.sink()));
         watching = Some(steps);
         Ok(hub)
     })?;
-    let extensions = extension_settings(&config, start);
+    let extensions = extension_settings(&config, start, auto_join);
     let assemble = |host: &mut Host<'_>| standard_extensions::assemble(host, extensions);
     let (mut started, standard) = loaded.start(assemble, |config, log, mut wiring| {
         if start.bug == InjectedBug::Votes {
@@ -225,7 +232,7 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         raft = Some(steps);
         Ok(node)
     })?;
-    start.probe.report(&started.member, true);
+    probe.report(&started.member, true);
     assert_eq!(started.workers.len(), 1, "only one worker is scheduled");
     Ok(Process {
         member: started.member,
@@ -238,7 +245,7 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         _extensions: started.extensions,
         watching: watching.expect("the hub has started"),
         peers,
-        probe: Arc::clone(&start.probe),
+        probe: Arc::clone(probe),
         events,
         outcomes: Arc::default(),
         serves: false,
@@ -248,7 +255,12 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
 }
 
 /// Loads the data directory as the server does.
-fn boot(fs: &Arc<dyn Fs>, config: &Config, dialer: &Arc<dyn Dialer>) -> Result<Boot, StartError> {
+fn boot(
+    fs: &Arc<dyn Fs>,
+    config: &Config,
+    dialer: &Arc<dyn Dialer>,
+    arrival: Option<&Arrival>,
+) -> Result<Boot, StartError> {
     let observers = Observers {
         backend: Arc::new(NoObserver),
         wal: Arc::new(wal::NoObserver),
@@ -259,9 +271,12 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config, dialer: &Arc<dyn Dialer>) -> Result<B
         log: log_options(),
         dialer,
         observers: &observers,
-        initial_members: &|| configured_initial_members(config),
+        initial_members: &|| {
+            let recorded = arrival.and_then(Arrival::initial_members);
+            recorded.map_or_else(|| configured_initial_members(config), Ok)
+        },
     };
-    bootstrap.run()
+    bootstrap.run_with(arrival.and_then(|arrival| arrival.placement.clone()))
 }
 
 /// Returns production's settings, with limits and intervals small enough that a run of a few
@@ -269,7 +284,7 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config, dialer: &Arc<dyn Dialer>) -> Result<B
 fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
     let ms = Duration::from_millis;
     let mut settings = Settings::new(config, id, [flags.random[0], flags.random[1]]);
-    settings.limits.request_timeout = ms(700);
+    settings.limits.request_timeout = REQUEST_TIMEOUT;
     settings.digest_span = DIGEST_SPAN;
     settings.disk_reserve_bytes = 1;
     // Values that do not fit are read from the database.
@@ -302,7 +317,11 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
 }
 
 /// Like [`settings`], for the extensions.
-fn extension_settings(config: &Config, start: &StartParams<'_>) -> standard_extensions::Settings {
+fn extension_settings(
+    config: &Config,
+    start: &StartParams<'_>,
+    auto_join: Option<Record>,
+) -> standard_extensions::Settings {
     let (ms, random) = (Duration::from_millis, start.flags.random);
     standard_extensions::Settings {
         integrity: integrity::Settings {
@@ -318,6 +337,7 @@ fn extension_settings(config: &Config, start: &StartParams<'_>) -> standard_exte
             ..DefragPolicy::new(config)
         },
         backup: (start.backup_store).map(|store| crate::backups::environment(store, random)),
+        auto_join,
     }
 }
 

@@ -1,6 +1,8 @@
-//! Operator mistakes on a stopped member's files: a database from another backup, or an older log.
+//! Operator mistakes on a stopped member's files: a database from another backup, an older log, or an
+//! old copy of the volume.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::RawKv;
@@ -31,7 +33,41 @@ pub struct LogCopy {
     last: u64,
 }
 
+/// A copy of all files of a member.
+pub struct VolumeCopy(Vec<(PathBuf, Vec<u8>)>);
+
 impl Host {
+    /// Copies the files of a stopped member.
+    pub fn copy_volume(&self) -> io::Result<VolumeCopy> {
+        let (mut files, mut dirs) = (Vec::new(), vec![self.dirs.root.clone()]);
+        while let Some(dir) = dirs.pop() {
+            for entry in self.disk.read_dir(&dir)? {
+                let path = dir.join(entry.name);
+                if entry.is_dir {
+                    dirs.push(path);
+                } else {
+                    files.push((path.clone(), std::fs::read(path)?));
+                }
+            }
+        }
+        files.sort();
+        Ok(VolumeCopy(files))
+    }
+
+    /// Replaces the files of a stopped member with a copy.
+    pub fn restore_volume(&mut self, copy: &VolumeCopy) -> io::Result<()> {
+        self.replace_disk()?;
+        for (path, content) in &copy.0 {
+            let dir = disk::parent(path);
+            disk::create_dir_durably(&self.disk, &dir, 0o700)?;
+            let file = self.disk.open(path, OpenOptions::create())?;
+            file.write_all_at(content, 0)?;
+            file.sync_all()?;
+            self.disk.sync_dir(&dir)?;
+        }
+        Ok(())
+    }
+
     /// Returns the consistent index in the database file of a stopped member.
     pub fn stored_index(&self) -> u64 {
         let image = SnapshotImage::open(Arc::new(self.disk.clone()), &self.dirs.db());

@@ -5,6 +5,7 @@
 //! requires a level of service that leaves a margin below etcd's. The safety checks stay active.
 
 mod apply;
+mod auto_join;
 mod disks;
 mod link;
 mod load;
@@ -80,6 +81,8 @@ impl World {
             Action::TryStalledApply => self.try_stalled_cluster(roles),
             Action::TryWipe if b == 1 => self.try_wipe_without_quorum(roles, a),
             Action::TryWipe => self.try_wipe(roles, a),
+            Action::TryRejoin => self.try_rejoin(roles, b == 1),
+            Action::TryOldVolume => self.try_old_volume(roles, b == 1),
             Action::TryNoSpace => self.try_no_space(roles, step.member % self.initial_members),
             action => Err(format!("{action:?} is not a trial")),
         }

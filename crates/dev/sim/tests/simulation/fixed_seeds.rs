@@ -10,6 +10,8 @@ const GENERAL_SEED_COUNT: u64 = 120;
 const FOCUSED_SEED_COUNT: u64 = 25;
 /// Number of seeds in the test of backups.
 const BACKUP_SEED_COUNT: u64 = 30;
+/// Number of seeds in the test of `--auto-join`.
+const AUTO_JOIN_SEED_COUNT: u64 = 80;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -253,4 +255,44 @@ fn the_same_seed_gives_the_same_run() {
         assert_eq!(first.trace, second.trace, "seed {seed}");
         assert_eq!(first.completed, second.completed, "seed {seed}");
     }
+}
+
+#[test]
+fn auto_join_survives_wipes_scaling_and_faults_while_forming() {
+    let mut total = [0; 3];
+    for seed in 0..AUTO_JOIN_SEED_COUNT {
+        let script = generate::focused_on(Action::AutoJoin, seed);
+        let report = simulate_catching_panics(&script);
+        assert!(
+            report.violations.is_empty(),
+            "seed {seed}: {:#?}\n{script}",
+            report.violations
+        );
+        for (sum, count) in total
+            .iter_mut()
+            .zip([report.wipes, report.joins, report.set_aside])
+        {
+            *sum += count;
+        }
+    }
+    assert!(!total.contains(&0), "{total:?}");
+}
+
+#[test]
+fn a_wiped_member_with_auto_join_votes_again_within_fifteen_election_timeouts() {
+    let trials = survive(
+        |seed| generate::focused_on(Action::TryRejoin, seed),
+        |report| report.trials,
+    );
+    assert_eq!(trials as u64, FOCUSED_SEED_COUNT);
+}
+
+#[test]
+fn a_member_on_an_old_copy_of_its_volume_stops_voting() {
+    assert!(
+        survive(
+            |seed| generate::focused_on(Action::TryOldVolume, seed),
+            |report| report.old_logs
+        ) > 0
+    );
 }

@@ -138,3 +138,11 @@ fn detects_concurrent_defragmentations() {
         generate::focused_on(Action::AutoDefrag, seed)
     });
 }
+
+/// This is why forming a cluster needs a response from every listed member.
+#[test]
+fn detects_a_second_cluster_beside_a_silent_member() {
+    detecting_seed_in(InjectedBug::Silence, |seed| {
+        generate::focused_on(Action::AutoJoin, seed)
+    });
+}

@@ -1,4 +1,5 @@
-//! Recovery of a member that has lost its volume, or whose log ends before its database.
+//! Recovery of a member that has lost its volume, runs on an old copy of it, or whose log ends
+//! before its database.
 //!
 //! Such a member may have lost acknowledged entries and votes. Raft's safety depends on both, so
 //! the member recovers in two phases:
@@ -94,7 +95,22 @@ pub(super) fn is_recovery_request(context: &[u8]) -> bool {
 impl Core {
     /// Ends the recovery: the member votes and campaigns again.
     pub fn resume_voting(&mut self) {
-        self.catch_up = None;
+        (self.catch_up, self.may_be_old_copy) = (None, false);
+    }
+
+    /// Starts the recovery, if a leader's heartbeat has revealed that the files are an old copy.
+    pub(super) fn on_lost_entries(&mut self) {
+        if !self.may_be_old_copy || self.catch_up.is_some() {
+            return;
+        }
+        let raft = &mut self.node.raft;
+        raft.become_follower(raft.term, 0);
+        self.catch_up = Some(CatchUp::new(
+            raft.raft_log.committed,
+            None,
+            self.config.seed,
+        ));
+        self.out.is_log_incomplete = true;
     }
 
     /// Handles a message during the recovery. Returns false if raft must not see it.

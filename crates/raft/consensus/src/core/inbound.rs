@@ -190,6 +190,7 @@ impl Core {
             return Ok(());
         }
         self.lost_in_term = message.term;
+        self.on_lost_entries();
         Err(StepError::LostLog { commit, last })
     }
 

@@ -66,6 +66,27 @@ fn incomplete_log_blocks_votes_and_campaigns_until_resumed() {
 }
 
 #[test]
+fn a_heartbeat_beyond_the_log_reveals_an_old_copy_only_until_the_member_has_caught_up() {
+    for has_caught_up in [false, true] {
+        let start = Start {
+            may_be_old_copy: true,
+            ..start(members(&[1, 2, 3], &[]))
+        };
+        let mut core = Core::new(Config::new(1), start, 1).unwrap();
+        if has_caught_up {
+            core.resume_voting();
+        }
+        let heartbeat = Message {
+            commit: 50,
+            ..message(MessageType::MsgHeartbeat, 2, 3)
+        };
+        core.step(heartbeat).unwrap_err();
+        assert_eq!(core.poll().is_log_incomplete, !has_caught_up);
+        assert_eq!(grants_vote(&mut core), has_caught_up);
+    }
+}
+
+#[test]
 fn a_member_with_an_incomplete_log_follows_no_leader_that_is_behind_its_database() {
     let mut core = with_incomplete_log();
     confirm_leader(&mut core, 14);

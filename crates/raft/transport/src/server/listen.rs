@@ -5,6 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -12,8 +14,8 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::PeerServer;
 use super::raft::READ_TIMEOUT;
+use super::{PeerServer, Reply};
 use crate::io::{Accepted, Acceptor, BoxIo, Deadlines, configure};
 
 /// Delay after a failed accept, which most likely means that file descriptors have run out.
@@ -28,11 +30,32 @@ pub enum Listener {
     Unix(std::os::unix::net::UnixListener),
 }
 
+impl Listener {
+    /// Returns another handle to the same socket.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        Ok(match self {
+            Self::Tcp(listener) => Self::Tcp(listener.try_clone()?),
+            Self::Unix(listener) => Self::Unix(listener.try_clone()?),
+        })
+    }
+}
+
 /// A handle to a running listener.
 #[derive(Debug)]
 pub struct ListenerHandle {
     stop: CancellationToken,
     connections: TaskTracker,
+}
+
+/// The handler of a listener's requests.
+pub(crate) trait Handler: Clone + Send + Sync + 'static {
+    fn respond(&self, request: Request<Incoming>) -> impl Future<Output = Reply> + Send;
+}
+
+impl Handler for PeerServer {
+    fn respond(&self, request: Request<Incoming>) -> impl Future<Output = Reply> + Send {
+        self.handle(request)
+    }
 }
 
 enum Socket {
@@ -60,7 +83,7 @@ impl ListenerHandle {
     pub(crate) fn start(
         listener: Listener,
         acceptor: Arc<dyn Acceptor>,
-        server: PeerServer,
+        server: impl Handler,
         stop: CancellationToken,
     ) -> io::Result<Self> {
         let socket = match listener {
@@ -103,7 +126,7 @@ impl ListenerHandle {
 async fn accept(
     socket: Socket,
     acceptor: Arc<dyn Acceptor>,
-    server: PeerServer,
+    server: impl Handler,
     stop: CancellationToken,
     connections: TaskTracker,
 ) {
@@ -123,7 +146,7 @@ async fn accept(
                     };
                     if let Some(io) = io {
                         // The thread that sends a small message writes it to the stream itself.
-                        let serve = async move { server.serve_connection(io, stop).await };
+                        let serve = async move { serve_connection(&server, io, stop).await };
                         threads::InlineTask::new(serve).await;
                     }
                 }));
@@ -140,29 +163,33 @@ impl PeerServer {
     /// Serves one connection until it closes or, once `stop` is cancelled, until its current
     /// request completes.
     pub async fn serve_connection(&self, io: BoxIo, stop: CancellationToken) {
-        let service = service_fn(|request| {
-            let server = self.clone();
-            async move { Ok::<_, Infallible>(server.handle(request).await) }
-        });
-        // No connection-level read timeout: a stream's request side is silent forever. Handlers
-        // time their own reads.
-        let io = TokioIo::new(Deadlines::new(io, None, Some(READ_TIMEOUT)));
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            // Title-case header names, as Go writes them.
-            .title_case_headers(true)
-            .header_read_timeout(READ_TIMEOUT)
-            .serve_connection(io, service);
-        let mut connection = std::pin::pin!(connection);
-        let result = tokio::select! {
-            result = connection.as_mut() => result,
-            () = stop.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
-        };
-        if let Err(error) = result {
-            tracing::debug!(%error, "a connection of a peer ended");
+        serve_connection(self, io, stop).await;
+    }
+}
+
+async fn serve_connection(server: &impl Handler, io: BoxIo, stop: CancellationToken) {
+    let service = service_fn(|request| {
+        let server = server.clone();
+        async move { Ok::<_, Infallible>(server.respond(request).await) }
+    });
+    // No connection-level read timeout: a stream's request side is silent forever. Handlers
+    // time their own reads.
+    let io = TokioIo::new(Deadlines::new(io, None, Some(READ_TIMEOUT)));
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        // Title-case header names, as Go writes them.
+        .title_case_headers(true)
+        .header_read_timeout(READ_TIMEOUT)
+        .serve_connection(io, service);
+    let mut connection = std::pin::pin!(connection);
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
+        () = stop.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
         }
+    };
+    if let Err(error) = result {
+        tracing::debug!(%error, "a connection of a peer ended");
     }
 }

@@ -5,6 +5,7 @@ mod listen;
 mod raft;
 mod receive;
 mod reply;
+mod stand_in;
 
 use std::sync::Arc;
 use std::time::SystemTime;

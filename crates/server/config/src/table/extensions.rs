@@ -23,6 +23,12 @@ flags![
         "1m0s",
         "Interval between the checks of --auto-defrag, and between the checks of the database's growth.",
     ),
+    AUTO_JOIN = extension(
+        "auto-join",
+        Kind::Bool,
+        "false",
+        "With an empty data directory, join the cluster of the members in --initial-cluster, or form one if all of them are empty.",
+    ),
     AUTO_PROMOTE_LEARNERS = extension(
         "auto-promote-learners",
         Kind::Bool,

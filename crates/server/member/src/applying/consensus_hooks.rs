@@ -65,6 +65,10 @@ impl Events for ConsensusHooks {
         self.signals.first_commit_in_term.notify_one();
     }
 
+    fn log_incomplete(&self) {
+        self.signals.log_incomplete.notify_one();
+    }
+
     fn fatal(&self, error: &consensus::Error) {
         let to_main = self.to_main.lock();
         // Without a receiver the process is already exiting.

@@ -7,7 +7,7 @@ use bootstrap::Marker;
 
 use super::{
     AlarmControl, Defragmenter, Extension, Inspector, LeaderTransfer, MarkerFile, MemberView,
-    Peers, Quarantine, Repair, Shutdown, Storage, Worker,
+    Peers, Quarantine, Reconfigure, Repair, Shutdown, Storage, Worker,
 };
 use crate::Member;
 
@@ -95,6 +95,11 @@ impl<'a> Host<'a> {
     /// Returns the handle for disarming alarms.
     pub fn alarm_control(&self) -> AlarmControl {
         AlarmControl(Arc::clone(self.member))
+    }
+
+    /// Returns the handle for changing the membership.
+    pub fn reconfigure(&self) -> Reconfigure {
+        Reconfigure(Arc::clone(self.member))
     }
 
     /// Returns the handle for repairing records.

@@ -19,7 +19,8 @@ use transport::routes::{self, Route, RouteRequest, RouteResponse};
 pub use self::host::Host;
 pub use self::peers::Peers;
 pub use self::powers::{
-    AlarmControl, Defragmenter, LeaderTransfer, MarkerFile, Quarantine, Repair, Shutdown,
+    AlarmControl, Defragmenter, LeaderTransfer, MarkerFile, Quarantine, Reconfigure, Repair,
+    Shutdown,
 };
 pub use self::view::{Inspector, MemberView, Storage};
 pub use crate::corruption::{Condition, Findings};

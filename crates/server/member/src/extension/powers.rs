@@ -8,7 +8,7 @@ use api::etcdserverpb::{AlarmMember, AlarmRequest, alarm_request::AlarmAction};
 use bootstrap::{Marker, StartError};
 use bytes::Bytes;
 use mvcc::CorruptRecord;
-use service::Maintenance as _;
+use service::{Caller, Cluster as _, Maintenance as _};
 
 use super::Findings;
 use crate::corruption::{markers, records};
@@ -70,6 +70,27 @@ impl LeaderTransfer {
     pub fn start(&self, to: u64) {
         // A stopped node is no longer the leader anyway.
         let _ = self.0.transfer_leader(to);
+    }
+}
+
+/// Changes the membership, with the checks of the cluster API. It cannot add a voter.
+pub struct Reconfigure(pub(super) Arc<Member>);
+
+impl Reconfigure {
+    /// Adds a learner whose ID is already chosen.
+    pub async fn add_learner(&self, mut learner: membership::Member) -> Result<(), api::Error> {
+        learner.is_learner = true;
+        self.0.add_member(learner).await
+    }
+
+    /// Promotes a learner. A leader other than this member rejects that if authentication is enabled.
+    pub async fn promote(&self, id: u64) -> Result<(), api::Error> {
+        self.0.member_promote(&Caller::Anonymous, id).await
+    }
+
+    /// Removes a member.
+    pub async fn remove(&self, id: u64) -> Result<(), api::Error> {
+        self.0.member_remove(id).await
     }
 }
 

@@ -19,7 +19,7 @@ use threads::roles::Shortcuts;
 use transport::{Dialer, PeerRuntime};
 
 use self::network::SocketNetwork;
-use self::runtime::OsRuntime;
+pub use self::runtime::OsRuntime;
 use crate::assembly::failed;
 use crate::extension::{Extension, Host, Worker};
 use crate::observers::PeerObserver;
@@ -87,7 +87,8 @@ impl Inputs<'_> {
     }
 }
 
-fn random_number() -> Result<u64, StartError> {
+/// Returns 64 random bits from the operating system.
+pub fn random_number() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
     // Not from aws-lc: unless it is built with this workspace's settings, its first use spends up to
     // 100 ms on collecting entropy.

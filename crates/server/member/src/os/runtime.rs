@@ -11,8 +11,8 @@ use transport::BoxFuture;
 use crate::Runtime;
 use crate::tasks::large_range_pool;
 
-/// Spawns tasks on the member's background runtime. Timers run on the runtime of the task that waits.
-pub(crate) struct OsRuntime(pub tokio::runtime::Handle);
+/// Spawns tasks on the given runtime. Timers run on the runtime of the task that waits.
+pub struct OsRuntime(pub tokio::runtime::Handle);
 
 impl Runtime for OsRuntime {
     fn now(&self) -> Instant {

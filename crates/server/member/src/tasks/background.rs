@@ -34,6 +34,8 @@ pub struct Signals {
     pub cluster_version: Notify,
     /// A snapshot from the leader was applied.
     pub snapshot_applied: Notify,
+    /// A leader has revealed that the log is incomplete.
+    pub log_incomplete: Notify,
     /// The member is stopping.
     pub stop: Notify,
 }
@@ -80,7 +82,12 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     });
     let config = config.clone();
     member.spawn(|member| async move {
-        if publish(&member, &config).await && update_peer_urls(&member, &config).await {
+        let is_published = tokio::select! {
+            biased;
+            never = incomplete_log::record_when_revealed(&member) => match never {},
+            is_published = publish(&member, &config) => is_published,
+        };
+        if is_published && update_peer_urls(&member, &config).await {
             incomplete_log::finish_catching_up(&member).await;
             member.serving.publish();
             // `etcdutl migrate` may have taken the database back to an earlier release.

@@ -1,0 +1,139 @@
+//! When empty members form a cluster, and when they must not.
+
+use std::os::unix::process::ExitStatusExt as _;
+
+use testkit::certs::Ca;
+use testkit::{Server, own};
+
+use super::{
+    Site, WAITING, assert_alive_and_unready, form, has_key, log_line, members, retry, wipe,
+};
+
+#[test]
+fn a_cluster_forms_only_with_all_members_and_gets_new_ids_each_time() {
+    let mut site = Site::new(3, "http");
+    let mut servers = vec![site.spawn(0, &[]), site.spawn(1, &[])];
+    for server in &servers {
+        log_line(
+            server,
+            &[WAITING, "m2 has not responded", r#""missing":"m2""#],
+        );
+        log_line(server, &["anyone who reaches the peer port can join"]);
+        assert_alive_and_unready(server);
+    }
+    assert_eq!(servers[1].stop().signal(), Some(15));
+    servers[1].respawn();
+    let other_token = "--initial-cluster-token=other";
+    servers.push(site.spawn(2, &[other_token]));
+    log_line(&servers[0], &[WAITING, "m2 has another --initial-cluster"]);
+    servers[2].remove_arg(other_token);
+    let existing = "--initial-cluster-state=existing";
+    servers[2].add_arg(existing);
+    servers[2].respawn();
+    log_line(&servers[0], &[WAITING, "m2 does not form", "existing"]);
+    servers[2].remove_arg(existing);
+    servers[2].respawn();
+
+    retry(&servers[0], &["put", "k", "v"]);
+    servers.iter().for_each(has_key);
+    let cluster_id =
+        |server: &Server| log_line(server, &["forming a new cluster"])["cluster-id"].clone();
+    let first = cluster_id(&servers[0]);
+    servers.iter_mut().for_each(wipe);
+    servers.iter_mut().for_each(Server::respawn);
+    assert_ne!(cluster_id(&servers[0]), first);
+}
+
+#[test]
+fn two_wiped_members_wait_beside_the_survivor_until_it_is_recovered() {
+    let mut servers = form(3, &[]);
+    servers[2].stop();
+    servers[..2].iter_mut().for_each(wipe);
+    servers[..2].iter_mut().for_each(Server::respawn);
+    log_line(&servers[0], &[WAITING, "m2 has not responded"]);
+    servers[2].respawn();
+    for server in &servers[..2] {
+        log_line(server, &[WAITING, "never repaired automatically"]);
+        assert!(!server.data_dir().exists());
+    }
+    servers[2].add_arg("--force-new-cluster");
+    servers[2].respawn();
+    servers.iter().for_each(has_key);
+    assert_eq!(members(&servers[0]).len(), 3);
+}
+
+#[test]
+fn backups_prevent_an_empty_cluster_and_the_logged_command_restores_them() {
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("--backup-url=file://{}/it's here", store.path().display());
+    let mut servers = form(3, &[&url]);
+    retry(&servers[0], &["backup", "now"]);
+    servers.iter_mut().for_each(wipe);
+    servers.iter_mut().for_each(Server::respawn);
+    let parts = [
+        "because backups exist",
+        r#""restore-on":"m0""#,
+        "start-empty",
+    ];
+    let command = log_line(&servers[2], &parts)["restore"].clone();
+    assert_eq!(log_line(&servers[0], &parts)["restore"], command);
+    let status = std::process::Command::new("/bin/sh")
+        .args([
+            "-c",
+            &format!(
+                r#"etcdutl() {{ "$0" "$@"; }}; {}"#,
+                command.as_str().unwrap()
+            ),
+        ])
+        .arg(own::etcdutl())
+        .status();
+    assert!(status.unwrap().success());
+    servers.iter().for_each(has_key);
+}
+
+#[test]
+fn an_unreadable_backup_store_prevents_forming_and_an_unused_one_does_not() {
+    let store = tempfile::tempdir().unwrap();
+    let file = store.path().join("file");
+    std::fs::write(&file, "").unwrap();
+    let url = format!("--backup-url=file://{}/backups", file.display());
+    let server = Site::new(1, "http").spawn(0, &[&url]);
+    log_line(&server, &[WAITING, "cannot read its backup store"]);
+    std::fs::remove_file(file).unwrap();
+    retry(&server, &["put", "k", "v"]);
+}
+
+#[test]
+fn an_empty_member_waits_while_its_peers_are_in_different_clusters() {
+    let mut site = Site::new(3, "http");
+    let alone: Vec<String> = (0..2)
+        .map(|at| format!("--initial-cluster=m{at}={}", site.urls[at]))
+        .collect();
+    let servers = [site.spawn(0, &[&alone[0]]), site.spawn(1, &[&alone[1]])];
+    for server in &servers {
+        retry(server, &["put", "k", "v"]);
+    }
+    log_line(&site.spawn(2, &[]), &[WAITING, "different clusters"]);
+    assert!(servers.iter().all(|server| members(server).len() == 1));
+}
+
+#[test]
+fn a_member_joins_only_with_a_trusted_peer_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ca, foreign) = (Ca::new("ca"), Ca::new("foreign"));
+    let trust = format!("--peer-trusted-ca-file={}", ca.write(dir.path(), "ca.crt"));
+    let [cert, key] = ca.issue(dir.path(), "first", "peer").server_flags("peer-");
+    let mut site = Site::new(2, "https");
+    let first = site.spawn(0, &[&site.list(1), &trust, &cert, &key]);
+    retry(&first, &["put", "k", "v"]);
+    assert!(!first.log().contains("without peer certificates"));
+    let [cert, key] = foreign
+        .issue(dir.path(), "second", "peer")
+        .server_flags("peer-");
+    let mut second = site.spawn(1, &[&trust, &cert, &key]);
+    log_line(&second, &[WAITING, "m0 has not responded"]);
+    assert_eq!(members(&first).len(), 1);
+    ca.issue(dir.path(), "second", "peer");
+    second.respawn();
+    has_key(&second);
+}

@@ -1,0 +1,68 @@
+//! Members that an operator removes.
+
+use testkit::Server;
+
+use super::{
+    WAITING, assert_alive_and_unready, etcdctl, eventually, form, has_key, log_line, members,
+};
+
+/// Removes the member at position `at` through the first one, and returns its ID.
+fn remove(servers: &[Server], at: usize) -> String {
+    let id = members(&servers[0])[at].1.clone();
+    eventually("the member is removed", || {
+        let output = etcdctl(&servers[0]).run(["member", "remove", &id]);
+        (output.code == 0 || output.err().contains("member not found")).then_some(())
+    });
+    id
+}
+
+#[test]
+fn a_removed_member_idles_and_its_next_start_sets_its_data_aside_and_joins() {
+    let mut servers = form(3, &["--wal-dir=log"]);
+    let id = remove(&servers, 2);
+    log_line(&servers[2], &["stays idle"]);
+    assert_alive_and_unready(&servers[2]);
+    assert_eq!(members(&servers[0]).len(), 2);
+    let (data, home) = (
+        servers[2].data_dir().to_owned(),
+        servers[2].home().to_owned(),
+    );
+    assert!(data.join("member/snap/db").exists());
+
+    // It knows of its removal without a peer, and then objects to a new cluster.
+    servers[2].stop();
+    servers[0].stop();
+    servers[1].stop();
+    servers[2].respawn();
+    log_line(&servers[2], &[WAITING, "has set data aside"]);
+    assert!(data.join(format!("member.removed-{id}/snap/db")).exists());
+    assert!(home.join(format!("log.removed-{id}")).exists());
+
+    servers[..2].iter_mut().for_each(Server::respawn);
+    has_key(&servers[2]);
+    assert_ne!(members(&servers[2])[2].1, id);
+}
+
+#[test]
+fn a_member_that_was_removed_while_it_was_down_joins_again() {
+    let mut servers = form(3, &[]);
+    servers[2].stop();
+    let id = remove(&servers, 2);
+    servers[2].respawn();
+    // On a busy machine, the peers may respond too late for this start.
+    let idles = eventually("the member learns of its removal", || {
+        let log = servers[2].log();
+        (log.contains("set aside the data") || log.contains("stays idle"))
+            .then(|| log.contains("stays idle"))
+    });
+    if idles {
+        servers[2].respawn();
+    }
+    has_key(&servers[2]);
+    assert!(
+        servers[2]
+            .data_dir()
+            .join(format!("member.removed-{id}"))
+            .exists()
+    );
+}

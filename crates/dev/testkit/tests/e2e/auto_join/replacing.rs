@@ -1,0 +1,173 @@
+//! Members that return with an empty volume, an old one, or that of another member.
+
+use testkit::interop::{self, Version};
+use testkit::need;
+use testkit::raw::http as raw_http;
+use testkit::{Server, own};
+
+use super::{
+    Site, TIMEOUT, WAITING, etcdctl, eventually, form, has_key, log_line, members, retry, wipe,
+};
+
+#[test]
+fn a_wiped_member_returns_under_a_new_id_although_authentication_is_enabled() {
+    let mut servers = form(3, &[]);
+    let before = members(&servers[0]);
+    for command in [
+        "user add root:secret",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        eventually(command, || {
+            let output = etcdctl(&servers[0]).run(command.split(' ').chain(["--user=root:secret"]));
+            // An attempt that has timed out may have taken effect.
+            (output.code == 0 || output.err().contains("already exists")).then_some(())
+        });
+    }
+    wipe(&mut servers[0]);
+    servers[0].respawn();
+    assert_eq!(
+        retry(&servers[0], &["get", "k", "--user=root:secret"]),
+        "k\nv\n"
+    );
+    let after = retry(&servers[0], &["member", "list", "--user=root:secret"]);
+    let kept = before.iter().map(|(_, id, _)| after.contains(id.as_str()));
+    assert_eq!(kept.collect::<Vec<_>>(), [false, true, true], "{after}");
+    assert_eq!(after.matches("false").count(), 3, "{after}");
+}
+
+#[test]
+fn one_of_two_voters_returns_under_its_old_id() {
+    let mut servers = form(2, &[]);
+    let before = members(&servers[0]);
+    wipe(&mut servers[1]);
+    servers[1].respawn();
+    has_key(&servers[1]);
+    assert_eq!(members(&servers[1]), before);
+}
+
+#[test]
+fn only_a_member_with_the_flag_accepts_a_join_even_under_an_etcd_leader() {
+    let (etcd, mut site) = (need!(interop::etcd(Version::V37)), Site::new(3, "http"));
+    let mut servers: Vec<Server> = (0..3).map(|at| site.spawn_as(&etcd, at, &[])).collect();
+    retry(&servers[0], &["put", "k", "v"]);
+    let before = members(&servers[0]);
+    wipe(&mut servers[2]);
+    servers[2].add_arg("--auto-join");
+    servers[2].respawn_as(own::etcd());
+    log_line(&servers[2], &[WAITING, "no running member has --auto-join"]);
+    assert_eq!(members(&servers[0]), before);
+    servers[1].stop();
+    servers[1].add_arg("--auto-join");
+    servers[1].respawn_as(own::etcd());
+    eventually("etcd leads", || {
+        let output = etcdctl(&servers[1]).run(["move-leader", &before[0].1]);
+        let status = testkit::web::try_send(&servers[0].endpoint(), "GET", "/metrics", &[]).ok()?;
+        (output.code == 0 || status.text().contains("etcd_server_is_leader 1")).then_some(())
+    });
+    has_key(&servers[2]);
+    let after = members(&servers[0]);
+    assert_eq!(after[..2], before[..2]);
+    assert_ne!(after[2], before[2]);
+}
+
+#[test]
+fn a_member_that_an_operator_has_added_keeps_its_id() {
+    let mut site = Site::new(2, "http");
+    let first = site.spawn_as(&own::etcd(), 0, &[&site.list(1)]);
+    retry(&first, &["put", "k", "v"]);
+    // The cluster loses its quorum with this, so the response may be an error.
+    etcdctl(&first).run(["member", "add", "m1", "--peer-urls", &site.urls[1]]);
+    let added = eventually("the member is added", || {
+        let list = retry(&first, &["member", "list", "--consistency=s"]);
+        let line = list.lines().find(|line| line.contains("unstarted"))?;
+        Some(line.split_once(',')?.0.to_owned())
+    });
+    let second = site.spawn(1, &[]);
+    has_key(&second);
+    assert_eq!(members(&second)[1], ("m1".to_owned(), added, false));
+}
+
+#[test]
+fn a_request_evicts_no_member_that_responds_or_is_merely_down() {
+    let mut servers = form(3, &[]);
+    let before = members(&servers[0]);
+    let status = testkit::web::get(&servers[0].peer_endpoint(), "/members/auto-join");
+    let status: serde_json::Value = serde_json::from_slice(&status.body).unwrap();
+    let (admitter, url) = (
+        servers[0].peer_endpoint(),
+        format!("http://{}", servers[2].peer_endpoint()),
+    );
+    let is_rejected = |name: &str, url: &str, reason: &str| {
+        let body = serde_json::json!({
+            "cluster_id": status["cluster_id"], "id": 5, "name": name, "peer_urls": [url], "has_caught_up": false,
+        });
+        let request = raw_http::request(
+            "POST",
+            "/members/auto-join/request",
+            "",
+            body.to_string().as_bytes(),
+        );
+        eventually(reason, || {
+            let response = raw_http::exchange(&admitter, &request, raw_http::Until::End);
+            response.text().contains(reason).then_some(())
+        });
+    };
+    is_rejected("m2", &url, "another process responds");
+    is_rejected("other", &url, "has this peer URL");
+    is_rejected(
+        "m2",
+        &url.replace("http", "https"),
+        "has this name, but another peer URL",
+    );
+    is_rejected("", &url, "lacks a valid ID or a name");
+    servers[2].stop();
+    is_rejected("m2", &url, "cannot be reached");
+    assert_eq!(members(&servers[0]), before);
+}
+
+#[test]
+fn the_volume_of_another_member_is_rejected_with_or_without_the_marker() {
+    let mut servers = form(2, &[]);
+    let (own, other) = (
+        servers[0].data_dir().to_owned(),
+        servers[1].data_dir().to_owned(),
+    );
+    servers[1].stop();
+    wipe(&mut servers[0]);
+    testkit::files::copy_dir(&other, &own);
+    for _ in 0..2 {
+        servers[0].respawn();
+        assert_eq!(servers[0].wait_exit(TIMEOUT).unwrap().code(), Some(1));
+        log_line(
+            &servers[0],
+            &["the data directory belongs to another member", "m1"],
+        );
+        let _ = std::fs::remove_file(own.join("member/auto-join"));
+    }
+}
+
+#[test]
+fn a_member_on_an_old_copy_of_its_volume_catches_up_without_voting() {
+    let mut servers = form(3, &[]);
+    let before = members(&servers[0]);
+    // Only a leader that outlasts the restarts remembers what the member had acknowledged.
+    eventually("a leader reveals the old copy", || {
+        let (copy, dir) = (
+            tempfile::tempdir().unwrap(),
+            servers[2].data_dir().to_owned(),
+        );
+        servers[2].stop();
+        testkit::files::copy_dir(&dir, &copy.path().join("data"));
+        servers[2].respawn();
+        retry(&servers[2], &["put", "later", "write"]);
+        wipe(&mut servers[2]);
+        testkit::files::copy_dir(&copy.path().join("data"), &dir);
+        servers[2].respawn();
+        log_line(&servers[2], &["ready to serve client requests"]);
+        servers[2].log().contains("is an old copy").then_some(())
+    });
+    log_line(&servers[2], &["voting again"]);
+    assert_eq!(retry(&servers[2], &["get", "later"]), "later\nwrite\n");
+    assert_eq!(members(&servers[2]), before);
+}

@@ -1,0 +1,205 @@
+//! The admission of an empty member by a running one.
+
+use go_compat::{Hex, parse_url_list, quote};
+use member::extension::{MemberView, Peers, Reconfigure};
+use membership::{Member, Membership};
+use transport::ClientError;
+
+use crate::protocol::{JoinRequest, STATUS_ROUTE, Status, parse_status, shares_url};
+
+/// For how many election timeouts an old ID must be silent before it is removed.
+pub(crate) const SILENT_ELECTIONS: u32 = 3;
+/// How often per election timeout the old ID is checked meanwhile.
+const CHECKS_PER_ELECTION: u32 = 10;
+
+/// Handles join requests, one at a time.
+pub(crate) struct Admission {
+    pub view: MemberView,
+    pub peers: Peers,
+    pub reconfigure: Reconfigure,
+    pub turn: tokio::sync::Mutex<()>,
+}
+
+/// The members that matter to a joiner.
+#[derive(Debug, PartialEq, Eq)]
+struct Plan {
+    /// The member that the joiner replaces.
+    old: Option<Member>,
+    /// The other learners.
+    learners: Vec<Member>,
+}
+
+/// Checks that the membership has room for a joiner.
+fn plan(membership: &Membership, joiner: &JoinRequest) -> Result<Plan, String> {
+    let mut old = None;
+    for member in membership.members() {
+        let (id, has_name) = (Hex(member.id), member.name == joiner.name);
+        match (shares_url(member, &joiner.peer_urls), has_name) {
+            (false, false) => {}
+            (true, true) if old.is_none() => old = Some(member.clone()),
+            (true, _) => {
+                let name = quote(&member.name);
+                return Err(format!(
+                    "member {id} has this peer URL, but the name {name}"
+                ));
+            }
+            (false, true) => {
+                return Err(format!("member {id} has this name, but another peer URL"));
+            }
+        }
+    }
+    if old.as_ref().is_some_and(|old| !old.is_learner) && membership.voters().count() <= 2 {
+        return Err("the other voters are no quorum".to_owned());
+    }
+    let is_other_learner = |member: &&Member| member.is_learner && Some(*member) != old.as_ref();
+    let learners: Vec<Member> = membership
+        .members()
+        .filter(is_other_learner)
+        .cloned()
+        .collect();
+    if learners.len() >= membership.settings().max_learners {
+        let ids: Vec<String> = learners.iter().map(|it| Hex(it.id).to_string()).collect();
+        return Err(format!(
+            "no learner slot is free (learners: [{}])",
+            ids.join(", ")
+        ));
+    }
+    Ok(Plan { old, learners })
+}
+
+fn validate(joiner: &JoinRequest, cluster_id: u64) -> Result<(), String> {
+    if joiner.cluster_id != cluster_id {
+        return Err("cluster ID mismatch".to_owned());
+    }
+    if !membership::is_valid_member_id(joiner.id) || joiner.name.is_empty() {
+        return Err("the request lacks a valid ID or a name".to_owned());
+    }
+    let urls = joiner.peer_urls.iter().map(String::as_str);
+    parse_url_list(urls)
+        .map(drop)
+        .map_err(|error| error.to_string())
+}
+
+impl Admission {
+    /// Adds the joiner as a learner or promotes it. Every step can be repeated after a failure.
+    pub async fn admit(&self, joiner: &JoinRequest) -> Result<(), String> {
+        validate(joiner, self.view.cluster_id)?;
+        let Ok(_turn) = self.turn.try_lock() else {
+            return Err("another member is joining".to_owned());
+        };
+        self.confirm_quorum().await?;
+        let known = self.view.membership().member(joiner.id).cloned();
+        match known {
+            None if joiner.has_caught_up || self.view.membership().is_removed(joiner.id) => {
+                Err("the member was removed".to_owned())
+            }
+            None => self.add(joiner).await,
+            Some(known) if known.is_learner && joiner.has_caught_up => self.promote(&known).await,
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Succeeds if a quorum has responded, and the local membership is current.
+    async fn confirm_quorum(&self) -> Result<(), String> {
+        let confirmed = self.view.linearizable().await;
+        confirmed.map_err(|error| format!("no quorum responds: {error}"))
+    }
+
+    async fn add(&self, joiner: &JoinRequest) -> Result<(), String> {
+        let first = plan(&self.view.membership(), joiner)?;
+        for learner in &first.learners {
+            if self.is_joining(learner).await {
+                return Err(format!("member {} is joining first", Hex(learner.id)));
+            }
+        }
+        let urls = first
+            .old
+            .as_ref()
+            .map_or(&joiner.peer_urls, |old| &old.peer_urls);
+        self.call_back(urls, joiner).await?;
+        if let Some(old) = &first.old {
+            self.observe_silence(old.id).await?;
+            self.call_back(urls, joiner).await?;
+            self.confirm_quorum().await?;
+            if plan(&self.view.membership(), joiner)? != first {
+                return Err("the membership has changed".to_owned());
+            }
+            let removed = self.reconfigure.remove(old.id).await;
+            removed.map_err(|error| format!("cannot remove member {}: {error}", Hex(old.id)))?;
+            tracing::warn!(
+                "removed-member-id" = %Hex(old.id),
+                "new-member-id" = %Hex(joiner.id),
+                name = joiner.name,
+                "removed the old ID of a member that has lost its data"
+            );
+        }
+        let learner = Member {
+            id: joiner.id,
+            ..Member::new(&joiner.name, &joiner.peer_urls, "", None)
+        };
+        let added = self.reconfigure.add_learner(learner).await;
+        added.map_err(|error| format!("cannot add a learner: {error}"))?;
+        tracing::info!("learner-id" = %Hex(joiner.id), name = joiner.name, "added a learner that asked to join");
+        Ok(())
+    }
+
+    async fn promote(&self, learner: &Member) -> Result<(), String> {
+        // The learner's own status decides, so that a request cannot promote an operator's learner.
+        let status = status_at(&self.view, &self.peers, &learner.peer_urls).await;
+        if !matches!(status, Ok(Status::Running(it)) if it.id == learner.id && it.is_joining) {
+            return Err("the learner does not confirm the request at its peer URL".to_owned());
+        }
+        let promoted = self.reconfigure.promote(learner.id).await;
+        promoted.map_err(|error| format!("cannot promote the learner: {error}"))?;
+        tracing::info!("promoted-member-id" = %Hex(learner.id), "promoted a learner that has caught up");
+        Ok(())
+    }
+
+    /// Returns whether a learner is on its way to become a voter.
+    async fn is_joining(&self, learner: &Member) -> bool {
+        match status_at(&self.view, &self.peers, &learner.peer_urls).await {
+            Ok(Status::Running(view)) => view.is_joining,
+            Ok(Status::Empty(vacancy)) => vacancy.id == Some(learner.id),
+            Ok(Status::Starting { .. }) => true,
+            Ok(Status::Removed) | Err(_) => false,
+        }
+    }
+
+    /// Succeeds if the process at `urls` is the joiner, and is empty.
+    async fn call_back(&self, urls: &[String], joiner: &JoinRequest) -> Result<(), String> {
+        match status_at(&self.view, &self.peers, urls).await {
+            Ok(Status::Empty(it)) if it.id == Some(joiner.id) && it.name == joiner.name => Ok(()),
+            Ok(_) => Err("another process responds at the peer URL".to_owned()),
+            Err(error) => Err(format!("the peer URL cannot be reached: {error}")),
+        }
+    }
+
+    /// Succeeds if member `id` shows no sign of life for [`SILENT_ELECTIONS`]. It may run elsewhere.
+    async fn observe_silence(&self, id: u64) -> Result<(), String> {
+        let pause = self.view.limits.election_timeout / CHECKS_PER_ELECTION;
+        for _ in 0..SILENT_ELECTIONS * CHECKS_PER_ELECTION {
+            self.view.runtime.sleep(pause).await;
+            let is_connected = self.peers.active_since(id).is_some();
+            if id == self.view.id || id == self.view.leader() || is_connected {
+                return Err(format!("member {} still responds", Hex(id)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Requests the status of the process at a member's URLs.
+pub(crate) async fn status_at(
+    view: &MemberView,
+    peers: &Peers,
+    urls: &[String],
+) -> Result<Status, ClientError> {
+    let parse = |_: &str, response| parse_status(response)?.ok_or(ClientError::NoResponse);
+    let timeout = view
+        .intervals
+        .peer_request
+        .max(view.limits.election_timeout);
+    peers
+        .request(urls, STATUS_ROUTE.request(""), timeout, parse)
+        .await
+}

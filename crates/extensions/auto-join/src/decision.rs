@@ -1,0 +1,261 @@
+//! The decision of a member with an empty data directory, from one round of its peers' responses.
+
+use std::collections::BTreeSet;
+
+use bootstrap::Placement;
+use go_compat::Hex;
+use membership::Member;
+
+use crate::protocol::{Status, Vacancy, View, shares_url};
+
+/// A listed member and its status, or the reason why it gave none. The ID in `listed` is not used.
+pub(crate) struct Response {
+    pub listed: Member,
+    pub status: Result<Status, String>,
+}
+
+/// What the member does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Wait(Obstacle),
+    /// Reserves a new member ID.
+    Reserve,
+    /// Asks the listed member at this position to admit it to this cluster.
+    Request {
+        position: usize,
+        cluster_id: u64,
+    },
+    /// Creates its files.
+    Start(Placement),
+}
+
+/// The reason to wait.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Obstacle {
+    pub reason: String,
+    /// The listed members that did not respond, each with the error.
+    pub missing: Vec<(String, String)>,
+    /// The first member that has found backups, and its command to restore them.
+    pub restore: Option<(String, String)>,
+}
+
+/// The responses of all listed members, this one included, in the order of their names.
+pub(crate) struct Round<'a> {
+    pub responses: &'a [Response],
+    /// This member's position in `responses`.
+    pub position: usize,
+    /// The ID that this member has reserved.
+    pub id: Option<u64>,
+}
+
+impl Round<'_> {
+    /// Returns the IDs of the clusters that peers belong to.
+    pub fn clusters(&self) -> BTreeSet<u64> {
+        let cluster = |response: &Response| match &response.status {
+            Ok(Status::Running(view)) => Some(view.cluster_id),
+            Ok(Status::Starting { cluster_id }) => *cluster_id,
+            _ => None,
+        };
+        self.responses.iter().filter_map(cluster).collect()
+    }
+
+    pub fn decide(&self) -> Step {
+        match Vec::from_iter(self.clusters())[..] {
+            [] => self.form(),
+            [cluster_id] => self.join(cluster_id),
+            ref several => {
+                let ids: Vec<String> = several.iter().map(|id| Hex(*id).to_string()).collect();
+                let ids = ids.join(", ");
+                self.wait(format!("the members belong to different clusters: {ids}"))
+            }
+        }
+    }
+
+    pub fn wait(&self, reason: impl Into<String>) -> Step {
+        Step::Wait(self.obstacle(reason))
+    }
+
+    fn obstacle(&self, reason: impl Into<String>) -> Obstacle {
+        let missing = |response: &Response| {
+            let error = response.status.as_ref().err()?;
+            Some((response.listed.name.clone(), error.clone()))
+        };
+        Obstacle {
+            reason: reason.into(),
+            missing: self.responses.iter().filter_map(missing).collect(),
+            restore: None,
+        }
+    }
+
+    fn own(&self) -> &Member {
+        &self.responses[self.position].listed
+    }
+
+    fn views(&self) -> impl Iterator<Item = (usize, &View)> {
+        let responses = self.responses.iter().enumerate();
+        responses.filter_map(|(position, response)| match &response.status {
+            Ok(Status::Running(view)) => Some((position, view)),
+            _ => None,
+        })
+    }
+
+    /// Decides while no peer reports a cluster. Only the first listed member forms one.
+    fn form(&self) -> Step {
+        let vacancies = match self.confirmations() {
+            Ok(vacancies) => vacancies,
+            Err(obstacle) => return Step::Wait(obstacle),
+        };
+        // Not earlier, because a restore needs an empty directory.
+        let Some(own_id) = self.id else {
+            return Step::Reserve;
+        };
+        let mut members = Vec::new();
+        for (position, (vacancy, response)) in vacancies.iter().zip(self.responses).enumerate() {
+            let listed = response.listed.clone();
+            match vacancy.id.filter(|id| membership::is_valid_member_id(*id)) {
+                Some(id) if id == own_id && position != self.position => return Step::Reserve,
+                Some(id) if members.iter().all(|other: &Member| other.id != id) => {
+                    members.push(Member { id, ..listed });
+                }
+                _ => return self.wait(format!("{} has not chosen its ID yet", listed.name)),
+            }
+        }
+        if self.position > 0 {
+            return self.wait(format!("{} is about to form the cluster", members[0].name));
+        }
+        Step::Start(Placement::Initial(members))
+    }
+
+    /// Returns the status of all listed members, if each confirms that a cluster may be formed.
+    fn confirmations(&self) -> Result<Vec<&Vacancy>, Obstacle> {
+        let vacancy = |position: usize| match &self.responses[position].status {
+            Ok(Status::Empty(vacancy)) => Some(vacancy),
+            _ => None,
+        };
+        let all = || (0..self.responses.len()).filter_map(vacancy);
+        let objections = all().filter_map(|it| Some((&it.name, it.objection.as_ref()?)));
+        if let Some((name, objection)) = objections.min_by_key(|(_, it)| it.restore.is_none()) {
+            let reason = format!("{name} does not form a new cluster: {}", objection.reason);
+            return Err(Obstacle {
+                restore: (objection.restore.clone()).map(|command| (name.clone(), command)),
+                ..self.obstacle(reason)
+            });
+        }
+        let own = vacancy(self.position).map(|own| (&own.initial_cluster, &own.token));
+        for Response { listed, status } in self.responses {
+            let problem = match status {
+                Err(_) => "has not responded, and may have data",
+                Ok(Status::Removed) => "has the data of a cluster that removed it",
+                Ok(Status::Starting { .. } | Status::Running(_)) => "is starting",
+                Ok(Status::Empty(it)) if it.name != listed.name => "has another --name",
+                Ok(Status::Empty(it)) if Some((&it.initial_cluster, &it.token)) != own => {
+                    "has another --initial-cluster or --initial-cluster-token"
+                }
+                Ok(Status::Empty(_)) => continue,
+            };
+            return Err(self.obstacle(format!("{} {problem}", listed.name)));
+        }
+        Ok(all().collect())
+    }
+
+    /// Decides while peers report one cluster.
+    fn join(&self, cluster_id: u64) -> Step {
+        if let Some(step) = self.id.and_then(|id| self.start_as(id)) {
+            return step;
+        }
+        if let Some(placement) = self.inherited_place() {
+            return Step::Start(placement);
+        }
+        let admitters = self.views().filter(|(_, view)| view.can_admit());
+        match admitters.min_by_key(|(_, view)| view.preference()) {
+            Some(_) if self.id.is_none() => Step::Reserve,
+            Some((position, _)) => Step::Request {
+                position,
+                cluster_id,
+            },
+            None if self.views().next().is_none() => {
+                self.wait("the cluster's members are starting")
+            }
+            None if self.views().all(|(_, it)| it.lacks_flag) => {
+                self.wait("no running member has --auto-join")
+            }
+            None => self.wait(
+                "the cluster has no leader, and a lost quorum is never repaired automatically",
+            ),
+        }
+    }
+
+    /// Returns whether a peer knows that a member has run under `id`, or that it was removed.
+    fn is_used(&self, id: u64) -> bool {
+        self.views().any(|(_, view)| {
+            let has_published = |member: &Member| !member.client_urls.is_empty();
+            view.removed.contains(&id) || view.member(id).is_some_and(has_published)
+        })
+    }
+
+    /// Returns the next step if the cluster knows the reserved ID.
+    fn start_as(&self, id: u64) -> Option<Step> {
+        if self.is_used(id) {
+            return Some(Step::Reserve);
+        }
+        let is_own = |member: &Member| member.id == id && member.name == self.own().name;
+        let mut views = self.views().map(|(_, view)| view);
+        if let Some(view) = views.find(|view| view.initial.iter().any(is_own)) {
+            return Some(Step::Start(Placement::Initial(view.initial.clone())));
+        }
+        let view = self.newest(|view| view.members.iter().any(is_own))?;
+        Some(Step::Start(self.place_in(view, id, None)))
+    }
+
+    /// Returns the place under an ID that the member has not chosen: one that an operator has added,
+    /// or its old one as one of two voters, which the other voter cannot remove alone.
+    fn inherited_place(&self) -> Option<Placement> {
+        let (own, view) = (self.own(), self.newest(|view| !view.members.is_empty())?);
+        let mut members = view.members.iter();
+        let record = members.find(|member| shares_url(member, &own.peer_urls))?;
+        if record.name.is_empty() && !self.is_used(record.id) {
+            return Some(self.place_in(view, record.id, None));
+        }
+        let voters = |view: &View| -> BTreeSet<u64> {
+            let voters = view.members.iter().filter(|member| !member.is_learner);
+            voters.map(|member| member.id).collect()
+        };
+        let is_other_voter = |other: &View| {
+            let both = BTreeSet::from([other.id, record.id]);
+            both.len() == 2 && voters(other) == both && voters(view) == both
+        };
+        let other = self
+            .newest(is_other_voter)
+            .filter(|_| record.name == own.name)?;
+        let is_removed = self.views().any(|(_, it)| it.removed.contains(&record.id));
+        (!is_removed).then(|| self.place_in(view, record.id, Some(other.id)))
+    }
+
+    /// Returns the most recent of the views that satisfy `is_wanted`.
+    fn newest(&self, is_wanted: impl Fn(&View) -> bool) -> Option<&View> {
+        let views = self.views().map(|(_, view)| view);
+        views
+            .filter(|view| is_wanted(view))
+            .max_by_key(|view| view.applied)
+    }
+
+    /// Returns the place of member `id` in a view. Bootstrap finds the own member by its name.
+    fn place_in(&self, view: &View, id: u64, other_voter: Option<u64>) -> Placement {
+        let (name, mut members) = (&self.own().name, view.members.clone());
+        for member in &mut members {
+            if member.id == id {
+                member.name.clone_from(name);
+            } else if member.name == *name {
+                member.name.clear();
+            }
+        }
+        Placement::Existing {
+            cluster_id: view.cluster_id,
+            members,
+            other_voter,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,286 @@
+use super::*;
+use crate::protocol::Objection;
+
+const CLUSTER: u64 = 77;
+
+fn record(number: u64, id: u64) -> Member {
+    Member {
+        id,
+        name: format!("m{number}"),
+        peer_urls: vec![format!("http://m{number}:2380")],
+        ..Member::default()
+    }
+}
+
+fn published(number: u64) -> Member {
+    Member {
+        client_urls: vec![format!("http://m{number}:2379")],
+        ..record(number, number)
+    }
+}
+
+fn vacancy(number: u64) -> Vacancy {
+    Vacancy {
+        name: format!("m{number}"),
+        id: Some(100 + number),
+        initial_cluster: "list".to_owned(),
+        token: "token".to_owned(),
+        objection: None,
+    }
+}
+
+fn empty(number: u64) -> Option<Status> {
+    vacancy(number).into()
+}
+
+impl From<Vacancy> for Option<Status> {
+    fn from(vacancy: Vacancy) -> Self {
+        Some(Status::Empty(vacancy))
+    }
+}
+
+impl From<View> for Option<Status> {
+    fn from(view: View) -> Self {
+        Some(Status::Running(view))
+    }
+}
+
+/// Returns the view of member `id` of three voters, which member 3 leads.
+fn view(id: u64) -> View {
+    View {
+        cluster_id: CLUSTER,
+        id,
+        leader: 3,
+        members: (1..=3).map(published).collect(),
+        ..View::default()
+    }
+}
+
+/// Decides for m1, which has reserved ID 101. `None` is a peer that does not respond.
+fn decide(m2: impl Into<Option<Status>>, m3: impl Into<Option<Status>>) -> Step {
+    decide_at(0, [empty(1), m2.into(), m3.into()])
+}
+
+fn decide_at(position: usize, statuses: [Option<Status>; 3]) -> Step {
+    let response = |(status, number): (Option<Status>, u64)| Response {
+        listed: record(number, 0),
+        status: status.ok_or_else(|| "timeout".to_owned()),
+    };
+    let responses: Vec<Response> = statuses.into_iter().zip(1..).map(response).collect();
+    let round = Round {
+        responses: &responses,
+        position,
+        id: Some(101 + position as u64),
+    };
+    round.decide()
+}
+
+#[track_caller]
+fn waits(step: Step, reason: &str) -> Obstacle {
+    match step {
+        Step::Wait(obstacle) if obstacle.reason.contains(reason) => obstacle,
+        step => panic!("{step:?} does not wait for {reason:?}"),
+    }
+}
+
+fn request_to(position: usize) -> Step {
+    Step::Request {
+        position,
+        cluster_id: CLUSTER,
+    }
+}
+
+#[test]
+fn only_the_first_member_forms_a_cluster_from_the_reserved_ids() {
+    let plan: Vec<Member> = (1..=3).map(|number| record(number, 100 + number)).collect();
+    assert_eq!(
+        decide(empty(2), empty(3)),
+        Step::Start(Placement::Initial(plan.clone()))
+    );
+    waits(
+        decide_at(1, [empty(1), empty(2), empty(3)]),
+        "m1 is about to form",
+    );
+    let first = View {
+        initial: plan.clone(),
+        ..View::default()
+    };
+    assert_eq!(
+        decide_at(1, [first.into(), empty(2), None]),
+        Step::Start(Placement::Initial(plan))
+    );
+}
+
+#[test]
+fn anything_but_a_confirmation_prevents_forming() {
+    let missing = waits(decide(empty(2), None), "m3 has not responded").missing;
+    assert_eq!(missing, [("m3".to_owned(), "timeout".to_owned())]);
+    waits(decide(Status::Removed, empty(3)), "m2 has the data");
+    waits(
+        decide(Status::Starting { cluster_id: None }, empty(3)),
+        "m2 is starting",
+    );
+    waits(decide(empty(3), empty(3)), "m2 has another --name");
+    let changed = |change: fn(&mut Vacancy)| {
+        let mut third = vacancy(3);
+        change(&mut third);
+        decide(empty(2), third)
+    };
+    waits(
+        changed(|it| it.initial_cluster.push('2')),
+        "m3 has another --initial-cluster",
+    );
+    waits(
+        changed(|it| it.token.clear()),
+        "m3 has another --initial-cluster",
+    );
+    waits(
+        changed(|it| it.objection = Some(Objection::new("no"))),
+        "m3 does not form a new cluster: no",
+    );
+    waits(changed(|it| it.id = None), "m3 has not chosen");
+    waits(changed(|it| it.id = Some(0)), "m3 has not chosen");
+    waits(changed(|it| it.id = Some(102)), "m3 has not chosen");
+    assert_eq!(changed(|it| it.id = Some(101)), Step::Reserve);
+}
+
+#[test]
+fn all_members_name_the_same_one_to_restore_on() {
+    let objecting = |number, restore: Option<&str>| Vacancy {
+        objection: Some(Objection {
+            reason: "no".to_owned(),
+            restore: restore.map(str::to_owned),
+        }),
+        ..vacancy(number)
+    };
+    let all = [
+        objecting(1, None),
+        objecting(2, Some("two")),
+        objecting(3, Some("three")),
+    ];
+    for position in 0..3 {
+        let obstacle = waits(decide_at(position, all.clone().map(Into::into)), "m2");
+        assert_eq!(obstacle.restore, Some(("m2".to_owned(), "two".to_owned())));
+    }
+}
+
+#[test]
+fn a_wiped_member_asks_the_leader_or_else_a_voter_with_the_flag() {
+    assert_eq!(decide(view(2), view(3)), request_to(2));
+    let unflagged = |id| View {
+        lacks_flag: true,
+        ..view(id)
+    };
+    assert_eq!(decide(view(2), unflagged(3)), request_to(1));
+    waits(
+        decide(unflagged(2), unflagged(3)),
+        "no running member has --auto-join",
+    );
+}
+
+#[test]
+fn one_survivor_without_a_leader_keeps_the_others_from_forming() {
+    waits(
+        decide(
+            empty(2),
+            View {
+                leader: 0,
+                ..view(3)
+            },
+        ),
+        "no leader",
+    );
+    waits(
+        decide(
+            empty(2),
+            Status::Starting {
+                cluster_id: Some(CLUSTER),
+            },
+        ),
+        "are starting",
+    );
+}
+
+#[test]
+fn different_cluster_ids_mean_wait() {
+    waits(
+        decide(
+            View {
+                cluster_id: 1,
+                ..view(2)
+            },
+            view(3),
+        ),
+        "different clusters: 1, 4d",
+    );
+}
+
+#[test]
+fn a_reserved_id_that_has_run_or_was_removed_is_not_used() {
+    let mut admitted = view(3);
+    admitted.members[0] = record(1, 101);
+    assert!(matches!(
+        decide(None, admitted.clone()),
+        Step::Start(Placement::Existing {
+            other_voter: None,
+            ..
+        })
+    ));
+    let removed = View {
+        removed: vec![101],
+        ..view(2)
+    };
+    assert_eq!(decide(removed, admitted.clone()), Step::Reserve);
+    admitted.members[0] = Member {
+        id: 101,
+        ..published(1)
+    };
+    assert_eq!(decide(None, admitted), Step::Reserve);
+}
+
+#[test]
+fn one_of_two_voters_keeps_its_id_only_if_the_other_one_says_so() {
+    let mut pair = view(2);
+    pair.members[2].is_learner = true;
+    assert!(matches!(
+        decide(pair.clone(), None),
+        Step::Start(Placement::Existing {
+            other_voter: Some(2),
+            ..
+        })
+    ));
+    waits(
+        decide(
+            None,
+            View {
+                id: 3,
+                ..pair.clone()
+            },
+        ),
+        "no leader",
+    );
+    assert_eq!(
+        decide(
+            pair,
+            View {
+                applied: 1,
+                ..view(3)
+            }
+        ),
+        request_to(2)
+    );
+}
+
+#[test]
+fn a_record_that_an_operator_has_added_is_used_until_a_member_has_run_under_it() {
+    let mut added = view(3);
+    added.members[0] = Member {
+        name: String::new(),
+        ..record(1, 1)
+    };
+    let Step::Start(Placement::Existing { members, .. }) = decide(None, added.clone()) else {
+        panic!("the member does not start");
+    };
+    assert_eq!(members[0], record(1, 1));
+    assert_eq!(decide(view(2), added), request_to(2));
+}

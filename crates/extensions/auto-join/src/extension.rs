@@ -1,0 +1,132 @@
+//! The extension of a running member: its status, and its own promotion.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use member::extension::{Extension, MemberView, Peers, Reconfigure};
+use transport::BoxFuture;
+use transport::routes::{self, Route, RouteRequest, RouteResponse};
+
+use crate::admission::{Admission, status_at};
+use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, Status, View, encode, rejection};
+use crate::record::Record;
+
+/// Number of failed requests for promotion per warning.
+const ATTEMPTS_PER_WARNING: u32 = 20;
+
+/// Reports the cluster to empty members, admits them, and gets this member promoted.
+pub struct AutoJoin {
+    record: Record,
+    admission: Admission,
+}
+
+impl AutoJoin {
+    /// Creates the extension, with the result of [`crate::Arrival::confirm`].
+    pub fn new(record: Record, view: MemberView, peers: Peers, reconfigure: Reconfigure) -> Self {
+        let admission = Admission {
+            view,
+            peers,
+            reconfigure,
+            turn: tokio::sync::Mutex::default(),
+        };
+        Self { record, admission }
+    }
+
+    fn status(&self) -> View {
+        let view = &self.admission.view;
+        let (leader, applied) = (view.leader(), view.applied());
+        let membership = view.membership();
+        let is_voter = membership.local().is_some_and(|own| !own.is_learner);
+        View {
+            cluster_id: view.cluster_id,
+            id: view.id,
+            leader,
+            applied,
+            is_joining: self.record.wants_promotion && !is_voter,
+            members: membership.members().cloned().collect(),
+            removed: membership.removed().collect(),
+            initial: self.record.initial.clone(),
+            lacks_flag: false,
+        }
+    }
+
+    /// Asks for this member's promotion until it is a voter.
+    async fn become_voter(self: Arc<Self>) {
+        let (view, mut failures) = (&self.admission.view, 0);
+        while self.status().is_joining && !view.is_stopping() {
+            if view.is_published()
+                && let Err(reason) = self.request_promotion().await
+            {
+                failures += 1;
+                if failures % ATTEMPTS_PER_WARNING == 0 {
+                    tracing::warn!(reason, "this learner has not been promoted yet");
+                }
+            }
+            view.runtime.sleep(view.intervals.promotion).await;
+        }
+    }
+
+    async fn request_promotion(&self) -> Result<(), String> {
+        let Admission { view, peers, .. } = &self.admission;
+        let others = peers.all();
+        let statuses = others.iter().map(|peer| status_at(view, peers, &peer.urls));
+        let statuses = join_all(statuses).await;
+        let admitters = statuses
+            .iter()
+            .zip(&others)
+            .filter_map(|(status, peer)| match status {
+                Ok(Status::Running(it)) if it.id == peer.id && it.can_admit() => {
+                    Some((it.preference(), peer))
+                }
+                _ => None,
+            });
+        let (_, peer) = admitters
+            .min_by_key(|(preference, _)| *preference)
+            .ok_or("no voter with --auto-join has a leader")?;
+        view.linearizable()
+            .await
+            .map_err(|error| format!("it lags: {error}"))?;
+        let own = view.membership().local().cloned().unwrap_or_default();
+        let request = JOIN_ROUTE.request(encode(&JoinRequest {
+            cluster_id: view.cluster_id,
+            id: view.id,
+            name: own.name,
+            peer_urls: own.peer_urls,
+            has_caught_up: true,
+        }));
+        let timeout = 3 * view.limits.request_timeout;
+        let response = peers.request(&peer.urls, request, timeout, |_, it| Ok(rejection(&it)));
+        response
+            .await
+            .map_err(|error| error.to_string())?
+            .map_or(Ok(()), Err)
+    }
+}
+
+impl Extension for AutoJoin {
+    fn start(self: Arc<Self>) {
+        let view = self.admission.view.clone();
+        view.spawn(self.become_voter());
+    }
+
+    fn routes(&self) -> &'static [Route] {
+        &[STATUS_ROUTE, JOIN_ROUTE]
+    }
+
+    fn serve(&self, request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
+        Box::pin(async move {
+            if request.route == STATUS_ROUTE {
+                return routes::json(encode(&Status::Running(self.status())));
+            }
+            let joiner = match serde_json::from_slice(&request.body) {
+                Ok(joiner) => joiner,
+                Err(error) => return routes::respond(StatusCode::BAD_REQUEST, error.to_string()),
+            };
+            match self.admission.admit(&joiner).await {
+                Ok(()) => routes::respond(StatusCode::NO_CONTENT, ""),
+                Err(reason) => routes::respond(StatusCode::CONFLICT, reason),
+            }
+        })
+    }
+}

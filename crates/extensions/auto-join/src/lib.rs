@@ -1,0 +1,22 @@
+//! `--auto-join`: members with the same flags form a cluster, join it and replace their lost volumes.
+//! `docs/internals/auto-join.md` has the protocol and its safety argument.
+//!
+//! * [`arrive`] runs before the member: it finds the member's place in a cluster.
+//! * [`AutoJoin`] is the extension of a running member: it admits others, and gets itself promoted.
+//!
+//! Architecture invariant: clocks, peers and randomness are arguments, so the simulator runs all of it.
+
+mod admission;
+mod decision;
+mod extension;
+mod objection;
+mod protocol;
+mod record;
+mod startup;
+mod wait_log;
+
+pub use extension::AutoJoin;
+pub use objection::BackupStore;
+pub use protocol::Announcement;
+pub use record::{Record, mark_removed};
+pub use startup::{Arrival, Environment, PeerQueries, arrive};

@@ -1,0 +1,193 @@
+//! The two peer routes and their JSON messages.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use locks::Mutex;
+use membership::Member;
+use serde::{Deserialize, Serialize};
+use transport::ClientError;
+use transport::routes::{self, Route, RouteResponse};
+
+/// Maximum size of a status. Each member that was ever removed takes about 20 bytes.
+const MAX_STATUS_BYTES: usize = 1 << 20;
+
+/// Responds with the state of the process, whether or not it runs a member.
+pub(crate) const STATUS_ROUTE: Route = Route {
+    needs_cluster_id: false,
+    max_response_bytes: MAX_STATUS_BYTES,
+    ..Route::get("/members/auto-join")
+};
+
+/// Takes the next steps towards making the sender a voter. The body of an error says why it cannot.
+pub(crate) const JOIN_ROUTE: Route = Route {
+    needs_cluster_id: false,
+    max_response_bytes: MAX_STATUS_BYTES,
+    ..Route::post("/members/auto-join/request")
+};
+
+/// The response on [`STATUS_ROUTE`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "kebab-case")]
+pub(crate) enum Status {
+    /// The data directory is empty.
+    Empty(Vacancy),
+    /// The member has data or is creating it, and does not run yet.
+    Starting { cluster_id: Option<u64> },
+    /// The member runs.
+    Running(View),
+    /// The member was removed from its cluster.
+    Removed,
+}
+
+/// The status of a member with an empty data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Vacancy {
+    pub name: String,
+    /// The member ID that the directory has reserved.
+    pub id: Option<u64>,
+    /// `--initial-cluster` in canonical form.
+    pub initial_cluster: String,
+    /// `--initial-cluster-token`.
+    pub token: String,
+    /// Why no new cluster may be formed.
+    pub objection: Option<Objection>,
+}
+
+/// A reason not to form a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Objection {
+    pub reason: String,
+    /// The command that restores a backup on the objecting member.
+    pub restore: Option<String>,
+}
+
+impl Objection {
+    pub fn new(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            restore: None,
+        }
+    }
+}
+
+/// A running member's view of its cluster, as of the last entry that it has applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct View {
+    pub cluster_id: u64,
+    pub id: u64,
+    /// The leader's ID, or 0.
+    pub leader: u64,
+    pub applied: u64,
+    /// Whether it is a learner that asks to be promoted.
+    pub is_joining: bool,
+    #[serde(with = "member_list")]
+    pub members: Vec<Member>,
+    pub removed: Vec<u64>,
+    /// The cluster's initial members, if it is one of them.
+    #[serde(with = "member_list")]
+    pub initial: Vec<Member>,
+    /// The view comes from `/members` of a peer without `--auto-join`.
+    #[serde(skip)]
+    pub lacks_flag: bool,
+}
+
+impl View {
+    pub fn member(&self, id: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    /// Returns whether it is worth sending a [`JoinRequest`] to this member.
+    pub fn can_admit(&self) -> bool {
+        let is_voter = self.member(self.id).is_some_and(|own| !own.is_learner);
+        is_voter && self.leader != 0 && !self.lacks_flag
+    }
+
+    /// Returns the sort key by which all joiners prefer the same member, and so take turns.
+    pub fn preference(&self) -> (bool, u64) {
+        (self.leader != self.id, self.id)
+    }
+}
+
+/// The request on [`JOIN_ROUTE`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JoinRequest {
+    pub cluster_id: u64,
+    pub id: u64,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    /// The sender runs as a learner, and has just completed a linearizable read.
+    pub has_caught_up: bool,
+}
+
+/// Returns a message as JSON.
+pub(crate) fn encode(message: &impl Serialize) -> String {
+    serde_json::to_string(message).expect("the messages have no maps and no floats")
+}
+
+/// Parses a response on [`STATUS_ROUTE`]. Returns `None` if the peer lacks the route.
+pub(crate) fn parse_status(response: RouteResponse) -> Result<Option<Status>, ClientError> {
+    let parse = |response: RouteResponse| serde_json::from_slice(response.body());
+    let status = routes::found(response)?.map(parse).transpose();
+    status.map_err(|error| ClientError::InvalidResponse(error.to_string()))
+}
+
+/// Returns the reason if a response on [`JOIN_ROUTE`] is a rejection.
+pub(crate) fn rejection(response: &RouteResponse) -> Option<String> {
+    let reason = || {
+        String::from_utf8_lossy(response.body())
+            .trim_end()
+            .to_owned()
+    };
+    (!response.status().is_success()).then(reason)
+}
+
+/// Returns whether two members cannot be in one cluster, because they have a peer URL in common.
+pub(crate) fn shares_url(member: &Member, urls: &[String]) -> bool {
+    member.peer_urls.iter().any(|url| urls.contains(url))
+}
+
+/// The status of a process that runs no member. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Announcement(Arc<Mutex<Status>>);
+
+impl Announcement {
+    /// Returns the announcement of a process that has not looked at its data directory yet.
+    pub fn starting() -> Self {
+        Self(Arc::new(Mutex::new(Status::Starting { cluster_id: None })))
+    }
+
+    /// Returns the announcement of a member that was removed.
+    pub fn removed() -> Self {
+        Self(Arc::new(Mutex::new(Status::Removed)))
+    }
+
+    pub(crate) fn set(&self, status: Status) {
+        *self.0.lock() = status;
+    }
+
+    /// Responds to a request on the peer port.
+    pub fn respond(&self, path: &str) -> RouteResponse {
+        if STATUS_ROUTE.matches(path) {
+            return routes::json(encode(&*self.0.lock()));
+        }
+        routes::respond(StatusCode::SERVICE_UNAVAILABLE, "no member is running\n")
+    }
+}
+
+/// Members in etcd's JSON form.
+pub(crate) mod member_list {
+    use membership::Member;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de, ser};
+    use serde_json::Value;
+
+    pub fn serialize<S: Serializer>(members: &[Member], out: S) -> Result<S::Ok, S::Error> {
+        let list = serde_json::from_str::<Value>(&Member::list_to_json(members));
+        list.map_err(ser::Error::custom)?.serialize(out)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Member>, D::Error> {
+        let list = Value::deserialize(from)?.to_string();
+        Member::list_from_json(list.as_bytes()).map_err(de::Error::custom)
+    }
+}

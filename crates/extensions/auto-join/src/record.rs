@@ -1,0 +1,68 @@
+//! The marker file `member/auto-join`: whose directory this is, and how far its member has come.
+
+use std::io;
+
+use bootstrap::{DataDir, Marker};
+use disk::Fs;
+use membership::Member;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::{encode, member_list};
+
+/// How far the member of a data directory has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Stage {
+    /// No member has run under the ID.
+    Reserved,
+    /// The ID is that of an existing record. After a crash, the member must qualify for it again.
+    Inherited,
+    /// A member may have run under the ID, which therefore must not start again without its WAL.
+    Started,
+    /// The cluster has removed the ID.
+    Removed,
+}
+
+/// The content of the marker file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub(crate) name: String,
+    pub(crate) id: u64,
+    pub(crate) stage: Stage,
+    /// The member was empty when it started with the flag. Any other learner stays one.
+    pub(crate) wants_promotion: bool,
+    /// The initial members, if this is one of them and the cluster was formed with the flag.
+    #[serde(with = "member_list")]
+    pub(crate) initial: Vec<Member>,
+}
+
+impl Record {
+    pub(crate) fn new(name: &str, id: u64, stage: Stage) -> Self {
+        Self {
+            name: name.to_owned(),
+            id,
+            stage,
+            wants_promotion: matches!(stage, Stage::Reserved | Stage::Inherited),
+            initial: Vec::new(),
+        }
+    }
+
+    /// Reads the marker. A malformed one counts as missing, which costs at most a reserved ID.
+    pub(crate) fn read(fs: &dyn Fs, dirs: &DataDir) -> io::Result<Option<Self>> {
+        let content = dirs.read_marker(fs, Marker::AutoJoin)?;
+        Ok(content.and_then(|content| serde_json::from_slice(&content).ok()))
+    }
+
+    /// Writes the marker durably.
+    pub(crate) fn write(&self, fs: &dyn Fs, dirs: &DataDir) -> io::Result<()> {
+        if !fs.exists(&dirs.member) {
+            disk::create_dir_durably(fs, &dirs.member, 0o700)?;
+        }
+        dirs.write_marker(fs, Marker::AutoJoin, encode(self).as_bytes())
+    }
+}
+
+/// Records that the cluster has removed member `id`, so that the next start sets its data aside.
+pub fn mark_removed(fs: &dyn Fs, dirs: &DataDir, name: &str, id: u64) -> io::Result<()> {
+    Record::new(name, id, Stage::Removed).write(fs, dirs)
+}

@@ -1,0 +1,457 @@
+//! The start of a member with `--auto-join`, up to the point where its files are open.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bootstrap::{Boot, DataDir, Placement, StartError};
+use config::Config;
+use disk::Fs;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
+use go_compat::{Hex, quote};
+use member::{PeerFuture, Runtime};
+use membership::{InitialCluster, Member};
+use rng::Rng;
+use transport::routes::{RouteRequest, RouteResponse};
+use transport::{ClientError, RemoteCluster};
+
+use crate::admission::SILENT_ELECTIONS;
+use crate::decision::{Response, Round, Step};
+use crate::objection::{BackupStore, Objections};
+use crate::protocol::{
+    Announcement, JOIN_ROUTE, JoinRequest, Objection, STATUS_ROUTE, Status, Vacancy, View, encode,
+    parse_status, rejection, shares_url,
+};
+use crate::record::{Record, Stage, mark_removed};
+use crate::wait_log::WaitLog;
+
+/// Number of rounds per election timeout while the member waits.
+const ROUNDS_PER_ELECTION: u32 = 4;
+
+/// Requests to peers from a process that runs no member.
+pub trait PeerQueries: Send + Sync {
+    /// Sends a request on a route that needs no cluster ID.
+    fn request<'a>(
+        &'a self,
+        url: &'a str,
+        request: RouteRequest,
+        timeout: Duration,
+    ) -> PeerFuture<'a, RouteResponse>;
+
+    /// Fetches the member list that every etcd release serves.
+    fn cluster<'a>(
+        &'a self,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, RemoteCluster>;
+}
+
+/// What a start needs from its process.
+pub struct Environment {
+    /// The file system of the data directory.
+    pub fs: Arc<dyn Fs>,
+    /// Clocks and threads.
+    pub runtime: Arc<dyn Runtime>,
+    /// The way to the peers.
+    pub peers: Arc<dyn PeerQueries>,
+    /// The status that the process serves on its peer port.
+    pub announcement: Announcement,
+    /// The store of `--backup-url`.
+    pub backup_store: Option<BackupStore>,
+    /// Random bits that are fresh for every start.
+    pub seed: u64,
+    /// Timeout of a status request.
+    pub status_timeout: Duration,
+    /// Timeout of a membership change.
+    pub request_timeout: Duration,
+}
+
+/// Waits until the member has data or a place in a cluster. `on_empty` is called before a wait of
+/// unknown length. The caller then bootstraps, and calls [`Arrival::confirm`].
+pub async fn arrive(
+    config: Config,
+    env: Environment,
+    on_empty: impl FnOnce() -> Result<(), StartError>,
+) -> Result<Arrival, StartError> {
+    let mut startup = Startup {
+        dirs: DataDir::new(&config.data_dir, config.wal_dir.as_deref()),
+        rng: Rng::new(env.seed),
+        config,
+        env,
+        record: None,
+        log: WaitLog::default(),
+    };
+    let mut placement = None;
+    if !startup.has_data().await? {
+        on_empty()?;
+        placement = startup.find_place().await?;
+    }
+    Ok(Arrival {
+        placement,
+        name: startup.config.name,
+        record: startup.record,
+    })
+}
+
+struct Startup {
+    config: Config,
+    dirs: DataDir,
+    env: Environment,
+    rng: Rng,
+    record: Option<Record>,
+    log: WaitLog,
+}
+
+/// The result of [`arrive`].
+pub struct Arrival {
+    /// The place of a member without data.
+    pub placement: Option<Placement>,
+    name: String,
+    record: Option<Record>,
+}
+
+fn failed(action: &str, error: &io::Error) -> StartError {
+    StartError::Failed(format!("cannot {action}: {error}"))
+}
+
+/// Fails if a data directory belongs to a member with another name.
+fn check_owner(dirs: &DataDir, owner: &str, name: &str) -> Result<(), StartError> {
+    if owner.is_empty() || owner == name {
+        return Ok(());
+    }
+    let (dir, owner, name) = (dirs.root.display(), quote(owner), quote(name));
+    Err(StartError::Fatal {
+        message: "the data directory belongs to another member",
+        error: format!(
+            "{dir} is that of member {owner}, not {name}; attach the right volume, or an empty one"
+        ),
+    })
+}
+
+impl Startup {
+    /// Reads the marker, and fails if it is that of another member.
+    fn read_record(&mut self) -> Result<(), StartError> {
+        let record = Record::read(self.env.fs.as_ref(), &self.dirs);
+        self.record = record.map_err(|error| failed("read the auto-join marker", &error))?;
+        let owner = self.record.as_ref().map_or("", |record| &record.name);
+        check_owner(&self.dirs, owner, &self.config.name)
+    }
+
+    fn write_record(&mut self, record: Record) -> Result<(), StartError> {
+        let written = record.write(self.env.fs.as_ref(), &self.dirs);
+        self.record = Some(record);
+        written.map_err(|error| failed("write the auto-join marker", &error))
+    }
+
+    /// Returns whether the member restarts from its data. The data of a removed member is set aside.
+    async fn has_data(&mut self) -> Result<bool, StartError> {
+        self.read_record()?;
+        let fs = Arc::clone(&self.env.fs);
+        let ids = self.dirs.stored_ids(fs.as_ref());
+        let cluster_id = ids.map(|(_, cluster_id)| cluster_id);
+        self.env.announcement.set(Status::Starting { cluster_id });
+        if self.config.force_new_cluster && ids.is_some() {
+            return Ok(true);
+        }
+        let marked = self
+            .record
+            .as_ref()
+            .filter(|record| record.stage == Stage::Removed);
+        let removed = match (marked.map(|record| record.id), ids) {
+            // The WAL is gone if an earlier start was interrupted here.
+            (Some(marked), _) if ids.is_none_or(|(id, _)| id == marked) => marked,
+            (_, Some((id, cluster_id))) if self.is_removed(id, cluster_id).await => id,
+            _ => return Ok(!self.is_empty()),
+        };
+        let moved = mark_removed(fs.as_ref(), &self.dirs, &self.config.name, removed)
+            .and_then(|()| self.dirs.set_aside(fs.as_ref(), removed))
+            .map_err(|error| failed("set aside the data of a removed member", &error))?;
+        tracing::warn!(
+            "removed-member-id" = %Hex(removed),
+            path = %moved.display(),
+            "set aside the data of this member, which its cluster has removed; joining as a new member"
+        );
+        self.record = None;
+        Ok(false)
+    }
+
+    /// Returns whether no member has run in the data directory.
+    fn is_empty(&self) -> bool {
+        let fs = &self.env.fs;
+        // An interrupted start may have left a database file that cannot even be opened.
+        let is_unused =
+            |record: &Record| matches!(record.stage, Stage::Reserved | Stage::Inherited);
+        !self.dirs.has_log(fs.as_ref())
+            && (self.record.as_ref().is_some_and(is_unused) || !self.dirs.has_applied_entries(fs))
+    }
+
+    /// Asks the listed peers whether the cluster has removed a member. Delays a restart by at most
+    /// one election timeout.
+    async fn is_removed(&self, id: u64, cluster_id: u64) -> bool {
+        let listed = InitialCluster::parse(&self.config.initial_cluster).unwrap_or_default();
+        let urls = listed.other_urls(&self.config.name);
+        let query = |url| Box::pin(self.status_at(url, self.config.election_timeout));
+        let mut pending: Vec<_> = urls.iter().map(|url| query(url)).collect();
+        while !pending.is_empty() {
+            let (status, _, rest) = futures_util::future::select_all(pending).await;
+            if let Ok(Some(Status::Running(view))) = status
+                && view.cluster_id == cluster_id
+                && (view.removed.contains(&id) || view.leader == view.id)
+            {
+                return view.removed.contains(&id);
+            }
+            pending = rest;
+        }
+        false
+    }
+
+    /// Waits until the member has a place in a cluster, or until a restore has given it data.
+    async fn find_place(&mut self) -> Result<Option<Placement>, StartError> {
+        let listed = bootstrap::configured_initial_members(&self.config)?;
+        let position = listed
+            .iter()
+            .position(|member| member.name == self.config.name);
+        let position = position.expect("the initial cluster was validated to contain this member");
+        let store = self.env.backup_store.clone();
+        let mut objections = Objections::new(&self.config, store, self.rng.bits());
+        let mut objection = Some(Objection::new("it has not asked its peers yet"));
+        let mut previous = None;
+        loop {
+            if !self.is_empty() && self.has_data().await? {
+                return Ok(None);
+            }
+            let responses = self.survey(&listed, position, objection.take()).await;
+            let round = Round {
+                responses: &responses,
+                position,
+                id: self.reserved_id(),
+            };
+            objection = if round.clusters().is_empty() {
+                let (fs, runtime) = (self.env.fs.as_ref(), self.env.runtime.as_ref());
+                objections.current(&self.config, fs, &self.dirs, runtime)
+            } else {
+                Some(objections.saw_cluster())
+            };
+            self.announce(objection.clone());
+            // One round is no snapshot, so a member starts only on what two in a row have shown.
+            match (previous.take(), round.decide()) {
+                (Some(first), Step::Start(second)) if self.is_same(&first, &second) => {
+                    return self.take_place(second);
+                }
+                (_, Step::Start(placement)) => previous = Some(placement),
+                (_, step) => self.advance(step, &round).await?,
+            }
+        }
+    }
+
+    /// Takes a step that does not start the member, and waits unless it has made progress.
+    async fn advance(&mut self, step: Step, round: &Round<'_>) -> Result<(), StartError> {
+        let step = match step {
+            Step::Request {
+                position,
+                cluster_id,
+            } => self.request_admission(round, position, cluster_id).await,
+            step => step,
+        };
+        match step {
+            Step::Reserve => self.reserve()?,
+            Step::Wait(obstacle) => self.log.record(&obstacle, self.env.runtime.now()),
+            Step::Request { .. } | Step::Start(_) => {}
+        }
+        let pause = self.config.election_timeout / ROUNDS_PER_ELECTION;
+        self.env.runtime.sleep(pause).await;
+        Ok(())
+    }
+
+    fn reserved_id(&self) -> Option<u64> {
+        let record = self.record.as_ref()?;
+        (record.stage == Stage::Reserved).then_some(record.id)
+    }
+
+    fn reserve(&mut self) -> Result<(), StartError> {
+        let mut ids = std::iter::repeat_with(|| self.rng.bits());
+        let id = ids
+            .find(|id| membership::is_valid_member_id(*id))
+            .unwrap_or_default();
+        self.write_record(Record::new(&self.config.name, id, Stage::Reserved))
+    }
+
+    fn announce(&self, objection: Option<Objection>) -> Status {
+        let listed = InitialCluster::parse(&self.config.initial_cluster).unwrap_or_default();
+        let status = Status::Empty(Vacancy {
+            name: self.config.name.clone(),
+            id: self.reserved_id(),
+            initial_cluster: listed.to_string(),
+            token: self.config.initial_cluster_token.clone(),
+            objection,
+        });
+        self.env.announcement.set(status.clone());
+        status
+    }
+
+    /// Announces this member's status, and requests that of the other listed members.
+    async fn survey(
+        &self,
+        listed: &[Member],
+        position: usize,
+        objection: Option<Objection>,
+    ) -> Vec<Response> {
+        let own = &self.announce(objection);
+        let query = async |(at, member): (usize, &Member)| Response {
+            listed: member.clone(),
+            status: if at == position {
+                Ok(own.clone())
+            } else {
+                self.status_of(member)
+                    .await
+                    .map_err(|error| error.to_string())
+            },
+        };
+        let mut queries = FuturesOrdered::new();
+        for member in listed.iter().enumerate() {
+            queries.push_back(query(member));
+        }
+        queries.collect().await
+    }
+
+    async fn status_at(&self, url: &str, timeout: Duration) -> Result<Option<Status>, ClientError> {
+        let response = self
+            .env
+            .peers
+            .request(url, STATUS_ROUTE.request(""), timeout);
+        parse_status(response.await?)
+    }
+
+    async fn status_of(&self, member: &Member) -> Result<Status, ClientError> {
+        let (mut result, timeout) = (Err(ClientError::NoResponse), self.env.status_timeout);
+        for url in &member.peer_urls {
+            result = self.status_at(url, timeout).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        if let Some(status) = result? {
+            return Ok(status);
+        }
+        let cluster = self.env.peers.cluster(&member.peer_urls, timeout).await?;
+        let own = cluster
+            .members
+            .iter()
+            .find(|it| shares_url(it, &member.peer_urls));
+        Ok(Status::Running(View {
+            cluster_id: cluster.id,
+            id: own.map_or(0, |own| own.id),
+            members: cluster.members,
+            lacks_flag: true,
+            ..View::default()
+        }))
+    }
+
+    /// Sends a join request. The next round shows whether the member was admitted.
+    async fn request_admission(&self, round: &Round<'_>, position: usize, cluster_id: u64) -> Step {
+        let (own, peer) = (
+            &round.responses[round.position].listed,
+            &round.responses[position].listed,
+        );
+        let request = JoinRequest {
+            cluster_id,
+            id: round.id.unwrap_or_default(),
+            name: own.name.clone(),
+            peer_urls: own.peer_urls.clone(),
+            has_caught_up: false,
+        };
+        let timeout =
+            SILENT_ELECTIONS * self.config.election_timeout + 3 * self.env.request_timeout;
+        let mut outcome = String::new();
+        for url in &peer.peer_urls {
+            match self
+                .env
+                .peers
+                .request(url, JOIN_ROUTE.request(encode(&request)), timeout)
+                .await
+            {
+                Ok(response) => {
+                    outcome = rejection(&response).unwrap_or_else(|| "admitted".to_owned());
+                    break;
+                }
+                Err(error) => outcome = error.to_string(),
+            }
+        }
+        round.wait(format!("asked {} to join: {outcome}", peer.name))
+    }
+
+    /// Returns the member ID and the cluster ID of a placement.
+    fn ids(&self, placement: &Placement) -> (u64, u64) {
+        let (members, cluster_id) = match placement {
+            Placement::Initial(members) => {
+                let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
+                (members, membership::cluster_id(&ids))
+            }
+            Placement::Existing {
+                members,
+                cluster_id,
+                ..
+            } => (members, *cluster_id),
+        };
+        let own = members
+            .iter()
+            .find(|member| member.name == self.config.name);
+        (own.map_or(0, |own| own.id), cluster_id)
+    }
+
+    fn is_same(&self, first: &Placement, second: &Placement) -> bool {
+        self.ids(first) == self.ids(second)
+    }
+
+    /// Announces the start, and records what a restart needs to finish it.
+    fn take_place(&mut self, placement: Placement) -> Result<Option<Placement>, StartError> {
+        let (id, cluster_id) = self.ids(&placement);
+        self.env.announcement.set(Status::Starting {
+            cluster_id: Some(cluster_id),
+        });
+        let stage = if self.reserved_id() == Some(id) {
+            Stage::Reserved
+        } else {
+            Stage::Inherited
+        };
+        let mut record = Record::new(&self.config.name, id, stage);
+        if let Placement::Initial(members) = &placement {
+            record.initial.clone_from(members);
+        }
+        self.write_record(record)?;
+        let (id, cluster_id) = (Hex(id), Hex(cluster_id));
+        if matches!(placement, Placement::Initial(_)) {
+            tracing::info!("local-member-id" = %id, "cluster-id" = %cluster_id, "forming a new cluster");
+        } else {
+            tracing::info!("local-member-id" = %id, "cluster-id" = %cluster_id, "joining the cluster");
+        }
+        Ok(Some(placement))
+    }
+}
+
+impl Arrival {
+    /// Returns the initial members with which a restart finishes an interrupted bootstrap, or `None`
+    /// if the directory was created without the flag.
+    pub fn initial_members(&self) -> Option<Vec<Member>> {
+        let record = self.record.as_ref().filter(|record| record.wants_promotion);
+        record.map(|record| record.initial.clone())
+    }
+
+    /// Checks that the opened files are this member's, and records that its ID is in use.
+    pub fn confirm(self, boot: &Boot) -> Result<Record, StartError> {
+        let owner = boot.membership.local().map_or("", |own| &own.name);
+        check_owner(&boot.dirs, owner, &self.name)?;
+        let stored = self.record.filter(|record| record.id == boot.member_id);
+        let mut record =
+            stored.unwrap_or_else(|| Record::new(&self.name, boot.member_id, Stage::Started));
+        record.stage = Stage::Started;
+        let fs = boot.fs.as_ref();
+        let current = Record::read(fs, &boot.dirs).ok().flatten();
+        if current.as_ref() != Some(&record) {
+            let written = record.write(fs, &boot.dirs);
+            written.map_err(|error| failed("write the auto-join marker", &error))?;
+        }
+        Ok(record)
+    }
+}

@@ -1,0 +1,49 @@
+//! The log lines of a member that waits.
+
+use std::time::{Duration, Instant};
+
+use crate::decision::Obstacle;
+
+/// Interval between two log lines with the same reason to wait.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Logs the obstacles that last. An undisturbed start passes several, for one round each.
+#[derive(Default)]
+pub(crate) struct WaitLog {
+    /// The reason and the missing members of the last round.
+    last: (String, String),
+    /// Whether they have been logged.
+    is_logged: bool,
+    /// When a line was last logged, or else when the wait began.
+    quiet_since: Option<Instant>,
+}
+
+impl WaitLog {
+    pub fn record(&mut self, obstacle: &Obstacle, now: Instant) {
+        let (missing, errors): (Vec<_>, Vec<_>) = obstacle.missing.iter().cloned().unzip();
+        let current = (obstacle.reason.clone(), missing.join(","));
+        let is_repeated = current == self.last;
+        if !is_repeated {
+            (self.last, self.is_logged) = (current.clone(), false);
+        }
+        // Obstacles that alternate must not keep the log silent.
+        let is_overdue = now >= *self.quiet_since.get_or_insert(now) + REMINDER_INTERVAL;
+        if !is_overdue && (!is_repeated || self.is_logged) {
+            return;
+        }
+        (self.is_logged, self.quiet_since) = (true, Some(now));
+        let ((reason, missing), errors) = (current, errors.join("; "));
+        match &obstacle.restore {
+            None => tracing::warn!(reason, missing, errors, "waiting to form or join a cluster"),
+            Some((member, command)) => tracing::warn!(
+                reason,
+                missing,
+                "restore-on" = member,
+                restore = command,
+                hint = "restore on that member only, with --identity if the backups are encrypted; the others then join it",
+                "start-empty" = "to start without the data, restart all members with a --backup-url that holds no backups",
+                "not forming an empty cluster, because backups exist"
+            ),
+        }
+    }
+}
