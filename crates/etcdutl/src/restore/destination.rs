@@ -93,7 +93,9 @@ impl Destination {
     /// interrupted restore, which the caller will remove.
     pub fn check_free(&self, fs: &dyn Fs, leftovers: &[PathBuf]) -> Result<(), Error> {
         let ignored = self.possible_stagings().chain(leftovers.iter().cloned());
-        let ignored: Vec<PathBuf> = ignored.map(|path| resolve(&path)).collect();
+        // A member with `--auto-join` that waits for this restore may have reserved an ID.
+        let marker = self.snap.base.join("member/auto-join");
+        let ignored: Vec<PathBuf> = ignored.chain([marker]).map(|path| resolve(&path)).collect();
         let default_wal = self.snap.base.join("member/wal");
         let needed = [&self.snap.dir, &self.wal.dir, &default_wal].map(|dir| resolve(dir));
         let is_free = |dir: &Path| !fs.exists(dir) || holds_no_data(dir, &needed, &ignored);
@@ -113,8 +115,8 @@ impl Destination {
     }
 }
 
-/// Whether `dir` holds only `lost+found`, `ignored` paths, and equally empty directories that lead
-/// to a `needed` one.
+/// Whether `dir` holds only `lost+found`, data that was set aside, `ignored` paths, and equally
+/// empty directories that lead to a `needed` one.
 fn holds_no_data(dir: &Path, needed: &[PathBuf], ignored: &[PathBuf]) -> bool {
     // `Fs::read_dir` would hide names that are not UTF-8.
     let Ok(mut entries) = std::fs::read_dir(dir) else {
@@ -128,6 +130,10 @@ fn holds_no_data(dir: &Path, needed: &[PathBuf], ignored: &[PathBuf]) -> bool {
         let is_needed = needed.iter().any(|dir| dir.starts_with(&resolved));
         ignored.contains(&resolved)
             || (path.ends_with(LOST_AND_FOUND) && path.is_dir())
+            || (path.is_dir()
+                && path
+                    .file_name()
+                    .is_some_and(|name| wal::is_set_aside(&name.to_string_lossy())))
             || (is_needed && holds_no_data(&path, needed, ignored))
     })
 }

@@ -118,6 +118,8 @@ impl Admission {
             .map_or(&joiner.peer_urls, |old| &old.peer_urls);
         self.call_back(urls, joiner).await?;
         if let Some(old) = &first.old {
+            let supported = self.reconfigure.check_learners().await;
+            supported.map_err(|error| format!("cannot add a learner: {error}"))?;
             self.observe_silence(old.id).await?;
             self.call_back(urls, joiner).await?;
             self.confirm_quorum().await?;
@@ -133,12 +135,24 @@ impl Admission {
                 "removed the old ID of a member that has lost its data"
             );
         }
+        self.add_learner(joiner, first.old.is_some()).await
+    }
+
+    /// Adds the joiner. A replacement keeps its turn while `--strict-reconfig-check` waits for fresh
+    /// connections, so that no second one begins meanwhile.
+    async fn add_learner(&self, joiner: &JoinRequest, is_replacement: bool) -> Result<(), String> {
         let learner = Member {
             id: joiner.id,
             ..Member::new(&joiner.name, &joiner.peer_urls, "", None)
         };
-        let added = self.reconfigure.add_learner(learner).await;
-        added.map_err(|error| format!("cannot add a learner: {error}"))?;
+        let (runtime, pause) = (&self.view.runtime, self.view.intervals.promotion);
+        let deadline = runtime.now() + self.view.intervals.stable_connection + pause;
+        while let Err(error) = self.reconfigure.add_learner(learner.clone()).await {
+            if !is_replacement || error != api::Error::Unhealthy || runtime.now() >= deadline {
+                return Err(format!("cannot add a learner: {error}"));
+            }
+            runtime.sleep(pause).await;
+        }
         tracing::info!("learner-id" = %Hex(joiner.id), name = joiner.name, "added a learner that asked to join");
         Ok(())
     }

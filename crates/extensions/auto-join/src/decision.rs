@@ -20,6 +20,8 @@ pub(crate) enum Step {
     Wait(Obstacle),
     /// Reserves a new member ID.
     Reserve,
+    /// The cluster has removed the reserved ID.
+    Leave,
     /// Asks the listed member at this position to admit it to this cluster.
     Request {
         position: usize,
@@ -133,14 +135,10 @@ impl Round<'_> {
             _ => None,
         };
         let all = || (0..self.responses.len()).filter_map(vacancy);
-        let objections = all().filter_map(|it| Some((&it.name, it.objection.as_ref()?)));
-        if let Some((name, objection)) = objections.min_by_key(|(_, it)| it.restore.is_none()) {
-            let reason = format!("{name} does not form a new cluster: {}", objection.reason);
-            return Err(Obstacle {
-                restore: (objection.restore.clone()).map(|command| (name.clone(), command)),
-                ..self.obstacle(reason)
-            });
-        }
+        let objections = || all().filter_map(|it| Some((&it.name, it.objection.as_ref()?)));
+        let first = objections().min_by_key(|(_, it)| (it.restore.is_none(), it.is_pending));
+        let objection =
+            first.map(|(name, it)| format!("{name} does not form a new cluster: {}", it.reason));
         let own = vacancy(self.position).map(|own| (&own.initial_cluster, &own.token));
         for Response { listed, status } in self.responses {
             let problem = match status {
@@ -153,9 +151,19 @@ impl Round<'_> {
                 }
                 Ok(Status::Empty(_)) => continue,
             };
-            return Err(self.obstacle(format!("{} {problem}", listed.name)));
+            let reasons = [Some(format!("{} {problem}", listed.name)), objection];
+            return Err(self.obstacle(Vec::from_iter(reasons.into_iter().flatten()).join("; ")));
         }
-        Ok(all().collect())
+        let Some(reason) = objection else {
+            return Ok(all().collect());
+        };
+        // Advice to restore is safe only now that no cluster can be alive, and that all members will
+        // name the same one to restore on.
+        let first = first.filter(|_| objections().all(|(_, it)| !it.is_pending));
+        Err(Obstacle {
+            restore: first.and_then(|(name, it)| Some((name.clone(), it.restore.clone()?))),
+            ..self.obstacle(reason)
+        })
     }
 
     /// Decides while peers report one cluster.
@@ -195,6 +203,9 @@ impl Round<'_> {
 
     /// Returns the next step if the cluster knows the reserved ID.
     fn start_as(&self, id: u64) -> Option<Step> {
+        if self.views().any(|(_, view)| view.removed.contains(&id)) {
+            return Some(Step::Leave);
+        }
         if self.is_used(id) {
             return Some(Step::Reserve);
         }
@@ -204,7 +215,7 @@ impl Round<'_> {
             return Some(Step::Start(Placement::Initial(view.initial.clone())));
         }
         let view = self.newest(|view| view.members.iter().any(is_own))?;
-        Some(Step::Start(self.place_in(view, id, None)))
+        Some(Step::Start(self.place_in(view, id, false, None)))
     }
 
     /// Returns the place under an ID that the member has not chosen: one that an operator has added,
@@ -214,7 +225,13 @@ impl Round<'_> {
         let mut members = view.members.iter();
         let record = members.find(|member| shares_url(member, &own.peer_urls))?;
         if record.name.is_empty() && !self.is_used(record.id) {
-            return Some(self.place_in(view, record.id, None));
+            // A voter that does not respond may know better.
+            let mut others = view
+                .members
+                .iter()
+                .filter(|it| !it.is_learner && it.id != record.id);
+            let is_new = others.all(|other| self.views().any(|(_, it)| it.id == other.id));
+            return Some(self.place_in(view, record.id, !is_new, None));
         }
         let voters = |view: &View| -> BTreeSet<u64> {
             let voters = view.members.iter().filter(|member| !member.is_learner);
@@ -228,7 +245,7 @@ impl Round<'_> {
             .newest(is_other_voter)
             .filter(|_| record.name == own.name)?;
         let is_removed = self.views().any(|(_, it)| it.removed.contains(&record.id));
-        (!is_removed).then(|| self.place_in(view, record.id, Some(other.id)))
+        (!is_removed).then(|| self.place_in(view, record.id, true, Some(other.id)))
     }
 
     /// Returns the most recent of the views that satisfy `is_wanted`.
@@ -240,7 +257,13 @@ impl Round<'_> {
     }
 
     /// Returns the place of member `id` in a view. Bootstrap finds the own member by its name.
-    fn place_in(&self, view: &View, id: u64, other_voter: Option<u64>) -> Placement {
+    fn place_in(
+        &self,
+        view: &View,
+        id: u64,
+        may_have_run: bool,
+        other_voter: Option<u64>,
+    ) -> Placement {
         let (name, mut members) = (&self.own().name, view.members.clone());
         for member in &mut members {
             if member.id == id {
@@ -252,6 +275,7 @@ impl Round<'_> {
         Placement::Existing {
             cluster_id: view.cluster_id,
             members,
+            may_have_run,
             other_voter,
         }
     }

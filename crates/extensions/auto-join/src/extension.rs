@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use http::StatusCode;
 use member::extension::{Extension, MemberView, Peers, Reconfigure};
 use transport::BoxFuture;
 use transport::routes::{self, Route, RouteRequest, RouteResponse};
 
 use crate::admission::{Admission, status_at};
+use crate::gather::gather;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, Status, View, encode, rejection};
 use crate::record::Record;
 
@@ -43,7 +43,7 @@ impl AutoJoin {
             id: view.id,
             leader,
             applied,
-            is_joining: self.record.wants_promotion && !is_voter,
+            is_joining: self.record.has_chosen_id && !is_voter,
             members: membership.members().cloned().collect(),
             removed: membership.removed().collect(),
             initial: self.record.initial.clone(),
@@ -71,12 +71,14 @@ impl AutoJoin {
         let Admission { view, peers, .. } = &self.admission;
         let others = peers.all();
         let statuses = others.iter().map(|peer| status_at(view, peers, &peer.urls));
-        let statuses = join_all(statuses).await;
+        let is_enough = |status: &Result<Status, _>| status.as_ref().is_ok_and(Status::can_admit);
+        let grace = view.intervals.promotion;
+        let statuses = gather(view.runtime.as_ref(), statuses.collect(), is_enough, grace).await;
         let admitters = statuses
             .iter()
             .zip(&others)
             .filter_map(|(status, peer)| match status {
-                Ok(Status::Running(it)) if it.id == peer.id && it.can_admit() => {
+                Some(Ok(Status::Running(it))) if it.id == peer.id && it.can_admit() => {
                     Some((it.preference(), peer))
                 }
                 _ => None,

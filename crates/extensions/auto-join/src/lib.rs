@@ -7,16 +7,20 @@
 //! Architecture invariant: clocks, peers and randomness are arguments, so the simulator runs all of it.
 
 mod admission;
+mod arrival;
 mod decision;
 mod extension;
+mod gather;
 mod objection;
 mod protocol;
 mod record;
 mod startup;
 mod wait_log;
 
+pub use arrival::Arrival;
 pub use extension::AutoJoin;
 pub use objection::BackupStore;
 pub use protocol::Announcement;
 pub use record::{Record, mark_removed};
-pub use startup::{Arrival, Environment, PeerQueries, arrive};
+pub use startup::{Environment, PeerQueries, arrive};
+pub use wait_log::log_idle;

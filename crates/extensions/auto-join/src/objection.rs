@@ -49,7 +49,7 @@ impl Objections {
     /// Returns the objection after a cluster was seen, which may since have written a backup.
     pub fn saw_cluster(&mut self) -> Objection {
         (self.listing, self.pending, self.next_listing) = (None, None, None);
-        Objection::new("it has seen a cluster")
+        Objection::pending("it has seen a cluster")
     }
 
     /// Returns the objection, if any, while no cluster is in sight. Never waits for the store.
@@ -84,13 +84,13 @@ impl Objections {
             self.pending = start_listing(store, runtime);
         }
         match &self.listing {
-            None => Some(Objection::new("it has not read its backup store yet")),
+            None => Some(Objection::pending("it has not read its backup store yet")),
             Some(Err(error)) => Some(Objection::new(format!(
                 "it cannot read its backup store: {error}"
             ))),
             Some(Ok(true)) => Some(Objection {
-                reason: format!("{} holds backups", config.backup.url),
                 restore: Some(self.restore.clone()),
+                ..Objection::new(format!("{} holds backups", config.backup.url))
             }),
             Some(Ok(false)) => None,
         }

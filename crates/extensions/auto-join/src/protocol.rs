@@ -40,6 +40,13 @@ pub(crate) enum Status {
     Removed,
 }
 
+impl Status {
+    /// See [`View::can_admit`].
+    pub fn can_admit(&self) -> bool {
+        matches!(self, Self::Running(view) if view.can_admit())
+    }
+}
+
 /// The status of a member with an empty data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Vacancy {
@@ -60,6 +67,8 @@ pub(crate) struct Objection {
     pub reason: String,
     /// The command that restores a backup on the objecting member.
     pub restore: Option<String>,
+    /// The member has not finished its checks.
+    pub is_pending: bool,
 }
 
 impl Objection {
@@ -67,6 +76,14 @@ impl Objection {
         Self {
             reason: reason.into(),
             restore: None,
+            is_pending: false,
+        }
+    }
+
+    pub fn pending(reason: &str) -> Self {
+        Self {
+            is_pending: true,
+            ..Self::new(reason)
         }
     }
 }
@@ -160,6 +177,11 @@ impl Announcement {
     /// Returns the announcement of a member that was removed.
     pub fn removed() -> Self {
         Self(Arc::new(Mutex::new(Status::Removed)))
+    }
+
+    /// Returns whether the process idles after a removal.
+    pub fn is_removed(&self) -> bool {
+        *self.0.lock() == Status::Removed
     }
 
     pub(crate) fn set(&self, status: Status) {

@@ -29,8 +29,8 @@ pub struct Record {
     pub(crate) name: String,
     pub(crate) id: u64,
     pub(crate) stage: Stage,
-    /// The member was empty when it started with the flag. Any other learner stays one.
-    pub(crate) wants_promotion: bool,
+    /// The member has reserved its ID itself. Any other learner is an operator's, and stays one.
+    pub(crate) has_chosen_id: bool,
     /// The initial members, if this is one of them and the cluster was formed with the flag.
     #[serde(with = "member_list")]
     pub(crate) initial: Vec<Member>,
@@ -42,9 +42,14 @@ impl Record {
             name: name.to_owned(),
             id,
             stage,
-            wants_promotion: matches!(stage, Stage::Reserved | Stage::Inherited),
+            has_chosen_id: stage == Stage::Reserved,
             initial: Vec::new(),
         }
+    }
+
+    /// Returns whether no member has run in the directory.
+    pub(crate) fn is_unused(&self) -> bool {
+        matches!(self.stage, Stage::Reserved | Stage::Inherited)
     }
 
     /// Reads the marker. A malformed one counts as missing, which costs at most a reserved ID.

@@ -4,12 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bootstrap::{Boot, DataDir, Placement, StartError};
+use bootstrap::{DataDir, Placement, StartError};
 use config::Config;
 use disk::Fs;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesOrdered;
-use go_compat::{Hex, quote};
+use go_compat::Hex;
 use member::{PeerFuture, Runtime};
 use membership::{InitialCluster, Member};
 use rng::Rng;
@@ -17,14 +15,16 @@ use transport::routes::{RouteRequest, RouteResponse};
 use transport::{ClientError, RemoteCluster};
 
 use crate::admission::SILENT_ELECTIONS;
-use crate::decision::{Response, Round, Step};
+use crate::arrival::{Arrival, check_owner};
+use crate::decision::{Obstacle, Response, Round, Step};
+use crate::gather::gather;
 use crate::objection::{BackupStore, Objections};
 use crate::protocol::{
     Announcement, JOIN_ROUTE, JoinRequest, Objection, STATUS_ROUTE, Status, Vacancy, View, encode,
     parse_status, rejection, shares_url,
 };
 use crate::record::{Record, Stage, mark_removed};
-use crate::wait_log::WaitLog;
+use crate::wait_log::{WaitLog, log_idle};
 
 /// Number of rounds per election timeout while the member waits.
 const ROUNDS_PER_ELECTION: u32 = 4;
@@ -80,6 +80,8 @@ pub async fn arrive(
         config,
         env,
         record: None,
+        has_applied: false,
+        leaders: Vec::new(),
         log: WaitLog::default(),
     };
     let mut placement = None;
@@ -91,6 +93,7 @@ pub async fn arrive(
         placement,
         name: startup.config.name,
         record: startup.record,
+        leaders: startup.leaders,
     })
 }
 
@@ -100,33 +103,15 @@ struct Startup {
     env: Environment,
     rng: Rng,
     record: Option<Record>,
+    /// Whether this process has asked to join. A removal is then meant for it, not for an earlier one.
+    has_applied: bool,
+    /// The leaders that peers of the same cluster have reported to a restart.
+    leaders: Vec<u64>,
     log: WaitLog,
-}
-
-/// The result of [`arrive`].
-pub struct Arrival {
-    /// The place of a member without data.
-    pub placement: Option<Placement>,
-    name: String,
-    record: Option<Record>,
 }
 
 fn failed(action: &str, error: &io::Error) -> StartError {
     StartError::Failed(format!("cannot {action}: {error}"))
-}
-
-/// Fails if a data directory belongs to a member with another name.
-fn check_owner(dirs: &DataDir, owner: &str, name: &str) -> Result<(), StartError> {
-    if owner.is_empty() || owner == name {
-        return Ok(());
-    }
-    let (dir, owner, name) = (dirs.root.display(), quote(owner), quote(name));
-    Err(StartError::Fatal {
-        message: "the data directory belongs to another member",
-        error: format!(
-            "{dir} is that of member {owner}, not {name}; attach the right volume, or an empty one"
-        ),
-    })
 }
 
 impl Startup {
@@ -151,8 +136,8 @@ impl Startup {
         let ids = self.dirs.stored_ids(fs.as_ref());
         let cluster_id = ids.map(|(_, cluster_id)| cluster_id);
         self.env.announcement.set(Status::Starting { cluster_id });
-        if self.config.force_new_cluster && ids.is_some() {
-            return Ok(true);
+        if let Some((id, _)) = ids.filter(|_| self.config.force_new_cluster) {
+            return self.check_stored_owner(id).map(|()| true);
         }
         let marked = self
             .record
@@ -164,6 +149,7 @@ impl Startup {
             (_, Some((id, cluster_id))) if self.is_removed(id, cluster_id).await => id,
             _ => return Ok(!self.is_empty()),
         };
+        self.check_stored_owner(removed)?;
         let moved = mark_removed(fs.as_ref(), &self.dirs, &self.config.name, removed)
             .and_then(|()| self.dirs.set_aside(fs.as_ref(), removed))
             .map_err(|error| failed("set aside the data of a removed member", &error))?;
@@ -176,34 +162,56 @@ impl Startup {
         Ok(false)
     }
 
+    /// Fails if a directory without a marker is another member's. Reading the database takes time, so
+    /// a start that changes nothing leaves this to [`Arrival::confirm`].
+    fn check_stored_owner(&self, id: u64) -> Result<(), StartError> {
+        if self.record.is_some() {
+            return Ok(());
+        }
+        let owner = self.dirs.stored_name(&self.env.fs, id).unwrap_or_default();
+        check_owner(&self.dirs, &owner, &self.config.name)
+    }
+
     /// Returns whether no member has run in the data directory.
     fn is_empty(&self) -> bool {
         let fs = &self.env.fs;
         // An interrupted start may have left a database file that cannot even be opened.
-        let is_unused =
-            |record: &Record| matches!(record.stage, Stage::Reserved | Stage::Inherited);
+
         !self.dirs.has_log(fs.as_ref())
-            && (self.record.as_ref().is_some_and(is_unused) || !self.dirs.has_applied_entries(fs))
+            && (self.record.as_ref().is_some_and(Record::is_unused)
+                || !self.dirs.has_applied_entries(fs))
     }
 
     /// Asks the listed peers whether the cluster has removed a member. Delays a restart by at most
     /// one election timeout.
-    async fn is_removed(&self, id: u64, cluster_id: u64) -> bool {
+    async fn is_removed(&mut self, id: u64, cluster_id: u64) -> bool {
         let listed = InitialCluster::parse(&self.config.initial_cluster).unwrap_or_default();
         let urls = listed.other_urls(&self.config.name);
-        let query = |url| Box::pin(self.status_at(url, self.config.election_timeout));
-        let mut pending: Vec<_> = urls.iter().map(|url| query(url)).collect();
-        while !pending.is_empty() {
-            let (status, _, rest) = futures_util::future::select_all(pending).await;
-            if let Ok(Some(Status::Running(view))) = status
-                && view.cluster_id == cluster_id
-                && (view.removed.contains(&id) || view.leader == view.id)
-            {
-                return view.removed.contains(&id);
-            }
-            pending = rest;
+        let query =
+            async |url: &String| match self.status_at(url, self.config.election_timeout).await {
+                Ok(Some(Status::Running(view))) if view.cluster_id == cluster_id => Some(view),
+                _ => None,
+            };
+        let is_final = |view: &View| view.removed.contains(&id) || view.leader == view.id;
+        let mut queries = Vec::new();
+        for url in &urls {
+            queries.push(query(url));
         }
-        false
+        let runtime = self.env.runtime.as_ref();
+        let views = gather(
+            runtime,
+            queries,
+            |view| view.as_ref().is_some_and(is_final),
+            Duration::ZERO,
+        )
+        .await;
+        let views: Vec<View> = views.into_iter().flatten().flatten().collect();
+        self.leaders = views
+            .iter()
+            .map(|view| view.leader)
+            .filter(|id| *id != 0)
+            .collect();
+        views.iter().any(|view| view.removed.contains(&id))
     }
 
     /// Waits until the member has a place in a cluster, or until a restore has given it data.
@@ -215,9 +223,23 @@ impl Startup {
         let position = position.expect("the initial cluster was validated to contain this member");
         let store = self.env.backup_store.clone();
         let mut objections = Objections::new(&self.config, store, self.rng.bits());
-        let mut objection = Some(Objection::new("it has not asked its peers yet"));
+        let mut objection = Some(Objection::pending("it has not asked its peers yet"));
         let mut previous = None;
         loop {
+            let fs = self.env.fs.as_ref();
+            if self.dirs.has_log(fs) && !self.dirs.has_database(fs) {
+                // A restore publishes the WAL first.
+                self.env
+                    .announcement
+                    .set(Status::Starting { cluster_id: None });
+                let reason = "a restore has written the WAL, but not yet the database";
+                self.wait(&Obstacle {
+                    reason: reason.to_owned(),
+                    ..Obstacle::default()
+                })
+                .await;
+                continue;
+            }
             if !self.is_empty() && self.has_data().await? {
                 return Ok(None);
             }
@@ -245,23 +267,41 @@ impl Startup {
         }
     }
 
-    /// Takes a step that does not start the member, and waits unless it has made progress.
+    /// Takes a step that does not start the member, and waits for the next round.
     async fn advance(&mut self, step: Step, round: &Round<'_>) -> Result<(), StartError> {
         let step = match step {
             Step::Request {
                 position,
                 cluster_id,
-            } => self.request_admission(round, position, cluster_id).await,
+            } => {
+                self.has_applied = true;
+                self.request_admission(round, position, cluster_id).await
+            }
             step => step,
         };
         match step {
-            Step::Reserve => self.reserve()?,
-            Step::Wait(obstacle) => self.log.record(&obstacle, self.env.runtime.now()),
+            Step::Leave if self.has_applied => {
+                self.env.announcement.set(Status::Removed);
+                log_idle();
+                std::future::pending().await
+            }
+            Step::Reserve | Step::Leave => {
+                self.reserve()?;
+                self.env.runtime.sleep(self.pause()).await;
+            }
+            Step::Wait(obstacle) => self.wait(&obstacle).await,
             Step::Request { .. } | Step::Start(_) => {}
         }
-        let pause = self.config.election_timeout / ROUNDS_PER_ELECTION;
-        self.env.runtime.sleep(pause).await;
         Ok(())
+    }
+
+    async fn wait(&mut self, obstacle: &Obstacle) {
+        self.log.record(obstacle, self.env.runtime.now());
+        self.env.runtime.sleep(self.pause()).await;
+    }
+
+    fn pause(&self) -> Duration {
+        self.config.election_timeout / ROUNDS_PER_ELECTION
     }
 
     fn reserved_id(&self) -> Option<u64> {
@@ -298,21 +338,26 @@ impl Startup {
         objection: Option<Objection>,
     ) -> Vec<Response> {
         let own = &self.announce(objection);
-        let query = async |(at, member): (usize, &Member)| Response {
-            listed: member.clone(),
-            status: if at == position {
-                Ok(own.clone())
-            } else {
-                self.status_of(member)
-                    .await
-                    .map_err(|error| error.to_string())
-            },
+        let query = async |at: usize| {
+            if at == position {
+                return Ok(own.clone());
+            }
+            self.status_of(&listed[at])
+                .await
+                .map_err(|error| error.to_string())
         };
-        let mut queries = FuturesOrdered::new();
-        for member in listed.iter().enumerate() {
-            queries.push_back(query(member));
+        let mut queries = Vec::new();
+        for at in 0..listed.len() {
+            queries.push(query(at));
         }
-        queries.collect().await
+        let is_enough =
+            |status: &Result<Status, String>| status.as_ref().is_ok_and(Status::can_admit);
+        let statuses = gather(self.env.runtime.as_ref(), queries, is_enough, self.pause()).await;
+        let response = |(member, status): (&Member, Option<_>)| Response {
+            listed: member.clone(),
+            status: status.unwrap_or_else(|| Err("no response yet".to_owned())),
+        };
+        listed.iter().zip(statuses).map(response).collect()
     }
 
     async fn status_at(&self, url: &str, timeout: Duration) -> Result<Option<Status>, ClientError> {
@@ -427,31 +472,5 @@ impl Startup {
             tracing::info!("local-member-id" = %id, "cluster-id" = %cluster_id, "joining the cluster");
         }
         Ok(Some(placement))
-    }
-}
-
-impl Arrival {
-    /// Returns the initial members with which a restart finishes an interrupted bootstrap, or `None`
-    /// if the directory was created without the flag.
-    pub fn initial_members(&self) -> Option<Vec<Member>> {
-        let record = self.record.as_ref().filter(|record| record.wants_promotion);
-        record.map(|record| record.initial.clone())
-    }
-
-    /// Checks that the opened files are this member's, and records that its ID is in use.
-    pub fn confirm(self, boot: &Boot) -> Result<Record, StartError> {
-        let owner = boot.membership.local().map_or("", |own| &own.name);
-        check_owner(&boot.dirs, owner, &self.name)?;
-        let stored = self.record.filter(|record| record.id == boot.member_id);
-        let mut record =
-            stored.unwrap_or_else(|| Record::new(&self.name, boot.member_id, Stage::Started));
-        record.stage = Stage::Started;
-        let fs = boot.fs.as_ref();
-        let current = Record::read(fs, &boot.dirs).ok().flatten();
-        if current.as_ref() != Some(&record) {
-            let written = record.write(fs, &boot.dirs);
-            written.map_err(|error| failed("write the auto-join marker", &error))?;
-        }
-        Ok(record)
     }
 }

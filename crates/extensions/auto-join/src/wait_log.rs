@@ -47,3 +47,11 @@ impl WaitLog {
         }
     }
 }
+
+/// Logs that a removed member does not join again.
+pub fn log_idle() {
+    tracing::warn!(
+        hint = "stop it to keep it out of the cluster; its next start sets any data aside and joins as a new member",
+        "this member was removed from its cluster, and stays idle"
+    );
+}

@@ -99,7 +99,9 @@ pub enum Placement {
         cluster_id: u64,
         /// All members.
         members: Vec<membership::Member>,
-        /// Set if it is one of two voters and has lost its volume.
+        /// Whether a member may have run under its ID, on a volume that is lost.
+        may_have_run: bool,
+        /// The other voter, if there are two.
         other_voter: Option<u64>,
     },
 }

@@ -70,7 +70,7 @@ impl DataDir {
                 // This may be a symlink to a directory on another disk.
                 "member" => member = true,
                 "proxy" => proxy = true,
-                name if name.starts_with(super::set_aside::PREFIX) => {}
+                name if wal::is_set_aside(name) => {}
                 name => tracing::warn!(
                     filename = name,
                     "data-dir" = %self.root.display(),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use go_compat::Hex;
 use membership::{InitialCluster, Version};
 use resolve::same_urls;
@@ -117,9 +118,10 @@ impl Bootstrap<'_> {
             Placement::Existing {
                 cluster_id,
                 members,
+                may_have_run,
                 other_voter,
             } => {
-                let lost_volume = other_voter.map(|_| LostVolume { other_voter });
+                let lost_volume = may_have_run.then_some(LostVolume { other_voter });
                 self.join(cluster_id, members, lost_volume)
             }
         }
@@ -133,8 +135,14 @@ impl Bootstrap<'_> {
         lost_volume: Option<LostVolume>,
     ) -> Result<Origin, StartError> {
         let (name, own) = (&self.config.name, self.release()?);
+        // With `--auto-join`, a peer has responded a moment ago, and one that hangs must not delay the start.
+        let timeout = if self.config.auto_join {
+            self.config.dial_timeout()
+        } else {
+            JOIN_TIMEOUT
+        };
         let (compatible, version) =
-            self.query_peers(|client| check_compatibility(client, name, own, &members))?;
+            self.query_peers(|client| check_compatibility(client, name, own, &members, timeout))?;
         // A cluster that has just formed may need this member's vote to agree on a version.
         let is_undecided = self.config.auto_join && version.is_none();
         if !compatible && !is_undecided {
@@ -192,11 +200,13 @@ async fn check_compatibility(
     name: &str,
     own: Version,
     members: &[membership::Member],
+    timeout: Duration,
 ) -> (bool, Option<Version>) {
     let mut versions = Vec::new();
     let others = || members.iter().filter(|m| m.name != name);
-    for member in others() {
-        match client.get_versions(&member.peer_urls, JOIN_TIMEOUT).await {
+    let requests = others().map(|member| client.get_versions(&member.peer_urls, timeout));
+    for (member, response) in others().zip(join_all(requests).await) {
+        match response {
             Ok(response) => {
                 let version = response
                     .cluster
@@ -217,9 +227,7 @@ async fn check_compatibility(
     // Query this only when necessary: it needs a quorum, which may be waiting for this member.
     let mut downgrade = false;
     for member in others() {
-        let response = client
-            .downgrade_enabled(&member.peer_urls, JOIN_TIMEOUT)
-            .await;
+        let response = client.downgrade_enabled(&member.peer_urls, timeout).await;
         if let Ok(enabled) = response {
             downgrade = enabled;
             break;

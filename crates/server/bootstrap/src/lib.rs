@@ -30,3 +30,4 @@ pub use initial_members::configured_initial_members;
 pub use markers::Marker;
 pub use members::{members_of, read_store};
 pub use page_scan::DeferredScan;
+pub use short_log::LOST_VOLUME;

@@ -8,12 +8,11 @@ use api::etcdserverpb::Metadata;
 use backend::SnapshotImage;
 use disk::Fs;
 use go_compat::Hex;
+use membership::{Membership, Settings, Version};
 use prost::Message as _;
+use wal::{SET_ASIDE_PREFIX, is_set_aside};
 
-use super::DataDir;
-
-/// The start of the name that `member` gets when it is set aside.
-pub(super) const PREFIX: &str = "member.removed-";
+use super::{DataDir, Marker};
 
 impl DataDir {
     /// Returns whether there is a WAL.
@@ -38,38 +37,91 @@ impl DataDir {
         Some((metadata.node_id, metadata.cluster_id))
     }
 
-    /// Returns a directory that [`DataDir::set_aside`] has left, if there is one.
-    pub fn find_set_aside(&self, fs: &dyn Fs) -> io::Result<Option<PathBuf>> {
-        if !fs.exists(&self.root) {
-            return Ok(None);
-        }
-        let names = fs.read_dir(&self.root)?.into_iter().map(|entry| entry.name);
-        let first = names.filter(|name| name.starts_with(PREFIX)).min();
-        Ok(first.map(|name| self.root.join(name)))
+    /// Returns the name of member `id` in the database, if it can be read.
+    pub fn stored_name(&self, fs: &Arc<dyn Fs>, id: u64) -> Option<String> {
+        let view = SnapshotImage::open(Arc::clone(fs), &self.db())
+            .ok()?
+            .view()
+            .ok()?;
+        let settings = Settings {
+            local_id: id,
+            cluster_id: 0,
+            max_learners: usize::MAX,
+            server_version: api::RELEASE.parse::<Version>().ok()?,
+        };
+        Some(
+            Membership::load(settings, &view)
+                .ok()?
+                .local()?
+                .name
+                .clone(),
+        )
     }
 
-    /// Renames the directories of member `id`, and returns the new path of `member`. That one moves
-    /// last, so that a marker in it can make the next start finish an interrupted call.
-    pub fn set_aside(&self, fs: &dyn Fs, id: u64) -> io::Result<PathBuf> {
-        if !self.wal.starts_with(&self.member) && fs.exists(&self.wal) {
-            rename_aside(fs, &self.wal, id)?;
+    /// Returns a directory that [`DataDir::set_aside`] has left, if there is one.
+    pub fn find_set_aside(&self, fs: &dyn Fs) -> io::Result<Option<PathBuf>> {
+        for dir in [&self.root, &self.member]
+            .into_iter()
+            .filter(|dir| fs.exists(dir))
+        {
+            let names = fs.read_dir(dir)?.into_iter().map(|entry| entry.name);
+            if let Some(first) = names.filter(|name| is_set_aside(name)).min() {
+                return Ok(Some(dir.join(first)));
+            }
         }
-        rename_aside(fs, &self.member, id)
+        Ok(None)
+    }
+
+    /// Moves the files of member `id`, and returns the new path of those in `member`. The marker of
+    /// auto-join moves last, so that the next start finishes an interrupted call.
+    pub fn set_aside(&self, fs: &dyn Fs, id: u64) -> io::Result<PathBuf> {
+        let last = self.marker(Marker::AutoJoin);
+        if !self.wal.starts_with(&self.member) && fs.exists(&self.wal) {
+            move_aside(fs, &self.wal, id, &last)?;
+        }
+        move_aside(fs, &self.member, id, &last)
     }
 }
 
-/// Appends `.removed-ID` to the name of a directory, and a number if that name is taken.
-fn rename_aside(fs: &dyn Fs, dir: &Path, id: u64) -> io::Result<PathBuf> {
-    let mut name = dir.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".removed-{}", Hex(id)));
-    let (mut target, mut number) = (dir.with_file_name(&name), 1);
-    while fs.exists(&target) {
-        number += 1;
-        let mut numbered = name.clone();
-        numbered.push(format!("-{number}"));
-        target.set_file_name(numbered);
+/// Appends `.removed-ID` to the name of a directory. A link or a mount point must stay for the new
+/// member, so its content moves into a subdirectory `removed-ID`, `last` at the end.
+fn move_aside(fs: &dyn Fs, dir: &Path, id: u64, last: &Path) -> io::Result<PathBuf> {
+    let suffix = format!("{SET_ASIDE_PREFIX}{}", Hex(id));
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    let sibling = unused_name(&dir.with_file_name(format!("{name}.{suffix}")), |path| {
+        !fs.exists(path)
+    });
+    if !dir.is_symlink() && fs.rename(dir, &sibling).is_ok() {
+        fs.sync_dir(&disk::parent(dir))?;
+        return Ok(sibling);
     }
-    fs.rename(dir, &target)?;
-    fs.sync_dir(&disk::parent(dir))?;
+    let mut names: Vec<String> = fs
+        .read_dir(dir)?
+        .into_iter()
+        .map(|entry| entry.name)
+        .collect();
+    names.retain(|name| !is_set_aside(name) && name != "lost+found");
+    names.sort_by_key(|name| dir.join(name) == last);
+    let target = unused_name(&dir.join(suffix), |path| {
+        names.iter().all(|name| !fs.exists(&path.join(name)))
+    });
+    disk::create_dir_durably(fs, &target, 0o700)?;
+    for name in names {
+        fs.rename(&dir.join(&name), &target.join(&name))?;
+        fs.sync_dir(&target)?;
+        fs.sync_dir(dir)?;
+    }
     Ok(target)
+}
+
+/// Returns `path`, with a number appended if that is needed to make it free.
+fn unused_name(path: &Path, is_free: impl Fn(&Path) -> bool) -> PathBuf {
+    let (mut candidate, mut number) = (path.to_owned(), 1);
+    while !is_free(&candidate) {
+        number += 1;
+        let mut numbered = path.as_os_str().to_owned();
+        numbered.push(format!("-{number}"));
+        candidate = numbered.into();
+    }
+    candidate
 }

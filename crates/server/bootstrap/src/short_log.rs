@@ -11,11 +11,24 @@ use prost::Message as _;
 
 use super::files::Files;
 use super::page_scan::open_failed;
-use super::{Marker, checks};
+use super::{Boot, Marker, checks};
 use crate::StartError;
 
-/// Content of [`Marker::IncompleteLog`] after the loss of a volume.
-const LOST_VOLUME: &[u8] = b"lost-volume\n";
+/// Content of [`Marker::IncompleteLog`] after the loss of a volume, or on an old copy of one. It
+/// holds even if the files say that the member is the only voter.
+pub const LOST_VOLUME: &[u8] = b"lost-volume\n";
+
+impl Boot {
+    /// Records that the files are an old copy, so that the member does not vote until it has caught up.
+    pub fn mark_log_incomplete(&mut self) -> Result<(), StartError> {
+        (self.start.incomplete_log, self.is_sole_voter) = (true, false);
+        let written =
+            (self.dirs).write_marker(self.fs.as_ref(), Marker::IncompleteLog, LOST_VOLUME);
+        written.map_err(|error| {
+            StartError::Failed(format!("cannot mark the log as incomplete: {error}"))
+        })
+    }
+}
 
 impl Files<'_> {
     /// Records that the member has lost its whole log, and must not vote.

@@ -125,10 +125,7 @@ impl Removal {
         if let Err(error) = &serving {
             tracing::error!(%error, "failed to serve health checks");
         }
-        tracing::warn!(
-            hint = "stop it to keep it out of the cluster; its next start sets its data aside and joins as a new member",
-            "this member was removed from its cluster, and stays idle"
-        );
+        auto_join::log_idle();
         wait();
     }
 }

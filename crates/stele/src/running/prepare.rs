@@ -75,8 +75,10 @@ impl Prepared {
             arrival: arrival.as_ref(),
             abort,
         };
-        let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
-        let record = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
+        let mut boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
+        let record = arrival
+            .map(|arrival| arrival.confirm(&mut boot))
+            .transpose()?;
         port_zero::keep_shared_peer_urls(&mut config, &configured, &boot);
         // Only now is it certain that the file is not that of a running member.
         let ready_file = ReadyFile::prepare(&configured.ready_file)?;

@@ -40,6 +40,7 @@ mod wal;
 pub use api::walpb::Snapshot as WalSnapshot;
 pub use error::Error;
 pub use names::exists;
+pub use names::{SET_ASIDE_PREFIX, is_set_aside};
 pub use observe::{NoObserver, Observer, SnapTimes};
 pub use options::{Options, Preallocation, SEGMENT_SIZE};
 pub use repair::repair;

@@ -82,6 +82,15 @@ pub(crate) fn is_preallocated(name: &str) -> bool {
         .is_some_and(|stem| !stem.is_empty() && stem.bytes().all(|b| b.is_ascii_digit()))
 }
 
+/// Marks a directory with the files of a removed member, at the start of its name or after a dot.
+pub const SET_ASIDE_PREFIX: &str = "removed-";
+
+/// Returns whether a directory entry with this name holds data that was set aside.
+pub fn is_set_aside(name: &str) -> bool {
+    let name = name.rsplit('.').next().unwrap_or_default();
+    name.starts_with(SET_ASIDE_PREFIX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

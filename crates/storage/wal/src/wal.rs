@@ -483,7 +483,7 @@ fn is_empty_wal_dir(fs: &dyn Fs, dir: &Path) -> Result<bool, Error> {
         return Err(Error::AlreadyExists);
     }
     reject_unknown_files(dir, &entries, |name| {
-        name == LOST_AND_FOUND || is_preallocated(name)
+        name == LOST_AND_FOUND || crate::is_set_aside(name) || is_preallocated(name)
     })?;
     Ok(true)
 }

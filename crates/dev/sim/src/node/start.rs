@@ -196,8 +196,10 @@ pub(super) fn start(
     (peers, arrival): (StartupPeers, Option<Arrival>),
 ) -> Result<Process, StartError> {
     let config = config(start)?;
-    let boot = boot(fs, &config, &(Arc::new(peers) as _), arrival.as_ref())?;
-    let auto_join = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
+    let mut boot = boot(fs, &config, &(Arc::new(peers) as _), arrival.as_ref())?;
+    let auto_join = arrival
+        .map(|arrival| arrival.confirm(&mut boot))
+        .transpose()?;
     let settings = settings(&config, boot.member_id, start.flags);
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());

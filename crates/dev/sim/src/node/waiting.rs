@@ -83,7 +83,7 @@ impl PeerQueries for Queries {
 impl Waiting {
     /// Returns whether this is a removed member.
     pub fn is_idle(&self) -> bool {
-        self.starting.is_none()
+        self.announcement.is_removed()
     }
 }
 

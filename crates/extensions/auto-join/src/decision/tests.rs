@@ -148,8 +148,8 @@ fn anything_but_a_confirmation_prevents_forming() {
 fn all_members_name_the_same_one_to_restore_on() {
     let objecting = |number, restore: Option<&str>| Vacancy {
         objection: Some(Objection {
-            reason: "no".to_owned(),
             restore: restore.map(str::to_owned),
+            ..Objection::new("no")
         }),
         ..vacancy(number)
     };
@@ -230,7 +230,7 @@ fn a_reserved_id_that_has_run_or_was_removed_is_not_used() {
         removed: vec![101],
         ..view(2)
     };
-    assert_eq!(decide(removed, admitted.clone()), Step::Reserve);
+    assert_eq!(decide(removed, admitted.clone()), Step::Leave);
     admitted.members[0] = Member {
         id: 101,
         ..published(1)
@@ -283,4 +283,44 @@ fn a_record_that_an_operator_has_added_is_used_until_a_member_has_run_under_it()
     };
     assert_eq!(members[0], record(1, 1));
     assert_eq!(decide(view(2), added), request_to(2));
+}
+
+#[test]
+fn no_restore_is_advised_while_a_member_may_have_data_or_has_not_read_its_store() {
+    let with = |number, objection| Vacancy {
+        objection: Some(objection),
+        ..vacancy(number)
+    };
+    let backups = Objection {
+        restore: Some("restore".to_owned()),
+        ..Objection::new("backups")
+    };
+    let obstacle = waits(
+        decide(with(2, backups.clone()), None),
+        "m3 has not responded",
+    );
+    assert_eq!(obstacle.restore, None);
+    let obstacle = waits(
+        decide(with(2, Objection::pending("unread")), with(3, backups)),
+        "backups",
+    );
+    assert_eq!(obstacle.restore, None);
+}
+
+#[test]
+fn an_added_record_counts_as_new_only_if_all_other_voters_say_so() {
+    let added = |id| {
+        let mut added = view(id);
+        added.members[0] = Member {
+            name: String::new(),
+            ..record(1, 1)
+        };
+        added
+    };
+    let may_have_run = |step| match step {
+        Step::Start(Placement::Existing { may_have_run, .. }) => may_have_run,
+        step => panic!("{step:?}"),
+    };
+    assert!(!may_have_run(decide(added(2), added(3))));
+    assert!(may_have_run(decide(added(2), None)));
 }

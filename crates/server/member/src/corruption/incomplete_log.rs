@@ -1,6 +1,5 @@
 //! An incomplete log (docs/internals/consensus.md#incomplete-log), with which the member does not vote.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +26,7 @@ pub(crate) async fn remind(member: Arc<Member>) {
 }
 
 /// Makes the ban on voting last across restarts, once a leader has revealed lost entries.
-pub(crate) async fn record_when_revealed(member: &Arc<Member>) -> Infallible {
-    member.signals.log_incomplete.notified().await;
+pub(crate) async fn record(member: &Arc<Member>) {
     tracing::warn!(
         "the leader counts on entries that are missing here, so the data directory is an old copy; catching up \
          without voting"
@@ -37,10 +35,9 @@ pub(crate) async fn record_when_revealed(member: &Arc<Member>) -> Infallible {
         .corruption
         .update_findings(|findings| findings.catching_up = true);
     let files = member.files.clone();
-    let save = move || files.save_marker(Marker::IncompleteLog, Some(b""));
+    let save = move || files.save_marker(Marker::IncompleteLog, Some(bootstrap::LOST_VOLUME));
     let _ = member.runtime.blocking("marker", save).await;
     member.spawn(remind);
-    std::future::pending().await
 }
 
 /// Lets a member with an incomplete log vote again. To be called once an entry that this process proposed is applied:

@@ -77,6 +77,11 @@ impl LeaderTransfer {
 pub struct Reconfigure(pub(super) Arc<Member>);
 
 impl Reconfigure {
+    /// Fails if a member's release has no learners.
+    pub async fn check_learners(&self) -> Result<(), api::Error> {
+        crate::compat::gate::check_new_learner(&self.0).await
+    }
+
     /// Adds a learner whose ID is already chosen.
     pub async fn add_learner(&self, mut learner: membership::Member) -> Result<(), api::Error> {
         learner.is_learner = true;

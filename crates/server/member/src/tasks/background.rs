@@ -82,10 +82,15 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     });
     let config = config.clone();
     member.spawn(|member| async move {
+        let mut publishing = std::pin::pin!(publish(&member, &config));
         let is_published = tokio::select! {
             biased;
-            never = incomplete_log::record_when_revealed(&member) => match never {},
-            is_published = publish(&member, &config) => is_published,
+            () = member.signals.log_incomplete.notified() => {
+                // The marker must be written before `finish_catching_up` removes it.
+                incomplete_log::record(&member).await;
+                publishing.await
+            }
+            is_published = &mut publishing => is_published,
         };
         if is_published && update_peer_urls(&member, &config).await {
             incomplete_log::finish_catching_up(&member).await;

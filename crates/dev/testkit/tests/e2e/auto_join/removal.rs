@@ -1,9 +1,10 @@
 //! Members that an operator removes.
 
-use testkit::Server;
+use testkit::{Etcdctl, Server, own};
 
 use super::{
-    WAITING, assert_alive_and_unready, etcdctl, eventually, form, has_key, log_line, members,
+    Site, WAITING, assert_alive_and_unready, etcdctl, eventually, form, has_key, log_line, members,
+    retry, wipe,
 };
 
 /// Removes the member at position `at` through the first one, and returns its ID.
@@ -65,4 +66,61 @@ fn a_member_that_was_removed_while_it_was_down_joins_again() {
             .join(format!("member.removed-{id}"))
             .exists()
     );
+}
+
+#[test]
+fn linked_directories_stay_in_place_and_a_restore_accepts_what_was_set_aside() {
+    let disks = tempfile::tempdir().unwrap();
+    let path = |name: &str| disks.path().join(name).display().to_string();
+    for dir in ["data", "log-disk", "member-disk"] {
+        std::fs::create_dir(path(dir)).unwrap();
+    }
+    std::os::unix::fs::symlink(path("log-disk"), path("log")).unwrap();
+    std::os::unix::fs::symlink(path("member-disk"), path("data/member")).unwrap();
+    let dirs = [
+        format!("--data-dir={}", path("data")),
+        format!("--wal-dir={}", path("log")),
+    ];
+    let mut site = Site::new(3, "http");
+    let mut servers = vec![
+        site.spawn(0, &[]),
+        site.spawn(1, &[]),
+        site.spawn(2, &[&dirs[0], &dirs[1]]),
+    ];
+    retry(&servers[2], &["put", "k", "v"]);
+    retry(&servers[2], &["snapshot", "save", &path("snapshot")]);
+    let id = remove(&servers, 2);
+    log_line(&servers[2], &["stays idle"]);
+    servers[..2].iter_mut().for_each(wipe);
+    servers.iter_mut().for_each(Server::respawn);
+    log_line(
+        &servers[0],
+        &[WAITING, "m2 does not form", "has set data aside"],
+    );
+    assert!(
+        disks
+            .path()
+            .join(format!("member-disk/removed-{id}/snap/db"))
+            .exists()
+    );
+    assert!(disks.path().join(format!("log-disk/removed-{id}")).exists());
+
+    let (url, snapshot) = (&site.urls[2], path("snapshot"));
+    let identity = [
+        format!("--initial-cluster=m2={url}"),
+        format!("--initial-advertise-peer-urls={url}"),
+    ];
+    let restore = [
+        "snapshot",
+        "restore",
+        &snapshot,
+        "--name=m2",
+        &dirs[0],
+        &dirs[1],
+        &identity[0],
+        &identity[1],
+    ];
+    Etcdctl::offline(own::etcdutl()).ok(&restore);
+    servers.iter().for_each(has_key);
+    assert!(disks.path().join("member-disk/snap/db").exists());
 }

@@ -171,3 +171,34 @@ fn a_member_on_an_old_copy_of_its_volume_catches_up_without_voting() {
     assert_eq!(retry(&servers[2], &["get", "later"]), "later\nwrite\n");
     assert_eq!(members(&servers[2]), before);
 }
+
+#[test]
+fn an_old_copy_from_when_the_member_was_alone_does_not_become_a_second_leader() {
+    let mut site = Site::new(3, "http");
+    let alone = site.list(1);
+    let mut servers = vec![site.spawn(0, &[&alone])];
+    retry(&servers[0], &["put", "k", "v"]);
+    servers[0].stop();
+    let (copy, dir) = (
+        tempfile::tempdir().unwrap(),
+        servers[0].data_dir().to_owned(),
+    );
+    testkit::files::copy_dir(&dir, &copy.path().join("data"));
+    servers[0].remove_arg(&alone);
+    servers[0].respawn();
+    servers.extend([site.spawn(1, &[]), site.spawn(2, &[])]);
+    servers.iter().for_each(has_key);
+    // On a busy machine, the peers may respond too late for a start.
+    eventually("the member notices", || {
+        wipe(&mut servers[0]);
+        retry(&servers[1], &["put", "later", "write"]);
+        testkit::files::copy_dir(&copy.path().join("data"), &dir);
+        servers[0].respawn();
+        log_line(&servers[0], &["serving peer traffic"]);
+        servers[0]
+            .log()
+            .contains("when this member was the only voter")
+            .then_some(())
+    });
+    assert_eq!(retry(&servers[0], &["get", "later"]), "later\nwrite\n");
+}
