@@ -1,0 +1,11 @@
+//! Tests with a real Kubernetes API server, controller manager, `kubeadm`, `kubectl` and `helm`.
+//!
+//! There is no kubelet, so pods exist only as objects. The programs come from `scripts/tool.sh`;
+//! without a network, the tests are skipped.
+
+// The tests use real clocks, threads and files.
+#![allow(clippy::disallowed_methods)]
+
+mod control_plane;
+
+mod split;
