@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use testkit::certs::Ca;
 use testkit::ports::Port;
 use testkit::raw::http::Response;
-use testkit::{Output, etcdctl};
+use testkit::{Etcdctl, Output, etcdctl};
 use tls::TlsFiles;
 
 pub use rest::Connection;
@@ -41,6 +41,15 @@ pub fn eventually<T>(what: &str, mut probe: impl FnMut() -> Result<T, String>) -
             Err(error) => assert!(start.elapsed() < TIMEOUT, "waiting for {what}: {error}"),
         }
         std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// Runs `etcdctl` for [`eventually`], and returns its output or its error message.
+pub fn try_run(etcdctl: &Etcdctl, args: &[&str]) -> Result<String, String> {
+    let output = etcdctl.run(args);
+    match output.code {
+        0 => Ok(output.out()),
+        _ => Err(output.err()),
     }
 }
 
@@ -128,12 +137,12 @@ impl ApiServer {
     /// waits until it is ready.
     pub fn restart(&mut self) {
         self.kill();
-        let mut process = self.spawn();
+        let (mut process, mut exits) = (self.spawn(), 0);
         eventually("the API server to become ready", || {
-            // It exits if its startup hooks time out. A kubelet would restart it too.
+            // It exits if a step of its start times out. A kubelet would restart it too.
             if !process.is_running() {
-                let log = std::fs::read_to_string(self.log()).unwrap_or_default();
-                assert!(log.contains("PostStartHook"), "the API server has exited");
+                exits += 1;
+                assert!(exits < 3, "the API server keeps exiting");
                 process = self.spawn();
             }
             // The default namespace is created in the background.
@@ -152,11 +161,7 @@ impl ApiServer {
             "--endpoint-reconciler-type=none",
             &format!("--secure-port={}", self.port.number()),
         ]);
-        Daemon::spawn(command, self.log())
-    }
-
-    fn log(&self) -> PathBuf {
-        self.home().join("kube-apiserver.log")
+        Daemon::spawn(command, self.home().join("kube-apiserver.log"))
     }
 
     pub fn url(&self) -> String {
