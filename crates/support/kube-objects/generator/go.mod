@@ -1,0 +1,3 @@
+module stele/kube-objects/generator
+
+go 1.26
