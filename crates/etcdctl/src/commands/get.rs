@@ -1,11 +1,14 @@
 //! `etcdctl get`.
 
+use std::io::Write as _;
+
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use cli::{Command, Failure, Flag, Flags, exit};
 use client::Client;
+use kube_objects::Manifests;
 
-use crate::print::{Format, ValuesOnly};
+use crate::print::{Decoded, Format, ValuesOnly, as_pair};
 use crate::range::open_range;
 use crate::{Ctl, online};
 
@@ -65,6 +68,19 @@ const STREAM: Flag<bool> = Flag::switch(
     "stream",
     "receive the result in chunks, using the RangeStream RPC",
 );
+pub(super) const DECODE: Flag<bool> = Flag::switch(
+    "decode",
+    "print Kubernetes objects as YAML, including the data of Secrets",
+);
+const NAMESPACE: Flag<String> = Flag::text(
+    "namespace",
+    "",
+    "print only this Kubernetes namespace and the objects in it",
+);
+const EMIT_MANIFESTS: Flag<bool> = Flag::switch(
+    "emit-manifests",
+    "print YAML with which kubectl apply creates the Kubernetes objects again",
+);
 
 pub(super) const FROM_KEY_AND_PREFIX: &str =
     "`--prefix` and `--from-key` cannot be set at the same time, choose one";
@@ -91,18 +107,32 @@ pub(super) fn command() -> Command {
     .flag(&MIN_MOD_REV)
     .flag(&MAX_MOD_REV)
     .flag(&STREAM)
+    .flag(&DECODE)
+    .flag(&NAMESPACE)
+    .flag(&EMIT_MANIFESTS)
     .run(online(get))
 }
 
 async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let request = request(&ctl.call.flags, &ctl.call.args)?;
     let client = ctl.client_with_deadline().await?;
+    check_kubernetes_flags(ctl)?;
     let response = if ctl.flag(&STREAM) {
         range_streamed(&client, request).await
     } else {
         client.range(request).await
     };
-    let response = response.map_err(Failure::error)?;
+    let mut response = response.map_err(Failure::error)?;
+    let namespace = ctl.flag(&NAMESPACE);
+    if ctl.call.flags.is_given(&NAMESPACE) {
+        response
+            .kvs
+            .retain(|kv| as_pair(kv).is_in_namespace(&namespace));
+        response.count = response.kvs.len() as i64;
+    }
+    if ctl.flag(&EMIT_MANIFESTS) {
+        return print_manifests(ctl, &response);
+    }
     if ctl.flag(&COUNT_ONLY) && ctl.style().format != Format::Fields {
         return Err(Failure::arguments(
             "--count-only is only for `--write-out=fields`",
@@ -114,9 +144,55 @@ async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
                 "print-value-only is only for `--write-out=simple`",
             ));
         }
+        if ctl.flag(&DECODE) {
+            return ctl.print(&Decoded(&ValuesOnly(&response)));
+        }
         return ctl.print(&ValuesOnly(&response));
     }
+    if ctl.flag(&DECODE) {
+        return ctl.print(&Decoded(&response));
+    }
     ctl.print(&response)
+}
+
+fn check_kubernetes_flags(ctl: &Ctl<'_>) -> Result<(), Failure> {
+    let format = ctl.style().format;
+    if ctl.flag(&EMIT_MANIFESTS)
+        && (format != Format::Simple || ctl.flag(&KEYS_ONLY) || ctl.flag(&COUNT_ONLY))
+    {
+        return Err(Failure::arguments(
+            "--emit-manifests needs the values, and is only for `--write-out=simple`",
+        ));
+    }
+    // The server counts and limits the keys before this client selects among them.
+    if ctl.call.flags.is_given(&NAMESPACE) && (ctl.flag(&COUNT_ONLY) || ctl.flag(&LIMIT) > 0) {
+        return Err(Failure::arguments(
+            "--namespace cannot be combined with `--count-only` or `--limit`",
+        ));
+    }
+    check_decode(ctl.flag(&DECODE), format)
+}
+
+/// Rejects `--decode` with a format that has no place for an object.
+pub(super) fn check_decode(decodes: bool, format: Format) -> Result<(), Failure> {
+    if decodes && !matches!(format, Format::Simple | Format::Json) {
+        return Err(Failure::arguments(
+            "--decode is only for `--write-out=simple` and `--write-out=json`",
+        ));
+    }
+    Ok(())
+}
+
+fn print_manifests(ctl: &mut Ctl<'_>, response: &RangeResponse) -> Result<(), Failure> {
+    let mut manifests = Manifests::default();
+    for kv in &response.kvs {
+        manifests.add(as_pair(kv));
+    }
+    write!(ctl.call.out, "{manifests}")?;
+    if let Some(warning) = manifests.warning() {
+        writeln!(ctl.call.err, "{warning}")?;
+    }
+    Ok(())
 }
 
 /// Calls `RangeStream` and merges the chunks into one response.

@@ -11,8 +11,9 @@ use cli::{Command, Failure, Flag, Flags, Output, exit};
 use client::{Client, Code, Error, Reconnect, Status, WatchCanceled};
 use tokio::sync::{broadcast, mpsc};
 
+use super::get::{DECODE, check_decode};
 use crate::input::Lines;
-use crate::print::Style;
+use crate::print::{Decoded, Format, Style};
 use crate::range::open_range;
 use crate::words::split;
 use crate::{Ctl, child, online};
@@ -44,6 +45,7 @@ pub(super) fn command() -> Command {
     .flag(&REV)
     .flag(&PREV_KV)
     .flag(&PROGRESS_NOTIFY)
+    .flag(&DECODE)
     .run(online(watch))
 }
 
@@ -57,7 +59,7 @@ async fn watch(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?.with_leader();
     // Only interactive mode sends progress requests.
     let (_progress_sender, progress_requests) = broadcast::channel(1);
-    Watcher::new(ctl, watch_args.exec_argv)
+    Watcher::new(ctl, watch_args)?
         .watch(client, request, progress_requests)
         .await?;
     Err(Failure::new(
@@ -134,19 +136,24 @@ impl WatchArgs {
 /// Prints the events of one watch and runs the command for each.
 struct Watcher {
     style: Style,
+    decodes: bool,
     out: Output,
     err: Output,
     exec_argv: Vec<Vec<u8>>,
 }
 
 impl Watcher {
-    fn new(ctl: &Ctl<'_>, exec_argv: Vec<Vec<u8>>) -> Self {
-        Self {
+    fn new(ctl: &Ctl<'_>, watch_args: WatchArgs) -> Result<Self, Failure> {
+        // `watch -i --decode` applies to every input line.
+        let decodes = ctl.flag(&DECODE) || watch_args.flags.get(&DECODE);
+        check_decode(decodes, ctl.style().format)?;
+        Ok(Self {
             style: ctl.style(),
+            decodes,
             out: ctl.call.out.clone(),
             err: ctl.call.err.clone(),
-            exec_argv,
-        }
+            exec_argv: watch_args.exec_argv,
+        })
     }
 
     /// Runs the watch until the server cancels or closes it, reconnecting as needed. Sends a
@@ -254,9 +261,16 @@ impl Watcher {
         }
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.events.is_empty() && !response.canceled {
-            writeln!(self.out, "progress notify: {revision}")?;
+            // In YAML, the line would be a field of the previous object.
+            let is_yaml = self.decodes && self.style.format == Format::Simple;
+            let comment = if is_yaml { "# " } else { "" };
+            writeln!(self.out, "{comment}progress notify: {revision}")?;
         }
-        let printed = self.style.print(&response);
+        let printed = if self.decodes {
+            self.style.print(&Decoded(&response))
+        } else {
+            self.style.print(&response)
+        };
         let printed = printed.map_err(|error| Failure::new(exit::BAD_FEATURE, error))?;
         self.out.write_all(&printed)?;
         self.out.flush()?;
@@ -376,8 +390,8 @@ async fn interactive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         };
         match watch_args {
             Err(message) => writeln!(ctl.call.err, "{message}")?,
-            Ok((exec_argv, request)) => {
-                let watcher = Watcher::new(ctl, exec_argv);
+            Ok((watch_args, request)) => {
+                let watcher = Watcher::new(ctl, watch_args)?;
                 let (client, progress_requests, failed) =
                     (client.clone(), progress_sender.subscribe(), failed.clone());
                 tokio::spawn(async move {
@@ -391,7 +405,7 @@ async fn interactive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     }
 }
 
-type Parsed = Result<(Vec<Vec<u8>>, WatchCreateRequest), &'static str>;
+type Parsed = Result<(WatchArgs, WatchCreateRequest), &'static str>;
 
 /// Parses a line of `watch -i`. The outer error is fatal; the inner error is only printed.
 fn parse(name: &[u8], rest: &[Vec<u8>]) -> Result<Parsed, Failure> {
@@ -409,9 +423,7 @@ fn parse(name: &[u8], rest: &[Vec<u8>]) -> Result<Parsed, Failure> {
         return Err(Failure::arguments("pflag: help requested"));
     }
     let watch_args = WatchArgs::new(&parsed.flags, &parsed.args, parsed.dash)?;
-    Ok(watch_args
-        .request()
-        .map(|request| (watch_args.exec_argv, request)))
+    Ok(watch_args.request().map(|request| (watch_args, request)))
 }
 
 /// Reads lines from standard input on a separate thread until EOF.

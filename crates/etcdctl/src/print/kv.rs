@@ -8,7 +8,7 @@ use api::mvccpb::event::EventType;
 use prost::Message as _;
 
 use super::json::NullIfEmpty;
-use super::{Fields, Lines, Object, Printable, as_message};
+use super::{Fields, Json, Lines, Object, Printable, as_message};
 
 impl Printable for RangeResponse {
     fn simple(&self, lines: &mut Lines) {
@@ -136,16 +136,8 @@ impl Printable for WatchResponse {
         true
     }
 
-    /// Uses the layout of the Go client's `WatchResponse`, not that of the protobuf message.
     fn json(&self, _hex: bool, out: &mut String) -> bool {
-        Object::write(out, |object| {
-            object.always("Header", &self.header);
-            object.always("Events", &NullIfEmpty(&self.events));
-            object.always("CompactRevision", &self.compact_revision);
-            object.always("Canceled", &self.canceled);
-            object.always("Created", &self.created);
-            object.always("CancelReason", &self.cancel_reason);
-        });
+        watch_json(self, &self.events, out);
         true
     }
 
@@ -159,4 +151,16 @@ impl Printable for WatchResponse {
         };
         Some(printed.encode_to_vec())
     }
+}
+
+/// Uses the layout of the Go client's `WatchResponse`, not that of the protobuf message.
+pub(super) fn watch_json(response: &WatchResponse, events: &Vec<impl Json>, out: &mut String) {
+    Object::write(out, |object| {
+        object.always("Header", &response.header);
+        object.always("Events", &NullIfEmpty(events));
+        object.always("CompactRevision", &response.compact_revision);
+        object.always("Canceled", &response.canceled);
+        object.always("Created", &response.created);
+        object.always("CancelReason", &response.cancel_reason);
+    });
 }

@@ -21,6 +21,11 @@ impl Lines {
         }
     }
 
+    /// Returns whether keys and values are printed in hexadecimal.
+    pub(super) const fn is_hex(&self) -> bool {
+        self.hex
+    }
+
     /// Adds a line.
     pub fn line(&mut self, text: impl Display) {
         // Writing to memory does not fail.

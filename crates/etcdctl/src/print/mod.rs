@@ -6,6 +6,7 @@
 
 mod auth;
 mod columns;
+mod decoded;
 mod endpoint;
 mod fields;
 mod json;
@@ -22,6 +23,7 @@ mod usage;
 use std::fmt;
 
 pub use auth::{RoleInfo, UserInfo, permission_revoked};
+pub use decoded::{Decoded, as_pair};
 pub use endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
 pub use fields::Fields;
 pub use json::{Json, JsonFields, Object};

@@ -1,6 +1,7 @@
 // Generates src/schema.txt from the Go types of the Kubernetes API. src/schema.rs describes the format.
 //
 //	go run . > ../src/schema.txt
+//	cargo test --test decoding -- --include-ignored
 //
 // The types are parsed, not compiled, because one Go program cannot import several releases of a module.
 package main
@@ -278,19 +279,29 @@ func read(version string) map[string]*message {
 	return r.messages
 }
 
+// Adds the fields that only an older release has. A field that some releases lack is never shown as null.
+func (m *message) merge(older *message) {
+	for number, field := range m.fields {
+		if older.fields[number] == "" {
+			m.fields[number] = strings.Replace(field, "!", "", 1)
+		}
+	}
+	for number, field := range older.fields {
+		if m.fields[number] == "" {
+			m.fields[number] = strings.Replace(field, "!", "", 1)
+		}
+	}
+}
+
 func main() {
 	log.SetFlags(0)
 	table := map[string]*message{}
 	for _, version := range releases {
 		for name, m := range read(version) {
-			if table[name] == nil {
+			if newer := table[name]; newer != nil {
+				newer.merge(m)
+			} else {
 				table[name] = m
-			}
-			for number, field := range m.fields {
-				if newer := table[name].fields; newer != nil && newer[number] == "" {
-					// Newer releases do not write this field, and do not show it as null.
-					newer[number] = strings.Replace(field, "!", "", 1)
-				}
 			}
 		}
 	}

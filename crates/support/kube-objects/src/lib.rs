@@ -3,7 +3,7 @@
 //! [`decode`] reads protobuf, JSON and CBOR, compressed or not, and an [`Object`] prints itself as
 //! `kubectl get -o yaml` does. The names and types of protobuf fields come from `schema.txt`, which
 //! is generated from the type definitions of Kubernetes (the Kubernetes Authors; Apache License
-//! 2.0).
+//! 2.0). [`Pair`] and [`Manifests`] produce the output that `etcdctl` and `etcdutl` share.
 //!
 //! Architecture invariant: this crate does no I/O. Any client can choose the bytes that it reads,
 //! so the sizes of input, decoded tree and output are all limited.
@@ -11,8 +11,10 @@
 mod cbor;
 mod compression;
 mod json;
+mod manifests;
 mod node;
 mod object;
+mod pair;
 mod protobuf;
 mod schema;
 mod wire;
@@ -21,8 +23,10 @@ mod yaml;
 use std::borrow::Cow;
 use std::fmt;
 
+pub use manifests::Manifests;
 use node::{Budget, Node};
 pub use object::{Encoding, ManagedFields, Object, Options, SecretData};
+pub use pair::Pair;
 
 /// Maximum size of a value, before and after decompression. Kubernetes stores at most 1.5 MiB
 /// unless etcd's limit was raised.
@@ -130,11 +134,9 @@ pub fn is_secret(key: &[u8], value: &[u8]) -> bool {
     match encoding_of(&plain) {
         None => false,
         Some(Encoding::Protobuf) => protobuf::kind(&plain) == Some("Secret"),
-        // The search spares most documents the parser.
-        Some(_) if !contains(&plain, b"Secret") => false,
         Some(encoding) => match parse(encoding, &plain) {
             Ok(root) => root.text(&["kind"]) == Some("Secret"),
-            Err(_) => contains(&plain, b"kind"),
+            Err(_) => contains(&plain, b"kind") && contains(&plain, b"Secret"),
         },
     }
 }

@@ -26,9 +26,22 @@ pub(crate) fn parse(value: &[u8], budget: &mut Budget) -> Result<Node, Error> {
     }
     let (api_version, kind) = read_type_meta(type_meta).ok_or(INVALID)?;
     let mut root = message(schema::kind(api_version, kind), body, budget, 0)?;
-    root.insert("apiVersion", Node::Text(api_version.to_owned()));
-    root.insert("kind", Node::Text(kind.to_owned()));
+    set_type(&mut root, api_version, kind);
+    // Protobuf has no place for the type of a nested object, and the API server restores this one.
+    if kind == "StatefulSet"
+        && let Some(Node::List(claims)) = root.get_mut(&["spec", "volumeClaimTemplates"])
+    {
+        for claim in claims {
+            budget.spend(0)?;
+            set_type(claim, "v1", "PersistentVolumeClaim");
+        }
+    }
     Ok(root)
+}
+
+fn set_type(object: &mut Node, api_version: &str, kind: &str) {
+    object.insert("apiVersion", Node::Text(api_version.to_owned()));
+    object.insert("kind", Node::Text(kind.to_owned()));
 }
 
 /// Returns an object's kind, even if the rest of the value is corrupt.

@@ -3,6 +3,8 @@
 
 /// The start of the line that lists `check migration`, which etcd does not have.
 const OWN_COMMAND: &str = "  migration ";
+/// The flags of `get` and `watch` that etcd does not have.
+const OWN_FLAGS: [&str; 3] = ["--decode", "--emit-manifests", "--namespace"];
 
 /// Reduces help or usage output to its structure, and returns any other output unchanged.
 pub fn help_structure(text: &str) -> String {
@@ -14,7 +16,7 @@ pub fn help_structure(text: &str) -> String {
 }
 
 /// Removes the description before the usage line, the examples, the descriptions of commands and
-/// flags, and Stele's own commands.
+/// flags, and Stele's own commands and flags.
 pub(super) fn without_prose(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let usage = lines.iter().position(|line| *line == "Usage:");
@@ -31,7 +33,7 @@ pub(super) fn without_prose(text: &str) -> String {
         }
         // `etcdctl options` introduces its list with a sentence.
         let is_prose = at < usage || heading == "Examples:" || line.ends_with(" command:");
-        if (is_prose || line.starts_with(OWN_COMMAND)) && !is_error {
+        if (is_prose || line.starts_with(OWN_COMMAND) || is_own_flag(line)) && !is_error {
             continue;
         }
         kept.push(if is_completion {
@@ -45,6 +47,12 @@ pub(super) fn without_prose(text: &str) -> String {
         });
     }
     kept.join("\n")
+}
+
+fn is_own_flag(line: &str) -> bool {
+    let name = line.split_whitespace().next().unwrap_or_default();
+    // etcd's gRPC proxy has a `--namespace` too.
+    OWN_FLAGS.contains(&name) && line.contains("Kubernetes")
 }
 
 fn before(text: &str, end: char) -> &str {

@@ -9,4 +9,5 @@
 mod control_plane;
 
 mod kubeadm;
+mod objects;
 mod split;

@@ -9,6 +9,7 @@ use go_compat::quote_bytes;
 use serde_json::json;
 
 use super::super::interruptible;
+use super::decode::{DECODE, add_object, document};
 use super::list::describe_gap;
 use super::{base64, first_source, is_json};
 use crate::backups::Backups;
@@ -21,6 +22,7 @@ pub(super) fn command() -> Command {
         "Shows every change of a key that a continuous backup has",
     )
     .flag(&PREFIX)
+    .flag(&DECODE)
     .exactly(2)
     .run(run)
 }
@@ -28,15 +30,19 @@ pub(super) fn command() -> Command {
 fn run(call: &mut Invocation) -> Result<(), Failure> {
     let (is_json, source) = (is_json(call)?, first_source(call));
     let (key, is_prefix) = (call.args[1].clone(), call.flags.get(&PREFIX));
+    let decodes = call.flags.get(&DECODE);
     let matches = |found: &[u8]| found == key || is_prefix && found.starts_with(&key);
     // The events are printed as they are found, because they may not fit into memory.
     let mut count = 0_u64;
     let mut print = |event: Event| {
         count += 1;
         let printed = match (is_json, count) {
-            (true, 1) => write!(call.out, "[{}", to_json(&event)),
-            (true, _) => write!(call.out, ",{}", to_json(&event)),
-            (false, _) => writeln!(call.out, "{}", to_line(&event)),
+            (true, 1) => write!(call.out, "[{}", to_json(&event, decodes)),
+            (true, _) => write!(call.out, ",{}", to_json(&event, decodes)),
+            (false, _) if decodes => {
+                write!(call.out, "{}", document(&to_line(&event, false), &event.kv))
+            }
+            (false, _) => writeln!(call.out, "{}", to_line(&event, true)),
         };
         printed.map_err(|error| backup::Error::Store(go_compat::os_error(&error)))
     };
@@ -67,7 +73,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-fn to_line(event: &Event) -> String {
+fn to_line(event: &Event, with_value: bool) -> String {
     let (revision, key) = (event.revision, quote_bytes(&event.kv.key));
     let before = if event.is_time_upper_bound {
         "before "
@@ -81,15 +87,16 @@ fn to_line(event: &Event) -> String {
         return format!("{start}, DELETE, {key}");
     }
     let lease = (event.kv.lease != 0).then(|| format!(", lease {:x}", event.kv.lease));
+    let value = with_value.then(|| format!(", {}", quote_bytes(&event.kv.value)));
     format!(
-        "{start}, PUT, {key}, {}{}",
-        quote_bytes(&event.kv.value),
+        "{start}, PUT, {key}{}{}",
+        value.unwrap_or_default(),
         lease.unwrap_or_default()
     )
 }
 
-fn to_json(event: &Event) -> serde_json::Value {
-    json!({
+fn to_json(event: &Event, decodes: bool) -> String {
+    let mut json = json!({
         "revision": event.revision,
         "time": format_time(event.time),
         "time_is_upper_bound": event.is_time_upper_bound,
@@ -102,4 +109,9 @@ fn to_json(event: &Event) -> serde_json::Value {
         "version": event.kv.version,
         "lease": event.kv.lease,
     })
+    .to_string();
+    if decodes {
+        add_object(&mut json, "object", &event.kv);
+    }
+    json
 }

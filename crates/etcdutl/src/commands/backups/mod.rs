@@ -1,5 +1,6 @@
 //! The subcommands of `etcdutl backup`, which read continuous backups.
 
+mod decode;
 mod diff;
 mod history;
 mod list;
