@@ -67,6 +67,7 @@ fn numbers_are_exact() {
     let spec = json!([i64::MIN, u64::MAX, 1e3, 0.5, 1e-7, 1234567.5, 1e21]);
     let expected = "\n- -9223372036854775808\n- 18446744073709551615\n- 1000\n- 0.5\n- 1e-07\n- 1.2345675e+06\n- 1e+21\n";
     assert_eq!(yaml(&spec), expected);
+    assert_eq!(yaml(&json!(0.9999999999999999)), " 0.9999999999999999\n");
 }
 
 #[test]
