@@ -1,0 +1,54 @@
+# Input for `promtool test rules`. Each case asserts the complete set of firing alerts.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: a healthy cluster without backups, after the removal of a member
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x30}
+      - {series: 'etcd_server_is_learner{job="a",instance="0"}', values: 0+0x30}
+      - {series: 'etcd_network_known_peers{job="a",instance="0",Remote="0"}', values: 1+0x30}
+      - {series: 'etcd_network_known_peers{job="a",instance="0",Remote="1"}', values: 0+0x30}
+      - {series: 'stele_backup_enabled{job="a",instance="0"}', values: 0+0x30}
+      - {series: 'stele_backup_age_seconds{job="a",instance="0"}', values: 0+60x30}
+      - {series: 'stele_tls_expiry_timestamp_seconds{job="a",instance="0"}', values: 31536000+0x30}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 30m, exp_samples: []}
+
+  - name: one member stays a learner, and then all disappear
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x15}
+      - {series: 'etcd_server_has_leader{job="a",instance="1"}', values: 1+0x15}
+      - {series: 'etcd_server_is_learner{job="a",instance="1"}', values: 1+0x15}
+      - {series: 'etcd_network_known_peers{job="a",instance="0",Remote="0"}', values: 1+0x15}
+      - {series: 'etcd_network_known_peers{job="a",instance="0",Remote="1"}', values: 1+0x15}
+    promql_expr_test:
+      - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="EtcdMembersMissing"}', value: 1}]
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="EtcdNoMembers"}', value: 1}]
+
+  - name: one of two clusters has no leader, a full database, old backups and an expiring certificate
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x30}
+      - {series: 'etcd_server_has_leader{job="b",instance="0"}', values: 0+0x30}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="b",instance="0"}', values: 95+0x30}
+      - {series: 'etcd_server_quota_backend_bytes{job="b",instance="0"}', values: 100+0x30}
+      - {series: 'stele_backup_enabled{job="b",instance="0"}', values: 1+0x30}
+      - {series: 'stele_backup_age_seconds{job="b",instance="0"}', values: 0+60x30}
+      - {series: 'stele_tls_expiry_timestamp_seconds{job="b",instance="0"}', values: 86400+0x30}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="EtcdNoLeader",job="b"}', value: 1}
+          - {labels: '{alertname="EtcdDatabaseNearQuota",job="b"}', value: 1}
+          - {labels: '{alertname="EtcdBackupStale",job="b"}', value: 1}
+          - {labels: '{alertname="EtcdCertificateExpiring",job="b"}', value: 1}

@@ -1,0 +1,85 @@
+//! The alert rules and the dashboard.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use testkit::{Etcdctl, Skip, need, own, scrape};
+
+use super::{chart, items, text};
+
+fn read(file: &str) -> String {
+    fs::read_to_string(chart().join("monitoring").join(file)).unwrap()
+}
+
+fn dashboard_queries() -> Vec<String> {
+    let dashboard: Value = serde_json::from_str(&read("dashboard.json")).unwrap();
+    let panels = items(&dashboard["panels"]).iter();
+    let targets = panels.flat_map(|panel| items(&panel["targets"]));
+    targets.map(|target| text(&target["expr"]).into()).collect()
+}
+
+fn promtool(dir: &Path) -> Result<Etcdctl, Skip> {
+    let found = Command::new("promtool").arg("--version").output();
+    found.map_err(|error| Skip::new(format!("promtool: {error}")))?;
+    let mut promtool = Etcdctl::offline("promtool");
+    promtool.dir = Some(dir.to_owned());
+    Ok(promtool)
+}
+
+#[test]
+fn alerts_are_valid_and_fire_when_they_should() {
+    let dir = tempfile::tempdir().unwrap();
+    let promtool = need!(promtool(dir.path()));
+    fs::write(dir.path().join("alerts.yaml"), read("alerts.yaml")).unwrap();
+    fs::write(
+        dir.path().join("test.yaml"),
+        include_str!("alerts.test.yaml"),
+    )
+    .unwrap();
+    promtool.ok(&["check", "rules", "alerts.yaml"]);
+    promtool.ok(&["test", "rules", "test.yaml"]);
+}
+
+#[test]
+fn dashboard_queries_are_valid() {
+    let dir = tempfile::tempdir().unwrap();
+    let promtool = need!(promtool(dir.path()));
+    let rule = |(number, query): (usize, &String)| {
+        let query = query.replace("$__rate_interval", "1m");
+        json!({"record": format!("query{number}"), "expr": query})
+    };
+    let rules: Vec<Value> = dashboard_queries().iter().enumerate().map(rule).collect();
+    assert!(!rules.is_empty());
+    let file = json!({"groups": [{"name": "dashboard", "rules": rules}]});
+    fs::write(dir.path().join("rules.yaml"), file.to_string()).unwrap();
+    promtool.ok(&["check", "rules", "rules.yaml"]);
+}
+
+/// Asserts that the rules and the dashboard use only metrics that are in `exposition`, the
+/// `/metrics` of a member with peers and TLS.
+pub fn assert_metrics_exist(exposition: &str) {
+    let samples = scrape::parse(exposition).into_values();
+    let samples = samples.flat_map(|family| family.samples.into_keys());
+    let mut exported: BTreeSet<String> = samples.map(|(name, _)| name).collect();
+    // This one has no sample until a peer has stopped on corruption.
+    let rare = "stele_member_given_up_timestamp_seconds";
+    let mut grep = Command::new("grep");
+    grep.args(["-qF", rare]).arg(own::etcd());
+    assert!(grep.status().unwrap().success(), "the server lacks {rare}");
+    exported.insert(rare.to_owned());
+
+    for file in ["alerts.yaml", "dashboard.json"] {
+        let content = read(file);
+        let words = content.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let prefixes = ["etcd_", "stele_", "grpc_server_", "process_"];
+        let is_metric = |word: &&str| prefixes.iter().any(|prefix| word.starts_with(prefix));
+        let used: Vec<&str> = words.filter(is_metric).collect();
+        assert!(!used.is_empty());
+        for name in used {
+            assert!(exported.contains(name), "{file}: no member exports {name}");
+        }
+    }
+}

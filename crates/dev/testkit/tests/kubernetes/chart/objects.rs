@@ -1,0 +1,221 @@
+//! The chart's objects on a real API server, without running pods.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use testkit::{Output, Server, need, own};
+
+use super::{IMAGE, enforce_restricted_pods, helm, items, text};
+use crate::control_plane::{ApiServer, Tools, eventually};
+
+struct Namespace {
+    tools: Tools,
+    api: ApiServer,
+}
+
+impl Namespace {
+    /// Installs or upgrades a release.
+    fn apply(&self, release: &str, values: &Value) -> Output {
+        let args = ["upgrade", "--install", "--reset-values", release, IMAGE];
+        helm(&self.tools, self.api.home(), &args, values)
+    }
+
+    fn get(&self, group: &str, path: &str) -> Value {
+        self.api.get(&format!("/{group}/namespaces/default/{path}"))
+    }
+
+    /// Returns the data of the TLS Secrets of a release, by name.
+    fn secrets(&self, release: &str) -> BTreeMap<String, Value> {
+        let path = format!("secrets?labelSelector=app.kubernetes.io/instance={release}");
+        let entry = |secret: &Value| {
+            let name = text(&secret["metadata"]["name"]);
+            (name.to_owned(), secret["data"].clone())
+        };
+        let list = self.get("api/v1", &path);
+        items(&list["items"]).iter().map(entry).collect()
+    }
+
+    /// Asserts that admission accepts the pod of a StatefulSet, and returns its specification.
+    fn admitted_pod(&self, name: &str) -> Value {
+        let set = self.get("apis/apps/v1", &format!("statefulsets/{name}"));
+        let mut pod = set["spec"]["template"].clone();
+        pod["metadata"]["name"] = format!("{name}-0").into();
+        let mut volumes = items(&pod["spec"]["volumes"]).to_vec();
+        volumes.push(json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}}));
+        pod["spec"]["volumes"] = volumes.into();
+        let path = "/api/v1/namespaces/default/pods?dryRun=All";
+        let response = self.api.send("POST", path, &pod);
+        assert_eq!(response.status, 201, "{}", response.text());
+
+        // Show that the level is enforced.
+        let mut privileged = pod.clone();
+        privileged["spec"]["securityContext"]["runAsNonRoot"] = false.into();
+        eventually("the rejection of a root pod", || {
+            let response = self.api.send("POST", path, &privileged);
+            (response.status == 403)
+                .then_some(())
+                .ok_or(response.text())
+        });
+        pod["spec"].take()
+    }
+
+    /// Defines a custom resource that accepts any content.
+    fn define(&self, group: &str, kind: &str) {
+        let plural = format!("{}s", kind.to_lowercase());
+        let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+        let definition = json!({
+            "metadata": {"name": format!("{plural}.{group}")},
+            "spec": {
+                "group": group,
+                "scope": "Namespaced",
+                "names": {"kind": kind, "plural": plural},
+                "versions": [
+                    {"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}},
+                ],
+            },
+        });
+        let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+        self.api.create(definitions, &definition);
+        eventually("the discovery of a custom resource", || {
+            let found = self.api.kubectl(&["api-resources", "--api-group", group]);
+            found.out().contains(kind).then_some(()).ok_or(found.err())
+        });
+    }
+}
+
+/// The steps share an API server, because its start takes most of the time.
+#[test]
+fn api_server_accepts_installations_and_upgrades() {
+    let tools = need!(Tools::install());
+    let storage = Server::fresh(own::etcd());
+    let api = ApiServer::start(&tools, &[storage.url()], &[]);
+    enforce_restricted_pods(&api);
+    let namespace = Namespace { tools, api };
+    generated_certificates_survive(&namespace);
+    peer_urls_cannot_change(&namespace);
+    smallest_release_has_no_certificates(&namespace);
+    every_value_takes_effect(&namespace);
+}
+
+fn generated_certificates_survive(namespace: &Namespace) {
+    let mut values = json!({"tls": {"client": {"enabled": true}}});
+    namespace.apply("etcd", &values).ok();
+    namespace.admitted_pod("etcd");
+    let first = namespace.secrets("etcd");
+    assert_eq!(first.len(), 5, "{:?}", first.keys());
+    assert_ne!(first["etcd-peer"]["ca.crt"], first["etcd-server"]["ca.crt"]);
+
+    values["replicas"] = 5.into();
+    namespace.apply("etcd", &values).ok();
+    assert_eq!(namespace.secrets("etcd"), first);
+
+    let mut uninstall = namespace.tools.command("helm", namespace.api.home());
+    uninstall.env("KUBECONFIG", namespace.api.kubeconfig());
+    uninstall.args(["uninstall", "etcd"]);
+    testkit::etcdctl::finish(uninstall, &[]).ok();
+    namespace.apply("etcd", &values).ok();
+    assert_eq!(namespace.secrets("etcd"), first);
+
+    // A new name or a deletion reissues only that certificate, from the same CA.
+    values["tls"]["client"]["extraDnsNames"] = json!(["etcd.example.com"]);
+    namespace
+        .api
+        .kubectl(&["delete", "secret", "etcd-peer"])
+        .ok();
+    namespace.apply("etcd", &values).ok();
+    let last = namespace.secrets("etcd");
+    for (name, data) in &first {
+        let is_reissued = name == "etcd-peer" || name == "etcd-server";
+        assert_eq!(last[name] != *data, is_reissued, "{name}");
+        assert_eq!(last[name]["ca.crt"], data["ca.crt"], "{name}");
+    }
+}
+
+fn peer_urls_cannot_change(namespace: &Namespace) {
+    for values in [
+        json!({"tls": {"peer": {"enabled": false}}}),
+        json!({"clusterDomain": "other.test"}),
+    ] {
+        let error = namespace.apply("etcd", &values).err();
+        assert!(error.contains("cannot change"), "{error}");
+    }
+}
+
+fn smallest_release_has_no_certificates(namespace: &Namespace) {
+    let values = json!({
+        "replicas": 1,
+        "tls": {"peer": {"enabled": false}},
+        "podSecurityContext": {"runAsUser": null, "runAsGroup": null, "fsGroup": null},
+    });
+    // The longest release name that Helm allows.
+    let release = "a".repeat(53);
+    namespace.apply(&release, &values).ok();
+    let pod = namespace.admitted_pod(&release[..52]);
+    assert_eq!(pod["securityContext"]["runAsUser"], Value::Null);
+    assert!(namespace.secrets(&release).is_empty());
+}
+
+fn every_value_takes_effect(namespace: &Namespace) {
+    namespace.define("cert-manager.io", "Certificate");
+    namespace.define("monitoring.coreos.com", "PodMonitor");
+    namespace.define("monitoring.coreos.com", "PrometheusRule");
+    let zone = json!({"key": "topology.kubernetes.io/zone", "operator": "Exists"});
+    let values = json!({
+        "imagePullSecrets": [{"name": "pull-secret"}],
+        "persistence": {"size": "20Gi", "storageClass": "fast"},
+        "tls": {
+            "peer": {"issuerRef": {"name": "peers", "kind": "ClusterIssuer"}},
+            "client": {"enabled": true, "secretName": "own-tls", "clientCertAuth": false},
+        },
+        "backup": {"url": "file:///backups", "claimName": "shared-claim", "retention": 0},
+        "compaction": {"mode": "revision", "retention": 1000000},
+        "autoDefrag": false,
+        "console": {"enabled": true, "edit": true},
+        "monitoring": {
+            "podMonitor": true, "prometheusRule": true, "dashboard": true, "labels": {"release": "prometheus"},
+        },
+        "extraArgs": ["--log-level=warn"],
+        "extraEnv": [{"name": "EXTRA_VARIABLE", "value": "1"}],
+        "extraVolumes": [{"name": "extra", "configMap": {"name": "extra-files"}}],
+        "extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}],
+        "nodeSpread": "required",
+        "nodeAffinity": {
+            "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [{"matchExpressions": [zone]}]},
+        },
+        "nodeSelector": {"disk": "local-ssd"},
+        "tolerations": [{"key": "dedicated-node", "operator": "Exists"}],
+        "priorityClassName": "system-cluster-critical",
+        "podAnnotations": {"note": "text"},
+        "podLabels": {"team": "storage"},
+        "serviceAccountName": "backup-writer",
+    });
+    namespace.apply("full", &values).ok();
+    assert!(namespace.secrets("full").is_empty());
+    let pod = namespace.admitted_pod("full-stele").to_string();
+    let expected = "pull-secret own-tls full-stele-peer shared-claim --backup-url=file:///backups \
+        --backup-retention=0 --auto-compaction-retention=1000000 --enable-console-edit --log-level=warn \
+        EXTRA_VARIABLE extra-files /extra nodeAffinity local-ssd dedicated-node system-cluster-critical backup-writer";
+    for word in expected.split(' ') {
+        assert!(pod.contains(&format!("\"{word}\"")), "{word} in {pod}");
+    }
+    for word in ["--auto-defrag", "--client-cert-auth", "preferredDuring"] {
+        assert!(!pod.contains(word), "{word} in {pod}");
+    }
+
+    let certificate = namespace.get("apis/cert-manager.io/v1", "certificates/full-stele-peer");
+    let names = json!(["*.full-stele-members.default.svc.cluster.local"]);
+    assert_eq!(certificate["spec"]["dnsNames"], names);
+    let rules = namespace.get(
+        "apis/monitoring.coreos.com/v1",
+        "prometheusrules/full-stele",
+    );
+    assert_eq!(rules["metadata"]["labels"]["release"], "prometheus");
+    let rules = items(&rules["spec"]["groups"][0]["rules"]);
+    assert!(!rules.is_empty());
+    for rule in rules {
+        let query = text(&rule["expr"]);
+        assert!(query.contains("{job=\"default/full-stele\"}"), "{query}");
+    }
+    let dashboard = namespace.get("api/v1", "configmaps/full-stele-dashboard");
+    serde_json::from_str::<Value>(text(&dashboard["data"]["stele.json"])).unwrap();
+}

@@ -1,0 +1,108 @@
+//! What Helm checks and renders without a cluster.
+
+use serde_json::{Value, json};
+use testkit::{Output, need};
+
+use super::{IMAGE, chart, helm};
+use crate::control_plane::Tools;
+
+fn template(tools: &Tools, args: &[&str], values: &Value) -> Output {
+    let home = tempfile::tempdir().unwrap();
+    let args = [&["template", "etcd"], args].concat();
+    helm(tools, home.path(), &args, values)
+}
+
+/// Renders the chart without certificates, whose keys take long to generate.
+fn render(tools: &Tools, args: &[&str], values: &Value) -> String {
+    let args = [&["--set=tls.peer.enabled=false"], args].concat();
+    template(tools, &args, values).ok()
+}
+
+#[test]
+fn chart_passes_lint() {
+    let (tools, home) = (need!(Tools::install()), tempfile::tempdir().unwrap());
+    helm(
+        &tools,
+        home.path(),
+        &["lint", "--strict", IMAGE],
+        &json!({}),
+    )
+    .ok();
+}
+
+#[test]
+fn chart_has_the_versions_of_the_product() {
+    let metadata = std::fs::read_to_string(chart().join("Chart.yaml")).unwrap();
+    let (version, release) = (env!("CARGO_PKG_VERSION"), api::RELEASE);
+    let expected = format!("\nversion: {version}\nappVersion: {release}-stele.{version}\n");
+    assert!(metadata.contains(&expected), "{expected} in\n{metadata}");
+}
+
+#[test]
+fn image_can_be_spelled_in_the_usual_ways() {
+    let tools = need!(Tools::install());
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let default = format!(
+        "r:5000/a:{}-stele.{}",
+        api::RELEASE,
+        env!("CARGO_PKG_VERSION")
+    );
+    let pinned = format!("a@{digest}");
+    for (image, expected) in [
+        (json!({"repository": "r:5000/a"}), default.as_str()),
+        (json!({"repository": "r:5000/a:1"}), "r:5000/a:1"),
+        (json!({"repository": "a:1", "tag": 20270101}), "a:20270101"),
+        (
+            json!({"repository": "a", "tag": "1", "digest": digest}),
+            &pinned,
+        ),
+        (json!(pinned), &pinned),
+    ] {
+        let manifest = render(&tools, &[], &json!({"image": image}));
+        let line = format!("image: \"{expected}\"\n");
+        assert!(manifest.contains(&line), "{line} in\n{manifest}");
+    }
+}
+
+#[test]
+fn mistakes_in_values_are_rejected() {
+    let tools = need!(Tools::install());
+    for (setting, expected) in [
+        ("image.repository=", "set image.repository"),
+        ("replicaCount=5", "replicaCount"),
+        ("replicas=0", "/replicas"),
+        ("image.digest=latest", "/image/digest"),
+        ("tls.client.enable=true", "'enable'"),
+        ("tls.client.secretName=mine", "also set enabled"),
+        (
+            "tls.peer.secretName=a,tls.peer.issuerRef.name=b",
+            "not both",
+        ),
+        ("resources.limit.memory=2Gi", "'limit'"),
+        ("backup.url=backups/etcd", "/backup/url"),
+        ("backup.retention=7d", "/backup/retention"),
+        // The server would read the default, 1h, as a number of revisions.
+        ("compaction.mode=revision", "/compaction/retention"),
+        (
+            "monitoring.prometheusRule=true",
+            "needs monitoring.podMonitor",
+        ),
+    ] {
+        let output = template(&tools, &[IMAGE, "--set", setting], &json!({}));
+        let error = output.err();
+        assert!(
+            output.code != 0 && error.contains(expected),
+            "{setting}: {error}"
+        );
+    }
+}
+
+#[test]
+fn disruption_budget_exists_if_a_member_can_be_spared() {
+    let tools = need!(Tools::install());
+    for (replicas, has_budget) in [(1, false), (2, false), (3, true), (5, true)] {
+        let manifest = render(&tools, &[IMAGE], &json!({"replicas": replicas}));
+        assert_eq!(manifest.contains("PodDisruptionBudget"), has_budget);
+        assert_eq!(manifest.contains("maxUnavailable: 1\n"), has_budget);
+    }
+}

@@ -1,0 +1,15 @@
+# shellcheck shell=bash disable=SC2154
+# The operator's programs. $tools has the real ones, and $node the pods' scripts and logs.
+
+helm() { "$tools/helm" "$@"; }
+
+# `exec` and `logs` would need a real kubelet.
+kubectl() {
+  if [ "$1 $2" = "--namespace default" ]; then shift 2; fi
+  case "$1 $2" in
+    "exec -i") cat | unshare --mount sh "$node/$3" "${@:5}" ;;
+    "exec "*) unshare --mount sh "$node/$2" "${@:4}" </dev/null ;;
+    "logs "*) cat "$node/$2.log" ;;
+    *) "$tools/kubectl" "$@" ;;
+  esac
+}

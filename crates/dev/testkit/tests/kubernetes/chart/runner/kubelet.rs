@@ -1,0 +1,248 @@
+//! A stand-in for the scheduler and the kubelet, for the pods with one ordinal.
+//!
+//! It starts the container, restarts it when it exits or fails a probe, reports its readiness, and
+//! stops it when the pod is deleted.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use testkit::wait;
+
+use super::{Node, OBJECTS, container, network, pod_name};
+use crate::chart::{items, text};
+use crate::control_plane::{Connection, eventually};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+pub struct Kubelet {
+    pub node: Arc<Node>,
+    pub api: Connection,
+    pub ordinal: usize,
+}
+
+impl Kubelet {
+    pub fn run(mut self) {
+        while self.pause() {
+            let pod = self.get(&self.path());
+            if !pod.is_null() && self.has_claims(&pod) && self.bind(&pod) {
+                self.run_pod(&pod);
+            }
+        }
+    }
+
+    /// Waits for the next poll. Returns false once the test has ended.
+    fn pause(&self) -> bool {
+        std::thread::sleep(POLL_INTERVAL);
+        !self.node.is_stopping.load(Ordering::Relaxed)
+    }
+
+    fn path(&self) -> String {
+        format!("pods/{}", pod_name(self.ordinal))
+    }
+
+    /// Retries a request until its outcome is known. Returns null if the object is missing or is
+    /// not the expected one.
+    fn send(&mut self, method: &str, path: &str, body: &Value) -> Value {
+        eventually(path, || {
+            let response = self.api.send(method, &format!("{OBJECTS}/{path}"), body);
+            match response.status {
+                200..300 => Ok(serde_json::from_slice(&response.body).unwrap()),
+                404 | 409 => Ok(Value::Null),
+                _ => Err(response.text()),
+            }
+        })
+    }
+
+    fn get(&mut self, path: &str) -> Value {
+        self.send("GET", path, &Value::Null)
+    }
+
+    fn has_claims(&mut self, pod: &Value) -> bool {
+        let volumes = items(&pod["spec"]["volumes"]).iter();
+        let mut names = volumes.filter_map(|v| v["persistentVolumeClaim"]["claimName"].as_str());
+        names.all(|name| is_live(&self.get(&format!("persistentvolumeclaims/{name}"))))
+    }
+
+    /// Assigns the pod to a node. From then on, its deletion waits for this kubelet.
+    fn bind(&mut self, pod: &Value) -> bool {
+        let metadata = json!({"name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]});
+        let binding = json!({"metadata": metadata, "target": {"name": "node"}});
+        let path = format!("{}/binding", self.path());
+        pod["spec"]["nodeName"].is_string() || !self.send("POST", &path, &binding).is_null()
+    }
+
+    fn run_pod(&mut self, pod: &Value) {
+        let node = Arc::clone(&self.node);
+        let dir = node.dir.path();
+        let command = container::prepare(dir, self.ordinal, pod, &mut |path| self.get(path));
+        self.publish_name(pod);
+        let mut probes = Probes::new(pod, self.ordinal);
+        *node.containers[self.ordinal].lock() = Some(self.start(&command));
+        let mut reported = None;
+        while self.pause() && is_live(&self.get(&self.path())) {
+            let is_alive = probes.run();
+            let mut slot = node.containers[self.ordinal].lock();
+            let process = slot.as_mut().unwrap();
+            if !is_alive || process.try_wait().unwrap().is_some() {
+                terminate(process, pod);
+                node.restarts.fetch_add(1, Ordering::Relaxed);
+                (*process, probes) = (self.start(&command), Probes::new(pod, self.ordinal));
+            }
+            drop(slot);
+            let is_ready = probes.readiness.has_passed;
+            if reported.replace(is_ready) != Some(is_ready) {
+                self.report(is_ready);
+            }
+        }
+        let process = node.containers[self.ordinal].lock().take();
+        terminate(&mut process.unwrap(), pod);
+        node.set_host(&network::address(self.ordinal), None);
+        fs::remove_file(dir.join(pod_name(self.ordinal))).unwrap();
+        if !node.is_stopping.load(Ordering::Relaxed) {
+            let only_this = json!({"uid": pod["metadata"]["uid"]});
+            let options = json!({"gracePeriodSeconds": 0, "preconditions": only_this});
+            self.send("DELETE", &self.path(), &options);
+        }
+    }
+
+    /// Gives the pod its DNS name, if a headless service publishes it while it is unready.
+    fn publish_name(&mut self, pod: &Value) {
+        let (host, domain) = (&pod["spec"]["hostname"], &pod["spec"]["subdomain"]);
+        let service = &self.get(&format!("services/{}", text(domain)))["spec"];
+        let mut selector = service["selector"].as_object().into_iter().flatten();
+        if service["clusterIP"] == "None"
+            && service["publishNotReadyAddresses"] == true
+            && selector.all(|(key, value)| pod["metadata"]["labels"][key] == *value)
+        {
+            let name = format!("{}.{}.default.svc.cluster.local", text(host), text(domain));
+            let address = network::address(self.ordinal);
+            self.node.set_host(&address, Some(&name));
+        }
+    }
+
+    fn start(&self, command: &[String]) -> Child {
+        let mut options = File::options();
+        let log = options.create(true).append(true);
+        let log = log.open(self.node.log(self.ordinal)).unwrap();
+        Command::new("unshare")
+            .args(["--mount", "sh"])
+            .arg(self.node.dir.path().join(pod_name(self.ordinal)))
+            .args(command)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn()
+            .unwrap()
+    }
+
+    fn report(&mut self, is_ready: bool) {
+        let ready = json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }});
+        let status = json!({"status": {"phase": "Running", "conditions": [ready]}});
+        self.send("PATCH", &format!("{}/status", self.path()), &status);
+    }
+}
+
+fn is_live(object: &Value) -> bool {
+    !object.is_null() && object["metadata"]["deletionTimestamp"].is_null()
+}
+
+fn seconds(value: &Value) -> Duration {
+    Duration::from_secs(value.as_u64().unwrap())
+}
+
+/// Sends SIGTERM, and SIGKILL after the pod's grace period.
+fn terminate(process: &mut Child, pod: &Value) {
+    if process.try_wait().unwrap().is_none() {
+        kill_process(Pid::from_child(process), Signal::TERM).unwrap();
+    }
+    let grace = seconds(&pod["spec"]["terminationGracePeriodSeconds"]);
+    if wait::until(grace, || process.try_wait().unwrap()).is_none() {
+        process.kill().unwrap();
+        process.wait().unwrap();
+    }
+}
+
+/// The probes of one run of a container.
+struct Probes {
+    startup: Probe,
+    liveness: Probe,
+    readiness: Probe,
+}
+
+impl Probes {
+    fn new(pod: &Value, ordinal: usize) -> Self {
+        let container = &pod["spec"]["containers"][0];
+        let probe = |kind: &str| {
+            let spec = container[kind].clone();
+            let mut ports = items(&container["ports"]).iter();
+            let port = ports.find(|port| port["name"] == spec["httpGet"]["port"]);
+            let port = &port.unwrap()["containerPort"];
+            Probe {
+                spec,
+                endpoint: format!("{}:{port}", network::address(ordinal)),
+                due: Instant::now(),
+                failures: 0,
+                has_passed: false,
+            }
+        };
+        Self {
+            startup: probe("startupProbe"),
+            liveness: probe("livenessProbe"),
+            readiness: probe("readinessProbe"),
+        }
+    }
+
+    /// Runs the probes that are due. Returns false if the container must be restarted.
+    fn run(&mut self) -> bool {
+        if !self.startup.has_passed {
+            return self.startup.run();
+        }
+        self.readiness.run();
+        self.liveness.run()
+    }
+}
+
+struct Probe {
+    spec: Value,
+    endpoint: String,
+    due: Instant,
+    /// The number of consecutive failures.
+    failures: u64,
+    /// Whether the probe has succeeded since it last reached its failure threshold.
+    has_passed: bool,
+}
+
+impl Probe {
+    /// Runs the probe if it is due. Returns false if it has reached its failure threshold.
+    fn run(&mut self) -> bool {
+        if Instant::now() >= self.due {
+            self.due = Instant::now() + seconds(&self.spec["periodSeconds"]);
+            match self.status() {
+                Ok(status) if &status == b"200" => (self.failures, self.has_passed) = (0, true),
+                _ => self.failures += 1,
+            }
+        }
+        let is_tolerated = self.failures < self.spec["failureThreshold"].as_u64().unwrap();
+        self.has_passed &= is_tolerated;
+        is_tolerated
+    }
+
+    fn status(&self) -> io::Result<[u8; 3]> {
+        let (host, path) = (&self.endpoint, text(&self.spec["httpGet"]["path"]));
+        let mut stream = TcpStream::connect(host)?;
+        stream.set_read_timeout(Some(seconds(&self.spec["timeoutSeconds"])))?;
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes())?;
+        let mut start = [0; "HTTP/1.1 200".len()];
+        stream.read_exact(&mut start)?;
+        let [.., a, b, c] = start;
+        Ok([a, b, c])
+    }
+}

@@ -1,0 +1,175 @@
+//! Runs the pods of the release `etcd` as processes.
+//!
+//! The API server, the StatefulSet controller, `helm` and `kubectl` are real. This module supplies
+//! what a node would: `kubelet` follows the pod objects, `container` builds their environment, and
+//! `network` connects them. Cluster DNS is a hosts file, and a pod keeps its address.
+
+mod container;
+mod kubelet;
+pub mod network;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+
+use locks::Mutex;
+use rustix::fs::Mode;
+use tempfile::TempDir;
+use testkit::{Output, Server, cache, certs, etcdctl, own};
+
+use super::enforce_restricted_pods;
+use crate::control_plane::{ApiServer, Daemon, TIMEOUT, Tools};
+use kubelet::Kubelet;
+use network::MAX_PODS;
+
+const OBJECTS: &str = "/api/v1/namespaces/default";
+
+pub fn pod_name(ordinal: usize) -> String {
+    format!("etcd-{ordinal}")
+}
+
+/// The state that the kubelets share with the test.
+struct Node {
+    dir: TempDir,
+    /// The process of each running pod. Its kubelet does not restart it while the lock is held.
+    containers: [Mutex<Option<Child>>; MAX_PODS],
+    /// DNS names by address.
+    hosts: Mutex<BTreeMap<String, String>>,
+    restarts: AtomicUsize,
+    is_stopping: AtomicBool,
+}
+
+impl Node {
+    fn log(&self, ordinal: usize) -> PathBuf {
+        self.dir.path().join(format!("{}.log", pod_name(ordinal)))
+    }
+
+    fn set_host(&self, address: &str, name: Option<&str>) {
+        let mut hosts = self.hosts.lock();
+        match name {
+            Some(name) => hosts.insert(address.to_owned(), name.to_owned()),
+            None => hosts.remove(address),
+        };
+        let line = |(address, name)| format!("{address} {name}\n");
+        let lines: Vec<String> = hosts.iter().map(line).collect();
+        let path = self.dir.path().join("root/etc/hosts");
+        certs::write_atomically(&path, lines.concat().as_bytes());
+    }
+}
+
+/// A Kubernetes cluster that runs pods. Start it only within [`network::isolated`].
+pub struct Runner {
+    node: Arc<Node>,
+    kubelets: Vec<JoinHandle<()>>,
+    _controllers: Daemon,
+    pub api: ApiServer,
+    _storage: Server,
+    tools: Tools,
+}
+
+impl Runner {
+    pub fn start(tools: &Tools) -> Self {
+        // The pods' user must be able to read what the test creates.
+        rustix::process::umask(Mode::from_raw_mode(0o022));
+        let storage = Server::fresh(own::etcd());
+        let api = ApiServer::start(tools, &[storage.url()], &[]);
+        let controllers = ["statefulset", "garbagecollector", "pvc-protection"];
+        let controllers = api.controller_manager(&controllers);
+        enforce_restricted_pods(&api);
+        let packaging = cache::workspace().join("packaging");
+        std::os::unix::fs::symlink(packaging, api.home().join("packaging")).unwrap();
+
+        let node = Arc::new(Node {
+            dir: TempDir::with_prefix("stele-node-").unwrap(),
+            containers: Default::default(),
+            hosts: Mutex::default(),
+            restarts: AtomicUsize::new(0),
+            is_stopping: AtomicBool::new(false),
+        });
+        container::create_root(node.dir.path());
+        let spawn = |ordinal| {
+            let (node, api) = (Arc::clone(&node), api.connect());
+            std::thread::spawn(move || Kubelet { node, api, ordinal }.run())
+        };
+        Self {
+            kubelets: (0..MAX_PODS).map(spawn).collect(),
+            node,
+            _controllers: controllers,
+            api,
+            _storage: storage,
+            tools: tools.clone(),
+        }
+    }
+
+    /// Runs an operator's commands in the API server's home directory, up to the first failure.
+    pub fn shell(&self, script: &str) -> Output {
+        let mut command = Command::new("timeout");
+        command.arg(TIMEOUT.as_secs().to_string());
+        command.args(["bash", "-euo", "pipefail", "-c"]);
+        command.arg(format!("{}\n{script}", include_str!("kubectl.sh")));
+        command.env_clear().current_dir(self.api.home());
+        command.env("PATH", std::env::var_os("PATH").unwrap());
+        command.env("HOME", self.api.home());
+        command.env("KUBECONFIG", self.api.kubeconfig());
+        command.env("tools", self.tools.path(""));
+        command.env("node", self.node.dir.path());
+        command.stdin(Stdio::null());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        etcdctl::finish(command, &[])
+    }
+
+    /// Lets pods resolve `name` to [`network::HOST`].
+    pub fn name_host(&self, name: &str) {
+        self.node.set_host(network::HOST, Some(name));
+    }
+
+    /// Kills a pod's container, and passes its data directory to `change` before it restarts.
+    pub fn crash(&self, ordinal: usize, change: impl FnOnce(&Path)) {
+        let name = pod_name(ordinal);
+        let claim = format!("{OBJECTS}/persistentvolumeclaims/data-{name}");
+        let volume = container::volume(self.node.dir.path(), &self.api.get(&claim));
+        let mut slot = self.node.containers[ordinal].lock();
+        let process = slot.as_mut().expect("the pod is running");
+        process.kill().unwrap();
+        process.wait().unwrap();
+        change(&volume.join("data"));
+    }
+
+    /// Returns how often a container has exited or failed a probe, in all pods together.
+    pub fn restarts(&self) -> usize {
+        self.node.restarts.load(Ordering::Relaxed)
+    }
+
+    /// Returns the output of all containers that have run under this ordinal.
+    pub fn log(&self, ordinal: usize) -> String {
+        let bytes = fs::read(self.node.log(ordinal)).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+}
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for ordinal in 0..MAX_PODS {
+                let log = self.log(ordinal);
+                let lines: Vec<&str> = log.lines().collect();
+                eprintln!("--- last lines of {} ---", pod_name(ordinal));
+                for line in &lines[lines.len().saturating_sub(60)..] {
+                    eprintln!("{line:.500}");
+                }
+            }
+        }
+        self.node.is_stopping.store(true, Ordering::Relaxed);
+        // A graceful shutdown of all members at once would wait for a leadership transfer.
+        for slot in &self.node.containers {
+            let _ = slot.lock().as_mut().map(Child::kill);
+        }
+        for kubelet in self.kubelets.drain(..) {
+            assert!(kubelet.join().is_ok() || std::thread::panicking());
+        }
+    }
+}

@@ -1,0 +1,109 @@
+# Prometheus alert rules for Stele. They expect one job per cluster, and apply to all jobs; replace
+# job=~".+" to select some.
+groups:
+  - name: stele
+    rules:
+      - alert: EtcdNoMembers
+        expr: absent(etcd_server_has_leader{job=~".+"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No member reports metrics. The members are down, or wait to form a cluster or for a restore.
+      - alert: EtcdNoLeader
+        expr: max by (job) (etcd_server_has_leader{job=~".+"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader and accepts no writes."
+      - alert: EtcdMembersMissing
+        expr: >-
+          max by (job) (sum by (job, instance) (etcd_network_known_peers{job=~".+"}))
+          - count by (job) (etcd_server_has_leader{job=~".+"} == 1 unless etcd_server_is_learner{job=~".+"} == 1) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} members that are down, cut off or still learners."
+      - alert: EtcdFrequentLeaderChanges
+        # A rolling restart can move the leadership once per member.
+        expr: max by (job) (increase(etcd_server_leader_changes_seen_total{job=~".+"}[15m])) > 7
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} changes its leader often. Check the disks and the network."
+      - alert: EtcdSlowDisk
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".+"}[5m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One in 100 WAL syncs of {{ $labels.instance }} takes over {{ $value | humanizeDuration }}."
+      - alert: EtcdDatabaseNearQuota
+        expr: etcd_mvcc_db_total_size_in_bytes{job=~".+"} / (etcd_server_quota_backend_bytes{job=~".+"} > 0) > 0.9
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The database of {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its quota."
+      - alert: EtcdQuotaReachedSoon
+        expr: stele_quota_reached_in_seconds{job=~".+"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The database of {{ $labels.instance }} will reach its quota in {{ $value | humanizeDuration }}."
+      - alert: EtcdDefragmentationFailing
+        expr: increase(stele_auto_defrag_failures_total{job=~".+"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An automatic defragmentation of {{ $labels.instance }} failed. Check its free disk space."
+      - alert: EtcdRecordsRepaired
+        expr: increase(stele_records_repaired_total{job=~".+"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} repaired corrupt records. Its disk or memory may be failing."
+      - alert: EtcdCorruptRecords
+        expr: stele_corrupt_records{job=~".+"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has corrupt records that it could not repair."
+      - alert: EtcdMembersDiverged
+        expr: stele_digest_mismatch_index{job=~".+"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The data of {{ $labels.instance }} differs from a peer's."
+      - alert: EtcdMemberQuarantined
+        expr: stele_member_quarantined{job=~".+"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is corrupt and serves no data. Replace it."
+      - alert: EtcdMemberStoppedOnCorruption
+        expr: max by (job, member_id) (stele_member_given_up_timestamp_seconds{job=~".+"})
+        labels: {severity: critical}
+        annotations:
+          summary: "Member {{ $labels.member_id }} of {{ $labels.job }} detected corruption and stopped. Replace it."
+      - alert: EtcdLogIncomplete
+        expr: stele_log_incomplete{job=~".+"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot vote until a leader has completed its log."
+      - alert: EtcdCertificateExpiring
+        expr: stele_tls_expiry_timestamp_seconds{job=~".+"} - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A TLS file of the {{ $labels.port }} port of {{ $labels.instance }} expires within 14 days."
+      - alert: EtcdBackupStale
+        expr: min by (job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1) > 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The newest backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+      - alert: EtcdBackupProblem
+        expr: stele_backup_problem{job=~".+"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports the backup problem {{ $labels.reason }}."
+      - alert: EtcdBackupGap
+        expr: increase(stele_backup_gaps_total{job=~".+"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The backups of {{ $labels.job }} have a gap, whose moments cannot be restored."

@@ -1,0 +1,118 @@
+{{/* The name of the StatefulSet. Kubernetes derives a label from it that leaves room for 52 characters. */}}
+{{- define "stele.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-stele" .Release.Name) (regexMatch "stele|etcd" .Release.Name) -}}
+{{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "stele.selector" -}}
+app.kubernetes.io/name: stele
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "stele.labels" -}}
+{{ include "stele.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end -}}
+
+{{/* A string or an integer. Integers from a values file are floats, which would print as 1e+06. */}}
+{{- define "stele.text" -}}{{ kindIs "string" . | ternary . (int64 .) }}{{- end -}}
+
+{{/* The image reference. `image` itself may be one, in place of the map. */}}
+{{- define "stele.image" -}}
+{{- $image := kindIs "string" .Values.image | ternary (dict "repository" .Values.image) .Values.image -}}
+{{- $repository := required "set image.repository to the repository that holds Stele's image" $image.repository -}}
+{{- if $image.digest -}}
+{{ regexReplaceAll "@.*" $repository "" }}@{{ $image.digest }}
+{{- else if $image.tag -}}
+{{ regexReplaceAll "[:@][^/]*$" $repository "" }}:{{ include "stele.text" $image.tag }}
+{{- else if regexMatch "[:@][^/]*$" $repository -}}
+{{ $repository }}
+{{- else -}}
+{{ $repository }}:{{ .Chart.AppVersion }}
+{{- end -}}
+{{- end -}}
+
+{{/* The domain of the headless service, in which every pod has its name. */}}
+{{- define "stele.domain" -}}
+{{ include "stele.name" . }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "stele.peerScheme" -}}{{ ternary "https" "http" .Values.tls.peer.enabled }}{{- end -}}
+{{- define "stele.clientScheme" -}}{{ ternary "https" "http" .Values.tls.client.enabled }}{{- end -}}
+
+{{/* The peer URL of a pod. Takes a list of the root context and the pod's name. */}}
+{{- define "stele.peerUrl" -}}
+{{ include "stele.peerScheme" (first .) }}://{{ last . }}.{{ include "stele.domain" (first .) }}:2380
+{{- end -}}
+
+{{- define "stele.initialCluster" -}}
+{{- $members := list -}}
+{{- range until (int .Values.replicas) -}}
+{{- $pod := printf "%s-%d" (include "stele.name" $) . -}}
+{{- $members = append $members (printf "%s=%s" $pod (include "stele.peerUrl" (list $ $pod))) -}}
+{{- end -}}
+{{- join "," $members -}}
+{{- end -}}
+
+{{/* The member's flags, as a YAML list. The kubelet expands $(POD_NAME). */}}
+{{- define "stele.flags" -}}
+{{- $name := include "stele.name" . -}}
+{{- $domain := include "stele.domain" . -}}
+- --name=$(POD_NAME)
+{{- /* Not the root of the volume, which may hold lost+found and belongs to root. */}}
+- --data-dir=/var/lib/etcd/data
+- --auto-join
+- --initial-cluster={{ include "stele.initialCluster" . }}
+- --initial-cluster-token={{ $name }}.{{ .Release.Namespace }}
+- --initial-cluster-state={{ .Values.initialClusterState }}
+- --initial-advertise-peer-urls={{ include "stele.peerUrl" (list . "$(POD_NAME)") }}
+- --listen-peer-urls={{ include "stele.peerScheme" . }}://0.0.0.0:2380
+- --advertise-client-urls={{ include "stele.clientScheme" . }}://$(POD_NAME).{{ $domain }}:2379
+- --listen-client-urls={{ include "stele.clientScheme" . }}://0.0.0.0:2379
+- --listen-metrics-urls=http://0.0.0.0:2381
+{{- if .Values.tls.peer.enabled }}
+- --peer-cert-file=/etc/etcd/peer/tls.crt
+- --peer-key-file=/etc/etcd/peer/tls.key
+- --peer-trusted-ca-file=/etc/etcd/peer/ca.crt
+- --peer-client-cert-auth
+{{- /*
+Comparing a peer's address with DNS rejects new pods while records are cached, and all pods behind NAT or a proxy.
+Require a certificate for this cluster's names instead, so that a CA shared with other workloads admits no stranger.
+*/}}
+- --peer-skip-client-san-verification
+- --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
+{{- end }}
+{{- if .Values.tls.client.enabled }}
+- --cert-file=/etc/etcd/server/tls.crt
+- --key-file=/etc/etcd/server/tls.key
+{{- if .Values.tls.client.clientCertAuth }}
+- --trusted-ca-file=/etc/etcd/server/ca.crt
+- --client-cert-auth
+{{- end }}
+{{- end }}
+- --auto-compaction-mode={{ .Values.compaction.mode }}
+- --auto-compaction-retention={{ include "stele.text" .Values.compaction.retention }}
+{{- if .Values.autoDefrag }}
+- --auto-defrag
+{{- end }}
+{{- with .Values.backup }}
+{{- if .url }}
+- {{ printf "--backup-url=%s" .url | quote }}
+- --backup-interval={{ .interval }}
+- --backup-retention={{ .retention }}
+{{- with .encryptionRecipients }}
+- {{ printf "--backup-encryption-recipient=%s" (join "," .) | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if .Values.console.enabled }}
+- --enable-console
+{{- if .Values.console.edit }}
+- --enable-console-edit
+{{- end }}
+{{- end }}
+{{- range .Values.extraArgs }}
+- {{ quote . }}
+{{- end }}
+{{- end -}}

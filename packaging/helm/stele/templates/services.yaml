@@ -1,0 +1,26 @@
+# For clients: the members that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "stele.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "stele.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "stele.selector" . | nindent 4 }}
+  ports:
+    - {name: client, port: 2379, targetPort: client}
+---
+# A DNS name for each member. Members must find each other before they can become ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "stele.name" . }}-members
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "stele.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "stele.selector" . | nindent 4 }}
+  ports:
+    - {name: client, port: 2379, targetPort: client}
+    - {name: peer, port: 2380, targetPort: peer}

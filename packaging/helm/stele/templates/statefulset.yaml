@@ -1,0 +1,171 @@
+{{- $name := include "stele.name" . }}
+{{- $peerUrl := include "stele.peerUrl" (list . "POD") }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $installedUrl := dig "metadata" "annotations" "stele/peer-url" $peerUrl $installed }}
+{{- if ne $installedUrl $peerUrl }}
+{{- fail (printf "tls.peer.enabled and clusterDomain cannot change, because the peer URLs are %s" $installedUrl) }}
+{{- end }}
+{{- $secrets := dict }}
+{{- range $role, $tls := dict "peer" .Values.tls.peer "server" .Values.tls.client }}
+{{- if $tls.enabled }}
+{{- $_ := set $secrets $role ($tls.secretName | default (printf "%s-%s" $name $role)) }}
+{{- end }}
+{{- end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "stele.labels" . | nindent 4 }}
+  annotations:
+    stele/peer-url: {{ $peerUrl }}
+spec:
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ $name }}-members
+  # No member is ready until all have started. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    # Without this, a pod that is deleted during an update returns with the old flags.
+    rollingUpdate:
+      partition: 0
+  selector:
+    matchLabels: {{- include "stele.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (include "stele.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      # A service named etcd would add ETCD_* variables, which the member reads as flags.
+      enableServiceLinks: false
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
+      {{- with get $.Values $key }}
+      {{ $key }}: {{ toJson . }}
+      {{- end }}
+      {{- end }}
+      affinity:
+        {{- with .Values.nodeAffinity }}
+        nodeAffinity: {{- toYaml . | nindent 10 }}
+        {{- end }}
+        podAntiAffinity:
+          {{- if eq .Values.nodeSpread "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "stele.selector" . | nindent 18 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "stele.selector" . | nindent 20 }}
+          {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "stele.selector" . | nindent 14 }}
+      containers:
+        - name: etcd
+          image: {{ include "stele.image" . | quote }}
+          {{- if kindIs "map" .Values.image }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- end }}
+          command: [/usr/local/bin/etcd]
+          args: {{- include "stele.flags" . | nindent 12 }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            {{- if .Values.tls.client.enabled }}
+            # For `kubectl exec POD -- etcdctl`.
+            - {name: ETCDCTL_CACERT, value: /etc/etcd/server/ca.crt}
+            {{- if .Values.tls.client.clientCertAuth }}
+            - {name: ETCDCTL_CERT, value: /etc/etcd/server/tls.crt}
+            - {name: ETCDCTL_KEY, value: /etc/etcd/server/tls.key}
+            {{- end }}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.backup.credentialsSecret }}
+          envFrom:
+            - secretRef:
+                name: {{ quote . }}
+          {{- end }}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          # A member responds once it has loaded its database, which may take 30 minutes.
+          startupProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 900
+          # /livez needs no quorum, but waits while a snapshot from the leader is indexed.
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 30
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 3
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/etcd}
+            {{- range $role, $_ := $secrets }}
+            - {name: {{ $role }}-tls, mountPath: /etc/etcd/{{ $role }}, readOnly: true}
+            {{- end }}
+            {{- if .Values.backup.claimName }}
+            - {name: backups, mountPath: /backups}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      {{- if or $secrets .Values.backup.claimName .Values.extraVolumes }}
+      volumes:
+        {{- range $role, $secret := $secrets }}
+        - name: {{ $role }}-tls
+          secret:
+            secretName: {{ quote $secret }}
+            defaultMode: 288 # 0440
+        {{- end }}
+        {{- with .Values.backup.claimName }}
+        - name: backups
+          persistentVolumeClaim:
+            claimName: {{ quote . }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}

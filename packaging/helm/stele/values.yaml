@@ -1,0 +1,114 @@
+# The manual is docs/operating/helm.md in Stele's repository.
+
+image:
+  # Required. It may include a tag or a digest.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  # sha256:…, which takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The number of members. Remove members from the cluster before you lower it.
+replicas: 3
+
+# `existing` forbids forming a new cluster, so that empty members wait for a restore.
+initialClusterState: new
+
+# These two and tls.peer.enabled determine the peer URLs, and cannot change after the installation.
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# Kubernetes does not let an upgrade change these.
+persistence:
+  # Twice the quota, which defaults to 2 GiB, plus the WAL.
+  size: 8Gi
+  # Empty selects the default class.
+  storageClass: ""
+
+# A member derives its memory budget from the memory limit.
+resources:
+  requests:
+    cpu: 250m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+# The chart generates each certificate and its CA, unless you set secretName or issuerRef.
+tls:
+  peer:
+    enabled: true
+    # An existing Secret with tls.crt, tls.key and ca.crt.
+    secretName: ""
+    # A cert-manager issuer, such as {name: my-ca, kind: ClusterIssuer}.
+    issuerRef: {}
+  client:
+    enabled: false
+    secretName: ""
+    issuerRef: {}
+    # Whether clients need a certificate from ca.crt.
+    clientCertAuth: true
+    # More DNS names for a generated or requested certificate.
+    extraDnsNames: []
+
+backup:
+  # s3://BUCKET/PREFIX, or file:///backups with claimName. Empty disables backups.
+  url: ""
+  # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  credentialsSecret: ""
+  # An existing ReadWriteMany claim, which is mounted at /backups.
+  claimName: ""
+  # The age public keys to which backups are encrypted.
+  encryptionRecipients: []
+  interval: 10s
+  retention: 168h
+
+compaction:
+  # periodic or revision.
+  mode: periodic
+  # A duration or a number of revisions. Use 0 if a client compacts, as Kubernetes does.
+  retention: 1h
+
+autoDefrag: true
+
+console:
+  enabled: false
+  edit: false
+
+monitoring:
+  # These two need the Prometheus Operator.
+  podMonitor: false
+  prometheusRule: false
+  # A ConfigMap with the label grafana_dashboard.
+  dashboard: false
+  # Labels for all three, by which Prometheus and Grafana select them.
+  labels: {}
+
+# More flags, such as --quota-backend-bytes=8589934592. They override the chart's.
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# `preferred` lets members share a node if necessary; with `required`, they stay pending instead.
+nodeSpread: preferred
+nodeAffinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+podAnnotations: {}
+podLabels: {}
+# An existing service account, for example one with access to the backup bucket.
+serviceAccountName: ""
+# Set runAsUser, runAsGroup and fsGroup to null if the platform assigns them.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65534
+  runAsGroup: 65534
+  fsGroup: 65534
+  # Otherwise every start would make the data directory accessible to the group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
