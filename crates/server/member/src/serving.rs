@@ -104,15 +104,20 @@ impl Serving {
 
 /// Returns true once this member should serve clients without a leader: after two election
 /// timeouts, and once it has applied all entries that it knows to be committed. Returns false
-/// if the member publishes itself or stops first.
-pub(crate) async fn lacks_leader(member: &Member) -> bool {
+/// if the member publishes itself or stops first. With `needs_vote`, only a voter qualifies: a member
+/// that has replaced a lost volume would respond at a known address as if the keys were gone.
+pub(crate) async fn lacks_leader(member: &Member, needs_vote: bool) -> bool {
     member
         .runtime
         .sleep(2 * member.limits.election_timeout)
         .await;
     while !member.is_stopping() && !member.serving.is_published() {
         let status = member.node.status();
-        if status.leader == 0 && member.applied() >= status.committed {
+        let is_voter = member
+            .membership()
+            .local()
+            .is_some_and(|own| !own.is_learner);
+        if status.leader == 0 && member.applied() >= status.committed && (is_voter || !needs_vote) {
             return true;
         }
         member.runtime.sleep(LEADER_POLL_INTERVAL).await;

@@ -75,8 +75,9 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(sweep_tokens);
     member.spawn(sweep_store);
     crate::tasks::versions::start(member, config.downgrade_check_time);
+    let auto_join = config.auto_join;
     member.spawn(|member| async move {
-        if crate::serving::lacks_leader(&member).await {
+        if crate::serving::lacks_leader(&member, auto_join).await {
             member.notify(Event::Leaderless);
         }
     });

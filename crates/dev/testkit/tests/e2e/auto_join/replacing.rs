@@ -202,3 +202,23 @@ fn an_old_copy_from_when_the_member_was_alone_does_not_become_a_second_leader() 
     });
     assert_eq!(retry(&servers[0], &["get", "later"]), "later\nwrite\n");
 }
+
+#[test]
+fn a_member_without_data_or_a_leader_serves_no_empty_reads() {
+    let mut servers = form(2, &[]);
+    // The second voter lists both, but is slow to campaign.
+    servers[1].add_arg("--election-timeout=50000");
+    servers[1].add_arg("--initial-election-tick-advance=false");
+    wipe(&mut servers[0]);
+    servers[1].stop();
+    servers[1].respawn();
+    servers[0].respawn();
+    log_line(&servers[0], &["serving peer traffic"]);
+    // This takes longer than the two election timeouts after which a voter serves without a leader.
+    let output = etcdctl(&servers[0]).run(["get", "k", "--consistency=s", "--dial-timeout=5s"]);
+    assert!(
+        output.code != 0 || output.out() == "k\nv\n",
+        "{}",
+        output.out()
+    );
+}
