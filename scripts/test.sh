@@ -44,6 +44,7 @@ else
   background env GOGC=400 interop/build.sh 3.7 3.6 3.5 h2spec
   background interop/build.sh 3.4 3.3 3.2 3.1
   background interop/tools.sh
+  background scripts/tool.sh kubernetes >/dev/null
 fi
 
 status=0

@@ -185,7 +185,12 @@ impl CheckedLoad {
     /// # Panics
     /// If the cluster is not working at the start.
     pub async fn start(cluster: &Cluster, config: Config) -> Self {
-        let urls: Vec<String> = cluster.servers.iter().map(crate::Server::url).collect();
+        let urls = cluster.servers.iter().map(crate::Server::url).collect();
+        Self::start_on(urls, config).await
+    }
+
+    /// Like [`CheckedLoad::start`], for the members with these client URLs.
+    pub async fn start_on(urls: Vec<String>, config: Config) -> Self {
         let base = current_revision(&urls[0]).await;
         let shared = Arc::new(LoadState {
             start: Instant::now(),

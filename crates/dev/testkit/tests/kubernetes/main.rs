@@ -1,6 +1,6 @@
 //! Tests with a real Kubernetes API server, controller manager, `kubeadm`, `kubectl` and `helm`.
 //!
-//! There is no kubelet, so pods exist only as objects. The programs come from `scripts/tool.sh`;
+//! There is no kubelet; `chart` runs its pods as processes. The programs come from `scripts/tool.sh`;
 //! without a network, the tests are skipped.
 
 // The tests use real clocks, threads and files.
@@ -8,6 +8,7 @@
 
 mod control_plane;
 
+mod chart;
 mod kubeadm;
 mod objects;
 mod split;
