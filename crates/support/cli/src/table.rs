@@ -32,20 +32,25 @@ impl Table {
             let bars: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
             format!("{left}{}{right}\n", bars.join(middle))
         };
-        let line = |cells: &[String], align: fn(&str, usize) -> String| {
-            let cells = cells.iter().zip(&widths);
-            let cells: Vec<String> = cells.map(|(cell, width)| align(cell, *width)).collect();
+        // `format!` would panic on a width above 65,535.
+        let line = |cells: &[String], left_of: fn(usize) -> usize| {
+            let pad = |(cell, width): (&String, &usize)| {
+                let spaces = width - cell.chars().count();
+                let left = left_of(spaces);
+                [&" ".repeat(left), cell, &" ".repeat(spaces - left)]
+                    .map(String::as_str)
+                    .concat()
+            };
+            let cells: Vec<String> = cells.iter().zip(&widths).map(pad).collect();
             format!("│ {} │\n", cells.join(" │ "))
         };
         let mut out = rule('┌', "┬", '┐');
-        out.push_str(&line(&self.headings, |cell, width| {
-            format!("{cell:^width$}")
-        }));
+        out.push_str(&line(&self.headings, |spaces| spaces / 2));
         if !self.rows.is_empty() {
             out.push_str(&rule('├', "┼", '┤'));
         }
         for row in &self.rows {
-            out.push_str(&line(row, |cell, width| format!("{cell:>width$}")));
+            out.push_str(&line(row, |spaces| spaces));
         }
         out + &rule('└', "┴", '┘')
     }
