@@ -5,7 +5,7 @@
 //! and the output streams. [`mod@print`] formats the responses.
 //!
 //! Architecture invariant: all cluster access goes through the `client` crate. The only
-//! connections opened here are the plain HTTP requests of `check`.
+//! connections opened here are the plain HTTP requests of `check` and `console`.
 
 // A command-line tool needs the real clock for its deadlines.
 #![allow(clippy::disallowed_methods)]

@@ -11,8 +11,12 @@ declare global {
     auth_enabled: boolean;
     is_signed_in: boolean;
     user: string | null;
+    /** The common name of the client certificate, which may be empty; `null` without one. */
+    certificate: string | null;
     is_root: boolean;
     allows_edits: boolean;
+    /** Set by `etcdctl console`. */
+    is_proxied?: boolean;
   }
 
   /** What a page gets from the router. `signal` aborts when the user leaves the page. */
@@ -48,6 +52,10 @@ declare global {
     requests: number;
     p50: number | null;
     p99: number | null;
+    sync_mean: number | null;
+    sync_p99: number | null;
+    peer_min: number | null;
+    peer_max: number | null;
     size: number;
     in_use: number;
   }
@@ -64,7 +72,12 @@ declare global {
     in_use: number;
     quota: number;
     alarms: string[];
-    backup: { is_enabled: boolean; age_micros: number | null; revision: number } | null;
+    backup: {
+      is_enabled: boolean;
+      has_error: boolean;
+      age_micros: number | null;
+      revision: number;
+    } | null;
     members: Member[];
     findings: Finding[];
     samples: Sample[];
@@ -86,12 +99,27 @@ declare global {
     total: Usage;
     children: Child[];
     next: string | null;
+    is_partial?: boolean;
+  }
+
+  /** An object, an encrypted value, or why the value is not decoded. */
+  interface Kubernetes {
+    kind?: string;
+    api_version?: string;
+    encoding?: string;
+    is_compressed?: boolean;
+    yaml?: string;
+    provider?: string;
+    key_name?: string;
+    error?: string;
   }
 
   interface Pair {
     value: string | null;
     bytes: number;
     is_secret: boolean;
+    kubernetes: Kubernetes | null;
+    may_write: boolean;
     create_revision: number;
     mod_revision: number;
     version: number;
@@ -102,6 +130,11 @@ declare global {
     revision: number;
     is_deletion: boolean;
     bytes: number;
+  }
+
+  interface LiveChange extends Change {
+    key: string;
+    kubernetes: Kubernetes | null;
   }
 
   interface KeyRange {
@@ -122,6 +155,8 @@ declare global {
     user: string;
     lag: number;
     is_blocked: boolean;
+    /** Only in the top lists. */
+    member?: string;
   }
 
   interface Traffic {
@@ -132,6 +167,7 @@ declare global {
   }
 
   interface SlowRequest {
+    member: string;
     age_millis: number;
     method: string;
     key: string;
@@ -160,18 +196,20 @@ declare global {
   /** The response of each route. */
   interface Routes {
     session: Session;
+    quorum: { has_leader: boolean };
     login: { token: string };
     overview: Overview;
     children: Listing;
     search: Listing;
     value: { pair: Pair | null };
     history: { changes: Change[]; has_more: boolean; compacted: number };
-    changes: { changes: (Change & { key: string })[]; next: number; has_gaps: boolean };
+    changes: { changes: LiveChange[]; next: number; has_gaps: boolean };
     put: { revision: number };
     delete: { revision: number };
     leases: { count: number; page_len: number; leases: Lease[] };
     watchers: { count: number; watchers: Watcher[] };
-    top: Record<"prefixes" | "users" | "clients" | "methods", Traffic[]> & {
+    top: Record<"members" | "prefixes" | "users" | "clients" | "methods", Traffic[]> & {
+      missing: { name: string; reason: string }[];
       window_millis: number;
       total: Traffic;
       slow_watchers: Watcher[];

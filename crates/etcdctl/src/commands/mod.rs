@@ -6,6 +6,7 @@ mod auth;
 mod backup;
 mod check;
 mod compaction;
+mod console;
 mod defrag;
 mod del;
 mod downgrade;
@@ -74,6 +75,7 @@ pub fn program() -> Program {
         .command(backup::command().group(CLUSTER))
         .command(utility::options().group(UTILITY))
         .command(du::command().group(KEYS))
+        .command(console::command().group(UTILITY))
         .retired(
             "cluster-health",
             "etcd 3 has no `cluster-health`: use `etcdctl endpoint health --cluster`",

@@ -17,9 +17,20 @@ const WINDOW: Flag<Duration> = Flag::duration(
     Duration::from_mins(5),
     "how far back to look, at most 5m; rounded up to 30s",
 );
-const LIMIT: Flag<u32> = Flag::uint32("limit", 10, "number of entries in each list, at most 100");
-const SORT_BY: Flag<String> =
-    Flag::text("sort-by", "time", "order of the lists: time or bytes").values(&["time", "bytes"]);
+/// The default and the maximum number of entries in a list, as on the member.
+const DEFAULT_LIMIT: u32 = 10;
+const MAX_LIMIT: u32 = 100;
+const LIMIT: Flag<u32> = Flag::uint32(
+    "limit",
+    DEFAULT_LIMIT,
+    "number of entries in each list, at most 100",
+);
+const SORT_BY: Flag<String> = Flag::text(
+    "sort-by",
+    "load",
+    "order of the lists: time, bytes, or load, which is the larger of the two shares",
+)
+.values(&["load", "time", "bytes"]);
 const INTERVAL: Flag<Duration> = Flag::duration(
     "interval",
     Duration::from_secs(2),
@@ -40,8 +51,9 @@ pub(super) fn command() -> Command {
     )
     .long(
         "Prints what each endpoint has spent its time and bandwidth on in the last minutes, its \
-         slow watchers, and its recent slow requests. On a terminal, the simple format refreshes \
-         until it is interrupted. Needs Stele members and, with authentication, the root role.",
+         slow watchers, and its recent slow requests. The text formats end with the sum over all \
+         members. On a terminal, the simple format refreshes until it is interrupted, and shows \
+         only the totals of each member and the lists of the sum. Needs Stele members and, with authentication, the root role.",
     )
     .flag(&WINDOW)
     .flag(&LIMIT)
@@ -55,6 +67,8 @@ struct Survey {
     clients: Vec<(String, Result<Client, Error>)>,
     request: TopRequest,
     order: TopOrder,
+    /// Number of entries to print in each list.
+    limit: usize,
 }
 
 /// The results of one query of all endpoints.
@@ -68,15 +82,21 @@ struct Results {
 
 async fn top(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let order = match ctl.flag(&SORT_BY).to_lowercase().as_str() {
+        "load" => TopOrder::Load,
         "time" => TopOrder::Time,
         "bytes" => TopOrder::Bytes,
-        _ => return Err(Failure::arguments("--sort-by must be time or bytes")),
+        _ => return Err(Failure::arguments("--sort-by must be load, time or bytes")),
+    };
+    let (all, mut clients) = (endpoints(ctl).await?, Vec::new());
+    let limit = match ctl.flag(&LIMIT) {
+        0 => DEFAULT_LIMIT,
+        limit => limit,
     };
     let request = TopRequest {
         window_seconds: ctl.flag(&WINDOW).as_secs_f64().ceil() as u32,
-        limit: ctl.flag(&LIMIT),
+        // A client that spreads its requests may lead the sum, but no member's list.
+        limit: if all.len() > 1 { MAX_LIMIT } else { limit },
     };
-    let (all, mut clients) = (endpoints(ctl).await?, Vec::new());
     for endpoint in &all {
         clients.push((endpoint.clone(), client_of(ctl, endpoint, &all).await?));
     }
@@ -84,6 +104,7 @@ async fn top(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         clients,
         request,
         order,
+        limit: limit as usize,
     };
     let (results, interval) = (survey.run().await, ctl.flag(&INTERVAL));
     let is_live = ctl.style().format == Format::Simple && std::io::stdout().is_terminal();
@@ -125,7 +146,7 @@ impl Survey {
                     endpoint: endpoint.clone(),
                     top,
                     order: self.order,
-                    limit: self.request.limit as usize,
+                    limit: self.limit,
                 }),
                 Err(None) => results.errors.push(format!(
                     "Endpoint {endpoint} does not support top, which needs a Stele member"
@@ -159,7 +180,7 @@ async fn refresh(
             .ok()
             .map(|size| usize::from(size.ws_row))
             .filter(|rows| *rows > 0);
-        let lines = screen(ctl, &mut results, rows.unwrap_or(DEFAULT_HEIGHT))?;
+        let lines = screen(ctl, results, rows.unwrap_or(DEFAULT_HEIGHT))?;
         write!(ctl.call.out, "{CLEAR_SCREEN}{}", lines.join("\n"))?;
         ctl.call.out.flush()?;
         tokio::time::sleep(interval).await;
@@ -167,19 +188,27 @@ async fn refresh(
     }
 }
 
-/// Returns the lines to show, with the lists shortened to fit into `height` lines.
-fn screen(ctl: &Ctl<'_>, results: &mut Results, height: usize) -> Result<Vec<String>, Failure> {
+/// Returns the lines to show: one for each endpoint, and then the lists of their sum, shortened to
+/// fit into `height` lines.
+fn screen(ctl: &Ctl<'_>, results: Results, height: usize) -> Result<Vec<String>, Failure> {
+    let Results {
+        mut tops,
+        errors: mut lines,
+        ..
+    } = results;
+    if let Some(sum) = EndpointTop::sum(&tops) {
+        lines.extend(tops.iter().map(EndpointTop::summary));
+        tops = vec![sum];
+    }
+    tops.truncate(1);
+    let endpoint_lines = lines.len();
     loop {
-        let text = cli::text(&ctl.style().print(&results.tops).map_err(Failure::error)?);
-        let mut lines = results.errors.clone();
+        let text = cli::text(&ctl.style().print(&tops).map_err(Failure::error)?);
+        lines.truncate(endpoint_lines);
         lines.extend(text.lines().map(str::to_owned));
-        let longest = results.tops.iter().map(EndpointTop::longest_list).max();
-        match longest {
-            Some(longest) if longest > 1 && lines.len() > height => {
-                results
-                    .tops
-                    .iter_mut()
-                    .for_each(|top| top.limit = longest - 1);
+        match tops.first_mut() {
+            Some(top) if top.longest_list() > 1 && lines.len() > height => {
+                top.limit = top.longest_list() - 1;
             }
             _ => {
                 lines.truncate(height);

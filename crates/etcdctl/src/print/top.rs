@@ -1,8 +1,9 @@
 //! Output of `endpoint top`.
 
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use activity::{bytes, load};
 use api::stelepb::{SlowRequest, TopResponse, Traffic, Watcher};
 use cli::Table;
 use go_compat::{GoDuration, human_bytes};
@@ -27,6 +28,8 @@ const REQUEST_HEADINGS: [&str; 10] = [
 /// The order of the lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopOrder {
+    /// The largest share of the time or of the bytes first.
+    Load,
     /// The most time first.
     Time,
     /// The most bytes first.
@@ -52,10 +55,6 @@ struct Share<'a>(&'a Traffic, &'a Traffic);
 /// A share of a total, from 0 to 1.
 struct Fraction(f64);
 
-fn bytes(traffic: &Traffic) -> u64 {
-    traffic.received_bytes + traffic.sent_bytes
-}
-
 impl Share<'_> {
     fn time(&self) -> f64 {
         self.0.nanoseconds as f64 / self.1.nanoseconds.max(1) as f64
@@ -79,6 +78,20 @@ impl Share<'_> {
 }
 
 impl EndpointTop {
+    /// Returns the sum of `tops` if they come from several members. A member with several endpoints
+    /// counts once.
+    pub fn sum(tops: &[Self]) -> Option<Self> {
+        let id = |top: &TopResponse| top.header.map(|header| header.member_id);
+        let members: BTreeMap<_, _> = tops.iter().map(|one| (id(&one.top), &one.top)).collect();
+        let first = tops.first().filter(|_| members.len() > 1)?;
+        Some(Self {
+            endpoint: format!("all {} members", members.len()),
+            top: activity::merge(&members.into_values().collect::<Vec<_>>()),
+            order: first.order,
+            limit: first.limit,
+        })
+    }
+
     /// Returns the number of entries shown in the longest list.
     pub fn longest_list(&self) -> usize {
         let top = &self.top;
@@ -110,19 +123,20 @@ impl EndpointTop {
                 .iter()
                 .filter_map(|row| Some(Share(row, top.total.as_ref()?)));
             let mut shares: Vec<_> = shares.collect();
-            shares.sort_by_key(|share| match self.order {
-                TopOrder::Time => Reverse(share.0.nanoseconds),
-                TopOrder::Bytes => Reverse(bytes(share.0)),
+            shares.sort_by(|a, b| match self.order {
+                TopOrder::Load => load(b.0, b.1).total_cmp(&load(a.0, a.1)),
+                TopOrder::Time => b.0.nanoseconds.cmp(&a.0.nanoseconds),
+                TopOrder::Bytes => bytes(b.0).cmp(&bytes(a.0)),
             });
             shares.truncate(self.limit());
             (heading, name, shares)
         })
     }
 
-    /// Adds the summary and each list that has entries, as tables with or without borders.
-    fn write_text(&self, lines: &mut Lines, has_borders: bool) {
+    /// Returns the line with the totals.
+    pub fn summary(&self) -> String {
         let (top, total) = (&self.top, self.top.total.clone().unwrap_or_default());
-        lines.line(format_args!(
+        format!(
             "{}, last {}: {} requests, {}, {} received, {} sent ({} to watchers)",
             self.endpoint,
             GoDuration(Duration::from_secs(top.window_millis.div_ceil(1000))),
@@ -131,7 +145,13 @@ impl EndpointTop {
             human_bytes(total.received_bytes),
             human_bytes(total.sent_bytes),
             human_bytes(total.watch_bytes),
-        ));
+        )
+    }
+
+    /// Adds the summary and each list that has entries, as tables with or without borders.
+    fn write_text(&self, lines: &mut Lines, has_borders: bool) {
+        let top = &self.top;
+        lines.line(self.summary());
         for (heading, _, list) in self.lists() {
             let headings = [
                 "%time", "%bytes", "requests", "time", "bytes", "watch", heading,
@@ -218,7 +238,8 @@ fn request_row(request: &SlowRequest) -> [String; 10] {
 }
 
 fn write_all(tops: &[EndpointTop], lines: &mut Lines, has_borders: bool) {
-    for (number, top) in tops.iter().enumerate() {
+    let sum = EndpointTop::sum(tops);
+    for (number, top) in tops.iter().chain(&sum).enumerate() {
         if number > 0 {
             lines.line("");
         }
@@ -256,8 +277,10 @@ impl JsonFields for EndpointTop {
         for (_, name, list) in self.lists() {
             object.always(name, &list);
         }
-        object.always("slow_watchers", &top.slow_watchers);
-        object.always("slow_requests", &top.slow_requests);
+        let watchers = top.slow_watchers.iter().take(self.limit()).cloned();
+        object.always("slow_watchers", &watchers.collect::<Vec<_>>());
+        let requests = top.slow_requests.iter().take(self.limit()).cloned();
+        object.always("slow_requests", &requests.collect::<Vec<_>>());
     }
 }
 

@@ -8,6 +8,7 @@
 //! number of requests, keys and clients. This crate takes the time as an argument.
 
 mod latency;
+mod merge;
 mod prefix;
 mod recorder;
 mod report;
@@ -15,4 +16,5 @@ mod sampler;
 mod sketch;
 
 pub use latency::Latencies;
+pub use merge::{bytes, load, merge};
 pub use recorder::Activity;

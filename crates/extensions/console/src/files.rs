@@ -14,13 +14,14 @@ macro_rules! embed {
 const FILES: &[(&str, &str)] = embed![
     "api.js",
     "chart.js",
+    "clipboard.js",
     "console.css",
     "dom.js",
     "format.js",
     "icon.svg",
     "index.html",
-    "kubernetes.js",
     "main.js",
+    "unsaved.js",
     "value.js",
     "vendor/LICENSES.txt",
     "vendor/diff.min.js",
@@ -59,8 +60,9 @@ pub(crate) fn serve(path: &str) -> Result<Reply, Failure> {
 fn redirect() -> Reply {
     let mut reply = reply::empty();
     *reply.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    // The location is relative, because a reverse proxy may have removed a prefix.
     reply
         .headers_mut()
-        .insert(header::LOCATION, HeaderValue::from_static("/console/"));
+        .insert(header::LOCATION, HeaderValue::from_static("console/"));
     reply
 }

@@ -13,13 +13,14 @@ mod files;
 mod findings;
 mod graphs;
 mod origin;
+mod reporter;
 mod statuses;
+mod syncs;
 mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use activity::Activity;
 use auto_defrag::AutoDefrag;
 use frontend::grpc::ResponseFuture;
 use frontend::http::reply::{self, Reply};
@@ -32,6 +33,7 @@ use tokio::sync::Semaphore;
 
 use crate::api::Survey;
 use crate::graphs::Graphs;
+pub use crate::reporter::{CertificateFiles, Reporter};
 use crate::wire::Failure;
 
 const ROOT: &str = "/console";
@@ -66,7 +68,9 @@ pub struct Options {
     pub commit: &'static str,
     /// Whether users may change keys.
     pub allows_edits: bool,
-    /// The host names that plaintext requests may use, besides `localhost` and IP addresses.
+    /// Whether TLS connections need a client certificate.
+    pub requires_certificates: bool,
+    /// The host names that browsers may use without TLS, besides `localhost` and IP addresses.
     pub hosts: Vec<String>,
 }
 
@@ -83,13 +87,14 @@ pub struct Sources {
     pub space: Arc<AutoDefrag>,
     /// The state of the backups.
     pub backups: Arc<dyn Backup>,
+    /// The client activity, syncs and certificates of all members.
+    pub reporter: Arc<Reporter>,
 }
 
 /// The console of one member. It changes data only through the client API `F`.
 pub struct Console<F> {
     member: Arc<F>,
     sources: Sources,
-    activity: Arc<Activity>,
     options: Options,
     graphs: Arc<Graphs>,
     survey: Survey,
@@ -99,17 +104,11 @@ pub struct Console<F> {
 
 impl<F: Frontend> Console<F> {
     /// Creates the console, and starts to sample the data for its graphs.
-    pub fn start(
-        member: Arc<F>,
-        sources: Sources,
-        activity: Arc<Activity>,
-        options: Options,
-    ) -> Arc<Self> {
+    pub fn start(member: Arc<F>, sources: Sources, options: Options) -> Arc<Self> {
         Arc::new(Self {
-            graphs: Graphs::start(&sources.view, &member, Arc::clone(&activity)),
+            graphs: Graphs::start(&sources, &member),
             member,
             sources,
-            activity,
             options,
             survey: Survey::default(),
             requests: Semaphore::new(MAX_REQUESTS),
@@ -126,7 +125,7 @@ impl<F: Frontend> Console<F> {
             }
             return files::serve(path);
         };
-        origin::check_api_request(request)?;
+        origin::check_api_request(request, &self.options.hosts)?;
         let limit = if route == "login" {
             &self.logins
         } else {
@@ -137,7 +136,10 @@ impl<F: Frontend> Console<F> {
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
         };
         let caller = self.caller(request);
-        let call = self.call(&route, &caller, request.body_mut());
+        let certificate = net::secured(request)
+            .filter(|_| self.options.requires_certificates)
+            .map(|secured| secured.common_name.clone().unwrap_or_default());
+        let call = self.call(&route, &caller, certificate.as_deref(), request.body_mut());
         let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
         let response = response.map_err(|_| ::api::Error::Timeout)??;
         Ok(reply::json(response.to_string()))
@@ -149,8 +151,10 @@ impl<F: Frontend> Console<F> {
         if !self.sources.inspector.is_auth_enabled() {
             return Caller::Anonymous;
         }
-        if let Some(value) = request.headers().get(header::AUTHORIZATION) {
-            let value = value.to_str().unwrap_or("?");
+        let value = request.headers().get(header::AUTHORIZATION);
+        let value = value.map(|value| value.to_str().unwrap_or("?"));
+        // A reverse proxy with a password of its own passes that on.
+        if let Some(value) = value.filter(|value| !value.starts_with("Basic ")) {
             return Caller::Token(value.strip_prefix("Bearer ").unwrap_or(value).into());
         }
         let name = net::secured(request).and_then(|secured| secured.common_name.clone());

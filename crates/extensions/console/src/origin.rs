@@ -21,6 +21,32 @@ fn authority<B>(request: &Request<B>) -> Option<Authority> {
     request.uri().authority().cloned().or_else(from_header)
 }
 
+/// Returns whether `host` is an address or a name that no other site controls.
+fn is_known(host: &str, hosts: &[String]) -> bool {
+    let names = hosts.iter().map(String::as_str);
+    let mut names = names.filter(|name| *name != "*").chain(["localhost"]);
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || names.any(|name| name.eq_ignore_ascii_case(host))
+}
+
+/// Returns whether `origin` is that of a page at `ours`. A reverse proxy or a tunnel may have
+/// removed or added TLS, so either scheme can be right.
+fn is_own_origin(origin: &str, ours: &Authority, is_same_origin: bool, hosts: &[String]) -> bool {
+    let (theirs, default_port) = match origin.split_once("://") {
+        Some(("https", theirs)) => (theirs, 443),
+        // The browser has seen no certificate, so the name must be safe from DNS rebinding.
+        Some(("http", theirs)) if is_known(ours.host(), hosts) => (theirs, 80),
+        _ => return false,
+    };
+    let Ok(theirs) = theirs.parse::<Authority>() else {
+        return false;
+    };
+    let port = |authority: &Authority| authority.port_u16().unwrap_or(default_port);
+    // A proxy may drop the port from the Host header. The browser's own verdict then decides.
+    let is_same_port = port(&theirs) == port(ours) || ours.port().is_none() && is_same_origin;
+    is_same_port && theirs.host().eq_ignore_ascii_case(ours.host())
+}
+
 /// Rejects a plaintext request for an unknown host name. Any site can point a name of its own at
 /// this member, and would then be of the same origin. Over TLS, the certificate prevents that.
 pub(crate) fn check_host<B>(request: &Request<B>, hosts: &[String]) -> Result<(), Failure> {
@@ -31,15 +57,7 @@ pub(crate) fn check_host<B>(request: &Request<B>, hosts: &[String]) -> Result<()
         ));
     };
     let host = authority.host();
-    let mut names = hosts
-        .iter()
-        .map(String::as_str)
-        .filter(|name| *name != "*")
-        .chain(["localhost"]);
-    if net::secured(request).is_some()
-        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || names.any(|name| name.eq_ignore_ascii_case(host))
-    {
+    if net::secured(request).is_some() || is_known(host, hosts) {
         return Ok(());
     }
     let message =
@@ -49,26 +67,19 @@ pub(crate) fn check_host<B>(request: &Request<B>, hosts: &[String]) -> Result<()
 
 /// Accepts only requests that a page of another origin cannot make. Browsers send client
 /// certificates by themselves, so these checks matter with authentication too.
-pub(crate) fn check_api_request<B>(request: &Request<B>) -> Result<(), Failure> {
+pub(crate) fn check_api_request<B>(request: &Request<B>, hosts: &[String]) -> Result<(), Failure> {
     let header = |name| {
         request
             .headers()
             .get(name)
             .map(|value| value.to_str().unwrap_or("?"))
     };
-    let is_own = |origin: &str| {
-        // A reverse proxy may have terminated TLS.
-        let plain = origin
-            .strip_prefix("http://")
-            .filter(|_| net::secured(request).is_none());
-        let theirs = plain.or_else(|| origin.strip_prefix("https://"));
-        theirs
-            .zip(authority(request))
-            .is_some_and(|(theirs, ours)| ours == theirs)
+    let is_same_origin = header("sec-fetch-site").map(|site| site == "same-origin");
+    let is_own = |origin| {
+        authority(request)
+            .is_some_and(|ours| is_own_origin(origin, &ours, is_same_origin == Some(true), hosts))
     };
-    if !header("origin").is_none_or(is_own)
-        || header("sec-fetch-site").is_some_and(|site| site != "same-origin")
-    {
+    if !header("origin").is_none_or(is_own) || is_same_origin == Some(false) {
         let message = "the console accepts requests only from its own origin";
         return Err(Failure::new(StatusCode::FORBIDDEN, message));
     }
@@ -122,13 +133,15 @@ mod tests {
 
     #[test]
     fn api_requests_need_the_same_origin_and_json() {
-        let passes = |is_tls, media_type, extra| {
+        let passes = |is_tls: bool, media_type, extra| {
             let headers = [
                 ("host", "db.test:2379"),
                 ("content-type", media_type),
                 extra,
             ];
-            check_api_request(&request(is_tls, &headers)).is_ok()
+            // Without TLS, `check_host` has admitted only a known name.
+            let hosts = Vec::from_iter((!is_tls).then(|| "db.test".to_owned()));
+            check_api_request(&request(is_tls, &headers), &hosts).is_ok()
         };
         let (json, own) = (
             "application/json; charset=utf-8",

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use auto_defrag::SpaceReport;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 
 use crate::Sources;
+use crate::reporter::Vitals;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -20,6 +21,26 @@ pub(crate) struct MemberStatus {
     pub is_stele: bool,
     /// Its sizes and applied index, if they are known.
     pub space: Option<SpaceReport>,
+    /// Its syncs and certificates; empty if they are not known.
+    pub vitals: Vitals,
+}
+
+impl MemberStatus {
+    pub fn name(&self) -> String {
+        name_of(&self.member)
+    }
+
+    pub fn is_corrupt(&self) -> bool {
+        self.space.is_some_and(|space| space.is_corrupt)
+    }
+}
+
+/// Returns a member's name, or its ID if it has not started.
+pub(crate) fn name_of(member: &membership::Member) -> String {
+    match &*member.name {
+        "" => format!("{:x}", member.id),
+        name => name.to_owned(),
+    }
 }
 
 impl Sources {
@@ -38,11 +59,13 @@ impl Sources {
                 version,
                 is_stele: true,
                 space,
+                vitals: self.reporter.vitals(),
             };
         }
-        let (versions, report) = join(
+        let (versions, report, vitals) = join3(
             self.peers.versions(&member.peer_urls, TIMEOUT),
             self.space.fetch_report(&member, TIMEOUT),
+            self.reporter.fetch_vitals(&member.peer_urls, TIMEOUT),
         )
         .await;
         let is_stele = matches!(report, Ok(Some(_)));
@@ -64,6 +87,7 @@ impl Sources {
             version,
             is_stele,
             space,
+            vitals,
         }
     }
 }

@@ -1,15 +1,17 @@
 // Uses the console in headless Chromium. The test `operations::console` starts a cluster and runs
 //
-//   node browser.js ETCDCTL URL READ_ONLY_URL PID
+//   node browser.js ETCDCTL URL READ_ONLY_URL PID READ_ONLY_PID
 //
-// where PID is the third member, which this script kills. With SCREENSHOTS set to a directory, the
-// script saves a picture of each state there.
+// where PID is the third member. This script kills both processes. With SCREENSHOTS set to a
+// directory, it saves a picture of each state there.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { chromium } from "playwright-core";
 
-const [binary, url, readOnlyUrl, pid] = process.argv.slice(2);
+const [binary, url, readOnlyUrl, pid, readOnlyPid] = process.argv.slice(2);
 const MARKUP = "<img src=x onerror=alert(1)>";
 
 /** @param {string} command */
@@ -84,7 +86,13 @@ page.setDefaultTimeout(60_000);
 /** Script errors, violations of the security policy, and requests to other hosts. @type {string[]} */
 const problems = [];
 page.on("pageerror", (error) => problems.push(`${error.stack}`));
-page.on("dialog", (dialog) => problems.push(`dialog: ${dialog.message()}`));
+/** The answers to the next questions of the page. @type {boolean[]} */
+const answers = [];
+page.on("dialog", (dialog) => {
+  if (!answers.length) problems.push(`dialog: ${dialog.message()}`);
+  return answers.shift() ? dialog.accept() : dialog.dismiss();
+});
+const origins = [url, readOnlyUrl];
 page.on("console", (message) => {
   const isFailedRequest =
     message.text().startsWith("Failed to load resource") &&
@@ -92,7 +100,7 @@ page.on("console", (message) => {
   if (message.type() === "error" && !isFailedRequest) problems.push(message.text());
 });
 page.on("request", (request) => {
-  if (![url, readOnlyUrl].includes(new URL(request.url()).origin)) problems.push(request.url());
+  if (!origins.includes(new URL(request.url()).origin)) problems.push(request.url());
 });
 
 /** @param {string | RegExp} text */
@@ -108,6 +116,18 @@ const row = (name) => page.locator(".row").filter({ has: page.getByText(name, { 
 async function screenshot(name) {
   if (process.env.SCREENSHOTS)
     await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
+}
+
+/** Presses a button, and returns the bytes of the file that it saves. @param {string} name */
+async function download(name) {
+  const [saved] = await Promise.all([page.waitForEvent("download"), press(name)]);
+  return readFileSync(await saved.path(), "latin1");
+}
+
+/** Does something that the page must ask about. @param {boolean} answer @param {() => Promise<unknown>} action */
+async function answering(answer, action) {
+  answers.push(answer);
+  await Promise.all([page.waitForEvent("dialog"), action()]);
 }
 
 async function emptyAndFailingStates() {
@@ -135,7 +155,7 @@ async function overview() {
   await see("Nothing needs attention");
   await see(/\d s old/);
   assert.equal(await page.getByRole("cell", { name: "Leader" }).count(), 1);
-  await page.locator(".chart:not(.waiting) canvas").nth(2).waitFor();
+  await page.locator(".chart:not(.waiting) canvas").nth(4).waitFor();
   await screenshot("overview");
 }
 
@@ -153,13 +173,21 @@ async function keys() {
   assert.equal(await page.locator("main img").count(), 0);
   await row("binary").click();
   await see("00 01 fe ff");
+  assert.equal(await download("Download"), "\0\x01\xfe\xff");
   await row("config").click();
   await see("9007199254740993");
   await screenshot("json");
+  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+  await press("Copy");
+  await page.waitForFunction(() => navigator.clipboard.readText());
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), config(3));
   await press("History");
   await page.locator("del", { hasText: '"replicas": 2' }).waitFor();
   await page.locator("ins", { hasText: '"replicas": 3' }).waitFor();
   await screenshot("history");
+  await press("By size");
+  await page.locator(".tree > ul > li:first-child > .row", { hasText: "/jobs/" }).waitFor();
+  await press("By name");
 }
 
 async function kubernetes() {
@@ -167,16 +195,17 @@ async function kubernetes() {
   await see("2 found");
   await row("/registry/pods/default/web").click();
   await see("Pod · v1");
-  await see('"image": "nginx:1.27"');
+  await see("image: nginx:1.27");
+  assert.match(await download("Download YAML"), /^apiVersion: v1\nkind: Pod\n/);
   await screenshot("pod");
   await row("/registry/secrets/default/db").click();
   await see("This is a Kubernetes Secret");
   await press("History");
   await page.locator("details").getByText("This is a Kubernetes Secret").waitFor();
-  assert.doesNotMatch(await page.content(), /hunter2/);
+  assert.doesNotMatch(await page.content(), /hunter2|aHVudGVyMg/);
   await screenshot("secret");
   await press("Reveal");
-  await see("hunter2");
+  await see(`password: ${btoa("hunter2")}`);
 }
 
 async function editing() {
@@ -198,6 +227,28 @@ async function editing() {
   await press("Delete");
   await press("Delete key");
   await see("This key does not exist");
+}
+
+async function unsavedEdits() {
+  await page.goto(`${url}/console/#/keys?key=/app/config`);
+  await press("Edit");
+  const editor = page.getByRole("textbox", { name: "Value" });
+  await editor.fill("unsaved");
+  for (const leave of [
+    () => press("Cancel"),
+    () => press("History"),
+    () => press("New key"),
+    () => row("binary").click(),
+    () => page.evaluate(() => history.back()),
+    () => open("Leases"),
+    () => page.evaluate(() => void setTimeout(() => location.reload())),
+  ]) {
+    await answering(false, leave);
+    assert.equal(await editor.inputValue(), "unsaved");
+    assert.match(await page.evaluate(() => location.hash), /^#\/keys.*config/);
+  }
+  await answering(true, () => open("Leases"));
+  await see("All leases of the cluster.");
 }
 
 async function activity() {
@@ -273,6 +324,9 @@ async function authentication() {
   await see(/^5 keys ·/);
   assert.equal(await page.locator(".row").count(), 1);
   assert.equal(await page.getByRole("link", { name: /Top|Users/ }).count(), 0);
+  await page.goto(`${url}/console/#/keys?key=/app/config`);
+  await see("checkout");
+  assert.equal(await page.getByRole("button", { name: /Edit|Delete|New key/ }).count(), 0);
   await page.goto(`${url}/console/#/keys?key=/jobs/1001`);
   await see("Your roles do not allow this.");
   await press("Sign out");
@@ -283,12 +337,70 @@ async function authentication() {
   assert.deepEqual(await page.context().cookies(), []);
 }
 
+async function expiredSession() {
+  await page.goto(`${url}/console/#/keys?key=/app/config`);
+  await press("Edit");
+  await page.getByRole("textbox", { name: "Value" }).fill("kept");
+  // This ends the user's sessions.
+  execFileSync(
+    binary,
+    [
+      `--endpoints=${url}`,
+      "--user=root:secret",
+      "--command-timeout=30s",
+      "user",
+      "passwd",
+      "root",
+      "--interactive=false",
+    ],
+    { input: "secret\n" },
+  );
+  await see("Your unsaved edit is kept.");
+  await signIn("root", "secret");
+  await press("Save");
+  await page.locator("pre.text", { hasText: "kept" }).waitFor();
+}
+
+async function throughEtcdctl() {
+  const proxy = spawn(binary, [`--endpoints=${url}`, "--user=root:secret", "console"]);
+  try {
+    const printed = new URL(`${(await once(proxy.stdout, "data"))[0]}`);
+    origins.push(printed.origin);
+    await page.goto(`${printed.origin}/console/`);
+    await see("Open the whole URL");
+    await page.goto(printed.href);
+    await see("3 of 3 up");
+    assert.doesNotMatch(page.url(), /token/);
+    await page.goto(`${printed.origin}/console/#/keys?key=/app/config`);
+    await page.reload();
+    await page.locator("pre.text", { hasText: "kept" }).waitFor();
+    await see("Read-only");
+    assert.equal(await page.getByRole("button", { name: /Edit|Sign/ }).count(), 0);
+    await page.goto(`${url}/console/`);
+  } finally {
+    proxy.kill();
+  }
+}
+
 async function lostMember() {
   process.kill(Number(pid), "SIGKILL");
   await open("Overview");
   await see(/Member .* is unreachable/);
   await see("2 of 3 up");
+  await page.locator(".tile.warning", { hasText: "2 of 3 up" }).waitFor();
   await screenshot("finding");
+}
+
+async function lostQuorum() {
+  process.kill(Number(readOnlyPid), "SIGKILL");
+  await see("No quorum.");
+  await screenshot("no-quorum");
+  await open("Keys");
+  await row("/app/").waitFor();
+  await see("No quorum.");
+  await press("Sign out");
+  await page.getByLabel("Password").waitFor();
+  await see("No quorum.");
 }
 
 try {
@@ -298,11 +410,15 @@ try {
     keys,
     kubernetes,
     editing,
+    unsavedEdits,
     activity,
     overview,
     readOnlyOnAPhone,
     authentication,
+    expiredSession,
+    throughEtcdctl,
     lostMember,
+    lostQuorum,
   ]) {
     console.log(step.name);
     await step();

@@ -1,6 +1,7 @@
 // Requests to the member that served the page.
 
-const TOKEN = "stele-token";
+// A reverse proxy may serve several clusters under one origin.
+const TOKEN = `stele-token ${new URL(".", location.href).pathname}`;
 
 /** A failed request. `status` is 0 if the member did not respond. */
 export class ApiError extends Error {

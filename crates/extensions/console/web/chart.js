@@ -28,7 +28,8 @@ export function chart(lines, format, signal) {
     dash: isLimit ? [5, 4] : undefined,
     auto: !isLimit,
     width: 1.5,
-    points: { show: false },
+    // A single measurement makes no line.
+    points: { show: (plot, line) => [...plot.data[line]].filter((y) => y != null).length === 1 },
     spanGaps: true,
     value: (plot, value, line, index) => {
       const shown = index == null ? [...(plot.data?.[line] ?? [])].at(-1) : value;

@@ -102,7 +102,7 @@ export function meter(share, tone = "") {
 }
 
 /**
- * Buttons of which one is pressed.
+ * Buttons of which one is pressed. `onChange` can reject a choice by returning `false`.
  * @param {string} name @param {string[]} options @param {string} initial
  * @param {(option: string) => unknown} onChange
  */
@@ -113,8 +113,7 @@ export function choice(name, options, initial, onChange) {
   };
   const buttons = options.map((option) =>
     button(option, () => {
-      press(option);
-      onChange(option);
+      if (onChange(option) !== false) press(option);
     }),
   );
   press(initial);

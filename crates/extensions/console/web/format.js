@@ -33,10 +33,13 @@ export function duration(seconds) {
 export const toRaw = (text) =>
   Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
 
+/** @param {string} raw */
+export const toBytes = (raw) => Uint8Array.from(raw, (character) => character.charCodeAt(0));
+
 /** Returns the text, or `null` if the bytes are not printable UTF-8. @param {string} raw */
 export function toText(raw) {
   try {
-    const text = decoder.decode(Uint8Array.from(raw, (character) => character.charCodeAt(0)));
+    const text = decoder.decode(toBytes(raw));
     return /[^\P{Cc}\t\n\r]/u.test(text) ? null : text;
   } catch {
     return null;

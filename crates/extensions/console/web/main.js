@@ -1,7 +1,8 @@
-// The frame of the console: navigation, theme and signing in.
+// The frame of the console: navigation, theme, the quorum banner and signing in.
 
-import { call, hasToken, setToken } from "./api.js";
+import { call, hasToken, repeat, setToken } from "./api.js";
 import { badge, button, empty, failure, fill, h, heading, loading } from "./dom.js";
+import { hasUnsavedEdit, mayDiscard } from "./unsaved.js";
 import { changesPage } from "./views/changes.js";
 import { keysPage } from "./views/keys.js";
 import { accessPage, leasesPage, watchersPage } from "./views/lists.js";
@@ -21,11 +22,18 @@ const THEME = "stele-theme";
 
 const main = h("main", { tabIndex: -1 });
 const nav = h("nav", { ariaLabel: "Pages" });
+const banner = h("div", { className: "banner", role: "alert" });
 /** @type {Session | null} */
 let session = null;
+/** The session that has ended during an edit. Its page waits in `main`. @type {Session | null} */
+let interrupted = null;
 let leaving = new AbortController();
 
 const brand = () => h("div", "brand", h("img", { src: "icon.svg", alt: "" }), "Stele");
+
+/** @param {Node} content */
+const showAlone = (content) =>
+  fill(document.body, h("div", "page", banner, h("main", "centered", content)));
 
 function leavePage() {
   leaving.abort();
@@ -62,6 +70,7 @@ function toggleTheme() {
 }
 
 function signOut() {
+  if (!mayDiscard()) return;
   setToken(null);
   start();
 }
@@ -77,20 +86,35 @@ function showConsole(current) {
     h(
       "div",
       "who",
-      h("strong", "", current.user ?? "No authentication"),
+      current.user === null && current.certificate && h("span", "muted", "Client certificate"),
+      h(
+        "strong",
+        "",
+        current.user ??
+          (current.certificate === "" ? "Client certificate" : current.certificate) ??
+          "No authentication",
+      ),
       current.allows_edits ? badge("Editing on", "warning") : badge("Read-only"),
     ),
     button("Theme", toggleTheme),
     current.auth_enabled &&
+      !current.is_proxied &&
       (hasToken() ? button("Sign out", signOut) : button("Sign in", showSignIn)),
   );
   fill(
     document.body,
     button("Skip to content", () => main.focus(), "skip"),
     h("aside", "", brand(), nav, account),
-    main,
+    h("div", "page", banner, main),
   );
-  route();
+  if (!hasUnsavedEdit()) route();
+}
+
+/** Ends the session. A page with an unsaved edit stays, to come back after signing in. */
+function suspend() {
+  if (hasUnsavedEdit()) interrupted ??= session;
+  else leavePage();
+  session = null;
 }
 
 function showSignIn() {
@@ -98,8 +122,7 @@ function showSignIn() {
     ? "Your session has ended. Sign in again."
     : "Use a user of this cluster. You will see what its roles allow.";
   setToken(null);
-  session = null;
-  leavePage();
+  suspend();
   const name = h("input", {
     name: "username",
     autocomplete: "username",
@@ -130,39 +153,63 @@ function showSignIn() {
     { className: "card stack", onsubmit },
     brand(),
     h("h1", "", "Sign in"),
-    h("p", "muted", hint),
+    h("p", "muted", hasUnsavedEdit() ? `${hint} Your unsaved edit is kept.` : hint),
     h("label", "", "User", name),
     h("label", "", "Password", password),
     problem,
     submit,
   );
   document.title = "Sign in · Stele";
-  fill(document.body, h("main", "centered", form));
+  showAlone(form);
   name.focus();
 }
 
 async function start() {
-  session = null;
-  leavePage();
-  fill(document.body, h("main", "centered", loading()));
+  suspend();
+  showAlone(loading());
   try {
     const current = await call("session");
-    if (current.is_signed_in) showConsole(current);
-    else showSignIn();
+    // Another user must not see the edit.
+    const isOtherUser = interrupted !== null && interrupted.user !== current.user;
+    if (!current.is_signed_in || (isOtherUser && !mayDiscard())) return showSignIn();
+    interrupted = null;
+    showConsole(current);
   } catch (error) {
-    fill(
-      document.body,
-      h("main", "centered", h("div", "card stack", brand(), failure(error, start))),
-    );
+    showAlone(h("div", "card stack", brand(), failure(error, start)));
+  }
+}
+
+/** Takes the token that `etcdctl console` puts into its URL, and removes it from there. */
+function takeToken() {
+  const token = /^#token=([0-9a-f]+)$/.exec(location.hash)?.[1];
+  if (!token) return false;
+  setToken(token);
+  history.replaceState(null, "", "#/");
+  return true;
+}
+
+async function checkQuorum() {
+  // The page itself reports a member that does not respond.
+  const state = await call("quorum").catch(() => null);
+  if (state?.has_leader) fill(banner);
+  else if (state && !banner.hasChildNodes()) {
+    const text = "This member has no leader. Writes fail, and what you see may be out of date.";
+    fill(banner, h("strong", "", "No quorum. "), text);
   }
 }
 
 const theme = localStorage.getItem(THEME);
 if (theme) document.documentElement.dataset.theme = theme;
-addEventListener("hashchange", () => {
-  route();
+addEventListener("hashchange", ({ oldURL }) => {
+  const isNewToken = takeToken();
+  if (isNewToken ? hasUnsavedEdit() : !mayDiscard()) history.replaceState(null, "", oldURL);
+  else route();
+  if (isNewToken) start();
+  if (hasUnsavedEdit()) return;
   main.focus({ preventScroll: true });
   scrollTo(0, 0);
 });
-addEventListener("unauthorized", () => session && showSignIn());
+addEventListener("unauthorized", () => session && (session.is_proxied ? start() : showSignIn()));
+takeToken();
 start();
+repeat(2000, new AbortController().signal, checkQuorum);

@@ -2,17 +2,18 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use activity::Activity;
-use config::Config;
-use console::{Console, Sources};
+use config::{Config, TlsConfig};
+use console::{CertificateFiles, Console, Reporter, Sources};
 use frontend::ClientHandler;
 use frontend::grpc::{Services, Settings};
 use frontend::http::{Dialect, Endpoints, Filter, Gateway, Mount};
+use member::extension::Host;
 use member::{Member, log_serving_status};
 use metrics::Metrics;
 use net::{Security, Threads};
+use standard_extensions::Standard;
 use tokio_util::sync::CancellationToken;
 
 use super::ports::{ClientPort, Traffic};
@@ -58,10 +59,10 @@ impl Clients {
         if self.waiting.is_empty() {
             return Ok(());
         }
-        let (config, activity) = (server.config, Arc::new(Activity::new(Instant::now())));
+        let (config, activity) = (server.config, self.sources.reporter.activity());
         let settings = Settings {
             tracer: server.tracer.cloned(),
-            activity: Some(Arc::clone(&activity) as _),
+            activity: Some(Arc::clone(activity) as _),
             backup: Some(Arc::clone(&self.sources.backups)),
             ..settings(config)
         };
@@ -82,7 +83,7 @@ impl Clients {
         });
         let console = config.enable_console.then(|| -> Arc<dyn Mount> {
             let (member, sources) = (Arc::clone(server.member), self.sources.clone());
-            Console::start(member, sources, activity, console_options(config))
+            Console::start(member, sources, console_options(config))
         });
         for ClientPort { port, traffic } in std::mem::take(&mut self.waiting) {
             let connection = net::Options {
@@ -113,6 +114,30 @@ impl Clients {
     }
 }
 
+/// Adds the extension that reports to consoles, and returns what the client ports read.
+pub(super) fn sources(host: &mut Host<'_>, standard: Standard, config: &Config) -> Sources {
+    let files = |tls: &TlsConfig| CertificateFiles {
+        certificate: tls.cert_file.clone(),
+        client_certificate: tls.client_cert_file.clone(),
+        trusted_ca: tls.trusted_ca_file.clone(),
+    };
+    let reporter = Reporter::new(
+        host.view(),
+        host.inspector(),
+        host.peers(),
+        files(&config.client_tls),
+        files(&config.peer_tls),
+    );
+    Sources {
+        view: host.view(),
+        inspector: host.inspector(),
+        peers: host.peers(),
+        space: standard.defrag,
+        backups: standard.backups,
+        reporter: host.add(reporter),
+    }
+}
+
 /// Returns the settings of the gRPC services that come from flags.
 fn settings(config: &Config) -> Settings {
     Settings {
@@ -137,6 +162,8 @@ fn console_options(config: &Config) -> console::Options {
         version: build_info::VERSION,
         commit: build_info::COMMIT,
         allows_edits: config.enable_console_edit,
+        requires_certificates: config.client_tls.client_cert_auth
+            || !config.client_tls.trusted_ca_file.is_empty(),
         hosts: advertised.chain(config.host_whitelist.clone()).collect(),
     }
 }

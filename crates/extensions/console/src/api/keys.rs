@@ -1,26 +1,27 @@
-//! Reading keys: the tree, search, values, history and live changes.
+//! Reading keys: the tree, search, history and live changes.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use api::etcdserverpb::RangeRequest;
 use mvcc::{EventKind, KeyRanges, Page, Store, Usage};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use service::{Caller, Frontend};
 
+use super::{largest, value};
 use crate::Console;
 use crate::wire::{Binary, Failure, Response, base64};
 
 /// Maximum number of children, search results or live changes in a response.
 const PAGE_LEN: usize = 200;
 const HISTORY_PAGE_LEN: usize = 50;
-/// Longer values are cut off.
-const MAX_VALUE_BYTES: usize = 1536 << 10;
 /// Limits on the history that one request for live changes reads.
 const MAX_CHANGE_REVISIONS: usize = 5000;
 const MAX_CHANGE_BYTES: usize = 4 << 20;
 /// Limit on the keys in one response with live changes.
 const MAX_CHANGE_KEY_BYTES: usize = 1 << 20;
+/// Limit on the time for finding their kinds. A small compressed value can be a large object.
+const MAX_DECODING_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -30,16 +31,15 @@ pub(super) struct Listing {
     from: Binary,
     /// What a search looks for.
     text: Binary,
+    /// Whether to list the largest children first.
+    by_size: bool,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Lookup {
+pub(super) struct History {
     key: Binary,
-    /// For a value, the revision that wrote it. For a history, the revision that ends the page.
+    /// The revision that ends the page.
     revision: Option<i64>,
-    /// Whether to send the value of a Kubernetes Secret.
-    #[serde(default)]
-    reveal: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -67,12 +67,14 @@ impl<F: Frontend> Console<F> {
 
     pub(super) async fn children(&self, caller: &Caller, request: Listing) -> Response {
         self.browse(caller, move |store, visible| {
-            Ok(page(&store.children(
-                visible,
-                &request.prefix.0,
-                &request.from.0,
-                PAGE_LEN,
-            )))
+            let (prefix, from) = (&request.prefix.0, &request.from.0);
+            if !request.by_size {
+                return Ok(page(&store.children(visible, prefix, from, PAGE_LEN)));
+            }
+            let (children, is_partial) = largest::children(store, visible, prefix, from, PAGE_LEN);
+            let mut page = page(&children);
+            page["is_partial"] = is_partial.into();
+            Ok(page)
         })
         .await
     }
@@ -90,7 +92,7 @@ impl<F: Frontend> Console<F> {
         .await
     }
 
-    pub(super) async fn history(&self, caller: &Caller, request: Lookup) -> Response {
+    pub(super) async fn history(&self, caller: &Caller, request: History) -> Response {
         self.browse(caller, move |store, visible| {
             if !visible.contains(&request.key.0) {
                 return Err(api::Error::PermissionDenied.into());
@@ -114,58 +116,6 @@ impl<F: Frontend> Console<F> {
             changes(store, visible, &request)
         })
         .await
-    }
-
-    pub(super) async fn value(&self, caller: &Caller, request: Lookup) -> Response {
-        if !self
-            .sources
-            .inspector
-            .readable_keys(caller)
-            .await?
-            .contains(&request.key.0)
-        {
-            return Err(api::Error::PermissionDenied.into());
-        }
-        if request.key.0.is_empty() {
-            return Err(api::Error::EmptyKey.into());
-        }
-        // The value that was current at the last compaction is readable only from then on.
-        let compacted = self.sources.inspector.store().compact_revision();
-        let range = RangeRequest {
-            key: request.key.0.clone(),
-            revision: request
-                .revision
-                .map_or(0, |revision| revision.max(compacted)),
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        let found = self
-            .member
-            .range(caller, range)
-            .await?
-            .kvs
-            .into_iter()
-            .next();
-        if request.revision.is_some_and(|wanted| {
-            wanted < compacted && found.as_ref().is_none_or(|kv| kv.mod_revision() > wanted)
-        }) {
-            return Err(api::Error::Compacted.into());
-        }
-        let pair = found.map(|kv| {
-            let value = kv.value_slice();
-            let is_secret = is_secret(&request.key.0, value);
-            let shown = &value[..value.len().min(MAX_VALUE_BYTES)];
-            json!({
-                "value": (request.reveal || !is_secret).then(|| base64(shown)),
-                "bytes": value.len(),
-                "is_secret": is_secret,
-                "create_revision": kv.create_revision(),
-                "mod_revision": kv.mod_revision(),
-                "version": kv.version(),
-                "lease": (kv.lease() != 0).then(|| format!("{:016x}", kv.lease())),
-            })
-        });
-        Ok(json!({ "pair": pair }))
     }
 }
 
@@ -205,30 +155,22 @@ fn changes(store: &Store, visible: &KeyRanges, request: &Changes) -> Response {
         .filter(|(_, event)| {
             event.key.starts_with(&request.prefix.0) && visible.contains(&event.key)
         });
-    let (mut shown, mut bytes) = (Vec::new(), 0);
+    let (mut shown, mut bytes, start) = (Vec::new(), 0, Instant::now());
     while shown.len() < PAGE_LEN
         && bytes < MAX_CHANGE_KEY_BYTES
         && let Some((revision, event)) = events.next()
     {
         bytes += event.key.len();
+        let decode = || kube_objects::decode(&event.key, event.kv.value_slice());
+        let decoded = (start.elapsed() < MAX_DECODING_TIME).then(decode).flatten();
         shown.push(json!({
             "revision": revision,
             "key": base64(&event.key),
             "is_deletion": event.kind == EventKind::Delete,
             "bytes": event.kv.value_slice().len(),
+            "kubernetes": decoded.as_ref().map(value::labels),
         }));
     }
     let has_gaps = from > wanted || events.next().is_some();
     Ok(json!({ "changes": shown, "next": batch.next, "has_gaps": has_gaps }))
-}
-
-/// Recognizes a Kubernetes Secret by its default location, or by its type in protobuf or JSON.
-fn is_secret(key: &[u8], value: &[u8]) -> bool {
-    let start = &value[..value.len().min(256)];
-    let contains = |text: &[u8]| memchr::memmem::find(value, text).is_some();
-    key.starts_with(b"/registry/secrets/")
-        || (start.starts_with(b"k8s\0") && memchr::memmem::find(start, b"\x12\x06Secret").is_some())
-        // In JSON, the kind may follow the data.
-        || contains(br#""kind":"Secret""#)
-        || contains(br#""kind": "Secret""#)
 }

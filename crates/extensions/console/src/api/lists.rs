@@ -1,22 +1,22 @@
-//! Leases, watchers, the top list, users and roles.
+//! Leases, watchers, users and roles.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::authpb::{Role, User};
 use api::etcdserverpb::LeaseTimeToLiveRequest;
-use api::stelepb::{SlowRequest, TopRequest, Traffic, Watcher};
+use api::stelepb::Watcher;
 use backend::{Bucket, View};
 use futures_util::future::join_all;
 use member::extension::Inspector;
 use mvcc::KeyRanges;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::{ActivityRecorder as _, Caller, Frontend};
+use service::{Caller, Frontend};
 
 use crate::Console;
-use crate::wire::{Failure, Response, base64, base64_start};
+use crate::wire::{Failure, Response, base64_start};
 
 const LEASE_PAGE_LEN: usize = 25;
 /// Number of keys that are shown per lease.
@@ -36,12 +36,6 @@ const MAX_GRANTS: usize = 50;
 pub(super) struct Leases {
     /// The number of leases on the previous pages.
     offset: usize,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Top {
-    window_seconds: u32,
 }
 
 impl<F: Frontend> Console<F> {
@@ -80,29 +74,6 @@ impl<F: Frontend> Console<F> {
             json!({ "count": count, "watchers": watchers.iter().map(watcher).collect::<Value>() })
         };
         Ok(self.sources.inspector.inspect(list).await?)
-    }
-
-    pub(super) async fn top(&self, request: Top) -> Response {
-        let request = TopRequest {
-            window_seconds: request.window_seconds,
-            limit: 10,
-        };
-        let slow_watchers = self
-            .member
-            .slow_watchers(self.activity.limit(&request))
-            .await?;
-        let top = self.activity.report(Instant::now(), &request);
-        let list = |rows: &[Traffic]| rows.iter().map(traffic).collect::<Value>();
-        Ok(json!({
-            "window_millis": top.window_millis,
-            "total": traffic(&top.total.unwrap_or_default()),
-            "prefixes": list(&top.prefixes),
-            "users": list(&top.users),
-            "clients": list(&top.clients),
-            "methods": list(&top.methods),
-            "slow_watchers": slow_watchers.iter().map(watcher).collect::<Value>(),
-            "slow_requests": top.slow_requests.iter().map(slow_request).collect::<Value>(),
-        }))
     }
 
     /// Lists users and roles from the database, because the Auth service would need a proposal for
@@ -209,7 +180,7 @@ fn role(role: &Role) -> Value {
     })
 }
 
-fn watcher(watcher: &Watcher) -> Value {
+pub(super) fn watcher(watcher: &Watcher) -> Value {
     json!({
         "key": base64_start(&watcher.key),
         "range_end": base64_start(&watcher.range_end),
@@ -217,29 +188,5 @@ fn watcher(watcher: &Watcher) -> Value {
         "user": watcher.user,
         "lag": watcher.lag,
         "is_blocked": watcher.blocked,
-    })
-}
-
-fn traffic(traffic: &Traffic) -> Value {
-    json!({
-        "name": base64(&traffic.name),
-        "requests": traffic.requests,
-        "nanoseconds": traffic.nanoseconds,
-        "bytes": traffic.received_bytes + traffic.sent_bytes + traffic.watch_bytes,
-    })
-}
-
-fn slow_request(request: &SlowRequest) -> Value {
-    json!({
-        "age_millis": request.age_millis,
-        "method": request.method,
-        "key": base64(&request.key),
-        "client": request.client,
-        "user": request.user,
-        "nanoseconds": request.nanoseconds,
-        "queue": request.queue_nanoseconds,
-        "raft": request.raft_nanoseconds,
-        "sync": request.sync_nanoseconds,
-        "apply": request.apply_nanoseconds,
     })
 }

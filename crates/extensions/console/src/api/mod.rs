@@ -2,12 +2,14 @@
 
 mod edit;
 mod keys;
+mod largest;
 mod lists;
 mod overview;
+mod session;
+mod top;
+mod value;
 
-use api::etcdserverpb::AuthenticateRequest;
 use net::Incoming;
-use serde::Deserialize;
 use serde_json::json;
 use service::{Caller, Frontend, Requirement};
 
@@ -21,17 +23,20 @@ const MAX_BODY_BYTES: usize = 256 << 10;
 /// Maximum size of a request with a value, which is in base64.
 const MAX_EDIT_BYTES: usize = 3 << 20;
 
-#[derive(Deserialize)]
-struct Login {
-    name: String,
-    password: String,
-}
-
 impl<F: Frontend> Console<F> {
-    /// Runs a route. Every route checks the caller's permissions again.
-    pub(crate) async fn call(&self, route: &str, caller: &Caller, body: &mut Incoming) -> Response {
+    /// Runs a route. Every route checks the caller's permissions again. `etcdctl console` forwards
+    /// only the routes that it lists.
+    pub(crate) async fn call(
+        &self,
+        route: &str,
+        caller: &Caller,
+        certificate: Option<&str>,
+        body: &mut Incoming,
+    ) -> Response {
         match route {
-            "session" => return Ok(self.session(caller).await),
+            "session" => return Ok(self.session(caller, certificate).await),
+            // Anyone can learn this from `/health`, and the sign-in page needs it.
+            "quorum" => return Ok(json!({ "has_leader": self.member.has_leader() })),
             "login" => return self.login(read(body, MAX_BODY_BYTES).await?).await,
             "top" | "access" => self.member.authorize(caller, Requirement::Root).await?,
             _ => self.member.authorize(caller, Requirement::User).await?,
@@ -68,31 +73,5 @@ impl<F: Frontend> Console<F> {
             .authorize(caller, Requirement::Root)
             .await
             .is_ok()
-    }
-
-    async fn session(&self, caller: &Caller) -> serde_json::Value {
-        let is_signed_in = self
-            .member
-            .authorize(caller, Requirement::User)
-            .await
-            .is_ok();
-        let user = is_signed_in
-            .then(|| self.member.user_name(caller))
-            .flatten();
-        json!({
-            "auth_enabled": self.sources.inspector.is_auth_enabled(),
-            "is_signed_in": is_signed_in,
-            "user": user.as_deref(),
-            "is_root": is_signed_in && self.is_root(caller).await,
-            "allows_edits": is_signed_in && self.options.allows_edits,
-        })
-    }
-
-    async fn login(&self, Login { name, password }: Login) -> Response {
-        let token = self
-            .member
-            .authenticate(AuthenticateRequest { name, password })
-            .await?;
-        Ok(json!({ "token": token }))
     }
 }

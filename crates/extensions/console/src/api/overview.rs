@@ -1,16 +1,20 @@
 //! The state of the cluster.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::AlarmType;
 use api::stelepb::BackupStatusResponse;
+use bytes::Bytes;
 use futures_util::future::join;
+use mvcc::KeyRanges;
 use serde_json::{Value, json};
 use service::{Caller, Frontend};
 use tokio::sync::Mutex;
 
 use crate::Console;
-use crate::findings::Facts;
+use crate::findings::{ELECTION_PERIOD, Facts};
+use crate::graphs::unix_time;
 use crate::statuses::MemberStatus;
 use crate::wire::Response;
 
@@ -49,20 +53,46 @@ impl<F: Frontend> Console<F> {
         reports
     }
 
+    /// Returns the size of the live keys during a NOSPACE alarm, which alone needs it.
+    async fn live_bytes(&self) -> Result<u64, api::Error> {
+        if !self.sources.view.has_no_space() {
+            return Ok(0);
+        }
+        let store = Arc::clone(self.sources.inspector.store());
+        let all = KeyRanges(vec![(Bytes::new(), None)]);
+        let sum = move || store.children(&all, b"", b"", 0).total.live_bytes;
+        self.sources.inspector.inspect(sum).await
+    }
+
     /// Reports what any user can learn from the Status call and `/metrics`. Only root sees key
-    /// names and the backups.
+    /// names, file names and the backups.
     pub(super) async fn overview(&self, caller: &Caller) -> Response {
-        let Reports { members, backup } = self.reports().await;
+        let Reports {
+            mut members,
+            backup,
+        } = self.reports().await;
         let (gauges, is_root) = (self.member.gauges(), self.is_root(caller).await);
         let backup = backup.filter(|_| is_root);
         let mut growth = self.sources.space.growth_warning();
-        if !is_root && let Some(growth) = &mut growth {
-            growth.prefix.clear();
+        if !is_root {
+            if let Some(growth) = &mut growth {
+                growth.prefix.clear();
+            }
+            let vitals = members.iter_mut().map(|status| &mut status.vitals);
+            let files = vitals.flat_map(|vitals| &mut vitals.certificates);
+            files.for_each(|file| file.path.clear());
         }
         let raft = self.member.raft_status();
         let facts = Facts {
             id: self.sources.view.id,
             leader: raft.leader,
+            leader_changes: self
+                .graphs
+                .recent_leader_changes(gauges.leader_changes, ELECTION_PERIOD),
+            is_auth_enabled: self.sources.inspector.is_auth_enabled(),
+            now: unix_time() as i64,
+            quota: gauges.quota_bytes,
+            live_bytes: self.live_bytes().await?,
             revision: gauges.current_revision,
             compacted: gauges.compact_revision.max(0),
             slow_watchers: gauges.slow_watchers,
@@ -119,6 +149,7 @@ fn member(facts: &Facts, status: &MemberStatus) -> Value {
 fn backup_state(status: Option<&BackupStatusResponse>) -> Value {
     json!({
         "is_enabled": status.is_some(),
+        "has_error": status.is_some_and(|status| !status.error.is_empty()),
         "age_micros": status.map(|status| status.age_micros).filter(|age| *age >= 0),
         "revision": status.map_or(0, |status| status.revision),
     })

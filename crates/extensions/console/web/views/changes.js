@@ -6,6 +6,12 @@ import { count, size, toRaw } from "../format.js";
 
 const MAX_ROWS = 200;
 
+/** @param {Kubernetes | null} labels */
+function kindView(labels) {
+  if (labels?.provider !== undefined) return badge("Encrypted", "warning");
+  return labels?.kind ?? h("span", "muted", "–");
+}
+
 /** @param {PageContext} context */
 export function changesPage({ signal }) {
   const prefix = h("input", {
@@ -14,7 +20,7 @@ export function changesPage({ signal }) {
     ariaLabel: "Prefix",
     className: "mono",
   });
-  /** @returns {{rows: (Change & {key: string, seen: Date})[], from?: number, hasGaps: boolean}} */
+  /** @returns {{rows: (LiveChange & {seen: Date})[], from?: number, hasGaps: boolean}} */
   const fresh = () => ({ rows: [], hasGaps: false });
   let [feed, isPaused] = [fresh(), false];
   const pause = button("Pause", () => {
@@ -44,6 +50,7 @@ export function changesPage({ signal }) {
       h("span", "muted", change.seen.toLocaleTimeString("en-GB")),
       change.is_deletion ? badge("Delete", "critical") : badge("Put", "accent"),
       keyLink(atob(change.key)),
+      kindView(change.kubernetes),
       count(change.revision),
       change.is_deletion ? "–" : size(change.bytes),
     ]);
@@ -52,7 +59,10 @@ export function changesPage({ signal }) {
       "Puts and deletes of the keys that you may read appear here.",
     );
     return [
-      card("", rows.length ? table(["Seen", "Type", "Key", "#Revision", "#Value"], rows) : waiting),
+      card(
+        "",
+        rows.length ? table(["Seen", "Type", "Key", "Kind", "#Revision", "#Value"], rows) : waiting,
+      ),
       feed.hasGaps && note("Changes came faster than they could be shown, so some are missing."),
     ];
   });

@@ -3,7 +3,8 @@
 import { ApiError, call, repeat } from "../api.js";
 import { badge, button, choice, empty, failure, fill, h, later, loading, note } from "../dom.js";
 import { count, label, size, toRaw, toText } from "../format.js";
-import { diffView, valueView } from "../value.js";
+import { hasUnsavedEdit, mayDiscard, protect, release } from "../unsaved.js";
+import { diffView, kubernetesBadges, valueView } from "../value.js";
 
 /** @typedef {import("../dom.js").Content} Content */
 
@@ -18,7 +19,8 @@ function form(fields, submit, save, cancel, onConflict) {
   /** @param {Event} event */
   const onsubmit = async (event) => {
     event.preventDefault();
-    submit.disabled = true;
+    // Text that is typed during the request would be lost.
+    setBusy(true);
     fill(problem);
     try {
       await save();
@@ -28,15 +30,27 @@ function form(fields, submit, save, cancel, onConflict) {
         ...(error instanceof ApiError && error.status === 409 ? onConflict() : [failure(error)]),
       );
     }
-    submit.disabled = false;
+    setBusy(false);
   };
-  return h(
+  /** @param {boolean} isBusy */
+  const setBusy = (isBusy) => {
+    submit.disabled = isBusy;
+    for (const field of element.querySelectorAll("input, textarea"))
+      field.toggleAttribute("readonly", isBusy);
+  };
+  const element = h(
     "form",
     { className: "stack", onsubmit },
     ...fields,
     problem,
-    h("div", "actions", submit, button("Cancel", cancel)),
+    h(
+      "div",
+      "actions",
+      submit,
+      button("Cancel", () => mayDiscard() && cancel()),
+    ),
   );
+  return element;
 }
 
 /** @param {string} value */
@@ -51,8 +65,12 @@ export function newKeyView(done) {
   const save = async () => {
     const key = toRaw(name.value);
     await call("put", { key: btoa(key), value: btoa(toRaw(value.value)), mod_revision: 0 });
+    // The user may have left, and started another edit.
+    if (!value.isConnected) return;
+    release();
     done(key);
   };
+  protect(name, value);
   const fields = [h("label", "", "Key", name), h("label", "", "Value", value)];
   const exists = () => [failure("This key already exists. Nothing was written.")];
   return [
@@ -77,6 +95,9 @@ function facts(pair) {
   );
 }
 
+/** @param {Pair | null} pair */
+const labels = (pair) => h("div", "actions", ...kubernetesBadges(pair?.kubernetes ?? null));
+
 /**
  * @param {string} key A raw key.
  * @param {Pick<PageContext, "session" | "signal">} context @param {() => void} onEdit
@@ -89,8 +110,28 @@ export function keyView(key, { session, signal }, onEdit) {
   let shown = /** @type {number | undefined | null} */ (null);
   let [isEditing, latest] = [false, 0];
 
-  /** @param {number} [revision] */
-  const read = async (revision) => (await call("value", { ...request, revision }, signal)).pair;
+  /** @type {Parameters<typeof valueView>[3] & {}} */
+  const choices = {};
+
+  /** @param {number} [revision] @param {Parameters<import("../value.js").Reread>[0]} [options] */
+  const read = async (revision, options) =>
+    (await call("value", { ...request, revision, ...options }, signal)).pair;
+
+  /** @param {Pair} pair @param {number} [revision] Absent for the current value. */
+  function show(pair, revision) {
+    const file = label(key)
+      .replace(/^.*\/(?=.)/, "")
+      .replace(/[^\w.-]/g, "_")
+      .slice(0, 100);
+    /** @type {import("../value.js").Reread} */
+    const reread = async (options) => {
+      let again = await read(revision, options);
+      if (again?.mod_revision !== pair.mod_revision) again = await read(pair.mod_revision, options);
+      if (!again) throw new Error("This version no longer exists.");
+      return again;
+    };
+    return valueView(pair, file, reread, revision ? {} : choices);
+  }
 
   function hidden() {
     const reveal = () => {
@@ -111,6 +152,8 @@ export function keyView(key, { session, signal }, onEdit) {
     let base = pair.mod_revision;
     const save = async () => {
       await call("put", { key: request.key, value: btoa(toRaw(input.value)), mod_revision: base });
+      if (signal.aborted || !input.isConnected) return;
+      release();
       finish();
     };
     const conflict = () => [
@@ -124,13 +167,12 @@ export function keyView(key, { session, signal }, onEdit) {
           base = current?.mod_revision ?? 0;
           input.form?.requestSubmit();
         });
-        const change = current
-          ? diffView(toRaw(text), atob(current.value))
-          : note("It was deleted.");
+        const change = current ? diffView(pair, current) : note("It was deleted.");
         return [h("div", "stack", change, h("div", "actions", accept))];
       }),
     ];
     open(pair, form([input], h("button", "primary", "Save"), save, render, conflict));
+    protect(input);
     input.focus();
   }
 
@@ -154,12 +196,12 @@ export function keyView(key, { session, signal }, onEdit) {
   }
 
   function finish() {
-    render();
+    if (!hasUnsavedEdit()) render();
     onEdit();
   }
 
   async function valueTab() {
-    const pair = await read();
+    const pair = await read(undefined, { managed_fields: choices.isUnfolded });
     if (!pair)
       return [
         empty("This key does not exist", "If it was deleted, its history may still be there."),
@@ -171,9 +213,10 @@ export function keyView(key, { session, signal }, onEdit) {
     const isEditable = text !== null && !text.includes("\r");
     return [
       facts(pair),
-      raw === null ? hidden() : valueView(raw),
-      raw !== null && !isWhole && note(`Only the first ${size(raw.length)} are shown.`),
+      labels(pair),
+      raw === null ? hidden() : show(pair),
       session.allows_edits &&
+        pair.may_write &&
         h(
           "div",
           "actions",
@@ -187,16 +230,31 @@ export function keyView(key, { session, signal }, onEdit) {
   async function difference(change) {
     const older = await call("history", { ...request, revision: change.revision }, signal);
     const previous = older.changes[0];
-    const pairs = await Promise.all(
-      [previous, change].map((each) => (each && !each.is_deletion ? read(each.revision) : null)),
+    /** @param {boolean} isUnfolded */
+    const readBoth = (isUnfolded) =>
+      Promise.all(
+        [previous, change].map((each) =>
+          each && !each.is_deletion ? read(each.revision, { managed_fields: isUnfolded }) : null,
+        ),
+      );
+    let [before, after] = await readBoth(false);
+    const kind = labels(after ?? before);
+    if (before?.value === null || after?.value === null) return [kind, hidden()];
+    if (!previous && after?.version !== 1) {
+      const compacted = note("The version before this one has been compacted.");
+      return [kind, compacted, after && show(after, change.revision)];
+    }
+    // Only `managedFields` can differ then.
+    if (after?.kubernetes?.yaml && after.kubernetes.yaml === before?.kubernetes?.yaml)
+      [before, after] = await readBoth(true);
+    const isCut = [before, after].some(
+      (pair) => pair && !pair.kubernetes?.yaml && atob(pair.value ?? "").length < pair.bytes,
     );
-    if (pairs.some((pair) => pair?.value === null)) return [hidden()];
-    const [before, after] = pairs.map((pair) => atob(pair?.value ?? ""));
-    const isCompacted = !previous && pairs[1]?.version !== 1;
-    const isCut = [before, after].some((raw, index) => raw.length < (pairs[index]?.bytes ?? 0));
-    if (!isCompacted)
-      return [diffView(before, after), isCut && note("Only the start of the values is compared.")];
-    return [note("The version before this one has been compacted."), pairs[1] && valueView(after)];
+    return [
+      kind,
+      diffView(before, after),
+      isCut && note("Only the start of the values is compared."),
+    ];
   }
 
   /** @param {Change} change @param {boolean} open */
@@ -260,6 +318,7 @@ export function keyView(key, { session, signal }, onEdit) {
     }
   });
   const tabs = choice("View", ["Value", "History"], tab, (chosen) => {
+    if (!mayDiscard()) return false;
     tab = chosen;
     render();
   });

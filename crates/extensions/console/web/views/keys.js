@@ -1,12 +1,26 @@
 // The tree of keys and the search. The member lists one page of one level at a time.
 
 import { call } from "../api.js";
-import { button, card, empty, failure, fill, h, heading, keyUrl, loading, note } from "../dom.js";
+import {
+  button,
+  card,
+  choice,
+  empty,
+  failure,
+  fill,
+  h,
+  heading,
+  keyUrl,
+  loading,
+  note,
+} from "../dom.js";
 import { count, label, plural, size, toRaw } from "../format.js";
+import { mayDiscard } from "../unsaved.js";
 import { keyView, newKeyView } from "./key.js";
 
 /** How many requests one step of a search makes. Each examines a bounded number of keys. */
 const SEARCH_REQUESTS = 10;
+const ORDER = "stele-key-order";
 
 /** Moves through the rows with the arrow keys. @param {HTMLElement} tree @param {KeyboardEvent} event */
 function navigate(tree, event) {
@@ -41,6 +55,7 @@ export function keysPage({ session, params, signal }) {
   /** The raw prefixes that are expanded. @type {Set<string>} */
   const expanded = new Set();
   let selected = params.get("key");
+  let order = sessionStorage.getItem(ORDER) ?? "By name";
   let [listing, viewing] = [new AbortController(), new AbortController()];
   for (let end = 1; selected && end <= Math.min(selected.length, 1024); end++) {
     if (selected[end - 1] === "/") expanded.add(selected.slice(0, end));
@@ -94,6 +109,7 @@ export function keysPage({ session, params, signal }) {
       row.value = name;
       row.ariaCurrent = key === selected ? "true" : null;
       row.onclick = () => {
+        if (!mayDiscard()) return;
         select(key);
         // On a narrow screen, the details are below the tree.
         if (detail.offsetTop > tree.offsetTop) detail.scrollIntoView();
@@ -115,8 +131,12 @@ export function keysPage({ session, params, signal }) {
       const hadFocus = last.contains(document.activeElement);
       fill(last, loading());
       try {
-        const { children, next } = await load(from);
+        const { children, next, is_partial: isPartial } = await load(from);
         const items = children.map((child) => childView(child, parent));
+        if (isPartial && !from)
+          last.before(
+            h("li", "", note("There are too many to compare, so larger ones may be missing.")),
+          );
         last.before(...items);
         if (next !== null)
           fill(
@@ -145,7 +165,8 @@ export function keysPage({ session, params, signal }) {
     const whenEmpty = () => (prefix ? note("No keys") : empty("No keys", hint));
     const cancel = AbortSignal.any([signal, listing.signal]);
     return paged(prefix, "Show more", whenEmpty, async (from) => {
-      const page = await call("children", { prefix: btoa(prefix), from }, cancel);
+      const request = { prefix: btoa(prefix), from, by_size: order === "By size" };
+      const page = await call("children", request, cancel);
       const { keys, bytes, history_bytes: old } = page.total;
       if (!prefix)
         fill(totals, `${plural(keys, "key")} · ${size(bytes)} · ${size(old)} of history`);
@@ -176,10 +197,12 @@ export function keysPage({ session, params, signal }) {
   function reload() {
     listing.abort();
     listing = new AbortController();
+    sorting.hidden = search.value !== "";
     fill(tree, search.value ? results(search.value) : level(""));
   }
 
   function create() {
+    if (!mayDiscard()) return;
     select(null);
     const done = (/** @type {string | null} */ key) => {
       select(key);
@@ -189,6 +212,11 @@ export function keysPage({ session, params, signal }) {
     detail.querySelector("input")?.focus();
   }
 
+  const sorting = choice("Order", ["By name", "By size"], order, (chosen) => {
+    order = chosen;
+    sessionStorage.setItem(ORDER, order);
+    reload();
+  });
   let typing = 0;
   search.oninput = () => {
     clearTimeout(typing);
@@ -203,6 +231,6 @@ export function keysPage({ session, params, signal }) {
       button("Refresh", reload),
       session.allows_edits && button("New key", create, "primary"),
     ),
-    h("div", "split", card("", search, totals, tree), detail),
+    h("div", "split", card("", h("div", "toolbar", search, sorting), totals, tree), detail),
   ];
 }

@@ -80,7 +80,9 @@ export function leasesPage({ session, signal }) {
 
 /** @param {Watcher[]} watchers */
 export function watcherTable(watchers) {
+  const hasMembers = watchers.some((watcher) => watcher.member);
   const rows = watchers.map((watcher) => [
+    ...(hasMembers ? [watcher.member] : []),
     h("span", "mono", rangeLabel(watcher)),
     h("span", "mono nowrap", watcher.client || "–"),
     watcher.user || "–",
@@ -91,7 +93,8 @@ export function watcherTable(watchers) {
         : badge("Up to date", "accent"),
     count(watcher.lag),
   ]);
-  return table(["Keys", "Client", "User", "State", "#Revisions behind"], rows);
+  const titles = ["Keys", "Client", "User", "State", "#Revisions behind"];
+  return table(hasMembers ? ["Member", ...titles] : titles, rows);
 }
 
 /** @param {PageContext} context */
@@ -156,6 +159,8 @@ export function accessPage({ session, signal }) {
   });
   const state = session.auth_enabled
     ? "Authentication is on."
-    : "Authentication is off, so every client may do everything.";
+    : session.certificate !== null
+      ? "Users and roles are not enforced, so every client with a trusted certificate may do everything."
+      : "Authentication is off, so every client may do everything.";
   return [heading("Users and roles", state), element];
 }

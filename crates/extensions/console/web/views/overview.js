@@ -2,24 +2,34 @@
 
 import { call } from "../api.js";
 import { COLORS, chart } from "../chart.js";
-import { badge, card, h, heading, live, meter, table, update } from "../dom.js";
+import { copyButton } from "../clipboard.js";
+import { badge, card, h, heading, live, meter, note, table, update } from "../dom.js";
 import { count, duration, plural, short, size } from "../format.js";
 
-/** @param {string} title @param {string} value @param {import("../dom.js").Content[]} details */
-const tile = (title, value, ...details) =>
+/**
+ * @param {string} title @param {string} value @param {string | false} tone The color of a problem.
+ * @param {import("../dom.js").Content[]} details
+ */
+const tile = (title, value, tone, ...details) =>
   h(
     "div",
-    "card tile",
+    `card tile ${tone || ""}`,
     h("span", "muted", title),
     h("strong", "", value),
     h("span", "muted", ...details),
   );
 
 /** @param {NonNullable<Overview["backup"]>} backup */
-function backupTile({ is_enabled: isEnabled, age_micros: age, revision }) {
-  if (!isEnabled) return tile("Backup", "Off", "Set --backup-url");
-  if (age === null) return tile("Backup", "None yet");
-  return tile("Backup", `${duration(Math.ceil(age / 1e6))} old`, `Revision ${count(revision)}`);
+function backupTile({ is_enabled: isEnabled, has_error: hasError, age_micros: age, revision }) {
+  const tone = hasError && "warning";
+  if (!isEnabled) return tile("Backup", "Off", false, "Set --backup-url");
+  if (age === null) return tile("Backup", "None yet", tone);
+  return tile(
+    "Backup",
+    `${duration(Math.ceil(age / 1e6))} old`,
+    tone,
+    `Revision ${count(revision)}`,
+  );
 }
 
 /** @param {Overview} data */
@@ -34,42 +44,64 @@ function tiles(data) {
           meter(share, share >= 0.8 ? "critical" : ""),
         ]
       : ["No quota"];
+  const hasAlarms = data.alarms.length > 0;
   return [
     tile(
       "Members",
       `${reachable} of ${data.members.length} up`,
+      reachable < data.members.length && "warning",
       `Cluster version ${data.cluster_version || "undecided"}`,
     ),
-    tile("Leader", leader ? leader.name || leader.id : "None", `Term ${count(data.term)}`),
-    tile("Database", size(data.size), ...quota),
+    tile(
+      "Leader",
+      leader ? leader.name || leader.id : "None",
+      !leader && "critical",
+      `Term ${count(data.term)}`,
+    ),
+    tile("Database", size(data.size), share >= 0.8 && "warning", ...quota),
     tile(
       "Revision",
       count(data.revision),
+      false,
       data.compacted ? `Compacted at ${count(data.compacted)}` : "Never compacted",
     ),
-    tile("Alarms", data.alarms.join(", ") || "None", data.alarms.length ? "See the findings" : ""),
+    tile(
+      "Alarms",
+      data.alarms.join(", ") || "None",
+      hasAlarms && "critical",
+      hasAlarms && "See the findings",
+    ),
     data.backup && backupTile(data.backup),
   ];
 }
 
-/** Copies the command next to the pressed button. @param {Event} event */
-async function copyCommand({ currentTarget: pressed }) {
-  if (!(pressed instanceof HTMLElement) || !pressed.previousSibling) return;
-  getSelection()?.selectAllChildren(pressed.previousSibling);
-  // Without TLS there is no clipboard, and the selection has to do.
-  await navigator.clipboard?.writeText(pressed.previousSibling.textContent ?? "");
-  pressed.textContent = navigator.clipboard ? "Copied" : "Selected";
-}
-
 /** @param {Finding} finding */
 function findingView({ severity, title, detail, command }) {
-  const copy = h("button", { type: "button", onclick: copyCommand }, "Copy");
+  // A refresh keeps the button and changes the command beside it.
+  const copy = copyButton((button) => button.previousSibling?.textContent ?? "");
   return h(
     "article",
     `finding ${severity}`,
     h("h3", "", badge(severity, severity), title),
     h("p", "", detail),
-    h("div", "command", h("pre", "", command), copy),
+    command && h("div", "command", h("pre", "", command), copy),
+  );
+}
+
+/** Says what the commands need besides their text. @param {Finding[]} findings @param {Session} session */
+function credentialsHint(findings, session) {
+  const commands = findings.map((finding) => finding.command).join();
+  const variables = [
+    commands.includes("https://") && "ETCDCTL_CACERT",
+    session.certificate !== null && "ETCDCTL_CERT, ETCDCTL_KEY",
+    session.auth_enabled && "ETCDCTL_USER",
+  ].filter(Boolean);
+  const credentials = variables.length
+    ? `Give etcdctl its credentials in ${variables.join(", ")}. `
+    : "";
+  return (
+    commands.includes("etcdctl ") &&
+    note(`${credentials}The commands name their endpoints, so ETCDCTL_ENDPOINTS must not be set.`)
   );
 }
 
@@ -98,16 +130,21 @@ function memberRow(member) {
 }
 
 /** @param {PageContext} context */
-export function overviewPage({ signal }) {
+export function overviewPage({ session, signal }) {
   const requests = chart([{ label: "Per second", color: COLORS.main }], short, signal);
-  const latency = chart(
-    [
-      { label: "p99", color: COLORS.second },
-      { label: "Median", color: COLORS.main },
-    ],
-    (micros) => duration(micros / 1e6),
-    signal,
-  );
+  /** @param {string} upper @param {string} lower */
+  const latencies = (upper, lower) =>
+    chart(
+      [
+        { label: upper, color: COLORS.second },
+        { label: lower, color: COLORS.main },
+      ],
+      (micros) => duration(micros / 1e6),
+      signal,
+    );
+  const latency = latencies("p99", "Median");
+  const syncs = latencies("p99 at most", "Mean");
+  const peers = latencies("Slowest", "Fastest");
   const database = chart(
     [
       { label: "File", color: COLORS.second },
@@ -117,12 +154,15 @@ export function overviewPage({ signal }) {
     size,
     signal,
   );
+  const peerCard = card("Peer round trip", peers.element);
   const graphs = h(
     "div",
     "graphs",
     card("Requests", requests.element),
     card("Latency", latency.element),
     card("Database size", database.element),
+    card("Disk sync latency", syncs.element),
+    peerCard,
   );
   const [summary, findings, members] = [h("div", "tiles"), h("div", "stack"), card("")];
   const title = heading("Overview", "\u00a0");
@@ -139,7 +179,8 @@ export function overviewPage({ signal }) {
       "finding good",
       h("h3", "", badge("healthy", "accent"), "Nothing needs attention"),
     );
-    update(findings, data.findings.length ? data.findings.map(findingView) : [healthy]);
+    const hint = credentialsHint(data.findings, session);
+    update(findings, data.findings.length ? [...data.findings.map(findingView), hint] : [healthy]);
     const titles = ["Name", "Role", "Version", "Client URL", "#Lag", "#In use", "#File"];
     update(members, [
       h("h2", "", plural(data.members.length, "member")),
@@ -150,6 +191,9 @@ export function overviewPage({ signal }) {
     const times = data.samples.map((sample) => sample.time);
     requests.setData(times, column("requests"));
     latency.setData(times, column("p99"), column("p50"));
+    syncs.setData(times, column("sync_p99"), column("sync_mean"));
+    peers.setData(times, column("peer_max"), column("peer_min"));
+    peerCard.hidden = data.members.length === 1;
     database.setData(
       times,
       column("size"),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::{AlarmMember, ResponseHeader};
+use api::stelepb::Watcher;
 use apply::{Digests, Quota};
 use membership::Membership;
 use metrics::Metrics;
@@ -175,6 +176,19 @@ impl Inspector {
     /// Returns the keys that `caller` may read, after catching up if that is possible.
     pub async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, api::Error> {
         self.0.readable_keys(caller).await
+    }
+
+    /// Returns whether the roles of `caller` allow it to write `key`.
+    pub async fn may_write(&self, caller: &Caller, key: &[u8]) -> bool {
+        self.0.identify(caller).await.is_ok_and(|info| {
+            let permissions = self.0.auth.permissions();
+            permissions.is_put_permitted((&info).into(), key).is_ok()
+        })
+    }
+
+    /// Returns up to `limit` of the watchers that are furthest behind.
+    pub async fn slow_watchers(&self, limit: usize) -> Result<Vec<Watcher>, api::Error> {
+        service::Inspect::slow_watchers(&*self.0, limit).await
     }
 
     /// Runs a bounded piece of diagnostic work on a thread of its own.

@@ -1,12 +1,16 @@
-//! `etcdctl endpoint top`.
+//! `etcdctl endpoint top`, and the console's top lists.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 
 use api::etcdserverpb as pb;
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::grpc::Clients;
-use testkit::{Server, own, wait, web};
+use testkit::{Cluster, Server, own, third_party, wait, web};
 use tokio_stream::StreamExt as _;
 
-use super::{enable_auth, json};
+use super::console::{Api, Process, names};
+use super::{enable_auth, json, retry};
 
 fn entry<'a>(top: &'a Value, list: &str, name: &str) -> &'a Value {
     let mut entries = top[list].as_array().unwrap().iter();
@@ -14,7 +18,10 @@ fn entry<'a>(top: &'a Value, list: &str, name: &str) -> &'a Value {
     found.unwrap_or_else(|| panic!("{name} is not among the {list}: {top}"))
 }
 
-async fn watch(server: &Server, key: &'static str) -> tonic::Streaming<pb::WatchResponse> {
+pub(super) async fn watch(
+    server: &Server,
+    key: &'static str,
+) -> tonic::Streaming<pb::WatchResponse> {
     let create = pb::WatchCreateRequest {
         key: key.into(),
         ..Default::default()
@@ -120,4 +127,107 @@ fn names_users_and_slow_requests_for_root_only() {
         "{denied:?}"
     );
     assert_ne!(etcdctl.run(["endpoint", "top"]).code, 0);
+}
+
+/// Starts three members, of which the first has the console. Small writes take most of the time,
+/// and reads of `/large/` on every member most of the bytes.
+fn cluster_with_large_reads() -> Cluster {
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    cluster.servers[0].stop();
+    cluster.servers[0].add_arg("--enable-console");
+    cluster.servers[0].restart().unwrap();
+    for server in &cluster.servers {
+        let etcdctl = server.etcdctl(own::etcdctl());
+        retry(&etcdctl, &["put", "/large/key", &"x".repeat(100_000)]);
+        for prefix in 0..12 {
+            retry(&etcdctl, &["put", &format!("/small-{prefix}/key"), "x"]);
+        }
+        for _ in 0..3 {
+            retry(&etcdctl, &["get", "--prefix", "/large/"]);
+        }
+    }
+    cluster
+}
+
+/// Returns the first screen of `endpoint top --cluster` on a terminal with this many rows.
+fn first_screen(server: &Server, rows: usize) -> String {
+    let (etcdctl, endpoint) = (own::etcdctl(), server.endpoint());
+    let top = format!(
+        "'{}' --endpoints={endpoint} endpoint top --cluster",
+        etcdctl.display()
+    );
+    let mut script = Command::new("script");
+    script.args([
+        "-qfc",
+        &format!("stty rows {rows}; exec {top}"),
+        "/dev/null",
+    ]);
+    script.env("SHELL", "/bin/sh").stdin(Stdio::piped());
+    let mut terminal = Process::spawn(script.stdout(Stdio::piped()));
+    // Each screen starts with `ESC [2J`, and has no other J.
+    let mut screens = BufReader::new(terminal.0.stdout.take().unwrap()).split(b'J');
+    String::from_utf8(screens.nth(1).unwrap().unwrap()).unwrap()
+}
+
+#[test]
+fn the_sum_covers_the_cluster_and_starts_with_the_heaviest_load() {
+    if third_party::skip_if_missing(&["curl", "script"]) {
+        return;
+    }
+    let mut cluster = cluster_with_large_reads();
+    let (first, api) = (&cluster.servers[0], Api::new(&cluster.servers[0]));
+    let etcdctl = first.etcdctl(own::etcdctl());
+    let tops = json(&etcdctl, &["endpoint", "top", "--cluster", "--limit=2"]);
+    for top in tops.as_array().unwrap() {
+        assert_eq!(top["prefixes"].as_array().unwrap().len(), 2, "{top}");
+        entry(top, "prefixes", "/large/");
+    }
+    let text = etcdctl.ok(&["endpoint", "top", "--cluster"]);
+    assert!(text.contains("all 3 members"), "{text}");
+    let screen = first_screen(first, 8);
+    let has_all = cluster
+        .servers
+        .iter()
+        .all(|server| screen.contains(&server.url()));
+    assert!(
+        has_all && screen.contains("/large/") && screen.lines().count() <= 8,
+        "{screen}"
+    );
+
+    let top_without = |missing: usize| {
+        let top = wait::until(wait::TIMEOUT, || {
+            let top = api.ok("top", json!({}));
+            (top["missing"].as_array()?.len() == missing).then_some(top)
+        });
+        top.unwrap()
+    };
+    let top = top_without(0);
+    assert_eq!(names(&top["prefixes"], "name")[0], "/large/");
+    assert!(
+        top["prefixes"][0]["bytes"].as_u64() > Some(1_200_000),
+        "{top}"
+    );
+    let local = api.ok("top", json!({ "is_local": true }));
+    assert_eq!(names(&local["members"], "name"), ["m1"]);
+    cluster.servers[2].kill();
+    assert_eq!(top_without(1)["missing"][0]["name"], "m3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_counts_watch_bytes_once() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let builder = Server::builder(own::etcd()).arg("--enable-console");
+    let server = builder.start().unwrap();
+    let (mut watcher, mut clients) = (watch(&server, "key").await, Clients::new(&server.url()));
+    clients.put("key", &"x".repeat(100_000)).await.unwrap();
+    watcher.message().await.unwrap().unwrap();
+    let bytes = wait::until(wait::TIMEOUT, || {
+        let top = Api::new(&server).ok("top", json!({}));
+        top["total"]["bytes"]
+            .as_u64()
+            .filter(|bytes| *bytes > 200_000)
+    });
+    assert!(bytes.unwrap() < 210_000, "{bytes:?}");
 }

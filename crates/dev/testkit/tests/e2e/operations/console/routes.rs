@@ -1,107 +1,15 @@
-//! The web console: its routes through curl, and its pages in Chromium.
+//! Who may use which route, and what the overview reports.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 use testkit::certs::Ca;
-use testkit::{
-    Cluster, Server, Skip, Version, cache, etcdctl, interop, need, own, third_party, wait, web,
-};
+use testkit::{Cluster, Server, Version, interop, need, own, third_party, wait, web};
 
-use super::enable_auth;
-
-const FLAGS: [&str; 3] = [
-    "--enable-console",
-    "--enable-console-edit",
-    "--bcrypt-cost=4",
-];
-
-/// A client of the console's routes.
-#[derive(Clone)]
-struct Api {
-    url: String,
-    curl_args: Vec<String>,
-}
-
-impl Api {
-    fn new(server: &Server) -> Self {
-        Self {
-            url: server.url(),
-            curl_args: Vec::new(),
-        }
-    }
-
-    fn with(&self, args: &[&str]) -> Self {
-        let mut api = self.clone();
-        api.curl_args.extend(args.iter().map(|&arg| arg.to_owned()));
-        api
-    }
-
-    fn signed_in(&self, name: &str) -> Self {
-        let login = self.ok("login", json!({ "name": name, "password": "secret" }));
-        self.with(&[
-            "-H",
-            &format!("authorization: Bearer {}", login["token"].as_str().unwrap()),
-        ])
-    }
-
-    /// Returns the status and the body. The fields that hold bytes are encoded here.
-    fn call(&self, route: &str, mut request: Value) -> (u16, Value) {
-        for name in ["key", "value", "prefix", "text"] {
-            if let Some(Value::String(text)) = request.get_mut(name) {
-                *text = BASE64_STANDARD.encode(&text);
-            }
-        }
-        let output = Command::new("curl")
-            .args([
-                "-sS",
-                "--noproxy",
-                "*",
-                "-w",
-                "\n%{http_code}",
-                "-H",
-                "content-type: application/json",
-            ])
-            .args([
-                "-d",
-                &request.to_string(),
-                &format!("{}/console/api/{route}", self.url),
-            ])
-            .args(&self.curl_args)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        let text = String::from_utf8(output.stdout).unwrap();
-        let (body, status) = text.rsplit_once('\n').unwrap();
-        (status.parse().unwrap(), serde_json::from_str(body).unwrap())
-    }
-
-    fn status(&self, route: &str, request: Value) -> u16 {
-        self.call(route, request).0
-    }
-
-    fn ok(&self, route: &str, request: Value) -> Value {
-        let (status, body) = self.call(route, request);
-        assert_eq!(status, 200, "{route}: {body}");
-        body
-    }
-}
-
-/// Returns a base64 field of each element of a list.
-fn names(list: &Value, field: &str) -> Vec<String> {
-    let decode = |item: &Value| {
-        BASE64_STANDARD
-            .decode(item[field].as_str().unwrap())
-            .unwrap()
-    };
-    list.as_array()
-        .unwrap()
-        .iter()
-        .map(|item| String::from_utf8(decode(item)).unwrap())
-        .collect()
-}
+use super::{Api, FLAGS, names};
+use crate::operations::enable_auth;
 
 #[test]
 fn is_off_then_read_only_by_default_and_serves_only_its_own_origin() {
@@ -439,71 +347,4 @@ fn overview_includes_etcd_members() {
         (known.count() == 2).then_some(())
     };
     wait::until(wait::TIMEOUT, is_complete).expect("both etcd members are described");
-}
-
-/// Installs Playwright into `target` once, and returns the command that runs the browser script.
-fn browser_script() -> Result<Command, Skip> {
-    if let Some(missing) = ["chromium", "node", "npm"]
-        .iter()
-        .find(|name| !third_party::is_installed(name))
-    {
-        return Err(Skip::new(format!(
-            "the console's browser test needs {missing}"
-        )));
-    }
-    let (home, source) = (
-        cache::dir("console-browser"),
-        cache::workspace().join("crates/extensions/console"),
-    );
-    let copy = |from: &str, to: &str| std::fs::copy(source.join(from), home.join(to)).unwrap();
-    if std::fs::read(home.join(".stamp")).ok()
-        != std::fs::read(source.join("package-lock.json")).ok()
-    {
-        copy("package.json", "package.json");
-        copy("package-lock.json", "package-lock.json");
-        let install = [
-            "ci",
-            "--omit=dev",
-            "--no-audit",
-            "--no-fund",
-            "--ignore-scripts",
-        ];
-        third_party::prepare(Command::new("npm").args(install).current_dir(&home))?;
-        copy("package-lock.json", ".stamp");
-    }
-    // Node resolves packages relative to the script.
-    copy("tests/browser.js", "browser.js");
-    let mut command = Command::new("node");
-    command
-        .arg(home.join("browser.js"))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    Ok(command)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_page_works_in_chromium() {
-    let mut script = need!(browser_script());
-    let backups = tempfile::tempdir().unwrap();
-    let backup_url = format!("--backup-url=file://{}", backups.path().display());
-    let args = [
-        &FLAGS[..],
-        &[
-            "--election-timeout=3000",
-            "--backup-interval=1s",
-            &backup_url,
-        ],
-    ]
-    .concat();
-    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &args);
-    let leader = cluster.leader().await;
-    let (read_only, killed) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.servers[read_only].stop();
-    cluster.servers[read_only].remove_arg("--enable-console-edit");
-    cluster.servers[read_only].restart().unwrap();
-    script.arg(own::etcdctl());
-    script.args([leader, read_only].map(|member| cluster.servers[member].url()));
-    script.arg(cluster.servers[killed].pid().unwrap().to_string());
-    let output = etcdctl::finish(script, &[]);
-    assert_eq!(output.code, 0, "{}{}", output.out(), output.err());
 }

@@ -1,0 +1,137 @@
+//! The top lists of the cluster, added up from those of its members.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use api::stelepb::{SlowRequest, TopRequest, TopResponse, Traffic};
+use futures_util::future::join_all;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use service::Frontend;
+
+use super::lists::watcher;
+use crate::Console;
+use crate::statuses::name_of;
+use crate::wire::{Response, base64};
+
+/// The length of each list in each order.
+const LIST_LEN: usize = 10;
+/// The length of a member's lists. A client that spreads its requests may lead on none of them.
+const MEMBER_LIST_LEN: u32 = 100;
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Top {
+    window_seconds: u32,
+    /// Whether to leave out the other members.
+    is_local: bool,
+}
+
+impl<F: Frontend> Console<F> {
+    pub(super) async fn top(&self, request: Top) -> Response {
+        let view = &self.sources.view;
+        let mut members: Vec<_> = view.membership().members().cloned().collect();
+        members.retain(|member| member.id == view.id || member.is_started() && !request.is_local);
+        let request = TopRequest {
+            window_seconds: request.window_seconds,
+            limit: MEMBER_LIST_LEN,
+        };
+        let results = join_all(members.iter().map(|member| self.top_of(member, request))).await;
+        let (mut tops, mut missing) = (Vec::new(), Vec::new());
+        for (member, result) in members.iter().zip(results) {
+            match result {
+                Ok(top) => tops.push((name_of(member), top)),
+                Err(reason) => missing.push(json!({ "name": name_of(member), "reason": reason })),
+            }
+        }
+        let mut report = report(&tops);
+        report["missing"] = missing.into();
+        Ok(report)
+    }
+
+    /// Returns a member's lists, or why they are missing.
+    async fn top_of(
+        &self,
+        member: &membership::Member,
+        request: TopRequest,
+    ) -> Result<TopResponse, &'static str> {
+        let reporter = &self.sources.reporter;
+        if member.id == self.sources.view.id {
+            return reporter.top(request).await.map_err(|_| "is stopping");
+        }
+        let top = reporter.fetch_top(&member.peer_urls, request, PEER_TIMEOUT);
+        let top = top.await.map_err(|_| "does not respond")?;
+        top.ok_or("runs etcd or an older Stele")
+    }
+}
+
+fn report(tops: &[(String, TopResponse)]) -> Value {
+    let merged = activity::merge(&tops.iter().map(|(_, top)| top).collect::<Vec<_>>());
+    let total = merged.total.unwrap_or_default();
+    let (mut members, mut watchers, mut requests) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, top) in tops {
+        members.push(Traffic {
+            name: name.clone().into(),
+            ..top.total.clone().unwrap_or_default()
+        });
+        watchers.extend(top.slow_watchers.iter().map(|slow| (name, slow)));
+        requests.extend(top.slow_requests.iter().map(|slow| (name, slow)));
+    }
+    watchers.sort_by_key(|(_, slow)| Reverse(slow.lag));
+    requests.sort_by_key(|(_, slow)| slow.age_millis);
+    let watchers = watchers.iter().take(LIST_LEN).map(|(member, slow)| {
+        let mut row = watcher(slow);
+        row["member"] = member.as_str().into();
+        row
+    });
+    let requests = requests.iter().take(LIST_LEN);
+    json!({
+        "window_millis": merged.window_millis,
+        "total": traffic(&total),
+        "members": busiest(members, &total),
+        "prefixes": busiest(merged.prefixes, &total),
+        "users": busiest(merged.users, &total),
+        "clients": busiest(merged.clients, &total),
+        "methods": busiest(merged.methods, &total),
+        "slow_watchers": watchers.collect::<Value>(),
+        "slow_requests": requests.map(|(member, slow)| slow_request(member, slow)).collect::<Value>(),
+    })
+}
+
+/// Returns the rows that lead by time or by bytes, ordered by load.
+fn busiest(mut rows: Vec<Traffic>, total: &Traffic) -> Value {
+    rows.sort_by_key(|row| Reverse(row.nanoseconds));
+    let mut by_bytes: Vec<_> = rows.into_iter().enumerate().collect();
+    by_bytes.sort_by_key(|(_, row)| Reverse(activity::bytes(row)));
+    let ranked = by_bytes.into_iter().enumerate();
+    let kept = ranked.filter(|(by_bytes, (by_time, _))| *by_bytes.min(by_time) < LIST_LEN);
+    let mut rows: Vec<_> = kept.map(|(_, (_, row))| row).collect();
+    rows.sort_by(|a, b| activity::load(b, total).total_cmp(&activity::load(a, total)));
+    rows.iter().map(traffic).collect()
+}
+
+fn traffic(traffic: &Traffic) -> Value {
+    json!({
+        "name": base64(&traffic.name),
+        "requests": traffic.requests,
+        "nanoseconds": traffic.nanoseconds,
+        "bytes": activity::bytes(traffic),
+    })
+}
+
+fn slow_request(member: &str, request: &SlowRequest) -> Value {
+    json!({
+        "member": member,
+        "age_millis": request.age_millis,
+        "method": request.method,
+        "key": base64(&request.key),
+        "client": request.client,
+        "user": request.user,
+        "nanoseconds": request.nanoseconds,
+        "queue": request.queue_nanoseconds,
+        "raft": request.raft_nanoseconds,
+        "sync": request.sync_nanoseconds,
+        "apply": request.apply_nanoseconds,
+    })
+}
