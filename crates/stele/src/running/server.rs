@@ -244,13 +244,7 @@ fn start_member(
     };
     let (threaded, sources) = ThreadedMember::start(inputs, boot, |host| {
         let standard = standard_extensions::assemble(host, settings);
-        console::Sources {
-            view: host.view(),
-            inspector: host.inspector(),
-            peers: host.peers(),
-            space: standard.defrag,
-            backups: standard.backups,
-        }
+        super::clients::sources(host, standard, config)
     })?;
     log_addresses(&threaded.member, config);
     log_open_overview(&threaded.member, config);
