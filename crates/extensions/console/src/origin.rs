@@ -60,8 +60,9 @@ pub(crate) fn check_host<B>(request: &Request<B>, hosts: &[String]) -> Result<()
     if net::secured(request).is_some() || is_known(host, hosts) {
         return Ok(());
     }
-    let message =
-        format!("to use the console as {host} without TLS, add that name to --host-whitelist");
+    let message = format!(
+        "to use the console as {host} without TLS, add that name to --host-whitelist, as in '*,{host}'"
+    );
     Err(Failure::new(StatusCode::MISDIRECTED_REQUEST, message))
 }
 

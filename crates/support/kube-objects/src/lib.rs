@@ -136,8 +136,20 @@ pub fn is_secret(key: &[u8], value: &[u8]) -> bool {
         Some(Encoding::Protobuf) => protobuf::kind(&plain) == Some("Secret"),
         Some(encoding) => match parse(encoding, &plain) {
             Ok(root) => root.text(&["kind"]) == Some("Secret"),
-            Err(_) => contains(&plain, b"kind") && contains(&plain, b"Secret"),
+            Err(_) => might_be_secret(&plain),
         },
+    }
+}
+
+/// Decides for a document that is beyond the decoder's limits, or malformed.
+fn might_be_secret(plain: &[u8]) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Head {
+        kind: Option<String>,
+    }
+    match serde_json::from_slice::<Head>(plain) {
+        Ok(head) => head.kind.as_deref() == Some("Secret"),
+        Err(_) => contains(plain, b"kind") && contains(plain, b"Secret"),
     }
 }
 

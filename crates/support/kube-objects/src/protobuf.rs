@@ -257,6 +257,13 @@ fn unknown(value: Wire<'_>, budget: &mut Budget, depth: usize) -> Result<Node, E
 /// Many words are also valid messages, so a message must contain a control character, as the tags
 /// of the first three fields are. Its fields must be in order, which a map would not preserve.
 fn looks_like_message(bytes: &[u8]) -> bool {
+    let is_text = |text: &str| {
+        let is_plain = |c: char| !c.is_control() || matches!(c, '\n' | '\r' | '\t');
+        !text.starts_with(char::is_control) && text.chars().all(is_plain)
+    };
+    if str::from_utf8(bytes).is_ok_and(is_text) {
+        return false;
+    }
     let mut previous = 0;
     let is_in_order = wire::fields(bytes).all(|field| match field {
         Ok((number, Wire::Varint(_) | Wire::Bytes(_))) => {

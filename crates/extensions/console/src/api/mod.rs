@@ -36,7 +36,7 @@ impl<F: Frontend> Console<F> {
         match route {
             "session" => return Ok(self.session(caller, certificate).await),
             // Anyone can learn this from `/health`, and the sign-in page needs it.
-            "quorum" => return Ok(json!({ "has_leader": self.member.has_leader() })),
+            "quorum" => return Ok(json!({ "has_leader": self.leader().await != 0 })),
             "login" => return self.login(read(body, MAX_BODY_BYTES).await?).await,
             "top" | "access" => self.member.authorize(caller, Requirement::Root).await?,
             _ => self.member.authorize(caller, Requirement::User).await?,

@@ -53,6 +53,22 @@ impl<F: Frontend> Console<F> {
         reports
     }
 
+    /// Returns the leader's ID, or 0. A learner has no election timer, and so never forgets a leader
+    /// that is gone.
+    pub(super) async fn leader(&self) -> u64 {
+        let view = &self.sources.view;
+        let is_learner = view.membership().local().is_some_and(|own| own.is_learner);
+        if is_learner {
+            let confirmed = view
+                .runtime
+                .timeout(2 * view.limits.election_timeout, view.catch_up());
+            if confirmed.await != Some(Ok(())) {
+                return 0;
+            }
+        }
+        view.leader()
+    }
+
     /// Returns the size of the live keys during a NOSPACE alarm, which alone needs it.
     async fn live_bytes(&self) -> Result<u64, api::Error> {
         if !self.sources.view.has_no_space() {
@@ -85,7 +101,7 @@ impl<F: Frontend> Console<F> {
         let raft = self.member.raft_status();
         let facts = Facts {
             id: self.sources.view.id,
-            leader: raft.leader,
+            leader: self.leader().await,
             leader_changes: self
                 .graphs
                 .recent_leader_changes(gauges.leader_changes, ELECTION_PERIOD),

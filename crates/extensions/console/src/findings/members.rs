@@ -138,9 +138,9 @@ impl Facts {
         };
         let commands: Vec<_> = paths.iter().map(list).collect();
         let hint = if commands.is_empty() {
-            ""
+            " With automatic certificates, delete the folder fixtures in its data directory, and restart it."
         } else {
-            " To see what to reissue, run this on its host."
+            " An unused CA only has to be removed from its file. To see what to reissue, run this on its host."
         };
         Some(severity.finding(
             format!("A certificate of member {} {when}", status.name()),

@@ -86,8 +86,14 @@ impl Maintenance for Member {
             Arc::clone(&self.space),
             self.space.throttle_budget(deadline),
         );
+        let full_store = self.alarms.no_space().then(|| Arc::clone(&self.store));
         // The cleanup runs on the thread too, because the client may disconnect before the end.
         let work = move || {
+            // `compact --physical` waits only for one member. A copy that another one makes before its
+            // deletions would stay over the quota.
+            if let Some(store) = full_store {
+                let _ = store.wait_compaction(store.compact_revision());
+            }
             if stop_serving {
                 tracing::warn!(
                     service = "",

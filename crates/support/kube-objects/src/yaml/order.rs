@@ -4,6 +4,9 @@ use std::cmp::Ordering;
 
 use crate::node::Entry;
 
+/// Maximum number of digits that are compared as a number.
+const MAX_DIGITS: usize = 64;
+
 /// Sorts by merging. kubectl's order has cycles (`a1b`, `a2`, `a10`, `a1b`), on which the standard
 /// library's sort may panic.
 pub(super) fn sorted(entries: &[Entry]) -> Vec<&Entry> {
@@ -35,7 +38,8 @@ fn compare(a: &str, b: &str) -> Ordering {
     let common_digits = a[..at].bytes().rev().take_while(u8::is_ascii_digit);
     let start = i64::from(common_digits.max() > Some(b'0'));
     let number = |rest: &str| {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit);
+        // Longer numbers overflow anyway, and one huge key must not make every comparison slow.
+        let digits = rest.bytes().take_while(u8::is_ascii_digit).take(MAX_DIGITS);
         digits.fold((start, 0_usize), |(value, length), digit| {
             (
                 value.wrapping_mul(10).wrapping_add(i64::from(digit - b'0')),

@@ -127,6 +127,8 @@ fn unknown_fields_keep_their_numbers_and_bytes() {
         bytes(50, b"\xff\x00"),
         message(51, &[bytes(1, "\nfirst line"), int(2, 3)]),
         message(52, &[int(2, 1), int(1, 1)]),
+        // This text is also a valid message.
+        bytes(54, "0\n"),
         [&[0xad, 3][..], &7_u32.to_le_bytes()].concat(),
     ];
     let expected = json!({
@@ -138,6 +140,7 @@ fn unknown_fields_keep_their_numbers_and_bytes() {
         "#51": {"#1": "\nfirst line", "#2": 3},
         "#52": "\u{10}\u{1}\u{8}\u{1}",
         "#53": {"fixed32": 7},
+        "#54": "0\n",
     });
     assert_eq!(data(&protobuf("v1", "ConfigMap", &fields)), expected);
 }

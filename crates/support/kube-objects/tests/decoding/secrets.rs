@@ -89,3 +89,15 @@ type: Opaque
         );
     }
 }
+
+#[test]
+fn a_document_beyond_the_limits_is_a_secret_only_by_its_own_kind() {
+    let deep = format!("{}{}", "[".repeat(500), "]".repeat(500));
+    for (kind, is_secret) in [("Gateway", false), ("Secret", true)] {
+        let value = format!(r#"{{"spec":{{"kind":"Secret","deep":{deep}}},"kind":"{kind}"}}"#);
+        assert_eq!(
+            kube_objects::is_secret(b"/key", value.as_bytes()),
+            is_secret
+        );
+    }
+}

@@ -74,6 +74,13 @@ impl Operator {
     fn follow(&self, title: &str) -> String {
         let mut last = None;
         let output = wait::until(wait::TIMEOUT, || {
+            // A membership change may have taken effect although its command has timed out.
+            let is_change = last
+                .as_ref()
+                .is_some_and(|it: &String| it.contains(" member "));
+            if is_change && self.find(title).is_none() {
+                return Some(String::new());
+            }
             let command = Some(self.advice(title)).filter(|command| !command.is_empty())?;
             let output = self.paste(&command);
             last = Some(format!("{command}: {}", output.err()));
@@ -175,6 +182,20 @@ fn a_learners_page_helps_with_tls_passwords_and_a_member_down() {
     // Without a quorum, etcdctl cannot log in.
     cluster.servers[1].kill();
     assert_eq!(operator.advice("no leader"), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_notices_that_its_leader_is_gone() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let mut cluster = Cluster::start(&[own::etcd()], &FLAGS);
+    cluster.join(0, &own::etcd(), true).await;
+    let operator = Operator::at(&cluster.servers[1]);
+    operator.wait_until_gone("no leader");
+    cluster.servers[0].kill();
+    operator.advice("no leader");
+    assert_eq!(operator.api.ok("quorum", json!({}))["has_leader"], false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
