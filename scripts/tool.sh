@@ -21,7 +21,7 @@ case $name in
   qemu) packages=(qemu-execve-aarch64==10.2.2) ;;
   containers) packages=(skopeo==1.22.0 docker-compose==5.5.1) ;;
   kubernetes)
-    packages=(kubernetes-{server,node,client}==1.34.3 kubernetes-helm==4.2.0)
+    packages=(kubernetes-{server,node,client}"==1.34.3" kubernetes-helm==4.2.0)
     ;;
   linters)
     packages=(actionlint==1.7.12 shellcheck==0.11.0 ruff==0.16.9 mypy==2.3.0 cargo-deny==0.19.0 just==1.48.1)
