@@ -126,7 +126,7 @@ class Member:
             if result.returncode == 0:
                 return result.stdout
             if time.monotonic() > deadline:
-                raise AssertionError(f"{' '.join(command)} on {self.host}: {result.stderr}")
+                raise AssertionError(f"{' '.join(command):.200} on {self.host}: {result.stderr}")
             time.sleep(0.2)
 
     def etcdctl(self, host: str, *args: str) -> str:

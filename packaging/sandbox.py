@@ -98,7 +98,9 @@ class Root:
         qemu = emulator()
         directory = self.path / "emulator"
         directory.mkdir()
-        for file in [qemu, *re.findall(r"(/\S+) \(0x", run("ldd", qemu))]:
+        # glibc loads this library when a thread exits, so `ldd` does not list it.
+        unwinder = qemu.parent.parent / "lib/libgcc_s.so.1"
+        for file in [qemu, unwinder, *re.findall(r"(/\S+) \(0x", run("ldd", qemu))]:
             shutil.copy(file, directory)
         (loader,) = directory.glob("ld-linux*")
         return [f"/emulator/{loader.name}", "--library-path", "/emulator", f"/emulator/{qemu.name}"]
