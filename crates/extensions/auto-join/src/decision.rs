@@ -152,7 +152,8 @@ impl Round<'_> {
                 Ok(Status::Empty(_)) => continue,
             };
             let reasons = [Some(format!("{} {problem}", listed.name)), objection];
-            return Err(self.obstacle(Vec::from_iter(reasons.into_iter().flatten()).join("; ")));
+            let reasons: Vec<_> = reasons.into_iter().flatten().collect();
+            return Err(self.obstacle(reasons.join("; ")));
         }
         let Some(reason) = objection else {
             return Ok(all().collect());

@@ -283,7 +283,7 @@ impl Startup {
             Step::Leave if self.has_applied => {
                 self.env.announcement.set(Status::Removed);
                 log_idle();
-                std::future::pending().await
+                std::future::pending::<()>().await;
             }
             Step::Reserve | Step::Leave => {
                 self.reserve()?;
