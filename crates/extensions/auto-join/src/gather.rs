@@ -30,3 +30,48 @@ pub(crate) async fn gather<T>(
     }
     results
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use futures_util::FutureExt as _;
+    use futures_util::future::{BoxFuture, pending, ready};
+
+    use super::*;
+
+    /// A runtime whose timers expire at once.
+    struct Expired;
+
+    impl Runtime for Expired {
+        fn now(&self) -> Instant {
+            unreachable!()
+        }
+        fn unix_time(&self) -> Duration {
+            unreachable!()
+        }
+        fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+            ready(()).boxed()
+        }
+        fn spawn(&self, _: BoxFuture<'static, ()>) {
+            unreachable!()
+        }
+        fn spawn_blocking(
+            &self,
+            _: &'static str,
+            _: Box<dyn FnOnce() + Send>,
+        ) -> std::io::Result<()> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn a_peer_that_hangs_is_awaited_only_until_another_response_is_enough() {
+        let beside = |is_enough: bool| {
+            let queries = vec![pending().boxed(), ready(is_enough).boxed()];
+            gather(&Expired, queries, |it| *it, Duration::ZERO).now_or_never()
+        };
+        assert_eq!(beside(true), Some(vec![None, Some(true)]));
+        assert_eq!(beside(false), None);
+    }
+}

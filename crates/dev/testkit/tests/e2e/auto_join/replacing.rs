@@ -89,6 +89,52 @@ fn a_member_that_an_operator_has_added_keeps_its_id() {
 }
 
 #[test]
+fn a_learner_that_an_operator_has_added_does_not_ask_for_promotion() {
+    let mut site = Site::new(2, "http");
+    let first = site.spawn(0, &[&site.list(1)]);
+    let url = site.urls[1].clone();
+    eventually("the learner is added", || {
+        etcdctl(&first).run(["member", "add", "m1", "--learner", "--peer-urls", &url]);
+        (members(&first).len() == 2).then_some(())
+    });
+    let second = site.spawn(1, &[]);
+    log_line(&second, &["ready to serve client requests"]);
+    let status = testkit::web::get(&second.peer_endpoint(), "/members/auto-join");
+    let status: serde_json::Value = serde_json::from_slice(&status.body).unwrap();
+    assert_eq!(status["is_joining"], false, "{status}");
+    let learners = members(&first).into_iter().filter(|member| member.2);
+    assert_eq!(learners.count(), 1);
+}
+
+#[test]
+fn the_old_id_stays_if_the_cluster_could_not_add_a_learner() {
+    let mut site = Site::new(3, "http");
+    let mut servers: Vec<Server> = (0..3)
+        .map(|at| site.spawn(at, &["--act-as-release=3.3"]))
+        .collect();
+    for server in &servers {
+        retry(server, &["put", "k", "v"]);
+    }
+    let before = members(&servers[0]);
+    wipe(&mut servers[2]);
+    servers[2].respawn();
+    log_line(&servers[2], &[WAITING, "cannot add a learner"]);
+    assert_eq!(members(&servers[0]), before);
+}
+
+#[test]
+fn a_voter_starts_although_it_cannot_write_the_marker() {
+    let mut servers = form(1, &[]);
+    servers[0].stop();
+    let marker = servers[0].data_dir().join("member/auto-join");
+    std::fs::remove_file(&marker).unwrap();
+    std::fs::create_dir(marker.with_extension("tmp")).unwrap();
+    servers[0].respawn();
+    log_line(&servers[0], &["failed to write the auto-join marker"]);
+    has_key(&servers[0]);
+}
+
+#[test]
 fn a_request_evicts_no_member_that_responds_or_is_merely_down() {
     let mut servers = form(3, &[]);
     let before = members(&servers[0]);
@@ -145,6 +191,26 @@ fn the_volume_of_another_member_is_rejected_with_or_without_the_marker() {
         );
         let _ = std::fs::remove_file(own.join("member/auto-join"));
     }
+}
+
+#[test]
+fn force_new_cluster_does_not_change_the_volume_of_another_member() {
+    let mut servers = form(2, &[]);
+    servers[1].stop();
+    wipe(&mut servers[0]);
+    let own = servers[0].data_dir().to_owned();
+    testkit::files::copy_dir(servers[1].data_dir(), &own);
+    std::fs::remove_file(own.join("member/auto-join")).unwrap();
+    let wal = || std::fs::read(testkit::files::last_wal(&own)).unwrap();
+    let before = wal();
+    servers[0].add_arg("--force-new-cluster");
+    servers[0].respawn();
+    assert_eq!(servers[0].wait_exit(TIMEOUT).unwrap().code(), Some(1));
+    log_line(
+        &servers[0],
+        &["the data directory belongs to another member"],
+    );
+    assert!(wal() == before, "the WAL has changed");
 }
 
 #[test]
