@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -20,6 +21,43 @@ func event(e *clientv3.Event) string {
 		kind = "deleted"
 	}
 	return fmt.Sprintf("%s %s, before: %s", kind, show(e.Kv), show(e.PrevKv))
+}
+
+// watchWithPrevious watches a prefix with prev_kv, starting at a revision.
+//
+// etcd starts a watcher before it records prev_kv, so the first events can lack their previous values. The watch is
+// then created again, once.
+func watchWithPrevious(ctx context.Context, w *world, prefix string, revision int64, options ...clientv3.OpOption) clientv3.WatchChan {
+	open := func(ctx context.Context, revision int64) clientv3.WatchChan {
+		return w.client.Watch(ctx, prefix, append(options, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(revision))...)
+	}
+	first, cancelFirst := context.WithCancel(ctx)
+	responses, forwarded := open(first, revision), make(chan clientv3.WatchResponse)
+	go func() {
+		defer close(forwarded)
+		defer cancelFirst()
+		for isNew := true; ; {
+			response, isOpen := <-responses
+			if !isOpen {
+				return
+			}
+			change := slices.IndexFunc(response.Events, func(e *clientv3.Event) bool { return !e.IsCreate() })
+			if isNew && change >= 0 {
+				isNew = false
+				if response.Events[change].PrevKv == nil {
+					cancelFirst()
+					responses = open(ctx, response.Events[0].Kv.ModRevision)
+					continue
+				}
+			}
+			select {
+			case forwarded <- response:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return forwarded
 }
 
 // follow prints the events of a watch up to one of this revision.
@@ -44,8 +82,7 @@ func watches(w *world) {
 	const prefix = "/registry/pods/watched/"
 	start, err := w.client.Kubernetes.List(w.ctx, prefix, kubernetes.ListOptions{})
 	check(err)
-	live := w.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithProgressNotify(),
-		clientv3.WithRev(start.Revision+1))
+	live := watchWithPrevious(ctx, w, prefix, start.Revision+1, clientv3.WithProgressNotify())
 	a, err := w.client.Kubernetes.OptimisticPut(w.ctx, prefix+"a", []byte("1"), 0, kubernetes.PutOptions{})
 	check(err)
 	_, err = w.client.Kubernetes.OptimisticPut(w.ctx, prefix+"a", []byte("2"), a.Revision, kubernetes.PutOptions{})
@@ -63,7 +100,7 @@ func watches(w *world) {
 	check(err)
 	follow(live, last.Header.Revision)
 	fmt.Println("-- again, from the past")
-	again := w.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(start.Revision+1))
+	again := watchWithPrevious(ctx, w, prefix, start.Revision+1)
 	follow(again, last.Header.Revision)
 	fmt.Println("-- only deletions, without values before")
 	filtered := w.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterPut(), clientv3.WithRev(start.Revision+1))
@@ -137,7 +174,7 @@ func copyOf(w *world, prefix string, list kubernetes.ListResponse) string {
 	}
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(w.ctx))
 	defer cancel()
-	events := w.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(list.Revision+1))
+	events := watchWithPrevious(ctx, w, prefix, list.Revision+1)
 	for state[prefix+"end"] == "" {
 		answer, open := <-events
 		if !open {
@@ -179,7 +216,7 @@ func eventsWithLease(w *world) {
 	fmt.Printf("granted %d s, %d keys\n", info.GrantedTTL, len(info.Keys))
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(w.ctx))
 	defer cancel()
-	events := w.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(start.Revision+1))
+	events := watchWithPrevious(ctx, w, prefix, start.Revision+1)
 	gone := map[int64]int{}
 	for answer := range events {
 		check(answer.Err())

@@ -40,6 +40,8 @@ struct Watcher {
     /// All events up to this revision have been delivered, according to an event or a progress
     /// notification.
     delivered: i64,
+    /// The current stream has not yet sent an event that needs a previous value.
+    is_stream_new: bool,
     errors: BTreeMap<String, u64>,
     violations: Vec<String>,
 }
@@ -59,12 +61,14 @@ impl Watcher {
                 ..Default::default()
             },
             delivered: first - 1,
+            is_stream_new: true,
             errors: BTreeMap::new(),
             violations: Vec::new(),
         }
     }
 
-    async fn open(&self) -> Result<WatchStream, Status> {
+    async fn open(&mut self) -> Result<WatchStream, Status> {
+        self.is_stream_new = true;
         let request = WatchCreateRequest {
             key: self.log.from.clone().into(),
             range_end: self.log.end.clone().into(),
@@ -75,6 +79,29 @@ impl Watcher {
         let open = WatchStream::open(&self.clients[self.endpoint], request);
         let result = tokio::time::timeout(SILENCE_TIMEOUT, open).await;
         result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no watch stream")))
+    }
+
+    /// Returns the next response, if one arrives in time.
+    ///
+    /// etcd starts a watcher before it records `prev_kv`, so the first events can lack their
+    /// previous values. The stream is then reopened once, on the same member.
+    async fn next(
+        &mut self,
+        stream: &mut WatchStream,
+        timeout: Duration,
+    ) -> Result<Option<WatchResponse>, Status> {
+        let response = stream.next(timeout).await?;
+        let mut events = response.iter().flat_map(|response| &response.events);
+        let change = events.find(|event| event.kv.as_ref().is_some_and(|kv| kv.version() != 1));
+        let Some(change) = change.filter(|_| self.is_stream_new) else {
+            return Ok(response);
+        };
+        let has_previous = change.prev_kv.is_some();
+        if !has_previous {
+            *stream = self.open().await?;
+        }
+        self.is_stream_new = false;
+        Ok(response.filter(|_| has_previous))
     }
 
     /// Records a response. An error terminates the stream, but not the watcher.
@@ -200,7 +227,9 @@ async fn read_stream(
     let mut last_response = watcher.shared.now();
     let mut last_progress_request = last_response;
     while !is_done(watcher) && watcher.shared.end.load(Ordering::SeqCst) >= 0 {
-        let response = stream.next(Duration::from_millis(100)).await?;
+        let response = watcher
+            .next(&mut stream, Duration::from_millis(100))
+            .await?;
         let now = watcher.shared.now();
         if let Some(response) = response {
             last_response = now;
@@ -267,7 +296,9 @@ async fn until_progress(watcher: &mut Watcher) -> Result<bool, Status> {
     let start = watcher.shared.now();
     while watcher.shared.now() < start + SILENCE_TIMEOUT {
         stream.progress().await;
-        let received = stream.next(Duration::from_millis(200)).await?;
+        let received = watcher
+            .next(&mut stream, Duration::from_millis(200))
+            .await?;
         if let Some(response) = received {
             watcher.record_response(&response)?;
             let progress = response.events.is_empty() && !response.created;
