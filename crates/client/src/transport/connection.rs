@@ -101,7 +101,10 @@ impl Connector {
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_frame_size(MAX_FRAME_BYTES);
+            .max_frame_size(MAX_FRAME_BYTES)
+            // h2 counts a late response to a cancelled call as the server's error, and by default
+            // closes the connection, with all its other calls, after 1,024 of them.
+            .max_local_error_reset_streams(None);
         if !self.keepalive_time.is_zero() {
             builder
                 .keep_alive_interval(self.keepalive_time.clamp(MIN_PING_INTERVAL, MAX_DURATION))

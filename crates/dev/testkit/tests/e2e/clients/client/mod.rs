@@ -1,6 +1,7 @@
 //! End-to-end tests of the client library, under member failures, token expiry and compaction.
 
 mod builder;
+mod cancelling;
 mod commands;
 mod concurrency;
 mod connecting;
