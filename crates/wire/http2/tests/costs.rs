@@ -312,12 +312,13 @@ fn batched_calls_take_one_write_and_no_allocation_or_wake_up() {
     };
     // The first calls allocate the buffers that later calls reuse.
     (0..10).for_each(|_| _ = run_batch());
-    let cheap = PollCost {
-        writes: 1,
-        allocations: 0,
-        woke_itself: false,
-    };
-    assert_eq!(run_batch(), cheap);
+    let costs = [(); 20].map(|()| run_batch());
+    let is_cheap = |cost: &PollCost| cost.writes == 1 && !cost.woke_itself;
+    assert!(costs.iter().all(is_cheap), "{costs:?}");
+    // The table of streams grows once more when removed entries have filled it. Its random hash
+    // seed decides in which batch that happens.
+    let allocations: usize = costs.iter().map(|cost| cost.allocations).sum();
+    assert!(allocations <= 1, "{costs:?}");
 }
 
 #[test]
