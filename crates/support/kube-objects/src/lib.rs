@@ -123,22 +123,29 @@ pub fn decode(key: &[u8], value: &[u8]) -> Option<Value> {
 /// Returns whether a value is a Secret, by its key or by its own kind. An object that only refers
 /// to a Secret is not one.
 ///
-/// A JSON or CBOR document that cannot be decoded counts as a Secret if it might be one.
+/// A document that cannot be decoded or decompressed counts as a Secret if it might be one.
 pub fn is_secret(key: &[u8], value: &[u8]) -> bool {
     if key.starts_with(SECRETS_PREFIX) {
         return true;
     }
     let Ok(plain) = compression::unwrap(value) else {
-        return false;
+        return true;
     };
     match encoding_of(&plain) {
-        None => false,
+        None => is_yaml_secret(&plain),
         Some(Encoding::Protobuf) => protobuf::kind(&plain) == Some("Secret"),
         Some(encoding) => match parse(encoding, &plain) {
             Ok(root) => root.text(&["kind"]) == Some("Secret"),
             Err(_) => might_be_secret(&plain),
         },
     }
+}
+
+/// Recognizes what the API server writes with `--storage-media-type=application/yaml`. Only the
+/// object's own kind is not indented.
+fn is_yaml_secret(plain: &[u8]) -> bool {
+    let mut lines = plain.split(|byte| *byte == b'\n');
+    lines.any(|line| line.trim_ascii_end() == b"kind: Secret")
 }
 
 /// Decides for a document that is beyond the decoder's limits, or malformed.

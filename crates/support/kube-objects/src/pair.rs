@@ -36,12 +36,8 @@ impl Pair<'_> {
     /// Returns the lines that show any value without a terminal escape. A value that is not one of
     /// Kubernetes is unchanged if it is plain text, and quoted otherwise.
     pub fn to_text(self, managed_fields: ManagedFields) -> String {
-        let is_plain = |text: &&str| {
-            text.chars()
-                .all(|c| !c.is_control() || c == '\n' || c == '\t')
-        };
         self.to_yaml(managed_fields).unwrap_or_else(|| {
-            match str::from_utf8(self.value).ok().filter(is_plain) {
+            match str::from_utf8(self.value).ok().filter(|it| is_plain(it)) {
                 Some("") => String::new(),
                 Some(text) => format!("{text}\n"),
                 None => format!("{}\n", quote_bytes(self.value)),
@@ -80,13 +76,14 @@ impl Pair<'_> {
     /// Returns whether this is the Kubernetes namespace `namespace`, or an object in it.
     ///
     /// The key of such an object ends with `/NAMESPACE/NAME`. So does that of a cluster-scoped one
-    /// whose resource has the namespace's name, which only the value can rule out.
+    /// whose resource has the namespace's name. For a custom resource, only the value rules it out.
     pub fn is_in_namespace(self, namespace: &str) -> bool {
         let mut segments = self.key.rsplit(|byte| *byte == b'/');
         let (name, parent) = (segments.next(), segments.next());
         let wanted = Some(namespace.as_bytes());
         let may_be_namespace = name == wanted && parent == Some(b"namespaces");
-        if parent != wanted && !may_be_namespace {
+        let is_cluster_scoped = segments.eq([&b"registry"[..], b""]);
+        if !may_be_namespace && (parent != wanted || is_cluster_scoped) {
             return false;
         }
         match decode(self.key, self.value) {
@@ -98,4 +95,17 @@ impl Pair<'_> {
             _ => true,
         }
     }
+}
+
+/// Returns whether text has no terminal escape, and no line that could pass for the separator or
+/// the title of another document.
+fn is_plain(text: &str) -> bool {
+    let is_special = |c: char| match c {
+        '\n' | '\t' => false,
+        // YAML 1.1 ends a line at these.
+        '\u{2028}' | '\u{2029}' => true,
+        _ => c.is_control(),
+    };
+    let is_markup = |line: &str| ["---", "...", "#"].iter().any(|it| line.starts_with(it));
+    !text.contains(is_special) && !text.lines().any(is_markup)
 }

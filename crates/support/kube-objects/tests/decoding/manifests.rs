@@ -1,6 +1,6 @@
 //! Manifests, and the selection of a namespace. The `kubernetes` tests apply the common kinds.
 
-use kube_objects::{Manifests, Pair};
+use kube_objects::{ManagedFields, Manifests, Pair};
 use serde_json::{Value, json};
 
 fn pair<'a>(key: &'a str, value: &'a str) -> Pair<'a> {
@@ -95,6 +95,28 @@ fn key_cannot_break_out_of_its_comment() {
     let expected = "# omitted \"/a\\nkind: Pod\": encrypted with provider kms, key vault\n";
     assert_eq!(manifests.to_string(), expected);
     assert!(manifests.warning().is_some());
+}
+
+#[test]
+fn text_cannot_forge_another_document() {
+    let text = |value| pair("/key", value).to_text(ManagedFields::Folded);
+    assert_eq!(text("a --- b\n  # c"), "a --- b\n  # c\n");
+    for (value, expected) in [
+        ("a\n---\nkind: Pod", r#""a\n---\nkind: Pod""#),
+        ("...\nkind: Pod", r#""...\nkind: Pod""#),
+        ("a\n# 7, DELETE", r#""a\n# 7, DELETE""#),
+        ("a\u{2028}---", r#""a\u2028---""#),
+    ] {
+        assert_eq!(text(value), format!("{expected}\n"));
+    }
+}
+
+#[test]
+fn namespace_excludes_the_cluster_scoped_resource_of_its_name() {
+    assert!(!pair("/registry/minions/node1", "").is_in_namespace("minions"));
+    assert!(pair("/registry/pods/minions/web", "").is_in_namespace("minions"));
+    assert!(!pair("/registry/namespaces/shop", "").is_in_namespace("namespaces"));
+    assert!(pair("/registry/namespaces/namespaces", "").is_in_namespace("namespaces"));
 }
 
 #[test]

@@ -101,3 +101,19 @@ fn a_document_beyond_the_limits_is_a_secret_only_by_its_own_kind() {
         );
     }
 }
+
+#[test]
+fn value_that_cannot_be_decompressed_might_be_a_secret() {
+    let mut corrupt = compressed(&secret());
+    corrupt[5] ^= 1;
+    assert!(is_secret(KEY, &corrupt));
+}
+
+#[test]
+fn secret_that_is_stored_as_yaml_is_known_by_its_own_kind() {
+    assert!(is_secret(
+        KEY,
+        b"apiVersion: v1\nkind: Secret\ntype: Opaque\n"
+    ));
+    assert!(!is_secret(KEY, b"kind: Gateway\nref:\n  kind: Secret\n"));
+}
