@@ -106,6 +106,7 @@ impl<F: Frontend> Console<F> {
                 .graphs
                 .recent_leader_changes(gauges.leader_changes, ELECTION_PERIOD),
             is_auth_enabled: self.sources.inspector.is_auth_enabled(),
+            are_paths_hidden: !is_root,
             now: unix_time() as i64,
             quota: gauges.quota_bytes,
             live_bytes: self.live_bytes().await?,

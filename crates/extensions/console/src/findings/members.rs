@@ -137,7 +137,9 @@ impl Facts {
             )
         };
         let commands: Vec<_> = paths.iter().map(list).collect();
-        let hint = if commands.is_empty() {
+        let hint = if self.are_paths_hidden {
+            " Log in as root to see which files these are."
+        } else if commands.is_empty() {
             " With automatic certificates, delete the folder fixtures in its data directory, and restart it."
         } else {
             " An unused CA only has to be removed from its file. To see what to reissue, run this on its host."

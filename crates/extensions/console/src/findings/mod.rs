@@ -23,6 +23,8 @@ pub(crate) struct Facts {
     /// The number of leader changes in [`ELECTION_PERIOD`].
     pub leader_changes: u64,
     pub is_auth_enabled: bool,
+    /// Whether the paths of certificates are empty because the user may not see them.
+    pub are_paths_hidden: bool,
     /// The Unix time in seconds.
     pub now: i64,
     pub revision: i64,
@@ -109,6 +111,7 @@ mod tests {
     use auto_defrag::SpaceReport;
 
     use super::*;
+    use crate::reporter::Certificate;
 
     fn healthy() -> Facts {
         let status = |id| {
@@ -173,6 +176,23 @@ mod tests {
                 "m1:2379 compact --physical --command-timeout=5m 7\nm1:2379,m2:2379,m3:2379 defrag --command-timeout=5m &&\nm1:2379 alarm disarm"
             ]
         );
+    }
+
+    #[test]
+    fn a_certificate_with_a_hidden_path_is_not_taken_for_an_automatic_one() {
+        for are_paths_hidden in [false, true] {
+            let mut facts = Facts {
+                are_paths_hidden,
+                ..healthy()
+            };
+            facts.members[0].vitals.certificates.push(Certificate {
+                expires_at: 1,
+                purpose: "peer certificate".to_owned(),
+                path: String::new(),
+            });
+            let advice = serde_json::to_string(&facts.findings()).unwrap();
+            assert_eq!(advice.contains("fixtures"), !are_paths_hidden, "{advice}");
+        }
     }
 
     #[test]
