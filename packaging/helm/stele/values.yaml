@@ -13,6 +13,10 @@ imagePullSecrets: []
 # The number of members. Remove members from the cluster before you lower it.
 replicas: 3
 
+# With three or more replicas, a pod is unready for this long after its start, which paces rolling updates. Use at least
+# half the time for which the cluster's DNS caches a record, or restarted members may be unable to find each other.
+readinessDelaySeconds: 15
+
 # `existing` forbids forming a new cluster, so that empty members wait for a restore.
 initialClusterState: new
 
@@ -41,7 +45,7 @@ tls:
     enabled: true
     # An existing Secret with tls.crt, tls.key and ca.crt.
     secretName: ""
-    # A cert-manager issuer, such as {name: my-ca, kind: ClusterIssuer}.
+    # A cert-manager issuer, such as {name: etcd-peer-ca, kind: Issuer}, that serves only this purpose.
     issuerRef: {}
   client:
     enabled: false

@@ -78,7 +78,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 - --peer-client-cert-auth
 {{- /*
 Comparing a peer's address with DNS rejects new pods while records are cached, and all pods behind NAT or a proxy.
-Require a certificate for this cluster's names instead, so that a CA shared with other workloads admits no stranger.
+Require a certificate for this cluster's names instead. That is only as strict as the CA's control of those names.
 */}}
 - --peer-skip-client-san-verification
 - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}

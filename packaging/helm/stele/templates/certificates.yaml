@@ -35,7 +35,8 @@ data: {{- toYaml .data | nindent 2 }}
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
 {{- $qualified := printf "%s.svc.%s" $service .Values.clusterDomain }}
 {{- $names := list $pods $name $service (printf "%s.svc" $service) $qualified "localhost" }}
-{{- $names = concat $names .Values.tls.client.extraDnsNames }}
+{{- $members := printf "*.%s-members.%s" $name .Release.Namespace }}
+{{- $names = concat $names (list $members (printf "%s.svc" $members)) .Values.tls.client.extraDnsNames }}
 {{- $peer := dict "role" "peer" "tls" .Values.tls.peer "names" (list $pods) "ips" list }}
 {{- $server := dict "role" "server" "tls" .Values.tls.client "names" $names "ips" (list "127.0.0.1") }}
 

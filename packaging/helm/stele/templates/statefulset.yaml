@@ -5,6 +5,9 @@
 {{- if ne $installedUrl $peerUrl }}
 {{- fail (printf "tls.peer.enabled and clusterDomain cannot change, because the peer URLs are %s" $installedUrl) }}
 {{- end }}
+{{- if and (hasPrefix "file:" .Values.backup.url) (not (or .Values.backup.claimName .Values.extraVolumeMounts)) }}
+{{- fail "a file: backup.url needs backup.claimName or extraVolumeMounts, because all members share the directory" }}
+{{- end }}
 {{- $secrets := dict }}
 {{- range $role, $tls := dict "peer" .Values.tls.peer "server" .Values.tls.client }}
 {{- if $tls.enabled }}
@@ -118,6 +121,9 @@ spec:
             failureThreshold: 30
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
+            {{- if ge (int .Values.replicas) 3 }}
+            initialDelaySeconds: {{ int .Values.readinessDelaySeconds }}
+            {{- end }}
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 3

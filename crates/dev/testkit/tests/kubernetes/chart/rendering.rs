@@ -80,6 +80,7 @@ fn mistakes_in_values_are_rejected() {
         ),
         ("resources.limit.memory=2Gi", "'limit'"),
         ("backup.url=backups/etcd", "/backup/url"),
+        ("backup.url=file:///backups", "needs backup.claimName"),
         ("backup.retention=7d", "/backup/retention"),
         // The server would read the default, 1h, as a number of revisions.
         ("compaction.mode=revision", "/compaction/retention"),
@@ -104,5 +105,26 @@ fn disruption_budget_exists_if_a_member_can_be_spared() {
         let manifest = render(&tools, &[IMAGE], &json!({"replicas": replicas}));
         assert_eq!(manifest.contains("PodDisruptionBudget"), has_budget);
         assert_eq!(manifest.contains("maxUnavailable: 1\n"), has_budget);
+    }
+}
+
+/// With fewer replicas, each restart interrupts the service, and a delay would prolong that.
+#[test]
+fn rolling_update_waits_for_dns_if_a_member_can_be_spared() {
+    let tools = need!(Tools::install());
+    for (replicas, is_delayed) in [(2, false), (3, true)] {
+        let manifest = render(&tools, &[IMAGE], &json!({"replicas": replicas}));
+        assert_eq!(manifest.contains("initialDelaySeconds: 15\n"), is_delayed);
+    }
+}
+
+#[test]
+fn server_certificate_covers_the_short_names_of_members() {
+    let tools = need!(Tools::install());
+    let values = json!({"tls": {"client": {"enabled": true, "issuerRef": {"name": "ca"}}}});
+    let manifest = render(&tools, &[IMAGE, "--namespace=ns"], &values);
+    for suffix in ["", ".svc", ".svc.cluster.local"] {
+        let name = format!(r#""*.etcd-members.ns{suffix}""#);
+        assert!(manifest.contains(&name), "{name} in\n{manifest}");
     }
 }
