@@ -12,6 +12,7 @@ mod large_responses;
 mod large_restart;
 mod leadership;
 mod memory_budget;
+mod new_watchers;
 mod request_ids;
 mod sigkill;
 mod upstream_bugs;
