@@ -127,9 +127,12 @@ pub struct Start {
     pub incomplete_log: bool,
     /// With an incomplete log: the other voter, if the peers have just listed exactly two.
     pub other_voter: Option<u64>,
-    /// The files may be an old copy. Until [`crate::Node::resume_voting`], a leader that counts on
-    /// entries beyond the log starts the recovery of an incomplete log.
+    /// The member may be rolled back to an old copy of its files, or of its whole machine. A leader
+    /// that counts on entries which it lacks then starts the recovery of an incomplete log.
     pub may_be_old_copy: bool,
+    /// The members that this start removes by force. It discards entries on purpose, so their
+    /// heartbeats reveal no loss.
+    pub forced_out: Vec<u64>,
 }
 
 impl Start {

@@ -112,6 +112,10 @@ pub struct Core {
     catch_up: Option<CatchUp>,
     /// See [`Start::may_be_old_copy`].
     may_be_old_copy: bool,
+    /// See [`Start::forced_out`].
+    forced_out: Vec<u64>,
+    /// The last term in which this copy of the log can have been acknowledged.
+    acknowledged_term: u64,
     /// Output accumulated since the last poll.
     out: Output,
 }
@@ -184,6 +188,12 @@ impl Core {
                 .incomplete_log
                 .then(|| CatchUp::new(start.conf_index, start.other_voter, config.seed)),
             may_be_old_copy: start.may_be_old_copy,
+            forced_out: start.forced_out,
+            acknowledged_term: if start.incomplete_log {
+                0
+            } else {
+                hard_state.term
+            },
             out: Output::default(),
             node,
             config,
@@ -605,6 +615,10 @@ impl Core {
     fn send(&mut self, messages: Vec<eraftpb::Message>) {
         for mut message in messages {
             self.mark_vote_request(&mut message);
+            if message.get_msg_type() == eraftpb::MessageType::MsgAppendResponse && !message.reject
+            {
+                self.acknowledged_term = self.acknowledged_term.max(message.term);
+            }
             let message = translate::message_out(message);
             transitions::log_sent(self.config.id, &message);
             if message.r#type == api::raftpb::MessageType::MsgSnap as i32 {

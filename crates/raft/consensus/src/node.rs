@@ -377,8 +377,8 @@ impl Node {
         self.wait_for(&result)?
     }
 
-    /// Lets a member that started with [`Start::incomplete_log`] vote again. The caller must have applied an entry that it
-    /// proposed after that start.
+    /// Lets a member vote again after [`Start::incomplete_log`] or [`Events::log_incomplete`]. The caller
+    /// must have applied an entry that it proposed after that.
     pub fn resume_voting(&self) -> Result<(), Stopped> {
         self.control(Control::ResumeVoting)
     }

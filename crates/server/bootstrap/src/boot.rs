@@ -145,8 +145,10 @@ impl Bootstrap<'_> {
         tracing::info!("bootstrapping raft");
         let mut identity = files.identity(&origin, &backend)?;
         super::compat::members::tag_log(&mut identity.wal, identity.oldest_release)?;
-        identity.start.may_be_old_copy =
-            self.config.auto_join && !self.config.integrity_report_only;
+        identity.start.may_be_old_copy = !self.config.integrity_report_only;
+        if self.config.force_new_cluster {
+            identity.start.forced_out = identity.membership.members().map(|it| it.id).collect();
+        }
         tracing::info!("bootstrap successfully");
         let peers = match origin {
             Origin::Restart => identity.membership.members().cloned().collect(),

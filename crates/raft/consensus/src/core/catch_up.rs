@@ -8,7 +8,7 @@
 //!    quorum of the *other* members can confirm. That proves that the leader is current and was not
 //!    deposed by a forgotten vote.
 //! 2. It replicates as a follower, but neither votes nor campaigns. The caller ends this phase with
-//!    [`Core::resume_voting`] once an entry that the member proposed after its start is committed
+//!    [`Core::resume_voting`] once an entry that the member proposed during the recovery is committed
 //!    and locally durable. That entry follows everything the member can ever have acknowledged.
 //!
 //! With two voters, the other one is no quorum. Nothing is committed without it, though, unless a
@@ -39,7 +39,7 @@ pub(super) struct CatchUp {
     other_voter: Option<u64>,
     /// The leader was elected by such a request.
     checks_appends: bool,
-    /// Context of the read index request; differs between starts.
+    /// Context of the read index request; differs between recoveries.
     context: Vec<u8>,
     /// A quorum of the other members has confirmed a leader.
     confirmed: bool,
@@ -95,21 +95,31 @@ pub(super) fn is_recovery_request(context: &[u8]) -> bool {
 impl Core {
     /// Ends the recovery: the member votes and campaigns again.
     pub fn resume_voting(&mut self) {
-        (self.catch_up, self.may_be_old_copy) = (None, false);
+        self.catch_up = None;
     }
 
-    /// Starts the recovery, if a leader's heartbeat has revealed that the files are an old copy.
-    pub(super) fn on_lost_entries(&mut self) {
-        if !self.may_be_old_copy || self.catch_up.is_some() {
+    /// Returns the highest index that a heartbeat of `term` can commit, unless entries were lost.
+    ///
+    /// A heartbeat commits only what the member has acknowledged in that term. An old copy from an
+    /// earlier term may be long enough, but end in entries that the leader has since replaced.
+    pub(super) fn max_commit_from(&self, term: u64) -> u64 {
+        let log = &self.node.raft.raft_log;
+        if self.may_be_old_copy && term > self.acknowledged_term {
+            log.committed
+        } else {
+            log.last_index()
+        }
+    }
+
+    /// Starts the recovery, because a heartbeat of `leader` has revealed that the log is an old copy.
+    pub(super) fn on_lost_entries(&mut self, leader: u64) {
+        if !self.may_be_old_copy || self.catch_up.is_some() || self.forced_out.contains(&leader) {
             return;
         }
-        let raft = &mut self.node.raft;
-        raft.become_follower(raft.term, 0);
-        self.catch_up = Some(CatchUp::new(
-            raft.raft_log.committed,
-            None,
-            self.config.seed,
-        ));
+        let (voters, own) = (self.conf_state().voters, self.config.id);
+        let other_voter = (voters == [own, leader] || voters == [leader, own]).then_some(leader);
+        self.node.raft.become_follower(self.node.raft.term, 0);
+        self.catch_up = Some(CatchUp::new(self.committed(), other_voter, self.rng.bits()));
         self.out.is_log_incomplete = true;
     }
 

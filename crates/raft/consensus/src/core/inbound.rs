@@ -184,13 +184,13 @@ impl Core {
     /// that this member has acknowledged, so part of the log was lost, and responding would make it
     /// count as stored.
     fn check_heartbeat(&mut self, message: &eraftpb::Message) -> Result<(), StepError> {
-        let (commit, last) = (message.commit, self.node.raft.raft_log.last_index());
+        let (commit, last) = (message.commit, self.max_commit_from(message.term));
         if commit <= last {
             self.lost_in_term = 0;
             return Ok(());
         }
         self.lost_in_term = message.term;
-        self.on_lost_entries();
+        self.on_lost_entries(message.from);
         Err(StepError::LostLog { commit, last })
     }
 

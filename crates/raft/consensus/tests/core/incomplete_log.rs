@@ -65,24 +65,74 @@ fn incomplete_log_blocks_votes_and_campaigns_until_resumed() {
     assert!(grants_vote(&mut core));
 }
 
+/// Member 1, whose entries 11 and 12 of term 2 are not committed.
+fn watchful(voters: &[u64], forced_out: &[u64]) -> Core {
+    let start = Start {
+        may_be_old_copy: true,
+        forced_out: forced_out.to_vec(),
+        entries: entries(1..=12, 2),
+        ..start(members(voters, &[]))
+    };
+    Core::new(Config::new(1), start, 1).unwrap()
+}
+
+/// Returns whether a heartbeat of member 2 starts the recovery.
+fn reveals_loss(core: &mut Core, term: u64, commit: u64) -> bool {
+    let heartbeat = Message {
+        commit,
+        ..message(MessageType::MsgHeartbeat, 2, term)
+    };
+    core.step(heartbeat).is_err() && core.poll().is_log_incomplete
+}
+
 #[test]
-fn a_heartbeat_beyond_the_log_reveals_an_old_copy_only_until_the_member_has_caught_up() {
-    for has_caught_up in [false, true] {
-        let start = Start {
-            may_be_old_copy: true,
-            ..start(members(&[1, 2, 3], &[]))
+fn a_heartbeat_beyond_the_log_stops_the_voting_also_after_an_earlier_recovery() {
+    let mut core = watchful(&[1, 2, 3], &[]);
+    assert!(!reveals_loss(&mut core, 2, 12));
+    for _ in 0..2 {
+        assert!(reveals_loss(&mut core, 2, 13));
+        assert!(!grants_vote(&mut core));
+        core.resume_voting();
+    }
+    assert!(grants_vote(&mut core));
+}
+
+#[test]
+fn a_heartbeat_commits_no_entries_that_its_leader_may_have_replaced() {
+    for (log_term, is_lost, committed) in [(2, false, 12), (3, true, 10)] {
+        let mut core = watchful(&[1, 2, 3], &[]);
+        assert!(!reveals_loss(&mut core, 3, 0));
+        let append = Message {
+            index: 12,
+            log_term,
+            ..message(MessageType::MsgApp, 2, 3)
         };
-        let mut core = Core::new(Config::new(1), start, 1).unwrap();
-        if has_caught_up {
-            core.resume_voting();
-        }
-        let heartbeat = Message {
-            commit: 50,
-            ..message(MessageType::MsgHeartbeat, 2, 3)
+        core.step(append).unwrap();
+        settle(&mut core);
+        assert_eq!(reveals_loss(&mut core, 3, 12), is_lost);
+        assert_eq!(core.committed(), committed);
+    }
+}
+
+#[test]
+fn a_leader_that_is_stale_or_was_removed_by_force_reveals_no_loss() {
+    assert!(!reveals_loss(&mut watchful(&[1, 2, 3], &[]), 1, 50));
+    assert!(!reveals_loss(&mut watchful(&[1, 2, 3], &[2, 3]), 2, 50));
+}
+
+#[test]
+fn an_old_copy_elects_the_etcd_leader_that_revealed_it_only_as_one_of_two_voters() {
+    for (voters, votes) in [(&[1, 2][..], 1), (&[1, 2, 3], 0)] {
+        let mut core = watchful(voters, &[]);
+        assert!(reveals_loss(&mut core, 2, 50));
+        let request = Message {
+            index: 50,
+            log_term: 2,
+            ..message(MessageType::MsgVote, 2, 3)
         };
-        core.step(heartbeat).unwrap_err();
-        assert_eq!(core.poll().is_log_incomplete, !has_caught_up);
-        assert_eq!(grants_vote(&mut core), has_caught_up);
+        core.step(request).unwrap();
+        let sent = settle(&mut core).messages;
+        assert_eq!(sent.iter().filter(|it| !it.reject).count(), votes);
     }
 }
 

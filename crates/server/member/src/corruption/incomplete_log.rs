@@ -27,27 +27,23 @@ pub(crate) async fn remind(member: Arc<Member>) {
 
 /// Makes the ban on voting last across restarts, once a leader has revealed lost entries.
 pub(crate) async fn record(member: &Arc<Member>) {
-    tracing::warn!(
-        "the leader counts on entries that are missing here, so the data directory is an old copy; catching up \
-         without voting"
-    );
     member
         .corruption
         .update_findings(|findings| findings.catching_up = true);
     let files = member.files.clone();
     let save = move || files.save_marker(Marker::IncompleteLog, Some(bootstrap::LOST_VOLUME));
     let _ = member.runtime.blocking("marker", save).await;
+    tracing::warn!(
+        "the leader counts on entries that are missing here, so the data directory is an old copy; catching up \
+         without voting"
+    );
     member.spawn(remind);
 }
 
-/// Lets a member with an incomplete log vote again. To be called once an entry that this process proposed is applied:
-/// that entry follows everything that an earlier process can have acknowledged, and is durable here.
+/// Lets a member with an incomplete log vote again. To be called once an entry that it proposed during the recovery is
+/// applied: that entry follows everything that the member can have acknowledged, and is durable here.
 pub(crate) async fn finish_catching_up(member: &Arc<Member>) {
     if !member.corruption.findings().catching_up {
-        if member.corruption.may_be_old_copy {
-            // A stopped node has nothing to resume.
-            let _ = member.node.resume_voting();
-        }
         return;
     }
     let files = member.files.clone();

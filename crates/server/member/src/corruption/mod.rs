@@ -38,8 +38,6 @@ pub(crate) struct Corruption {
     pub review_requested: Arc<Notify>,
     /// The last entry of the log at startup. An earlier process may have applied entries up to it.
     pub replay_end: u64,
-    /// See [`consensus::Start::may_be_old_copy`].
-    may_be_old_copy: bool,
     /// `--integrity-report-only`.
     report_only: bool,
     store: Arc<mvcc::Store>,
@@ -106,7 +104,6 @@ impl Corruption {
             markers: Mutex::new(markers),
             review_requested,
             replay_end: log.last_index(),
-            may_be_old_copy: log.may_be_old_copy,
             report_only,
             store: Arc::clone(store),
             serving: Arc::clone(serving),

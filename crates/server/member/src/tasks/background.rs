@@ -82,16 +82,12 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
         }
     });
     let config = config.clone();
+    // One task begins and ends all recoveries, so that the end of one cannot cancel the next.
     member.spawn(|member| async move {
-        let mut publishing = std::pin::pin!(publish(&member, &config));
         let is_published = tokio::select! {
             biased;
-            () = member.signals.log_incomplete.notified() => {
-                // The marker must be written before `finish_catching_up` removes it.
-                incomplete_log::record(&member).await;
-                publishing.await
-            }
-            is_published = &mut publishing => is_published,
+            () = member.signals.log_incomplete.notified() => catch_up(&member, &config).await,
+            is_published = publish(&member, &config) => is_published,
         };
         if is_published && update_peer_urls(&member, &config).await {
             incomplete_log::finish_catching_up(&member).await;
@@ -99,8 +95,34 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
             // `etcdutl migrate` may have taken the database back to an earlier release.
             member.signals.cluster_version.notify_one();
             member.notify(Event::Published);
+            recover_from_rollbacks(&member, &config).await;
         }
     });
+}
+
+/// Catches up whenever a running member has lost entries, as after a VM snapshot with memory.
+async fn recover_from_rollbacks(member: &Arc<Member>, config: &Config) {
+    loop {
+        member.signals.log_incomplete.notified().await;
+        if !catch_up(member, config).await {
+            return;
+        }
+        incomplete_log::finish_catching_up(member).await;
+    }
+}
+
+/// Records that entries were lost, and waits until the member has them again. Returns false if the
+/// member stops first.
+async fn catch_up(member: &Arc<Member>, config: &Config) -> bool {
+    incomplete_log::record(member).await;
+    // Restored memory repeats request IDs, so a lost entry could pass for the new proposal.
+    while member.linearizable().await.is_err() {
+        if member.is_stopping() {
+            return false;
+        }
+        member.runtime.sleep(config.heartbeat_interval).await;
+    }
+    publish(member, config).await
 }
 
 /// Times out pending proposals and reads.

@@ -18,7 +18,7 @@ fn filler() -> String {
 }
 
 /// Segments are mostly preallocated space, which `cp` keeps sparse.
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp")
         .args(["-a", "--sparse=always"])
         .args([from, to])

@@ -33,7 +33,7 @@ async fn with_the_only_copy_down(lagging: PathBuf) -> Cluster {
 }
 
 /// Waits until a member has started `count` more pre-votes.
-async fn await_campaigns(server: &Server, count: usize) {
+pub(super) async fn await_campaigns(server: &Server, count: usize) {
     let campaigns = || server.log().matches("sent MsgPreVote request").count() / 2;
     let wanted = campaigns() + count;
     eventually(async || (campaigns() >= wanted).then_some(()).ok_or("no campaign")).await;

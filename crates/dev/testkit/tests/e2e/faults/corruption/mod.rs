@@ -5,6 +5,7 @@ mod hash_checks;
 mod leftovers;
 mod logs;
 mod lost_volume;
+mod old_copy;
 mod records;
 
 use std::fmt::Debug;
