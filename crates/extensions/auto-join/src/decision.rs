@@ -14,6 +14,16 @@ pub(crate) struct Response {
     pub status: Result<Status, String>,
 }
 
+impl Response {
+    /// Returns the view of a running member, unless it may be that of a foreign cluster.
+    pub fn view(&self) -> Option<&View> {
+        match &self.status {
+            Ok(Status::Running(view)) if view.contains(&self.listed) => Some(view),
+            _ => None,
+        }
+    }
+}
+
 /// What the member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -51,12 +61,17 @@ pub(crate) struct Round<'a> {
 }
 
 impl Round<'_> {
+    /// Returns whether any response shows a cluster, even one that may be foreign.
+    pub fn shows_cluster(&self) -> bool {
+        let is_running = |it: &Response| matches!(it.status, Ok(Status::Running(_)));
+        self.responses.iter().any(is_running) || !self.clusters().is_empty()
+    }
+
     /// Returns the IDs of the clusters that peers belong to.
-    pub fn clusters(&self) -> BTreeSet<u64> {
+    fn clusters(&self) -> BTreeSet<u64> {
         let cluster = |response: &Response| match &response.status {
-            Ok(Status::Running(view)) => Some(view.cluster_id),
             Ok(Status::Starting { cluster_id }) => *cluster_id,
-            _ => None,
+            _ => response.view().map(|view| view.cluster_id),
         };
         self.responses.iter().filter_map(cluster).collect()
     }
@@ -95,10 +110,7 @@ impl Round<'_> {
 
     fn views(&self) -> impl Iterator<Item = (usize, &View)> {
         let responses = self.responses.iter().enumerate();
-        responses.filter_map(|(position, response)| match &response.status {
-            Ok(Status::Running(view)) => Some((position, view)),
-            _ => None,
-        })
+        responses.filter_map(|(position, response)| Some((position, response.view()?)))
     }
 
     /// Decides while no peer reports a cluster. Only the first listed member forms one.
@@ -144,7 +156,10 @@ impl Round<'_> {
             let problem = match status {
                 Err(_) => "has not responded, and may have data",
                 Ok(Status::Removed) => "has the data of a cluster that removed it",
-                Ok(Status::Starting { .. } | Status::Running(_)) => "is starting",
+                Ok(Status::Starting { .. }) => "is starting",
+                Ok(Status::Running(_)) => {
+                    "responds for a cluster that does not list its name and peer URL"
+                }
                 Ok(Status::Empty(it)) if it.name != listed.name => "has another --name",
                 Ok(Status::Empty(it)) if Some((&it.initial_cluster, &it.token)) != own => {
                     "has another --initial-cluster or --initial-cluster-token"

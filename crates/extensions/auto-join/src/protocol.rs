@@ -114,6 +114,14 @@ impl View {
         self.members.iter().find(|member| member.id == id)
     }
 
+    /// Returns whether the cluster has a member with the name and a peer URL of `listed`. If not, the
+    /// address of `listed` may have led to a foreign cluster.
+    pub fn contains(&self, listed: &Member) -> bool {
+        // A member that has just formed its cluster has applied nothing yet.
+        let mut known = self.members.iter().chain(&self.initial);
+        known.any(|it| it.name == listed.name && shares_url(it, &listed.peer_urls))
+    }
+
     /// Returns whether it is worth sending a [`JoinRequest`] to this member.
     pub fn can_admit(&self) -> bool {
         let is_voter = self.member(self.id).is_some_and(|own| !own.is_learner);

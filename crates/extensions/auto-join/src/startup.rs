@@ -249,11 +249,11 @@ impl Startup {
                 position,
                 id: self.reserved_id(),
             };
-            objection = if round.clusters().is_empty() {
+            objection = if round.shows_cluster() {
+                Some(objections.saw_cluster())
+            } else {
                 let (fs, runtime) = (self.env.fs.as_ref(), self.env.runtime.as_ref());
                 objections.current(&self.config, fs, &self.dirs, runtime)
-            } else {
-                Some(objections.saw_cluster())
             };
             self.announce(objection.clone());
             // One round is no snapshot, so a member starts only on what two in a row have shown.
@@ -339,25 +339,29 @@ impl Startup {
     ) -> Vec<Response> {
         let own = &self.announce(objection);
         let query = async |at: usize| {
-            if at == position {
-                return Ok(own.clone());
-            }
-            self.status_of(&listed[at])
-                .await
-                .map_err(|error| error.to_string())
+            let listed = listed[at].clone();
+            let status = if at == position {
+                Ok(own.clone())
+            } else {
+                self.status_of(&listed)
+                    .await
+                    .map_err(|error| error.to_string())
+            };
+            Response { listed, status }
         };
         let mut queries = Vec::new();
         for at in 0..listed.len() {
             queries.push(query(at));
         }
-        let is_enough =
-            |status: &Result<Status, String>| status.as_ref().is_ok_and(Status::can_admit);
-        let statuses = gather(self.env.runtime.as_ref(), queries, is_enough, self.pause()).await;
-        let response = |(member, status): (&Member, Option<_>)| Response {
-            listed: member.clone(),
-            status: status.unwrap_or_else(|| Err("no response yet".to_owned())),
+        let is_enough = |response: &Response| response.view().is_some_and(View::can_admit);
+        let responses = gather(self.env.runtime.as_ref(), queries, is_enough, self.pause()).await;
+        let or_missing = |(member, response): (&Member, Option<Response>)| {
+            response.unwrap_or_else(|| Response {
+                listed: member.clone(),
+                status: Err("no response yet".to_owned()),
+            })
         };
-        listed.iter().zip(statuses).map(response).collect()
+        listed.iter().zip(responses).map(or_missing).collect()
     }
 
     async fn status_at(&self, url: &str, timeout: Duration) -> Result<Option<Status>, ClientError> {

@@ -324,3 +324,20 @@ fn an_added_record_counts_as_new_only_if_all_other_voters_say_so() {
     assert!(!may_have_run(decide(added(2), added(3))));
     assert!(may_have_run(decide(added(2), None)));
 }
+
+#[test]
+fn a_cluster_without_the_listed_name_and_url_is_not_joined_and_prevents_forming() {
+    let changes: [fn(&mut Member); 2] = [|it| it.name.push('x'), |it| it.peer_urls[0].push('0')];
+    for change in changes {
+        let mut foreign = View {
+            cluster_id: 1,
+            ..view(3)
+        };
+        change(&mut foreign.members[2]);
+        waits(
+            decide(empty(2), foreign.clone()),
+            "m3 responds for a cluster",
+        );
+        assert_eq!(decide(view(2), foreign), request_to(1));
+    }
+}

@@ -6,7 +6,8 @@ use testkit::certs::Ca;
 use testkit::{Server, own};
 
 use super::{
-    Site, WAITING, assert_alive_and_unready, form, has_key, log_line, members, retry, wipe,
+    Site, WAITING, assert_alive_and_unready, eventually, form, has_key, log_line, members, retry,
+    wipe,
 };
 
 #[test]
@@ -136,4 +137,25 @@ fn a_member_joins_only_with_a_trusted_peer_certificate() {
     ca.issue(dir.path(), "second", "peer");
     second.respawn();
     has_key(&second);
+}
+
+#[test]
+fn a_foreign_cluster_at_a_listed_address_is_not_joined() {
+    let mut site = Site::new(2, "http");
+    let list = format!("--initial-cluster=foreign={}", site.urls[1]);
+    let mut other = site.spawn(1, &["--name=foreign", &list]);
+    retry(&other, &["put", "foreign", "key"]);
+    let first = site.spawn(0, &[]);
+    eventually("the member waits", || {
+        assert_eq!(members(&other).len(), 1);
+        first
+            .log()
+            .contains("m1 responds for a cluster")
+            .then_some(())
+    });
+    wipe(&mut other);
+    other.remove_arg("--name=foreign");
+    other.remove_arg(&list);
+    other.respawn();
+    assert_eq!(retry(&first, &["get", "foreign"]), "");
 }
