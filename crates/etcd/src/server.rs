@@ -1,5 +1,7 @@
 //! The server as a process: signals, the file limit, systemd and exit codes.
 
+use std::pin::pin;
+
 use bootstrap::StartError;
 use config::{Config, Version};
 use process::{RESERVED_FILES, SignalWatch, reraise_signal};
@@ -30,19 +32,49 @@ pub fn run(config: Config, version: Version<'static>) -> i32 {
         .build()
         .map_err(|error| error.to_string())
         .and_then(|runtime| {
-            let server = runtime.block_on(standalone::start(config, version, hooks));
-            let server = server.map_err(|error| error.to_string())?;
-            Ok(runtime.block_on(serve(&server, signals)))
+            let served = runtime.block_on(serve(config, version, hooks, signals));
+            served.map_err(|error| error.to_string())
         });
     served.unwrap_or_else(|error| exit(&StartError::Failed(error)))
 }
 
-/// Waits for a signal or for the member's removal. Failures exit the process through [`exit`].
-async fn serve(server: &stele::Server, mut signals: mpsc::Receiver<i32>) -> i32 {
-    let signal = tokio::select! {
-        Some(signal) = signals.recv() => signal,
-        _ = server.stopped() => return 0,
-    };
+/// Serves until a signal or the member's removal. Failures exit the process through [`exit`].
+async fn serve(
+    config: Config,
+    version: Version<'static>,
+    hooks: Hooks,
+    mut signals: mpsc::Receiver<i32>,
+) -> Result<i32, stele::Error> {
+    let (ready, fatal) = (hooks.ready, hooks.fatal);
+    let mut server = standalone::start(config.clone(), version, hooks).await?;
+    loop {
+        let reason = tokio::select! {
+            Some(signal) = signals.recv() => return Ok(shut_down(&server, signal).await),
+            reason = server.stopped() => reason,
+        };
+        // With `--auto-join`, a removed member that must stay out idles, and does not stop.
+        if reason != StopReason::Removed || !config.auto_join {
+            return Ok(0);
+        }
+        tracing::warn!("this member was removed while it was down; starting over to join again");
+        let started = Box::new(|| {});
+        let hooks = Hooks {
+            started,
+            ready,
+            fatal,
+        };
+        // Pinned here, because dropping it would wait for the start before the signal is raised.
+        let mut starting = pin!(standalone::start(config.clone(), version, hooks));
+        server = tokio::select! {
+            biased;
+            server = &mut starting => server?,
+            Some(signal) = signals.recv() => std::process::exit(reraise_signal(signal)),
+        };
+    }
+}
+
+/// Shuts the server down gracefully, and ends the process with `signal`.
+async fn shut_down(server: &stele::Server, signal: i32) -> i32 {
     let name = if signal == SIGINT {
         "interrupt"
     } else {

@@ -24,7 +24,8 @@ pub enum StopReason {
     /// Its owner stopped it.
     #[error("the server was shut down")]
     Shutdown,
-    /// The member was removed from its cluster. Its data directory cannot be used again.
+    /// The member was removed from its cluster. Its data directory cannot be used again, except
+    /// with `auto-join`: the next start then sets the data aside, and joins as a new member.
     #[error("the member was removed from the cluster")]
     Removed,
     /// The member's data is corrupt or has diverged from the cluster. It does not start on this

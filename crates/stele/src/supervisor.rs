@@ -148,10 +148,11 @@ impl Supervisor {
             Owner::Process(hooks) => (Some(hooks), None),
             Owner::Host(temp_dir) => (None, temp_dir),
         };
-        let is_embedded = hooks.is_none();
+        let (is_embedded, auto_join) = (hooks.is_none(), plan.config.auto_join);
         let reason = threads::catch(|| self.run_server(plan.config, &plan.options, hooks, started));
         self.control.abort.cancel();
-        if is_embedded {
+        // The binary exits, unless it starts another server to join again.
+        if is_embedded || auto_join && reason == Some(StopReason::Removed) {
             self.group.close();
         }
         drop(temp_dir);
@@ -211,7 +212,11 @@ impl Supervisor {
         match self.serve(&mut server, on_ready) {
             Ok(StopReason::Removed) if server.config().auto_join => {
                 let removal = Removal::record(server.config(), server.member().id);
+                let rejoins = server.rejoins_after_removal();
                 server.stop();
+                if rejoins {
+                    return StopReason::Removed;
+                }
                 removal.idle(|| self.wait_for_stop());
                 StopReason::Shutdown
             }

@@ -301,11 +301,18 @@ impl World {
         }
     }
 
-    /// Stops a removed member, and keeps its process.
+    /// Stops a removed member, and keeps its process, which idles or starts over.
     pub fn idle(&mut self, member: usize) {
+        let process = self.hosts[member].process.as_ref();
+        let auto_join = process.and_then(|it| it.standard.auto_join.as_ref());
+        let rejoins = auto_join.is_some_and(|it| it.rejoins_after_removal());
         self.hosts[member].mark_removed();
         self.stop(member);
-        self.hosts[member].idle();
+        if rejoins {
+            self.start(member);
+        } else {
+            self.hosts[member].idle();
+        }
     }
 
     /// Removes and stops the members that are no longer listed, and restarts listed ones that idle or

@@ -4,7 +4,7 @@ use bootstrap::{Boot, DataDir, Placement, StartError};
 use go_compat::quote;
 use membership::Member;
 
-use crate::record::{Record, Stage};
+use crate::record::{Origin, Record, Stage};
 
 /// The result of [`crate::arrive`].
 pub struct Arrival {
@@ -56,7 +56,11 @@ impl Arrival {
             stored.unwrap_or_else(|| Record::new(&self.name, boot.member_id, Stage::Started));
         record.stage = Stage::Started;
         let fs = boot.fs.as_ref();
-        if Record::read(fs, &boot.dirs).ok().flatten().as_ref() == Some(&record) {
+        let is_stored = Record::read(fs, &boot.dirs).ok().flatten().as_ref() == Some(&record);
+        if self.placement.is_none() {
+            record.origin = Origin::Restart;
+        }
+        if is_stored {
             return Ok(record);
         }
         match record.write(fs, &boot.dirs) {

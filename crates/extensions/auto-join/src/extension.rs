@@ -10,7 +10,7 @@ use transport::routes::{self, Route, RouteRequest, RouteResponse};
 use crate::admission::{Admission, status_at};
 use crate::gather::gather;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, Status, View, encode, rejection};
-use crate::record::Record;
+use crate::record::{Origin, Record};
 
 /// Number of failed requests for promotion per warning.
 const ATTEMPTS_PER_WARNING: u32 = 20;
@@ -31,6 +31,13 @@ impl AutoJoin {
             turn: tokio::sync::Mutex::default(),
         };
         Self { record, admission }
+    }
+
+    /// Returns whether a member that learns of its removal now must start over and join, instead of
+    /// idling. That holds if it has not been part of the cluster since its restart: the start would
+    /// have done the same, had a peer responded in time.
+    pub fn rejoins_after_removal(&self) -> bool {
+        self.record.origin == Origin::Restart && !self.admission.view.is_published()
     }
 
     fn status(&self) -> View {

@@ -23,6 +23,16 @@ pub(crate) enum Stage {
     Removed,
 }
 
+/// How the current process has started its member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// On an empty directory.
+    #[default]
+    Empty,
+    /// From its data.
+    Restart,
+}
+
 /// The content of the marker file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -34,6 +44,8 @@ pub struct Record {
     /// The initial members, if this is one of them and the cluster was formed with the flag.
     #[serde(with = "member_list")]
     pub(crate) initial: Vec<Member>,
+    #[serde(skip)]
+    pub(crate) origin: Origin,
 }
 
 impl Record {
@@ -44,6 +56,7 @@ impl Record {
             stage,
             has_chosen_id: stage == Stage::Reserved,
             initial: Vec::new(),
+            origin: Origin::default(),
         }
     }
 

@@ -37,12 +37,14 @@ impl Settings {
     }
 }
 
-/// The extensions that have something to report to clients.
+/// The extensions that have something to report to clients or to the server.
 pub struct Standard {
     /// Reports the sizes of the members, and the growth of this one.
     pub defrag: Arc<AutoDefrag>,
     /// Serves the Backup service.
     pub backups: Arc<BackupWriter>,
+    /// Decides what follows a removal, if the member has `--auto-join`.
+    pub auto_join: Option<Arc<AutoJoin>>,
 }
 
 /// Adds the extensions to a member.
@@ -83,13 +85,17 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
     if let Some(tap) = backups.tap() {
         host.tap_writes(tap);
     }
-    if let Some(record) = settings.auto_join {
+    let auto_join = settings.auto_join.map(|record| {
         host.add(AutoJoin::new(
             record,
             host.view(),
             host.peers(),
             host.reconfigure(),
-        ));
+        ))
+    });
+    Standard {
+        defrag,
+        backups,
+        auto_join,
     }
-    Standard { defrag, backups }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
+use auto_join::AutoJoin;
 use bootstrap::{Boot, StartError};
 use config::Config;
 use frontend::MetricsHandler;
@@ -41,6 +42,7 @@ pub struct RunningServer {
     reloader: Reloader,
     tracing: Option<Tracing>,
     ready_file: Option<ReadyFile>,
+    auto_join: Option<Arc<AutoJoin>>,
     /// Whether the kernel chose any of the ports.
     has_chosen_ports: bool,
 }
@@ -73,7 +75,7 @@ impl RunningServer {
             metrics: &metrics,
             events,
         };
-        let (threaded, sources) = start_member(&inputs, boot, record)?;
+        let (threaded, sources, auto_join) = start_member(&inputs, boot, record)?;
         drop(stand_in);
         peer_tls::warn_if_rejected(&ports.peer_files, &config, &threaded.member);
 
@@ -103,6 +105,7 @@ impl RunningServer {
             reloader: Reloader::start(ports.watched, auth).map_err(failed)?,
             tracing,
             ready_file,
+            auto_join,
             has_chosen_ports: !ports.chosen.is_empty(),
         };
         server
@@ -185,6 +188,13 @@ impl RunningServer {
         );
     }
 
+    /// See [`AutoJoin::rejoins_after_removal`].
+    pub fn rejoins_after_removal(&self) -> bool {
+        self.auto_join
+            .as_deref()
+            .is_some_and(AutoJoin::rejoins_after_removal)
+    }
+
     /// Logs that this member was removed from the cluster.
     pub fn log_removed(&self) {
         tracing::warn!(
@@ -235,18 +245,21 @@ fn start_member(
     inputs: &Inputs<'_>,
     boot: Boot,
     auto_join: Option<auto_join::Record>,
-) -> Result<(ThreadedMember, console::Sources), StartError> {
+) -> Result<(ThreadedMember, console::Sources, Option<Arc<AutoJoin>>), StartError> {
     let config = inputs.config;
     in_flight::set_budget(MemoryBudget::new(config.memory_budget_bytes).bytes());
     let settings = standard_extensions::Settings {
         auto_join,
         ..standard_extensions::Settings::from_config(config)?
     };
-    let (threaded, sources) = ThreadedMember::start(inputs, boot, |host| {
+    let (threaded, (auto_join, sources)) = ThreadedMember::start(inputs, boot, |host| {
         let standard = standard_extensions::assemble(host, settings);
-        super::clients::sources(host, standard, config)
+        (
+            standard.auto_join.clone(),
+            super::clients::sources(host, standard, config),
+        )
     })?;
     log_addresses(&threaded.member, config);
     log_open_overview(&threaded.member, config);
-    Ok((threaded, sources))
+    Ok((threaded, sources, auto_join))
 }

@@ -50,15 +50,6 @@ fn a_member_that_was_removed_while_it_was_down_joins_again() {
     servers[2].stop();
     let id = remove(&servers, 2);
     servers[2].respawn();
-    // On a busy machine, the peers may respond too late for this start.
-    let idles = eventually("the member learns of its removal", || {
-        let log = servers[2].log();
-        (log.contains("set aside the data") || log.contains("stays idle"))
-            .then(|| log.contains("stays idle"))
-    });
-    if idles {
-        servers[2].respawn();
-    }
     has_key(&servers[2]);
     assert!(
         servers[2]

@@ -1,5 +1,7 @@
 //! Members that return with an empty volume, an old one, or that of another member.
 
+use std::os::unix::process::ExitStatusExt as _;
+
 use testkit::interop::{self, Version};
 use testkit::need;
 use testkit::raw::http as raw_http;
@@ -287,4 +289,31 @@ fn a_member_without_data_or_a_leader_serves_no_empty_reads() {
         "{}",
         output.out()
     );
+}
+
+#[test]
+fn a_volume_that_returns_after_a_failed_mount_joins_again_although_it_starts_first() {
+    let mut servers = form(3, &[]);
+    let old_id = members(&servers[0])[2].1.clone();
+    let dir = servers[2].data_dir().to_owned();
+    let unmounted = dir.with_extension("unmounted");
+    servers[2].stop();
+    std::fs::rename(&dir, &unmounted).unwrap();
+    servers[2].respawn();
+    has_key(&servers[2]);
+    servers.iter_mut().for_each(Server::kill);
+    wipe(&mut servers[2]);
+    std::fs::rename(&unmounted, &dir).unwrap();
+    servers[2].respawn();
+    log_line(&servers[2], &["serving peer traffic"]);
+    servers[..2].iter_mut().for_each(Server::respawn);
+    eventually("the member starts over", || {
+        let log = servers[2].log();
+        assert!(!log.contains("stays idle"));
+        log.contains("set aside the data").then_some(())
+    });
+    has_key(&servers[2]);
+    assert!(dir.join(format!("member.removed-{old_id}")).exists());
+    assert_eq!(members(&servers[2]).len(), 3);
+    assert_eq!(servers[2].stop().signal(), Some(15));
 }
