@@ -126,6 +126,9 @@ fn check_debian_package(packages: &Path, root: &Path) {
         .find_map(|line| line.strip_prefix("ExecStart=/"));
     let binary = start.and_then(|line| line.split(' ').next());
     assert_eq!(binary, Some("usr/bin/etcd"));
+    let setting = |prefix| unit.lines().find_map(|line| line.strip_prefix(prefix));
+    let data_dir = setting("Environment=ETCD_DATA_DIR=").expect("the unit sets a data directory");
+    assert_eq!(setting("RequiresMountsFor="), Some(data_dir));
     for file in [
         "usr/share/man/man8/etcd.8.gz",
         "usr/share/bash-completion/completions/etcd",
