@@ -174,7 +174,7 @@ impl Admission {
         match status_at(&self.view, &self.peers, &learner.peer_urls).await {
             Ok(Status::Running(view)) => view.is_joining,
             Ok(Status::Empty(vacancy)) => vacancy.id == Some(learner.id),
-            Ok(Status::Starting { .. }) => true,
+            Ok(Status::Starting { .. } | Status::Forcing(_)) => true,
             Ok(Status::Removed) | Err(_) => false,
         }
     }

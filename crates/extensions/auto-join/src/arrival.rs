@@ -1,15 +1,18 @@
 //! The end of a start with `--auto-join`: the checks of the files that bootstrap has opened.
 
 use bootstrap::{Boot, DataDir, Placement, StartError};
+use config::Config;
 use go_compat::quote;
 use membership::Member;
 
+use crate::forcing::Force;
 use crate::record::{Origin, Record, Stage};
 
 /// The result of [`crate::arrive`].
 pub struct Arrival {
     /// The place of a member without data.
     pub placement: Option<Placement>,
+    pub(crate) force: Force,
     pub(crate) name: String,
     pub(crate) record: Option<Record>,
     /// The leaders that peers of the same cluster have reported.
@@ -31,6 +34,11 @@ pub(crate) fn check_owner(dirs: &DataDir, owner: &str, name: &str) -> Result<(),
 }
 
 impl Arrival {
+    /// Clears `--force-new-cluster` unless this start obeys it. Must precede the bootstrap.
+    pub fn adjust(&self, config: &mut Config) {
+        config.force_new_cluster = self.force == Force::Armed;
+    }
+
     /// Returns the initial members with which a restart finishes an interrupted bootstrap, or `None`
     /// if the member has not chosen its ID.
     pub fn initial_members(&self) -> Option<Vec<Member>> {
@@ -55,9 +63,12 @@ impl Arrival {
         let mut record =
             stored.unwrap_or_else(|| Record::new(&self.name, boot.member_id, Stage::Started));
         record.stage = Stage::Started;
+        record.is_force_spent = self.force != Force::Unset;
         let fs = boot.fs.as_ref();
         let is_stored = Record::read(fs, &boot.dirs).ok().flatten().as_ref() == Some(&record);
-        if self.placement.is_none() {
+        if self.force == Force::Armed {
+            record.origin = Origin::Forced;
+        } else if self.placement.is_none() {
             record.origin = Origin::Restart;
         }
         if is_stored {
@@ -65,7 +76,7 @@ impl Arrival {
         }
         match record.write(fs, &boot.dirs) {
             Ok(()) => {}
-            Err(error) if is_first_start => {
+            Err(error) if is_first_start || self.force == Force::Armed => {
                 return Err(StartError::Failed(format!(
                     "cannot write the auto-join marker: {error}"
                 )));

@@ -71,6 +71,7 @@ impl Round<'_> {
     fn clusters(&self) -> BTreeSet<u64> {
         let cluster = |response: &Response| match &response.status {
             Ok(Status::Starting { cluster_id }) => *cluster_id,
+            Ok(Status::Forcing(survivor)) => Some(survivor.cluster_id),
             _ => response.view().map(|view| view.cluster_id),
         };
         self.responses.iter().filter_map(cluster).collect()
@@ -156,7 +157,7 @@ impl Round<'_> {
             let problem = match status {
                 Err(_) => "has not responded, and may have data",
                 Ok(Status::Removed) => "has the data of a cluster that removed it",
-                Ok(Status::Starting { .. }) => "is starting",
+                Ok(Status::Starting { .. } | Status::Forcing(_)) => "is starting",
                 Ok(Status::Running(_)) => {
                     "responds for a cluster that does not list its name and peer URL"
                 }

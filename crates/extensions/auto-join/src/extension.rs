@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use member::extension::{Extension, MemberView, Peers, Reconfigure};
+use member::extension::{Condition, Extension, MemberView, Peers, Reconfigure};
 use transport::BoxFuture;
 use transport::routes::{self, Route, RouteRequest, RouteResponse};
 
@@ -43,6 +43,7 @@ impl AutoJoin {
     fn status(&self) -> View {
         let view = &self.admission.view;
         let (leader, applied) = (view.leader(), view.applied());
+        let is_catching_up = view.condition() == Condition::CatchingUp;
         let membership = view.membership();
         let is_voter = membership.local().is_some_and(|own| !own.is_learner);
         View {
@@ -51,11 +52,22 @@ impl AutoJoin {
             leader,
             applied,
             is_joining: self.record.has_chosen_id && !is_voter,
+            is_catching_up,
             members: membership.members().cloned().collect(),
             removed: membership.removed().collect(),
             initial: self.record.initial.clone(),
             lacks_flag: false,
         }
+    }
+
+    fn announced_status(&self) -> Status {
+        let view = &self.admission.view;
+        // Until the forced removals are applied, the view would pass for that of a mere survivor.
+        if self.record.origin == Origin::Forced && !view.is_published() {
+            let cluster_id = Some(view.cluster_id);
+            return Status::Starting { cluster_id };
+        }
+        Status::Running(self.status())
     }
 
     /// Asks for this member's promotion until it is a voter.
@@ -126,7 +138,7 @@ impl Extension for AutoJoin {
     fn serve(&self, request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
         Box::pin(async move {
             if request.route == STATUS_ROUTE {
-                return routes::json(encode(&Status::Running(self.status())));
+                return routes::json(encode(&self.announced_status()));
             }
             let joiner = match serde_json::from_slice(&request.body) {
                 Ok(joiner) => joiner,

@@ -10,6 +10,7 @@ mod admission;
 mod arrival;
 mod decision;
 mod extension;
+mod forcing;
 mod gather;
 mod objection;
 mod protocol;

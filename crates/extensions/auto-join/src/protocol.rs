@@ -34,6 +34,8 @@ pub(crate) enum Status {
     Empty(Vacancy),
     /// The member has data or is creating it, and does not run yet.
     Starting { cluster_id: Option<u64> },
+    /// The member has data, and asks its peers whether to obey `--force-new-cluster`.
+    Forcing(Survivor),
     /// The member runs.
     Running(View),
     /// The member was removed from its cluster.
@@ -59,6 +61,15 @@ pub(crate) struct Vacancy {
     pub token: String,
     /// Why no new cluster may be formed.
     pub objection: Option<Objection>,
+}
+
+/// The status of a member that may force a new cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Survivor {
+    pub cluster_id: u64,
+    pub id: u64,
+    /// Whether its log is incomplete, so that it does not vote.
+    pub is_catching_up: bool,
 }
 
 /// A reason not to form a cluster.
@@ -98,6 +109,9 @@ pub(crate) struct View {
     pub applied: u64,
     /// Whether it is a learner that asks to be promoted.
     pub is_joining: bool,
+    /// Whether its log is incomplete, so that it does not vote.
+    #[serde(default)]
+    pub is_catching_up: bool,
     #[serde(with = "member_list")]
     pub members: Vec<Member>,
     pub removed: Vec<u64>,

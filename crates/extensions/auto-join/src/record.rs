@@ -31,6 +31,8 @@ pub(crate) enum Origin {
     Empty,
     /// From its data.
     Restart,
+    /// From its data, as a new cluster.
+    Forced,
 }
 
 /// The content of the marker file.
@@ -44,6 +46,9 @@ pub struct Record {
     /// The initial members, if this is one of them and the cluster was formed with the flag.
     #[serde(with = "member_list")]
     pub(crate) initial: Vec<Member>,
+    /// The last start had `--force-new-cluster`, and has obeyed or ignored it.
+    #[serde(default)]
+    pub(crate) is_force_spent: bool,
     #[serde(skip)]
     pub(crate) origin: Origin,
 }
@@ -56,6 +61,7 @@ impl Record {
             stage,
             has_chosen_id: stage == Stage::Reserved,
             initial: Vec::new(),
+            is_force_spent: false,
             origin: Origin::default(),
         }
     }
@@ -82,5 +88,10 @@ impl Record {
 
 /// Records that the cluster has removed member `id`, so that the next start sets its data aside.
 pub fn mark_removed(fs: &dyn Fs, dirs: &DataDir, name: &str, id: u64) -> io::Result<()> {
-    Record::new(name, id, Stage::Removed).write(fs, dirs)
+    let stored = Record::read(fs, dirs).ok().flatten();
+    let record = Record {
+        is_force_spent: stored.is_some_and(|it| it.is_force_spent),
+        ..Record::new(name, id, Stage::Removed)
+    };
+    record.write(fs, dirs)
 }

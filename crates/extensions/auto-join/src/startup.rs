@@ -1,5 +1,7 @@
 //! The start of a member with `--auto-join`, up to the point where its files are open.
 
+mod force;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +19,7 @@ use transport::{ClientError, RemoteCluster};
 use crate::admission::SILENT_ELECTIONS;
 use crate::arrival::{Arrival, check_owner};
 use crate::decision::{Obstacle, Response, Round, Step};
+use crate::forcing::Force;
 use crate::gather::gather;
 use crate::objection::{BackupStore, Objections};
 use crate::protocol::{
@@ -68,7 +71,8 @@ pub struct Environment {
 }
 
 /// Waits until the member has data or a place in a cluster. `on_empty` is called before a wait of
-/// unknown length. The caller then bootstraps, and calls [`Arrival::confirm`].
+/// unknown length. The caller then calls [`Arrival::adjust`], bootstraps, and calls
+/// [`Arrival::confirm`].
 pub async fn arrive(
     config: Config,
     env: Environment,
@@ -77,6 +81,11 @@ pub async fn arrive(
     let mut startup = Startup {
         dirs: DataDir::new(&config.data_dir, config.wal_dir.as_deref()),
         rng: Rng::new(env.seed),
+        force: if config.force_new_cluster {
+            Force::Armed
+        } else {
+            Force::Unset
+        },
         config,
         env,
         record: None,
@@ -86,11 +95,13 @@ pub async fn arrive(
     };
     let mut placement = None;
     if !startup.has_data().await? {
+        startup.ignore_force("the data directory is empty");
         on_empty()?;
         placement = startup.find_place().await?;
     }
     Ok(Arrival {
         placement,
+        force: startup.force,
         name: startup.config.name,
         record: startup.record,
         leaders: startup.leaders,
@@ -102,6 +113,7 @@ struct Startup {
     dirs: DataDir,
     env: Environment,
     rng: Rng,
+    force: Force,
     record: Option<Record>,
     /// Whether this process has asked to join. A removal is then meant for it, not for an earlier one.
     has_applied: bool,
@@ -123,7 +135,8 @@ impl Startup {
         check_owner(&self.dirs, owner, &self.config.name)
     }
 
-    fn write_record(&mut self, record: Record) -> Result<(), StartError> {
+    fn write_record(&mut self, mut record: Record) -> Result<(), StartError> {
+        record.is_force_spent = self.force == Force::Ignored;
         let written = record.write(self.env.fs.as_ref(), &self.dirs);
         self.record = Some(record);
         written.map_err(|error| failed("write the auto-join marker", &error))
@@ -136,8 +149,11 @@ impl Startup {
         let ids = self.dirs.stored_ids(fs.as_ref());
         let cluster_id = ids.map(|(_, cluster_id)| cluster_id);
         self.env.announcement.set(Status::Starting { cluster_id });
-        if let Some((id, _)) = ids.filter(|_| self.config.force_new_cluster) {
-            return self.check_stored_owner(id).map(|()| true);
+        if let Some((id, cluster_id)) = ids.filter(|_| self.force == Force::Armed) {
+            self.check_stored_owner(id)?;
+            if self.obeys_force(id, cluster_id).await {
+                return Ok(true);
+            }
         }
         let marked = self
             .record

@@ -61,6 +61,9 @@ impl Prepared {
         }
         let arrive = || super::auto_join::arrive(&configured, &fs, &ports, abort);
         let (arrival, stand_in) = configured.auto_join.then(arrive).transpose()?.unzip();
+        if let Some(arrival) = &arrival {
+            arrival.adjust(&mut configured);
+        }
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         let mut config = port_zero::resolve(&configured, &ports.chosen);
         log_configuration(&config, options, initialized, local_address);

@@ -195,7 +195,10 @@ pub(super) fn start(
     probe: &Arc<Probe>,
     (peers, arrival): (StartupPeers, Option<Arrival>),
 ) -> Result<Process, StartError> {
-    let config = config(start)?;
+    let mut config = config(start)?;
+    if let Some(arrival) = &arrival {
+        arrival.adjust(&mut config);
+    }
     let mut boot = boot(fs, &config, &(Arc::new(peers) as _), arrival.as_ref())?;
     let auto_join = arrival
         .map(|arrival| arrival.confirm(&mut boot))

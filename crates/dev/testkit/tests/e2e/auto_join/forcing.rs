@@ -1,0 +1,79 @@
+//! `--force-new-cluster` that is left on, or given to all members.
+
+use testkit::Server;
+
+use super::{form, has_key, log_line, members, wipe};
+
+const FLAG: &str = "--force-new-cluster";
+const IGNORING: &str = "ignoring --force-new-cluster";
+
+/// Kills and restarts a member, and returns whether it has forced a new cluster.
+fn restart_forces(server: &mut Server) -> bool {
+    server.kill();
+    server.respawn();
+    log_line(server, &["serving peer traffic"]);
+    server.log().contains("forcing restart member")
+}
+
+/// Checks that no member forces a cluster, although no peer is there to object.
+fn assert_spent(servers: &mut [Server]) {
+    let before = members(&servers[0]);
+    servers.iter_mut().for_each(Server::kill);
+    for server in servers.iter_mut() {
+        assert!(!restart_forces(server));
+        log_line(server, &[IGNORING, "the previous start had it too"]);
+        server.kill();
+    }
+    servers.iter_mut().for_each(Server::respawn);
+    servers.iter().for_each(has_key);
+    assert_eq!(members(&servers[0]), before);
+}
+
+#[test]
+fn the_flag_forces_once_until_a_start_without_it() {
+    let mut servers = form(3, &[]);
+    servers[0].stop();
+    servers[1..].iter_mut().for_each(wipe);
+    for server in &mut servers {
+        server.add_arg(FLAG);
+        server.respawn();
+    }
+    servers.iter().for_each(has_key);
+    assert_spent(&mut servers);
+
+    servers.iter_mut().for_each(Server::kill);
+    servers[0].remove_arg(FLAG);
+    assert!(!restart_forces(&mut servers[0]));
+    servers[0].add_arg(FLAG);
+    assert!(restart_forces(&mut servers[0]));
+    has_key(&servers[0]);
+    assert_eq!(members(&servers[0]).len(), 1);
+}
+
+#[test]
+fn the_flag_is_spent_without_effect_when_it_is_rolled_out_to_a_healthy_cluster() {
+    let mut servers = form(3, &[]);
+    for server in &mut servers {
+        server.add_arg(FLAG);
+        assert!(!restart_forces(server));
+        log_line(server, &[IGNORING]);
+        has_key(server);
+    }
+    assert_spent(&mut servers);
+}
+
+#[test]
+fn members_that_all_restart_with_the_flag_at_once_stay_one_cluster() {
+    let mut servers = form(3, &[]);
+    let before = members(&servers[0]);
+    servers.iter_mut().for_each(Server::kill);
+    for server in &mut servers {
+        server.add_arg(FLAG);
+        // The members wait three election timeouts for each other, which must suffice on a busy machine.
+        server.add_arg("--election-timeout=3000");
+        server.respawn();
+    }
+    for server in &servers {
+        assert_eq!(members(server), before);
+    }
+}

@@ -1,0 +1,205 @@
+//! The decision of a member with data and `--force-new-cluster`, from one round of its peers' responses.
+
+use std::collections::BTreeSet;
+
+use crate::protocol::{Status, Survivor, View};
+
+/// The state of `--force-new-cluster` in one start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Force {
+    Unset,
+    Armed,
+    Ignored,
+}
+
+/// What the member does with the flag, and why.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Force,
+    Ignore(&'static str),
+    Wait(&'static str),
+}
+
+/// The peers that have responded for the member's own cluster.
+#[derive(Default)]
+struct Witnesses<'a> {
+    running: Vec<&'a View>,
+    forcing: Vec<Survivor>,
+    is_any_starting: bool,
+}
+
+/// Decides from the status of each other listed member, which is `None` without a response. Once the
+/// decision `is_overdue`, such members count as lost.
+pub(crate) fn judge(own: Survivor, statuses: &[Option<Status>], is_overdue: bool) -> Verdict {
+    let peers = Witnesses::of(own, statuses);
+    if let Some(reason) = peers.objection(own, statuses.len() + 1) {
+        return Verdict::Ignore(reason);
+    }
+    let rank = |it: &Survivor| (it.is_catching_up, it.id);
+    // A peer that has just started may not have replayed its membership yet.
+    let is_alone = peers.running.is_empty() && peers.forcing.is_empty();
+    if peers.is_any_starting {
+        Verdict::Wait("a peer is starting, and may have forced one")
+    } else if peers.forcing.iter().any(|it| rank(it) < rank(&own)) {
+        Verdict::Wait("a peer with the same flag decides first")
+    } else if !is_overdue && (statuses.contains(&None) || !is_alone) {
+        Verdict::Wait("peers may be restarting")
+    } else {
+        Verdict::Force
+    }
+}
+
+impl<'a> Witnesses<'a> {
+    fn of(own: Survivor, statuses: &'a [Option<Status>]) -> Self {
+        let is_peer = |cluster_id, id| cluster_id == own.cluster_id && id != own.id;
+        let mut peers = Self::default();
+        for status in statuses.iter().flatten() {
+            match status {
+                Status::Running(it) if is_peer(it.cluster_id, it.id) => peers.running.push(it),
+                Status::Forcing(it) if is_peer(it.cluster_id, it.id) => peers.forcing.push(*it),
+                Status::Starting { cluster_id } => {
+                    peers.is_any_starting |= cluster_id.is_none_or(|id| id == own.cluster_id);
+                }
+                _ => {}
+            }
+        }
+        peers
+    }
+
+    /// Returns why the cluster needs no recovery by this member.
+    fn objection(&self, own: Survivor, listed: usize) -> Option<&'static str> {
+        let any = |test: &dyn Fn(&View) -> bool| self.running.iter().any(|view| test(view));
+        let (present, others, voters) = self.count_voters(own.id, listed);
+        if any(&|view| view.leader != 0 && view.leader != own.id) {
+            Some("the cluster has another leader")
+        } else if any(&|view| view.removed.contains(&own.id)) {
+            Some("the cluster has removed this member")
+        } else if present > voters / 2 {
+            Some("the other members are a quorum")
+        } else if present > 0 && present == others {
+            // One of two voters is no quorum, but nothing is lost.
+            Some("all other voters respond")
+        } else {
+            None
+        }
+    }
+
+    /// Returns the numbers of peers that can vote, of voters other than `own`, and of all voters.
+    /// Unless a running peer knows better, the `listed` members count as the voters.
+    fn count_voters(&self, own: u64, listed: usize) -> (usize, usize, usize) {
+        let running = self.running.iter().map(|it| (it.id, it.is_catching_up));
+        let forcing = self.forcing.iter().map(|it| (it.id, it.is_catching_up));
+        let present: BTreeSet<u64> = running
+            .chain(forcing)
+            .filter_map(|(id, is_catching_up)| (!is_catching_up).then_some(id))
+            .collect();
+        let views = self.running.iter().filter(|it| it.member(own).is_some());
+        let Some(newest) = views.max_by_key(|view| view.applied) else {
+            return (present.len(), listed - 1, listed);
+        };
+        let voters = || newest.members.iter().filter(|it| !it.is_learner);
+        (
+            voters().filter(|it| present.contains(&it.id)).count(),
+            voters().filter(|it| it.id != own).count(),
+            voters().count(),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use membership::Member;
+
+    use super::*;
+
+    fn survivor(id: u64) -> Survivor {
+        Survivor {
+            cluster_id: 77,
+            id,
+            is_catching_up: false,
+        }
+    }
+
+    /// Returns the status of member `id` of `voters`, which has no leader unless `change` sets one.
+    fn running(id: u64, voters: u64, change: fn(&mut View)) -> Status {
+        let member = |id| Member {
+            id,
+            ..Member::default()
+        };
+        let mut view = View {
+            cluster_id: 77,
+            id,
+            members: (1..=voters).map(member).collect(),
+            ..View::default()
+        };
+        change(&mut view);
+        Status::Running(view)
+    }
+
+    /// Decides for member 2 of `listed`, after the grace period.
+    fn verdict(listed: usize, responses: &[Status]) -> Verdict {
+        let mut statuses: Vec<_> = responses.iter().cloned().map(Some).collect();
+        statuses.resize(listed - 1, None);
+        judge(survivor(2), &statuses, true)
+    }
+
+    #[test]
+    fn a_cluster_that_needs_no_recovery_is_not_forced() {
+        let forcing = |id| Status::Forcing(survivor(id));
+        for (listed, responses) in [
+            (3, vec![running(1, 3, |it| it.leader = 3)]),
+            (3, vec![running(1, 3, |it| it.removed = vec![2])]),
+            (5, vec![running(1, 5, |_| {}), forcing(3), forcing(4)]),
+            (3, vec![forcing(1), forcing(3)]),
+            (3, vec![running(1, 0, |_| {}), running(3, 0, |_| {})]),
+            (2, vec![running(1, 2, |_| {})]),
+        ] {
+            assert!(
+                matches!(verdict(listed, &responses), Verdict::Ignore(_)),
+                "{responses:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn peers_that_cannot_elect_a_leader_do_not_prevent_a_recovery() {
+        let changes: [fn(&mut View); 4] = [
+            |it| it.is_catching_up = true,
+            |it| it.members[2].is_learner = true,
+            |it| (it.cluster_id, it.leader) = (1, 3),
+            |it| (it.id, it.leader) = (1, 2),
+        ];
+        for change in changes {
+            let responses = [1, 3, 4].map(|id| running(id, 5, change));
+            assert_eq!(verdict(5, &responses), Verdict::Force, "{responses:?}");
+        }
+    }
+
+    #[test]
+    fn only_one_of_several_survivors_forces() {
+        let beside = |status| verdict(5, &[status]);
+        assert_eq!(beside(Status::Forcing(survivor(3))), Verdict::Force);
+        assert!(matches!(
+            beside(Status::Forcing(survivor(1))),
+            Verdict::Wait(_)
+        ));
+        let incomplete = Survivor {
+            is_catching_up: true,
+            ..survivor(1)
+        };
+        assert_eq!(beside(Status::Forcing(incomplete)), Verdict::Force);
+        for cluster_id in [None, Some(77)] {
+            assert!(matches!(
+                beside(Status::Starting { cluster_id }),
+                Verdict::Wait(_)
+            ));
+        }
+    }
+
+    #[test]
+    fn only_a_peer_that_may_be_restarting_delays_the_recovery() {
+        let early = |status| judge(survivor(2), &[status], false);
+        assert!(matches!(early(None), Verdict::Wait(_)));
+        assert_eq!(early(Some(Status::Removed)), Verdict::Force);
+    }
+}
