@@ -152,10 +152,7 @@ fn bench_core(entries: u64, batch: u64, size: usize) {
     let data = Bytes::from(vec![7; size]);
     let (wall, before) = (Instant::now(), cpu_time());
     for _ in 0..entries / batch {
-        core.propose((0..batch).map(|id| Proposal {
-            id,
-            data: data.clone(),
-        }));
+        core.propose((0..batch).map(|id| Proposal::new(id, data.clone())));
         settle(&mut core);
     }
     report(
@@ -190,10 +187,7 @@ fn bench_node(log: Box<dyn LogStore>, start: Start, numbers: [u64; 3], size: usi
         counter.wait((first + sent + batch).saturating_sub(in_flight));
         node.propose(
             (0..batch)
-                .map(|id| Proposal {
-                    id,
-                    data: data.clone(),
-                })
+                .map(|id| Proposal::new(id, data.clone()))
                 .collect(),
         )
         .expect("room");

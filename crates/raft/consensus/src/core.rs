@@ -13,6 +13,7 @@ mod delivery;
 mod flow;
 mod inbound;
 mod invariants;
+mod propose;
 mod ready;
 mod stall;
 mod timers;
@@ -32,8 +33,8 @@ use crate::reads::Reads;
 use crate::storage::LogStorage;
 use crate::window::Window;
 use crate::{
-    Config, Error, Leadership, MemberProgress, Output, Position, Proposal, ReadError, Start,
-    transitions, translate,
+    Config, Error, Leadership, MemberProgress, Output, Position, ReadError, Start, transitions,
+    translate,
 };
 use rng::Rng;
 
@@ -239,32 +240,6 @@ impl Core {
     /// Campaigns as soon as possible, without waiting for the election timeout.
     pub fn campaign(&mut self) {
         self.campaign_wanted = true;
-    }
-
-    /// Queues proposals to be appended or forwarded to the leader.
-    pub fn propose(&mut self, proposals: impl IntoIterator<Item = Proposal>) {
-        for proposal in proposals {
-            let entry = eraftpb::Entry {
-                data: proposal.data,
-                ..Default::default()
-            };
-            if let Err(id) = self.proposals.push(Some(proposal.id), entry, self.ticks) {
-                self.out.dropped.extend(id);
-            }
-        }
-    }
-
-    /// Proposes a conf change. `change.id` is reported if it is dropped.
-    pub fn propose_conf_change(&mut self, change: &ConfChange) {
-        let entry = translate::entry_in(api::raftpb::Entry {
-            r#type: api::raftpb::EntryType::ConfChange as i32,
-            term: 0,
-            index: 0,
-            data: prost::Message::encode_to_vec(change).into(),
-        });
-        if let Err(id) = self.conf_changes.push(Some(change.id), entry, self.ticks) {
-            self.out.dropped.extend(id);
-        }
     }
 
     /// Requests a read index that covers everything committed before this call. The outcome is

@@ -237,7 +237,9 @@ impl Driver {
 
     fn control(&mut self, control: Control) {
         match control {
-            Control::ProposeConfChange(change) => self.core.propose_conf_change(&change),
+            Control::ProposeConfChange(change, handoff) => {
+                self.core.propose_conf_change(&change, handoff);
+            }
             Control::ApplyConfChange {
                 index,
                 change,
@@ -365,6 +367,9 @@ impl Driver {
         }
         for outcome in out.reads {
             self.sinks.reads.read_done(outcome);
+        }
+        if !out.refused.is_empty() {
+            self.sinks.events.proposals_refused(&out.refused);
         }
         if !out.dropped.is_empty() {
             self.sinks.events.proposals_dropped(&out.dropped);

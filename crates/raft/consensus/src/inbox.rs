@@ -6,14 +6,14 @@ use std::sync::mpsc::SyncSender;
 use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
 use tokio::sync::oneshot;
 
-use crate::{ConfChangeError, LogRead, MemberProgress, Proposal};
+use crate::{ConfChangeError, Handoff, LogRead, MemberProgress, Proposal};
 
 pub(crate) type Inbox = threads::Inbox<Queue>;
 
 /// Rare requests.
 #[derive(Debug)]
 pub(crate) enum Control {
-    ProposeConfChange(ConfChange),
+    ProposeConfChange(ConfChange, Handoff),
     ApplyConfChange {
         index: u64,
         change: Option<ConfChange>,

@@ -17,8 +17,9 @@ use crate::log_thread::LogThread;
 use crate::ready_loop::ReadyLoop;
 use crate::status::{SharedStatus, Status};
 use crate::{
-    ApplyBatch, ConfChangeError, Config, Core, Error, Job, LeadershipChange, LogStore, LogWriter,
-    MemberProgress, Proposal, ProposalsRejected, ReadOutcome, Start, StepError, Steps, Stopped,
+    ApplyBatch, ConfChangeError, Config, Core, Error, Handoff, Job, LeadershipChange, LogStore,
+    LogWriter, MemberProgress, Proposal, ProposalsRejected, ReadOutcome, Start, StepError, Steps,
+    Stopped,
 };
 
 /// Maximum number of queued control requests; never reached in normal operation.
@@ -69,6 +70,8 @@ pub trait Events: Send + Sync {
     /// This member dropped the proposals with these IDs. One that was forwarded may still be
     /// appended by the leader. etcd lets such requests time out.
     fn proposals_dropped(&self, _ids: &[u64]) {}
+    /// The proposals with these IDs could not be appended in their [`Proposal::term`], and never will be.
+    fn proposals_refused(&self, _ids: &[u64]) {}
     /// A heartbeat was sent late enough that the follower may have missed it.
     fn heartbeat_late(&self) {}
     /// A log write failed or a thread panicked, and the member must stop immediately. Only durable
@@ -251,8 +254,8 @@ impl Node {
     /// Proposes a conf change; its `id` is reported if it is dropped. If this member is the leader,
     /// the change is held until earlier ones are applied. An etcd leader may turn it into an empty
     /// entry instead.
-    pub fn propose_conf_change(&self, change: ConfChange) -> Result<(), Stopped> {
-        self.control(Control::ProposeConfChange(change))
+    pub fn propose_conf_change(&self, change: ConfChange, handoff: Handoff) -> Result<(), Stopped> {
+        self.control(Control::ProposeConfChange(change, handoff))
     }
 
     /// Requests a read index: once it is applied, a read sees everything committed before this

@@ -1,22 +1,32 @@
 //! Queue of held proposals.
 //!
 //! Proposals that Raft cannot accept now (no leader, a leadership transfer, too much unpersisted
-//! data) are held for a while instead of dropped, as etcd's clients expect.
+//! data) are held for a while instead of dropped, as etcd's clients expect. Their callers can
+//! withdraw them meanwhile.
 
 use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;
 
+use crate::Handoff;
 use crate::storage::entry_size;
+
+/// The ID and the hand-off of a local proposal; `None` for a forwarded one.
+pub(crate) type Origin = Option<(u64, Handoff)>;
 
 /// A held proposal.
 #[derive(Debug)]
-pub(crate) struct Pending {
-    /// The ID of a local proposal, reported if it is dropped. `None` for a forwarded one.
-    pub id: Option<u64>,
-    pub entry: Entry,
+struct Pending {
+    origin: Origin,
+    entry: Entry,
     /// The tick at which it is dropped.
     deadline: u64,
+}
+
+impl Pending {
+    fn id(&self) -> Option<u64> {
+        self.origin.as_ref().map(|(id, _)| *id)
+    }
 }
 
 /// A FIFO queue bounded in bytes and items.
@@ -49,12 +59,12 @@ impl Proposals {
     }
 
     /// Queues an entry. Returns its ID as the error if the queue is full.
-    pub fn push(&mut self, id: Option<u64>, entry: Entry, now: u64) -> Result<(), Option<u64>> {
+    pub fn push(&mut self, origin: Origin, entry: Entry, now: u64) -> Result<(), Option<u64>> {
         let size = entry_size(&entry);
         if self.queue.len() >= self.max_items
             || (self.bytes + size > self.max_bytes && !self.queue.is_empty())
         {
-            return Err(id);
+            return Err(origin.map(|(id, _)| id));
         }
         debug_assert!(
             self.queue
@@ -63,14 +73,15 @@ impl Proposals {
         );
         self.bytes += size;
         self.queue.push_back(Pending {
-            id,
+            origin,
             entry,
             deadline: now + self.hold_ticks,
         });
         Ok(())
     }
 
-    /// Removes the entries for one message: at least one, and otherwise at most `max_bytes`.
+    /// Removes the entries for one message: at least one, and otherwise at most `max_bytes`. Returns
+    /// those that were not withdrawn.
     pub fn take(&mut self, max_bytes: u64) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(self.queue.len().min(1024));
         let mut size = 0u64;
@@ -81,26 +92,31 @@ impl Proposals {
             }
             if let Some(next) = self.queue.pop_front() {
                 self.bytes -= entry_size(&next.entry);
-                entries.push(next.entry);
+                if next.origin.is_none_or(|(_, handoff)| handoff.claim()) {
+                    entries.push(next.entry);
+                }
             }
         }
         debug_assert_eq!(self.queue.is_empty(), self.bytes == 0);
         entries
     }
 
-    /// Drops expired proposals and adds the IDs of local ones to `dropped`.
+    /// Drops withdrawn and expired proposals, and adds the IDs of expired local ones to `dropped`.
     pub fn expire(&mut self, now: u64, dropped: &mut Vec<u64>) {
-        while self.queue.front().is_some_and(|next| next.deadline <= now) {
-            if let Some(old) = self.queue.pop_front() {
-                self.bytes -= entry_size(&old.entry);
-                dropped.extend(old.id);
+        self.queue.retain(|held| {
+            let is_withdrawn = matches!(&held.origin, Some((_, handoff)) if handoff.is_claimed());
+            if !is_withdrawn && now < held.deadline {
+                return true;
             }
-        }
+            self.bytes -= entry_size(&held.entry);
+            dropped.extend(held.id().filter(|_| !is_withdrawn));
+            false
+        });
     }
 
     /// Drops all proposals and adds the IDs of local ones to `dropped`.
     pub fn clear(&mut self, dropped: &mut Vec<u64>) {
-        dropped.extend(self.queue.drain(..).filter_map(|pending| pending.id));
+        dropped.extend(self.queue.drain(..).filter_map(|held| held.id()));
         self.bytes = 0;
     }
 }
@@ -120,7 +136,9 @@ mod tests {
     fn entries_are_merged_up_to_the_message_size() {
         let mut proposals = Proposals::new(7, 1000, 100);
         for id in 0..5 {
-            proposals.push(Some(id), entry(84), 0).unwrap();
+            proposals
+                .push(Some((id, Handoff::default())), entry(84), 0)
+                .unwrap();
         }
         assert_eq!(proposals.take(250).len(), 2);
         assert_eq!(proposals.take(1).len(), 1);
@@ -130,18 +148,42 @@ mod tests {
     }
 
     #[test]
+    fn proposal_is_either_withdrawn_or_taken() {
+        let mut proposals = Proposals::new(7, 1000, 100);
+        let handoffs: [Handoff; 3] = Default::default();
+        for (size, handoff) in handoffs.iter().enumerate() {
+            proposals
+                .push(Some((0, handoff.clone())), entry(size), 0)
+                .unwrap();
+        }
+        assert!(handoffs[0].claim());
+        proposals.expire(1, &mut Vec::new());
+        assert_eq!(proposals.queue.len(), 2);
+        assert!(handoffs[1].claim());
+        assert_eq!(proposals.take(1000), [entry(2)]);
+        assert!(!handoffs[2].claim());
+    }
+
+    #[test]
     fn queue_is_bounded_in_time_and_bytes() {
         let mut proposals = Proposals::new(7, 200, 3);
-        proposals.push(Some(1), entry(84), 0).unwrap();
+        proposals
+            .push(Some((1, Handoff::default())), entry(84), 0)
+            .unwrap();
         proposals.push(None, entry(84), 1).unwrap();
-        assert_eq!(proposals.push(Some(3), entry(84), 1), Err(Some(3)));
+        assert_eq!(
+            proposals.push(Some((3, Handoff::default())), entry(84), 1),
+            Err(Some(3))
+        );
         let mut dropped = Vec::new();
         proposals.expire(6, &mut dropped);
         assert!(dropped.is_empty());
         proposals.expire(8, &mut dropped);
         assert_eq!(dropped, [1]);
         assert!(proposals.is_empty());
-        proposals.push(Some(4), entry(5000), 8).unwrap();
+        proposals
+            .push(Some((4, Handoff::default())), entry(5000), 8)
+            .unwrap();
         proposals.clear(&mut dropped);
         assert_eq!(dropped, [1, 4]);
     }

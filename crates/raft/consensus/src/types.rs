@@ -5,6 +5,8 @@ use std::ops::Range;
 use api::raftpb::{Entry, HardState, Message, Snapshot};
 use bytes::Bytes;
 
+use crate::Handoff;
+
 /// A request to append an entry.
 #[derive(Clone, Debug)]
 pub struct Proposal {
@@ -12,6 +14,23 @@ pub struct Proposal {
     pub id: u64,
     /// The entry's content.
     pub data: Bytes,
+    /// Lets the caller withdraw the proposal until it is appended or forwarded.
+    pub handoff: Handoff,
+    /// For a leader's decision, the term in which it was taken. Such a proposal is appended at once
+    /// by the leader of that term, or [refused](Output::refused). It is never held or forwarded.
+    pub term: Option<u64>,
+}
+
+impl Proposal {
+    /// Creates a proposal that any leader may append.
+    pub fn new(id: u64, data: Bytes) -> Self {
+        Self {
+            id,
+            data,
+            handoff: Handoff::default(),
+            term: None,
+        }
+    }
 }
 
 /// The Raft role of a member.
@@ -171,6 +190,8 @@ pub struct Output {
     pub is_log_incomplete: bool,
     /// IDs of dropped proposals.
     pub dropped: Vec<u64>,
+    /// IDs of the proposals that could not be appended in their [`Proposal::term`].
+    pub refused: Vec<u64>,
 }
 
 impl Output {
@@ -185,5 +206,6 @@ impl Output {
             && self.first_commit_in_term.is_none()
             && !self.is_log_incomplete
             && self.dropped.is_empty()
+            && self.refused.is_empty()
     }
 }

@@ -159,10 +159,7 @@ fn core_in(core_in: Scenario) -> Core {
         }
     }
     if matches!(core_in, Scenario::LeaderRemoved) {
-        core.propose([Proposal {
-            id: 1,
-            data: Bytes::from_static(b"unwritten"),
-        }]);
+        core.propose([Proposal::new(1, Bytes::from_static(b"unwritten"))]);
         core.poll();
         let change = ConfChange {
             r#type: ConfChangeType::RemoveNode as i32,
@@ -321,10 +318,7 @@ fn act(core: &mut Core, act: Action, jobs: &mut Vec<(u64, u64)>) {
             }
         }
         Action::Settle => settle(core),
-        Action::Propose => core.propose([Proposal {
-            id: 7,
-            data: Bytes::from_static(b"x"),
-        }]),
+        Action::Propose => core.propose([Proposal::new(7, Bytes::from_static(b"x"))]),
         Action::Read => core.read_index(&[8]),
         Action::Change(kind, node_id) => {
             let change = ConfChange {
@@ -333,7 +327,7 @@ fn act(core: &mut Core, act: Action, jobs: &mut Vec<(u64, u64)>) {
                 node_id,
                 ..ConfChange::default()
             };
-            core.propose_conf_change(&change);
+            core.propose_conf_change(&change, consensus::Handoff::default());
             // Also apply it as if committed. Removing the last voter is an error.
             drop(core.apply_conf_change(core.applied_index() + 1, Some(&change)));
         }

@@ -211,10 +211,7 @@ fn single(config: Config, log: &TestLog) -> (Node, Arc<Seen>) {
 
 fn proposals(range: std::ops::Range<u64>) -> Vec<Proposal> {
     range
-        .map(|id| Proposal {
-            id,
-            data: Bytes::copy_from_slice(&id.to_be_bytes()),
-        })
+        .map(|id| Proposal::new(id, Bytes::copy_from_slice(&id.to_be_bytes())))
         .collect()
 }
 
@@ -622,7 +619,10 @@ fn three_members_elect_forward_transfer_read_and_add_a_learner() {
         context: Bytes::from_static(b"{\"id\":4}"),
     };
     join(&net, &mut members, 4, Start::default());
-    members[&follower].0.propose_conf_change(change).unwrap();
+    members[&follower]
+        .0
+        .propose_conf_change(change, consensus::Handoff::default())
+        .unwrap();
     let learner = Arc::clone(&members[&4].1);
     wait_until("the learner has everything", || ids(&learner).len() == 100);
     wait_until("the leader knows it", || {

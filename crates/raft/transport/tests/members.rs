@@ -134,7 +134,10 @@ fn removed_member_is_notified_and_disconnected() {
         node_id: gone.id,
         ..ConfChange::default()
     };
-    rest[0].node.propose_conf_change(change).unwrap();
+    rest[0]
+        .node
+        .propose_conf_change(change, consensus::Handoff::default())
+        .unwrap();
     wait_until("the others have removed the peer", || {
         rest.iter()
             .all(|member| !member.transport.peers().contains(&gone.id))

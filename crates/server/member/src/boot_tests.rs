@@ -561,7 +561,8 @@ fn stop_during_conf_change_keeps_members_and_conf_state_consistent() {
             as_learner: true,
         };
         let node = &member.running.member.node;
-        node.propose_conf_change(change.encode(77)).unwrap();
+        node.propose_conf_change(change.encode(77), consensus::Handoff::default())
+            .unwrap();
         for id in 100..120 {
             let put = apply::Op::Put(pb::PutRequest {
                 key: "k".into(),
@@ -573,7 +574,7 @@ fn stop_during_conf_change_keeps_members_and_conf_state_consistent() {
                 auth_revision: 0,
                 op: put,
             });
-            let proposal = consensus::Proposal { id, data };
+            let proposal = consensus::Proposal::new(id, data);
             node.propose(vec![proposal]).unwrap();
         }
         std::thread::sleep(Duration::from_micros(delay));
@@ -646,20 +647,20 @@ fn foreign_entry_with_id_of_pending_request_is_applied_as_logged() {
             .proposer
             .pending
             .register(id, proposed, Instant::now());
-        let foreign = Proposal {
-            id: 0,
-            data: foreign_put(id, "foreign").0,
-        };
+        let foreign = Proposal::new(0, foreign_put(id, "foreign").0);
         member.node.propose(vec![foreign]).unwrap();
         let update = membership::Change::Update {
             id: member.id,
             peer_urls: urls,
         };
-        member.node.propose_conf_change(update.encode(id)).unwrap();
+        member
+            .node
+            .propose_conf_change(update.encode(id), consensus::Handoff::default())
+            .unwrap();
         // This entry follows both and has its own request ID, so its response shows that they were
         // applied.
         member.member_update(member.id, Vec::new()).await.unwrap();
-        member.node.propose(vec![Proposal { id, data }]).unwrap();
+        member.node.propose(vec![Proposal::new(id, data)]).unwrap();
         match wait.await.outcome {
             Ok(apply::Response::Put(put)) => assert_eq!(put.header.unwrap().revision, 3),
             other => panic!("{other:?}"),
@@ -678,7 +679,10 @@ fn last_member_rejects_its_removal_as_request_and_as_log_entry() {
     let result = run(member.member_remove(member.id));
     assert_eq!(result, Err(api::Error::MemberNotEnoughStarted));
     let removal = membership::Change::Remove(member.id).encode(5);
-    member.node.propose_conf_change(removal).unwrap();
+    member
+        .node
+        .propose_conf_change(removal, consensus::Handoff::default())
+        .unwrap();
     started.put("after");
     started.stop();
     let started = start_with(&lax);

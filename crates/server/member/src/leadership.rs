@@ -33,8 +33,6 @@ pub(crate) struct Leadership {
 struct Times {
     /// When this member was last elected.
     elected: Option<Instant>,
-    /// When the leader was lost, if none is known now.
-    lost: Option<Instant>,
     /// Number of leader changes since startup. Losing the leader is not counted.
     changes: u64,
 }
@@ -68,10 +66,7 @@ impl Member {
                 times.elected = Some(now);
             }
         }
-        times.lost = match change.now.leader {
-            0 => times.lost.or(Some(now)),
-            _ => None,
-        };
+        self.proposer.leader_changed.notify_waiters();
         self.leadership.current.send_replace(change.now);
     }
 
@@ -95,8 +90,7 @@ impl Member {
         });
     }
 
-    /// Returns etcd's error for a proposal made at `started` that timed out. If there was no leader
-    /// during the whole wait, the proposal was never accepted, and the error is `DeadlineExceeded`.
+    /// Returns etcd's error for a proposal made at `started` that timed out. Its outcome is unknown.
     pub(crate) fn timeout_error(&self, started: Instant) -> api::Error {
         let times = *self.leadership.lock();
         let elections = 2 * self.limits.election_timeout;
@@ -108,10 +102,6 @@ impl Member {
         }
         let leader = self.node.leader();
         let connected = if leader == 0 {
-            let never_had_leader = times.lost.is_some_and(|lost| lost <= started);
-            if never_had_leader {
-                return api::Error::DeadlineExceeded;
-            }
             true
         } else if leader == self.id {
             self.quorum_since(started)

@@ -199,7 +199,7 @@ impl Member {
     /// Proposes a request on the member's own behalf and waits until it is applied locally.
     pub(crate) async fn propose(&self, op: Op) -> Result<Response, api::Error> {
         self.wait_until_can_propose(&op).await?;
-        self.proposer.propose(None, op).await
+        self.proposer.propose(None, op, None).await
     }
 
     /// Proposes a request on behalf of `caller` and waits until it is applied locally.
@@ -210,12 +210,36 @@ impl Member {
     ) -> Result<Response, api::Error> {
         self.wait_until_can_propose(&op).await?;
         self.check_quarantine(caller)?;
-        let info = if self.proposer.baseline.needs_checks() {
-            Box::pin(gate::check_before_proposing(self, caller, &op)).await?
-        } else {
-            self.identify(caller).await?
+        let info = self.identify_proposer(caller, &op).await?;
+        self.proposer.propose(info, op, None).await
+    }
+
+    /// Proposes a decision that this member took as the leader of `term`, and waits until it is
+    /// applied locally. Fails with `NotLeader` or `TooManyRequests` if it cannot be appended at once.
+    pub(crate) async fn propose_as_leader(
+        &self,
+        term: u64,
+        op: Op,
+    ) -> Result<Response, api::Error> {
+        self.check_can_propose(&op)?;
+        let info = match op {
+            // The attached keys may belong to any user.
+            Op::LeaseRevoke(_) => self.identify_proposer(&Caller::Root, &op).await?,
+            _ => None,
         };
-        self.proposer.propose(info, op).await
+        self.proposer.propose(info, op, Some(term)).await
+    }
+
+    async fn identify_proposer(
+        &self,
+        caller: &Caller,
+        op: &Op,
+    ) -> Result<Option<auth::AuthInfo>, api::Error> {
+        if self.proposer.baseline.needs_checks() {
+            Box::pin(gate::check_before_proposing(self, caller, op)).await
+        } else {
+            self.identify(caller).await
+        }
     }
 
     /// Delays a proposal while too many entries wait to be applied.
@@ -226,9 +250,6 @@ impl Member {
             result => return result,
         }
         let bytes = match op {
-            // After a delay, an expiry could revoke a lease that a new leader has renewed, and a
-            // checkpoint would hold up a keep-alive stream.
-            Op::LeaseRevoke(_) | Op::LeaseCheckpoint(_) => return Err(api::Error::TooManyRequests),
             Op::Put(put) => prost::Message::encoded_len(put),
             Op::DeleteRange(delete) => prost::Message::encoded_len(delete),
             Op::Txn(txn) => prost::Message::encoded_len(txn),

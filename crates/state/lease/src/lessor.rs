@@ -23,8 +23,8 @@ pub enum Renewal {
     Renewed {
         /// The granted TTL in seconds.
         ttl: i64,
-        /// The lease has a checkpoint, which would shorten it after an election. The caller must
-        /// propose a checkpoint with remaining TTL 0 and respond only once that is applied.
+        /// The lease has a checkpoint, applied or in flight, which would shorten it after an election. The
+        /// caller must propose a checkpoint with remaining TTL 0 and respond only once that is applied.
         clear_checkpoint: bool,
     },
     /// The lease has expired and cannot be renewed; its revocation is in flight. The caller waits
@@ -251,14 +251,24 @@ impl Lessor {
         self.primary.is_some()
     }
 
-    /// Makes this lessor the primary. Each lease restarts at `now` with its TTL, or its
+    /// Returns the Raft term in which this lessor is the primary.
+    pub fn term(&self) -> Option<u64> {
+        self.primary.as_ref().map(|primary| primary.term)
+    }
+
+    /// Makes this lessor the primary of `term`. Each lease restarts at `now` with its TTL, or its
     /// checkpointed remaining TTL, plus `extend` (the election timeout). With many leases, the
     /// expiries are spread out.
     ///
     /// This takes constant time, because later calls of [`Lessor::expired`] set the timers lazily.
-    pub fn promote(&mut self, now: Duration, extend: Duration) {
+    pub fn promote(&mut self, term: u64, now: Duration, extend: Duration) {
+        // A term can have several empty entries. A restart would revive leases that are being revoked.
+        if self.term() == Some(term) {
+            return;
+        }
         self.promotions += 1;
         self.primary = Some(Primary::new(
+            term,
             self.promotions,
             now.saturating_add(extend),
             self.table.capacity(),
@@ -289,7 +299,7 @@ impl Lessor {
         primary.start(lease, handle, expiry, now, &self.config);
         Ok(Renewal::Renewed {
             ttl: lease.ttl,
-            clear_checkpoint: lease.remaining_ttl > 0,
+            clear_checkpoint: lease.remaining_ttl > 0 || lease.timing.has_checkpoint,
         })
     }
 
@@ -331,6 +341,12 @@ impl Lessor {
             Some(primary) => primary.expired(&mut self.table, now, limit, &self.config),
             None => Expired::default(),
         }
+    }
+
+    /// Returns the current term if the lease has expired, so that no renewal can succeed in that term.
+    pub fn expired_in_term(&self, id: i64) -> Option<u64> {
+        let primary = self.primary.as_ref()?;
+        (primary.expiry(self.table.get(id)?) <= primary.last_scan).then_some(primary.term)
     }
 
     /// Requeues expired leases whose revocation could not be proposed, so that the next call of
@@ -382,6 +398,7 @@ impl Lessor {
             primary.schedule_checkpoint(lease, handle, now, &self.config);
         }
         lease.remaining_ttl = remaining_ttl;
+        lease.timing.has_checkpoint = remaining_ttl > 0;
         if persist {
             records.put(
                 Bucket::Lease,

@@ -17,6 +17,7 @@ const MAX_WORK_PER_CALL: usize = 4 * 1024;
 /// and sets them. Until then, a lease's expiry is derived from the promotion time.
 #[derive(Debug)]
 pub(crate) struct Primary {
+    pub(crate) term: u64,
     promotion: u64,
     /// Promotion time plus the extension.
     start: Duration,
@@ -33,8 +34,15 @@ pub(crate) struct Primary {
 }
 
 impl Primary {
-    pub(crate) fn new(promotion: u64, start: Duration, capacity: u32, leases: usize) -> Self {
+    pub(crate) fn new(
+        term: u64,
+        promotion: u64,
+        start: Duration,
+        capacity: u32,
+        leases: usize,
+    ) -> Self {
         Self {
+            term,
             promotion,
             start,
             next_index: 0,
@@ -222,6 +230,7 @@ impl Primary {
             let remaining = left.as_secs() as i64 + i64::from(left.subsec_nanos() > 0);
             // A lease that was just renewed needs no checkpoint.
             if remaining < lease.ttl {
+                lease.timing.has_checkpoint = true;
                 due.push((lease.id, remaining));
             }
             if left > interval {

@@ -29,6 +29,8 @@ pub(crate) struct Timing {
     pub expiry_slot: u64,
     /// The slot of the checkpoint timer.
     pub checkpoint_slot: u64,
+    /// Whether a checkpoint was decided and not cleared since. It may not be applied yet.
+    pub has_checkpoint: bool,
 }
 
 impl Timing {
@@ -37,6 +39,7 @@ impl Timing {
         expiry: Duration::MAX,
         expiry_slot: NO_SLOT,
         checkpoint_slot: NO_SLOT,
+        has_checkpoint: false,
     };
 }
 

@@ -32,7 +32,7 @@ fn leases_survive_a_restart_and_revoked_ones_do_not_come_back() {
     lessor.recover(&backend).unwrap();
     lessor.attach(-3, Bytes::from_static(b"k")).unwrap();
     assert!(lessor.exists(1) && !lessor.exists(2) && lessor.exists(-3));
-    lessor.promote(Duration::ZERO, Duration::from_secs(1));
+    lessor.promote(1, Duration::ZERO, Duration::from_secs(1));
     assert_eq!(lessor.time_to_live(1, Duration::ZERO).unwrap().ttl, 31);
     assert_eq!(lessor.leases().sorted(), [1, -3]);
 }

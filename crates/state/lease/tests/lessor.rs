@@ -152,7 +152,7 @@ fn timers_run_only_on_the_primary() {
     assert_eq!(lessor.renew(1, s(1)), Err(Error::NotPrimary));
     assert_eq!(lessor.time_to_live(1, s(1)), Err(Error::NotPrimary));
     assert_eq!(drain(&mut lessor, s(1_000_000)), []);
-    lessor.promote(s(100), s(1));
+    lessor.promote(1, s(100), s(1));
     // The full TTL plus one election timeout.
     assert_eq!(
         lessor.time_to_live(1, s(100)),
@@ -165,7 +165,7 @@ fn timers_run_only_on_the_primary() {
     assert_eq!(drain(&mut lessor, s(110)), []);
     lessor.demote();
     assert_eq!(drain(&mut lessor, s(200)), []);
-    lessor.promote(s(300), s(1));
+    lessor.promote(2, s(300), s(1));
     assert_eq!(drain(&mut lessor, s(310)), []);
     assert_eq!(drain(&mut lessor, s(311)), [1]);
 }
@@ -173,7 +173,7 @@ fn timers_run_only_on_the_primary() {
 #[test]
 fn remaining_ttl_is_rounded_down_and_never_negative() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     let ttl = |lessor: &Lessor, ms| {
         lessor
@@ -191,7 +191,7 @@ fn remaining_ttl_is_rounded_down_and_never_negative() {
 #[test]
 fn renewal_restores_the_full_ttl() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     for now in [5, 14, 23] {
         let renewed = Renewal::Renewed {
@@ -211,7 +211,7 @@ fn renewal_restores_the_full_ttl() {
 fn renewal_may_move_the_expiry_earlier() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
-    lessor.promote(s(0), s(100));
+    lessor.promote(1, s(0), s(100));
     assert_eq!(drain(&mut lessor, s(1)), []);
     lessor.renew(1, s(1)).unwrap();
     assert_eq!(drain(&mut lessor, s(10)), []);
@@ -221,7 +221,7 @@ fn renewal_may_move_the_expiry_earlier() {
 #[test]
 fn an_expired_lease_cannot_be_renewed() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     for id in [1, 2] {
         lessor.grant(&mut bucket, id, 10, s(0)).unwrap();
     }
@@ -237,7 +237,7 @@ fn an_expired_lease_cannot_be_renewed() {
 #[test]
 fn stale_renewal_does_not_revive_expired_lease() {
     let (mut lessor, mut records) = (Lessor::new(1), Bucket::default());
-    lessor.promote(s(0), s(0));
+    lessor.promote(1, s(0), s(0));
     lessor.grant(&mut records, 1, 10, s(0)).unwrap();
     lessor.grant(&mut records, 2, 20, s(0)).unwrap();
     assert_eq!(drain(&mut lessor, s(11)), [1]);
@@ -248,7 +248,7 @@ fn stale_renewal_does_not_revive_expired_lease() {
 #[test]
 fn stale_renewal_does_not_shorten_lease() {
     let (mut lessor, mut records) = (Lessor::new(1), Bucket::default());
-    lessor.promote(s(0), s(0));
+    lessor.promote(1, s(0), s(0));
     lessor.grant(&mut records, 1, 10, s(0)).unwrap();
     lessor.renew(1, s(8)).unwrap();
     lessor.renew(1, s(2)).unwrap();
@@ -259,7 +259,7 @@ fn stale_renewal_does_not_shorten_lease() {
 #[test]
 fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     assert_eq!(drain(&mut lessor, s(10)), [1]);
     assert_eq!(drain(&mut lessor, s(16)), []);
@@ -276,7 +276,7 @@ fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
 #[test]
 fn scan_respects_limit_and_next_scan_continues() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     for id in 1..=1200 {
         lessor.grant(&mut bucket, id, 10, s(0)).unwrap();
     }
@@ -293,7 +293,7 @@ fn election_with_many_leases_spreads_expiries() {
     for id in 1..=20_000 {
         lessor.grant(&mut bucket, id, 60, s(0)).unwrap();
     }
-    lessor.promote(s(100), s(1));
+    lessor.promote(1, s(100), s(1));
     let mut seen = 0;
     for second in 100..200 {
         let ids = drain(&mut lessor, Duration::from_millis(second * 1000 + 999));
@@ -314,7 +314,7 @@ fn an_election_with_few_leases_moves_nothing() {
     for id in 1..=999 {
         lessor.grant(&mut bucket, id, 60, s(0)).unwrap();
     }
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     assert_eq!(drain(&mut lessor, s(60)).len(), 0);
     assert_eq!(drain(&mut lessor, s(61)).len(), 999);
 }
@@ -327,7 +327,7 @@ fn leases_without_a_timer_can_be_renewed_queried_and_listed() {
     for id in 1..=3 {
         lessor.grant(&mut bucket, id, 10 * id, s(0)).unwrap();
     }
-    lessor.promote(s(100), s(1));
+    lessor.promote(1, s(100), s(1));
     assert_eq!(lessor.time_to_live(2, s(100)).unwrap().ttl, 21);
     assert_eq!(lessor.renew(1, s(115)), Ok(Renewal::Expired));
     lessor.renew(3, s(115)).unwrap();
@@ -343,7 +343,7 @@ fn leases_are_sorted_by_remaining_time_on_the_primary_and_by_id_elsewhere() {
         lessor.grant(&mut bucket, id, ttl, s(0)).unwrap();
     }
     assert_eq!(lessor.leases().sorted(), [1, 3, 5]);
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     assert_eq!(lessor.leases().sorted(), [5, 3, 1]);
 }
 
@@ -356,7 +356,7 @@ fn recovery_loads_records_and_raises_short_ttl_in_memory_only() {
     let before = bucket.all();
 
     let mut lessor = Lessor::new(5);
-    lessor.promote(s(0), s(0));
+    lessor.promote(1, s(0), s(0));
     lessor.recover_records(bucket.all()).unwrap();
     assert!(!lessor.is_primary());
     assert_eq!(lessor.granted_ttl(1), Ok(5));
@@ -365,7 +365,7 @@ fn recovery_loads_records_and_raises_short_ttl_in_memory_only() {
     assert_eq!(lessor.lease_of(b"c"), Some(-2));
     assert_eq!(bucket.all(), before);
 
-    lessor.promote(s(0), s(1));
+    lessor.promote(2, s(0), s(1));
     assert_eq!(drain(&mut lessor, s(6)), [1]);
     assert_eq!(drain(&mut lessor, s(12)), []);
     assert_eq!(drain(&mut lessor, s(13)), [1]);
@@ -393,7 +393,7 @@ fn with_checkpoints() -> Lessor {
 #[test]
 fn checkpoints_come_every_interval_for_leases_that_outlive_it() {
     let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.grant(&mut bucket, 2, 300, s(0)).unwrap();
     assert_eq!(lessor.due_checkpoints(s(299), 1000), []);
@@ -409,7 +409,7 @@ fn checkpoints_come_every_interval_for_leases_that_outlive_it() {
 #[test]
 fn checkpoint_is_skipped_right_after_renewal() {
     let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.renew(1, s(300)).unwrap();
     assert_eq!(lessor.due_checkpoints(s(300), 1000), []);
@@ -419,7 +419,7 @@ fn checkpoint_is_skipped_right_after_renewal() {
 #[test]
 fn renewal_after_checkpoint_requires_clearing_it() {
     let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.checkpoint(&mut bucket, 1, 700, true, s(300));
     lessor.checkpoint(&mut bucket, 99, 700, true, s(300));
@@ -447,7 +447,7 @@ fn new_leader_resumes_from_the_checkpoint() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.checkpoint(&mut bucket, 1, 50, false, s(0));
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     assert_eq!(
         lessor.time_to_live(1, s(0)).unwrap(),
         TimeToLive {
@@ -472,10 +472,10 @@ fn maximum_ttl_does_not_overflow() {
         ]),
     );
     lessor.recover_records(bucket.all()).unwrap();
-    lessor.promote(Duration::MAX, Duration::MAX);
+    lessor.promote(1, Duration::MAX, Duration::MAX);
     assert_eq!(drain(&mut lessor, s(1)), []);
     assert!(lessor.time_to_live(1, s(0)).unwrap().ttl > 0);
-    lessor.promote(s(5), s(1));
+    lessor.promote(2, s(5), s(1));
     lessor.renew(1, s(5)).unwrap();
     assert_eq!(drain(&mut lessor, s(10_000_000_000)), []);
 }
@@ -492,7 +492,7 @@ fn a_million_leases_need_a_bounded_number_of_calls() {
     for id in 1..=1_000_000 {
         lessor.grant(&mut DiscardRecords, id, 5000, s(0)).unwrap();
     }
-    lessor.promote(s(0), s(1));
+    lessor.promote(1, s(0), s(1));
     let mut calls = 0;
     while lessor.expired(s(1), 500).more {
         calls += 1;

@@ -131,7 +131,8 @@ impl Pair {
                 }
             }
             Op::Promote => {
-                lessor.promote(now, Duration::from_millis(EXTEND_MILLIS));
+                let term = lessor.term().map_or(1, |term| term + 1);
+                lessor.promote(term, now, Duration::from_millis(EXTEND_MILLIS));
                 model.primary = true;
                 for lease in model.leases.values_mut() {
                     let left = if lease.remaining > 0 {

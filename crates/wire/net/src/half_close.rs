@@ -1,8 +1,10 @@
 //! Disconnect detection for HTTP/1 clients that are waiting for a response.
 //!
 //! A client that half-closes after its request, as `printf … | nc` does, is indistinguishable from
-//! one that has disconnected until the server writes. Ordinary calls therefore continue, and
-//! blocking calls (locks, campaigns, watches) are canceled.
+//! one that has disconnected until the server writes. Ordinary calls therefore continue if the input
+//! ends together with the request. A client that closes later has given up, and its write must not be
+//! proposed any more. Blocking calls (locks, campaigns, watches, waits for a leader) are canceled
+//! either way.
 
 use std::collections::VecDeque;
 use std::future::Future as _;
@@ -17,11 +19,13 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-/// How long an ordinary call may write nothing to a half-closed client. Requests that wait for a leader time out sooner.
+/// How long an ordinary call may write nothing to a half-closed client.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after its start or its last write a blocking call survives the client's end of input. This lets a half-closed
 /// client take a free lock; a call that has waited longer is canceled at once.
 const BLOCKING_GRACE: Duration = Duration::from_millis(250);
+/// How soon after the request the input must end to count as a half-close, unless the response has begun.
+const MAX_HALF_CLOSE_DELAY: Duration = Duration::from_millis(250);
 /// Bytes that are read ahead during a blocking call, to find the end of input after pipelined data.
 const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 
@@ -98,6 +102,10 @@ pub(super) struct HalfCloseDetector {
     read_ahead: VecDeque<u8>,
     /// When the current blocking call started or last wrote.
     blocked_since: Option<Instant>,
+    /// Whether the client has sent data since the server last wrote.
+    is_waiting: bool,
+    /// When the input of the waiting client was first found to be still open.
+    open_since: Option<Instant>,
     /// Runs once the client has closed its side.
     timeout: Option<Pin<Box<Sleep>>>,
 }
@@ -108,6 +116,8 @@ impl HalfCloseDetector {
             activity,
             read_ahead: VecDeque::new(),
             blocked_since: None,
+            is_waiting: false,
+            open_since: None,
             timeout: None,
         }
     }
@@ -123,8 +133,14 @@ impl HalfCloseDetector {
         true
     }
 
+    /// Records that a part of a request has arrived.
+    pub fn received(&mut self) {
+        (self.is_waiting, self.open_since) = (true, None);
+    }
+
     /// Restarts the timeouts after a write.
     pub fn progress(&mut self) {
+        (self.is_waiting, self.open_since) = (false, None);
         self.blocked_since = None;
         if let Some(timeout) = &mut self.timeout {
             timeout.as_mut().reset(Instant::now() + HALF_CLOSED_TIMEOUT);
@@ -144,8 +160,19 @@ impl HalfCloseDetector {
         let blocking = self.activity.blocking.load(Ordering::Relaxed);
         let since = blocking.then(|| *self.blocked_since.get_or_insert_with(Instant::now));
         let limit = if blocking { MAX_READ_AHEAD_BYTES } else { 1 };
-        if self.timeout.is_none() && self.reached_end(io, cx, limit)? {
-            self.timeout = Some(Box::pin(tokio::time::sleep(HALF_CLOSED_TIMEOUT)));
+        if self.timeout.is_none() {
+            if !self.reached_end(io, cx, limit)? {
+                self.open_since = self
+                    .open_since
+                    .or_else(|| self.is_waiting.then(Instant::now));
+            } else if self
+                .open_since
+                .is_some_and(|since| since.elapsed() > MAX_HALF_CLOSE_DELAY)
+            {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            } else {
+                self.timeout = Some(Box::pin(tokio::time::sleep(HALF_CLOSED_TIMEOUT)));
+            }
         }
         let Some(timeout) = &mut self.timeout else {
             return Ok(());

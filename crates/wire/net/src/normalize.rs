@@ -122,6 +122,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for Normalized<I> {
             ready!(Pin::new(&mut this.io).poll_read(cx, buffer))?;
         }
         let read = &mut buffer.filled_mut()[before..];
+        if !read.is_empty() {
+            this.half_close.received();
+        }
         this.version_matched = match_version(this.version_matched, read);
         this.line.sanitize_query(read);
         Poll::Ready(Ok(()))

@@ -67,56 +67,6 @@ impl Core {
         }
     }
 
-    /// Returns whether `raft` would accept a proposal now. Proposals that it would drop are held
-    /// instead.
-    fn can_propose(&self) -> bool {
-        let raft = &self.node.raft;
-        match raft.state {
-            StateRole::Leader => {
-                raft.lead_transferee.is_none() && !self.removed_leader() && !self.is_backlogged()
-            }
-            // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
-            StateRole::Follower => raft.leader_id != 0 && raft.leader_id != self.unreachable_leader,
-            StateRole::Candidate | StateRole::PreCandidate => false,
-        }
-    }
-
-    /// Returns whether `raft` would accept a conf change now. While an earlier one is unapplied,
-    /// `raft` appends an empty entry instead, and the request would time out.
-    fn can_propose_change(&self) -> bool {
-        let raft = &self.node.raft;
-        self.can_propose() && (raft.state != StateRole::Leader || !raft.has_pending_conf())
-    }
-
-    /// Steps the held proposals in batches, one append per batch.
-    fn flush_proposals(&mut self) {
-        while !self.conf_changes.is_empty() && self.can_propose_change() {
-            let one = self.conf_changes.take(0);
-            self.propose_entries(one);
-        }
-        while !self.proposals.is_empty() && self.can_propose() {
-            let entries = self.proposals.take(self.config.max_size_per_message);
-            self.propose_entries(entries);
-        }
-    }
-
-    fn propose_entries(&mut self, entries: Vec<eraftpb::Entry>) {
-        let mut message = eraftpb::Message::default();
-        message.set_msg_type(eraftpb::MessageType::MsgPropose);
-        message.from = self.config.id;
-        message.set_entries(entries.into());
-        if let Err(error) = self.node.raft.step(message) {
-            // `can_propose` rules this out. Should it happen, the requests time out.
-            tracing::warn!(target: "raft", %error, "proposals dropped");
-        }
-        if self.node.raft.state == StateRole::Leader {
-            // Updates `unpersisted_bytes`, which `can_propose` checks next.
-            while self.node.has_ready() {
-                self.handle_ready();
-            }
-        }
-    }
-
     fn start_reads(&mut self) {
         if self.reads.is_idle() || self.removed_leader() {
             return;
@@ -214,7 +164,7 @@ impl Core {
         }
     }
 
-    fn handle_ready(&mut self) {
+    pub(super) fn handle_ready(&mut self) {
         let mut ready = self.node.ready();
         let number = ready.number();
         debug_assert!(self.unpersisted.back().is_none_or(|job| job.ready < number));

@@ -207,7 +207,7 @@ fn wiped_member_does_not_elect_a_survivor_with_a_pending_conf_change() {
     let mut survivor = leader_of(&[1, 2], &[]);
     crate::acknowledge(&mut survivor, 2, 11);
     settle(&mut survivor);
-    survivor.propose_conf_change(&add_learner(3));
+    survivor.propose_conf_change(&add_learner(3), consensus::Handoff::default());
     settle(&mut survivor);
     (0..30).for_each(|_| survivor.tick());
     settle(&mut survivor);

@@ -101,7 +101,7 @@ fn entries_leave_memory_once_every_follower_has_them() {
     let data = bytes::Bytes::from(vec![0; MIB]);
     for id in 0..20 {
         let data = data.clone();
-        core.propose(vec![Proposal { id, data }]);
+        core.propose(vec![Proposal::new(id, data)]);
         settle(&mut core);
         let last = core.last_position().index;
         acknowledge(&mut core, 2, last);

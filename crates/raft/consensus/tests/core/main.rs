@@ -65,10 +65,7 @@ fn message(kind: MessageType, from: u64, term: u64) -> Message {
 
 fn proposals(count: u64) -> Vec<Proposal> {
     (0..count)
-        .map(|id| Proposal {
-            id,
-            data: Bytes::from_static(b"proposal"),
-        })
+        .map(|id| Proposal::new(id, Bytes::from_static(b"proposal")))
         .collect()
 }
 
@@ -262,8 +259,8 @@ fn second_conf_change_waits_for_the_first() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
-    core.propose_conf_change(&add_learner(4));
-    core.propose_conf_change(&add_learner(5));
+    core.propose_conf_change(&add_learner(4), consensus::Handoff::default());
+    core.propose_conf_change(&add_learner(5), consensus::Handoff::default());
     let changes = |out: &Output| {
         let written = out.persist.iter().flat_map(|job| &job.entries);
         written
@@ -897,7 +894,7 @@ fn conf_change_is_reported_until_it_is_committed() {
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
     assert!(!core.has_uncommitted_change());
-    core.propose_conf_change(&add_learner(4));
+    core.propose_conf_change(&add_learner(4), consensus::Handoff::default());
     settle(&mut core);
     assert!(core.has_uncommitted_change());
     acknowledge(&mut core, 2, 12);

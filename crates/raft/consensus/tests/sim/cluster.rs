@@ -335,10 +335,7 @@ impl Cluster {
             self.next_id += 1;
             let mut data = self.next_id.to_le_bytes().to_vec();
             data.resize(8 + self.rng.below(60) as usize, 7);
-            core.propose([Proposal {
-                id: self.next_id,
-                data: data.into(),
-            }]);
+            core.propose([Proposal::new(self.next_id, data.into())]);
             member.wait_for(self.next_id);
         }
     }
@@ -379,7 +376,7 @@ impl Cluster {
             .get_mut(&at)
             .and_then(|member| member.core.as_mut())
         {
-            core.propose_conf_change(&change);
+            core.propose_conf_change(&change, consensus::Handoff::default());
         }
     }
 

@@ -405,7 +405,7 @@ impl Member {
     pub fn propose(&self, number: u64) {
         let data = Bytes::copy_from_slice(&number.to_be_bytes());
         // A stopping member rejects proposals.
-        let _ = self.node.propose(vec![Proposal { id: number, data }]);
+        let _ = self.node.propose(vec![Proposal::new(number, data)]);
     }
 
     pub fn stop(&mut self) {

@@ -384,7 +384,7 @@ impl ApplyHost for MemberHost<'_> {
         let mut lessor = self.member.lessor();
         let status = self.member.node.status();
         if status.role == consensus::Role::Leader && status.term == term {
-            lessor.promote(self.member.now(), self.member.limits.election_timeout);
+            lessor.promote(term, self.member.now(), self.member.limits.election_timeout);
         }
     }
 

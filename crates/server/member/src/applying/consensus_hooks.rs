@@ -55,6 +55,14 @@ impl Events for ConsensusHooks {
         member.on_leadership_change(&change);
     }
 
+    fn proposals_refused(&self, ids: &[u64]) {
+        if let Some(member) = self.member.get() {
+            for id in ids {
+                member.proposer.pending.reject(*id, api::Error::NotLeader);
+            }
+        }
+    }
+
     fn heartbeat_late(&self) {
         if let Some(member) = self.member.get() {
             member.metrics.server.heartbeat_send_failures.inc();

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use in_flight::InFlight;
+use in_flight::{Charge, InFlight};
 
 use crate::Runtime;
 
@@ -19,6 +19,12 @@ const CALL_OVERHEAD_BYTES: usize = 1 << 10;
 /// Size above which the frontend has reserved memory for a proposal's copy of its request.
 const MAX_UNRESERVED_BYTES: usize = 16 << 10;
 
+/// Charges the memory that a delayed proposal of `bytes` takes. Returns `None` if there is no room.
+pub(crate) fn charge_delay(bytes: usize) -> Option<Charge> {
+    let charge = InFlight::requests().charge(bytes.min(MAX_UNRESERVED_BYTES) + CALL_OVERHEAD_BYTES);
+    (!charge.pool().is_overdrawn()).then_some(charge)
+}
+
 /// Repeats `attempt`, for a proposal of `bytes`, while it fails with `TooManyRequests`. Rejects the
 /// proposal at once if there is no memory to delay it.
 pub(crate) async fn retry(
@@ -26,10 +32,9 @@ pub(crate) async fn retry(
     bytes: usize,
     mut attempt: impl FnMut() -> Result<(), api::Error>,
 ) -> Result<(), api::Error> {
-    let charge = InFlight::requests().charge(bytes.min(MAX_UNRESERVED_BYTES) + CALL_OVERHEAD_BYTES);
-    let has_room = !charge.pool().is_overdrawn();
+    let _charge = charge_delay(bytes).ok_or(api::Error::TooManyRequests)?;
     let (deadline, mut pause) = (runtime.now() + MAX_DELAY, FIRST_PAUSE);
-    while has_room && runtime.now() < deadline {
+    while runtime.now() < deadline {
         runtime.sleep(pause).await;
         match attempt() {
             Err(api::Error::TooManyRequests) => pause = MAX_PAUSE.min(2 * pause),

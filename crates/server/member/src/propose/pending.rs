@@ -52,8 +52,8 @@ const SHARD_COUNT: usize = 16;
 /// bits can generate the same one. An entry therefore matches a proposal only if all its bytes are
 /// equal.
 ///
-/// The number of requests is bounded by the maximum gap between the commit and applied indexes, and
-/// by the capacity of the consensus queue.
+/// The number of requests is bounded by the maximum gap between the commit and applied indexes, by
+/// the capacity of the consensus queue, and by the memory for delayed proposals.
 #[derive(Debug)]
 pub struct Pending {
     shards: Vec<Mutex<Shard>>,

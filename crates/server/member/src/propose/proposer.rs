@@ -1,20 +1,25 @@
 //! The proposer: submits requests to Raft and waits for their results.
+//!
+//! A request that fails has one of two outcomes. A *refused* request never applies, and clients may retry it: Go's client
+//! does so on `DeadlineExceeded`. After one of etcd's timeout errors, or `Stopped`, the outcome is *unknown*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::Error;
+use api::raftpb::ConfChange;
 use apply::{Op, Request};
 use auth::AuthInfo;
-use bytes::Bytes;
-use consensus::{Node, Proposal};
+use consensus::{Handoff, Node, Proposal};
 use locks::Mutex;
 use metrics::{Metrics, op_name};
-use tokio::sync::mpsc;
+use prost::Message as _;
+use tokio::sync::{Notify, mpsc};
 
 use crate::compat::Baseline;
 use crate::propose::overload;
-use crate::propose::pending::{ApplyTiming, Outcome, Proposed};
+use crate::propose::pending::{ApplyTiming, Completion, Outcome, Proposed};
+use crate::propose::waiter::Wait;
 use crate::{Environment, IdGenerator, Limits, Pending, Runtime};
 
 /// Number of committed but unapplied entries above which proposals are delayed, and then rejected.
@@ -23,6 +28,9 @@ const MAX_APPLY_GAP: u64 = 5000;
 const MAX_PRIORITY_GAP: u64 = 2 * MAX_APPLY_GAP;
 /// Capacity of the queue of internal proposals. Overflow is dropped; the originator retries.
 const MAX_INTERNAL_PROPOSALS: usize = 16;
+/// Delay between the end of a wait for a leader and the proposal. A process that resumes from a pause
+/// finds the leader's heartbeat and the caller's cancellation at once, and the latter must win.
+const CANCELLATION_DELAY: Duration = Duration::from_millis(1);
 
 /// Proposes client requests and the member's internal proposals.
 pub(crate) struct Proposer {
@@ -33,6 +41,8 @@ pub(crate) struct Proposer {
     /// The oldest release that must be able to apply the proposals.
     pub(crate) baseline: Baseline,
     pub(crate) runtime: Arc<dyn Runtime>,
+    /// Wakes the requests that wait for a leader.
+    pub leader_changed: Notify,
     node: Node,
     limits: Limits,
     metrics: Arc<Metrics>,
@@ -41,6 +51,37 @@ pub(crate) struct Proposer {
     /// Queue of internal proposals, drained by a background task.
     internal_tx: mpsc::Sender<Op>,
     internal_rx: Mutex<Option<mpsc::Receiver<Op>>>,
+}
+
+/// Withdraws a proposal when its caller leaves, unless Raft has taken it.
+struct Withdrawal<'a> {
+    pending: &'a Pending,
+    id: u64,
+    handoff: Handoff,
+}
+
+impl Withdrawal<'_> {
+    /// Returns whether this call has withdrawn the proposal.
+    fn withdraw(&self) -> bool {
+        let is_withdrawn = self.handoff.claim();
+        if is_withdrawn {
+            self.pending.reject(self.id, Error::ContextCanceled);
+        }
+        is_withdrawn
+    }
+}
+
+impl Drop for Withdrawal<'_> {
+    fn drop(&mut self) {
+        self.withdraw();
+    }
+}
+
+const fn is_timeout(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Err(Error::Timeout | Error::TimeoutConnLost | Error::TimeoutLeaderFail)
+    )
 }
 
 impl Proposer {
@@ -57,6 +98,7 @@ impl Proposer {
             ids,
             pending: Pending::default(),
             baseline,
+            leader_changed: Notify::new(),
             node: node.clone(),
             limits,
             runtime: Arc::clone(&env.runtime),
@@ -82,8 +124,9 @@ impl Proposer {
     }
 
     /// Proposes a request on behalf of the authenticated user, if any, and waits until it is
-    /// applied locally.
-    pub async fn propose(&self, info: Option<AuthInfo>, op: Op) -> Outcome {
+    /// applied locally. With a `term`, fails with `NotLeader` unless this member can append it at once
+    /// as the leader of that term.
+    pub async fn propose(&self, info: Option<AuthInfo>, op: Op, term: Option<u64>) -> Outcome {
         let (id, began) = (self.ids.next(), self.runtime.now());
         let request = Request {
             id,
@@ -101,16 +144,23 @@ impl Proposer {
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
         let wait = self.pending.register(id, proposed, started);
-        let submit = || self.submit(id, &data);
-        let mut submitted = submit();
-        if matches!(submitted, Err(Error::TooManyRequests)) {
-            submitted = Box::pin(overload::retry(&*self.runtime, data.len(), submit)).await;
-        }
-        if let Err(error) = submitted {
-            self.pending.reject(id, error);
-        }
+        let submit = |handoff| {
+            self.submit(Proposal {
+                id,
+                data: data.clone(),
+                handoff,
+                term,
+            })
+        };
         let synced = self.metrics.disk.total_sync_time();
-        let completion = wait.await;
+        let completion = if term.is_some() {
+            if let Err(error) = submit(Handoff::default()) {
+                self.pending.reject(id, error);
+            }
+            wait.await
+        } else {
+            self.submit_and_wait(id, data.len(), wait, submit).await
+        };
         if let Some(applied) = completion.applied {
             self.record_latency(began, started, synced, applied);
         }
@@ -118,10 +168,89 @@ impl Proposer {
         completion.outcome
     }
 
+    /// Proposes a conf change and waits until it is applied locally.
+    pub async fn propose_conf_change(&self, change: &ConfChange) -> Outcome {
+        let proposed = Proposed::ConfChange(change.encode_to_vec().into());
+        let wait = self
+            .pending
+            .register(change.id, proposed, self.runtime.now());
+        let submit = |handoff| {
+            let queued = self.node.propose_conf_change(change.clone(), handoff);
+            queued.map_err(|_| Error::Stopped)
+        };
+        let completion = self.submit_and_wait(change.id, change.encoded_len(), wait, submit);
+        completion.await.outcome
+    }
+
+    /// Submits the registered proposal `id` once there are a leader and room for it, and waits for
+    /// its completion. Dropping the future withdraws a proposal that was not appended or forwarded yet.
+    async fn submit_and_wait(
+        &self,
+        id: u64,
+        bytes: usize,
+        mut wait: Wait<Completion>,
+        submit: impl Fn(Handoff) -> Result<(), Error>,
+    ) -> Completion {
+        let withdrawal = Withdrawal {
+            pending: &self.pending,
+            id,
+            handoff: Handoff::default(),
+        };
+        let lacked_leader = self.node.leader() == 0;
+        let mut completion = 'completed: {
+            // The rare waits are boxed, because they would enlarge the future of every request.
+            if lacked_leader
+                && let Some(failed) = Box::pin(self.wait_for_leader(bytes, &mut wait)).await
+            {
+                break 'completed failed;
+            }
+            let submit = || submit(withdrawal.handoff.clone());
+            let mut submitted = submit();
+            if matches!(submitted, Err(Error::TooManyRequests)) {
+                submitted = Box::pin(overload::retry(&*self.runtime, bytes, submit)).await;
+            }
+            if let Err(error) = submitted {
+                self.pending.reject(id, error);
+            }
+            wait.await
+        };
+        // As in etcd, only a request that has found no leader is refused at its timeout.
+        if lacked_leader && is_timeout(&completion.outcome) && withdrawal.withdraw() {
+            completion.outcome = Err(Error::DeadlineExceeded);
+        }
+        completion
+    }
+
+    /// Waits until a leader is known. Returns the completion of a request that fails first. If there
+    /// is no memory for the wait, the bounded queue of the node holds the proposal instead.
+    async fn wait_for_leader(
+        &self,
+        bytes: usize,
+        wait: &mut Wait<Completion>,
+    ) -> Option<Completion> {
+        let _charge = overload::charge_delay(bytes)?;
+        let began = self.runtime.now();
+        let elected = async {
+            loop {
+                let changed = self.leader_changed.notified();
+                if self.node.leader() != 0 {
+                    return self.runtime.sleep(CANCELLATION_DELAY).await;
+                }
+                changed.await;
+            }
+        };
+        tokio::select! {
+            biased;
+            failed = wait => Some(failed),
+            // The next sweep would fail an overdue request, and leave its outcome unknown.
+            () = elected => (self.runtime.since(began) >= self.limits.request_timeout)
+                .then(|| Completion::unapplied(Error::Timeout)),
+        }
+    }
+
     /// Submits a proposal to consensus.
-    fn submit(&self, id: u64, data: &Bytes) -> Result<(), Error> {
-        let data = data.clone();
-        let result = self.node.propose(vec![Proposal { id, data }]);
+    fn submit(&self, proposal: Proposal) -> Result<(), Error> {
+        let result = self.node.propose(vec![proposal]);
         result.map_err(|rejected| {
             if rejected.stopped {
                 Error::Stopped
@@ -152,13 +281,7 @@ impl Proposer {
     }
 
     fn record_metrics(&self, name: &'static str, started: Instant, outcome: &Outcome) {
-        if matches!(
-            outcome,
-            Err(Error::Timeout
-                | Error::TimeoutConnLost
-                | Error::TimeoutLeaderFail
-                | Error::DeadlineExceeded)
-        ) {
+        if is_timeout(outcome) || matches!(outcome, Err(Error::DeadlineExceeded)) {
             self.metrics.server.proposals_failed.inc();
         }
         // A request that is rejected at apply time still got a response. Only requests without one

@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use membership::{Change, Reconfiguration};
-use prost::Message as _;
 use service::{Caller, Cluster, State as _};
 
 use crate::Member;
 use crate::peer_api::promote_error;
-use crate::propose::pending::Proposed;
 
 /// How long a promotion waits for this member to apply what is committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -217,18 +215,9 @@ impl Member {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        let id = self.proposer.ids.next();
-        let change = change.encode(id);
-        let proposed = Proposed::ConfChange(change.encode_to_vec().into());
-        let wait = self
-            .proposer
-            .pending
-            .register(id, proposed, self.runtime.now());
+        let change = change.encode(self.proposer.ids.next());
+        self.proposer.propose_conf_change(&change).await?;
         let (kind, node_id) = (change.r#type(), change.node_id);
-        if self.node.propose_conf_change(change).is_err() {
-            self.proposer.pending.reject(id, api::Error::Stopped);
-        }
-        wait.await.outcome?;
         tracing::info!(
             "local-member-id" = %go_compat::Hex(self.id),
             "raft-conf-change" = format!("ConfChange{kind:?}"),

@@ -10,6 +10,7 @@ use service::{Auth as _, Caller, Lease, Requirement, State as _};
 
 use crate::Member;
 use crate::rpc::kv::expect_response;
+use crate::tasks::leases;
 
 /// How long a renewal waits for this member to apply what is committed before the lease counts as unknown.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -190,6 +191,7 @@ impl Member {
     async fn renew_locally(&self, id: i64) -> Result<Option<i64>, api::Error> {
         // Unlike in etcd, the lookup, the checkpoint reset and the renewal are a single step.
         failpoint::pass_async!(beforeCheckpointInLeaseRenew);
+        let term = self.node.term();
         let mut renewal = self.lessor().renew(id, self.now());
         if matches!(renewal, Err(lease::Error::NotFound)) {
             // The grant may be committed but not applied yet.
@@ -201,10 +203,8 @@ impl Member {
                 ttl,
                 clear_checkpoint,
             }) => {
-                if clear_checkpoint {
-                    self.clear_checkpoint(id).await;
-                }
-                Ok(Some(ttl))
+                let holds = !clear_checkpoint || leases::clear_checkpoint(self, term, id).await;
+                Ok(holds.then_some(ttl))
             }
             Err(lease::Error::NotFound) => Ok(Some(0)),
             // Its revocation is in flight, or leadership is changing.
@@ -261,18 +261,6 @@ impl Member {
             }
         }
         Err(api::Error::NotPrimaryLessor)
-    }
-
-    /// Resets the replicated remaining TTL of a lease, which is stale after a renewal.
-    async fn clear_checkpoint(&self, id: i64) {
-        let checkpoints = vec![pb::LeaseCheckpoint {
-            id,
-            remaining_ttl: 0,
-        }];
-        let op = Op::LeaseCheckpoint(pb::LeaseCheckpointRequest { checkpoints });
-        if let Err(error) = self.propose(op).await {
-            tracing::warn!("lease-id" = %format_args!("{id:016x}"), %error, "failed to checkpoint lease");
-        }
     }
 
     async fn find_time_to_live(

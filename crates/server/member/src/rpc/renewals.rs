@@ -29,6 +29,9 @@ pub(crate) struct Renewals {
     queue: Mutex<Queue>,
     /// On a leader, the applied index below which renewals do not wait for apply.
     pub skip_wait_until: AtomicU64,
+    /// Held exclusively from the decision on a checkpoint until it is applied, and shared while one is
+    /// cleared, so that the log has both in the order of the decisions.
+    pub checkpoint_order: tokio::sync::RwLock<()>,
     /// Signals the first renewal of a batch.
     queued: tokio::sync::Notify,
 }

@@ -1,12 +1,11 @@
-//! Background tasks of a member: attribute publishing, lease expiry, request timeouts and file
-//! purging.
+//! Background tasks of a member: attribute publishing, request timeouts and file purging.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use apply::Op;
 use config::Config;
-use service::{Caller, Cluster as _};
+use service::Cluster as _;
 use tokio::sync::Notify;
 
 use crate::Event;
@@ -22,8 +21,6 @@ const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const CACHE_SWEEP_PERIOD: Duration = Duration::from_mins(1);
 /// Interval between two steps of the value cache sweep.
 const CACHE_SWEEP_STEP_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of expired leases that are revoked concurrently.
-const MAX_CONCURRENT_REVOCATIONS: usize = 16;
 
 /// Notifications from the member's threads to its background tasks.
 #[derive(Debug, Default)]
@@ -70,7 +67,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(|member| purge(member, retention));
     member.spawn(expire_requests);
     member.spawn(run_internal_proposals);
-    member.spawn(expire_leases);
+    crate::tasks::leases::start(member, config);
     member.spawn(Member::forward_renewals);
     member.spawn(sweep_tokens);
     member.spawn(sweep_store);
@@ -171,77 +168,6 @@ async fn run_internal_proposals(member: Arc<Member>) {
     while let Some(op) = proposals.recv().await {
         if let Err(error) = member.propose(op).await {
             tracing::warn!(%error, "failed to propose a request of the member's own");
-        }
-    }
-}
-
-/// Proposes the revocation of expired leases. Leases expire only in the leader's lessor.
-async fn expire_leases(member: Arc<Member>) {
-    let permits = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_REVOCATIONS));
-    while !member.is_stopping() {
-        member.runtime.sleep(lease::SCAN_INTERVAL).await;
-        let mut left = lease::MAX_EXPIRED_PER_SCAN;
-        loop {
-            let expired = member.lessor().expired(member.now(), left);
-            left -= expired.ids.len().min(left);
-            for id in expired.ids {
-                let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
-                    return;
-                };
-                member.spawn(|member| revoke(member, id, permit));
-            }
-            if !expired.more || left == 0 {
-                break;
-            }
-            tokio::task::yield_now().await;
-        }
-        propose_checkpoints(&member).await;
-    }
-}
-
-async fn revoke(member: Arc<Member>, id: i64, permit: tokio::sync::OwnedSemaphorePermit) {
-    // A deposed leader that has not heard of its successor would expire leases by its own stale
-    // deadlines.
-    if !member.confirm_leadership().await {
-        tracing::warn!("Ignore the lease revoking request because current member isn't a leader");
-        return;
-    }
-    let request = api::etcdserverpb::LeaseRevokeRequest { id };
-    // Propose as root, because the attached keys may belong to any user.
-    let result = member
-        .propose_for(&Caller::Root, Op::LeaseRevoke(request))
-        .await;
-    if result.is_ok() {
-        member.metrics.server.lease_expired.inc();
-    }
-    match result {
-        Ok(_) | Err(api::Error::LeaseNotFound | api::Error::Stopped) => {}
-        Err(error) => {
-            let lease = format!("{id:016x}");
-            tracing::warn!("lease-id" = lease, %error, "failed to revoke lease");
-        }
-    }
-    drop(permit);
-}
-
-async fn propose_checkpoints(member: &Arc<Member>) {
-    if !member.proposer.baseline.has_lease_checkpoints() {
-        return;
-    }
-    for _ in 0..lease::MAX_CHECKPOINT_ENTRIES_PER_SCAN {
-        let due = member
-            .lessor()
-            .due_checkpoints(member.now(), lease::MAX_CHECKPOINTS_PER_ENTRY);
-        if due.is_empty() {
-            return;
-        }
-        let checkpoints = due
-            .into_iter()
-            .map(|(id, remaining_ttl)| api::etcdserverpb::LeaseCheckpoint { id, remaining_ttl })
-            .collect();
-        let op = Op::LeaseCheckpoint(api::etcdserverpb::LeaseCheckpointRequest { checkpoints });
-        if member.propose(op).await.is_err() {
-            return;
         }
     }
 }

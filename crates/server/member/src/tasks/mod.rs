@@ -3,5 +3,6 @@
 pub(crate) mod background;
 pub(crate) mod compactor;
 pub(crate) mod large_range_pool;
+pub(crate) mod leases;
 pub(crate) mod promotion;
 pub(crate) mod versions;

@@ -32,6 +32,7 @@ async fn monitor_cluster_version(member: Arc<Member>) {
         if member.is_stopping() {
             return;
         }
+        let term = member.node.term();
         if !member.is_leader() {
             continue;
         }
@@ -52,7 +53,7 @@ async fn monitor_cluster_version(member: Arc<Member>) {
             }
             VersionDecision::Set(version) => version,
         };
-        if set_cluster_version(&member, current, version)
+        if set_cluster_version(&member, term, current, version)
             .await
             .is_break()
         {
@@ -63,6 +64,7 @@ async fn monitor_cluster_version(member: Arc<Member>) {
 
 async fn set_cluster_version(
     member: &Member,
+    term: u64,
     current: Option<Version>,
     version: Version,
 ) -> std::ops::ControlFlow<()> {
@@ -83,7 +85,10 @@ async fn set_cluster_version(
     let request = ClusterVersionSetRequest {
         ver: version.to_string(),
     };
-    match member.propose(Op::ClusterVersionSet(request)).await {
+    match member
+        .propose_as_leader(term, Op::ClusterVersionSet(request))
+        .await
+    {
         Ok(_) => tracing::info!("cluster-version" = short, "cluster version is updated"),
         Err(api::Error::Stopped) => return std::ops::ControlFlow::Break(()),
         Err(error) => tracing::warn!(%error, "failed to update cluster version"),

@@ -109,7 +109,10 @@ impl<F: Frontend> Gateway<F> {
         let Some(body) = request.body_mut().take() else {
             return style.not_found();
         };
-        if route.is_some_and(is_blocking) {
+        let member = self.services.member();
+        // A write must not outlive its client while it waits for a leader.
+        let lacks_leader = !member.has_leader() || !member.is_ready(false);
+        if lacks_leader || route.is_some_and(is_blocking) {
             body.set_blocking();
         }
         let (method, headers) = (effective_method(request), request.headers());

@@ -1,0 +1,110 @@
+//! Proposals: when they are appended, forwarded, held or refused.
+
+use api::raftpb::ConfChange;
+use raft::{StateRole, eraftpb};
+
+use super::Core;
+use crate::{Handoff, Proposal, translate};
+
+impl Core {
+    /// Queues proposals to be appended or forwarded to the leader. Those with a [`Proposal::term`]
+    /// bypass the queue.
+    pub fn propose(&mut self, proposals: impl IntoIterator<Item = Proposal>) {
+        let mut decisions = Vec::new();
+        for Proposal {
+            id,
+            data,
+            handoff,
+            term,
+        } in proposals
+        {
+            let entry = eraftpb::Entry {
+                data,
+                ..Default::default()
+            };
+            match term {
+                None => {
+                    let pushed = self.proposals.push(Some((id, handoff)), entry, self.ticks);
+                    self.out.dropped.extend(pushed.err().flatten());
+                }
+                // A backlog does not count: decisions are small, and leases must expire under load.
+                Some(term) if term == self.node.raft.term && self.can_append() => {
+                    decisions.extend(handoff.claim().then_some(entry));
+                }
+                Some(_) => self.out.refused.push(id),
+            }
+        }
+        self.propose_entries(decisions);
+    }
+
+    /// Proposes a conf change. `change.id` is reported if it is dropped.
+    pub fn propose_conf_change(&mut self, change: &ConfChange, handoff: Handoff) {
+        let entry = translate::entry_in(api::raftpb::Entry {
+            r#type: api::raftpb::EntryType::ConfChange as i32,
+            term: 0,
+            index: 0,
+            data: prost::Message::encode_to_vec(change).into(),
+        });
+        let origin = Some((change.id, handoff));
+        if let Err(id) = self.conf_changes.push(origin, entry, self.ticks) {
+            self.out.dropped.extend(id);
+        }
+    }
+
+    /// Returns whether this member is a leader that `raft` lets append entries.
+    fn can_append(&self) -> bool {
+        let raft = &self.node.raft;
+        raft.state == StateRole::Leader && raft.lead_transferee.is_none() && !self.removed_leader()
+    }
+
+    /// Returns whether `raft` would accept a proposal now. Proposals that it would drop are held
+    /// instead.
+    fn can_propose(&self) -> bool {
+        let raft = &self.node.raft;
+        match raft.state {
+            StateRole::Leader => self.can_append() && !self.is_backlogged(),
+            // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
+            StateRole::Follower => raft.leader_id != 0 && raft.leader_id != self.unreachable_leader,
+            StateRole::Candidate | StateRole::PreCandidate => false,
+        }
+    }
+
+    /// Returns whether `raft` would accept a conf change now. While an earlier one is unapplied,
+    /// `raft` appends an empty entry instead, and the request would time out.
+    fn can_propose_change(&self) -> bool {
+        let raft = &self.node.raft;
+        self.can_propose() && (raft.state != StateRole::Leader || !raft.has_pending_conf())
+    }
+
+    /// Steps the held proposals in batches, one append per batch.
+    pub(super) fn flush_proposals(&mut self) {
+        while !self.conf_changes.is_empty() && self.can_propose_change() {
+            let one = self.conf_changes.take(0);
+            self.propose_entries(one);
+        }
+        while !self.proposals.is_empty() && self.can_propose() {
+            let entries = self.proposals.take(self.config.max_size_per_message);
+            self.propose_entries(entries);
+        }
+    }
+
+    fn propose_entries(&mut self, entries: Vec<eraftpb::Entry>) {
+        if entries.is_empty() {
+            return;
+        }
+        let mut message = eraftpb::Message::default();
+        message.set_msg_type(eraftpb::MessageType::MsgPropose);
+        message.from = self.config.id;
+        message.set_entries(entries.into());
+        if let Err(error) = self.node.raft.step(message) {
+            // `can_propose` rules this out. Should it happen, the requests time out.
+            tracing::warn!(target: "raft", %error, "proposals dropped");
+        }
+        if self.node.raft.state == StateRole::Leader {
+            // Updates `unpersisted_bytes`, which `can_propose` checks next.
+            while self.node.has_ready() {
+                self.handle_ready();
+            }
+        }
+    }
+}

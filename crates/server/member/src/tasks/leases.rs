@@ -1,0 +1,121 @@
+//! Lease expiry and checkpoints, which the leader decides.
+//!
+//! A decision holds only in its term: the next leader restarts all timers and accepts renewals again, even if it is the
+//! same member. Every entry here is therefore appended in the term of the lessor that decided it, or not at all.
+
+use std::sync::Arc;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use apply::Op;
+use config::{Config, Feature};
+use futures_util::{StreamExt as _, stream};
+
+use crate::Member;
+
+/// Maximum number of revocations of one scan that are in flight. Client writes can pass between them.
+const MAX_CONCURRENT_REVOCATIONS: usize = 128;
+
+pub(super) fn start(member: &Arc<Member>, config: &Config) {
+    member.spawn(expire);
+    if config.feature_gates.is_enabled(Feature::LeaseCheckpoint) {
+        member.spawn(checkpoint);
+    }
+}
+
+/// Scans for expired leases. A scan does not wait for the revocations of earlier ones, or the latency
+/// of a commit would limit the rate of expiry. The request timeout bounds how many scans overlap.
+async fn expire(member: Arc<Member>) {
+    while !member.is_stopping() {
+        member.runtime.sleep(lease::SCAN_INTERVAL).await;
+        let mut ids = Vec::new();
+        loop {
+            let left = lease::MAX_EXPIRED_PER_SCAN - ids.len();
+            let expired = member.lessor().expired(member.now(), left);
+            ids.extend(expired.ids);
+            if !expired.more || ids.len() >= lease::MAX_EXPIRED_PER_SCAN {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        if !ids.is_empty() {
+            member.spawn(|member| revoke_all(member, ids));
+        }
+    }
+}
+
+async fn revoke_all(member: Arc<Member>, ids: Vec<i64>) {
+    // A leader without a quorum serves no renewals. If it appended these entries, they would commit
+    // after its re-election, although the clients had no chance to renew.
+    if !member.confirm_leadership().await {
+        tracing::warn!("Ignore the lease revoking request because current member isn't a leader");
+        member.lessor().requeue_expired(&ids, member.now());
+        return;
+    }
+    stream::iter(ids)
+        .for_each_concurrent(MAX_CONCURRENT_REVOCATIONS, |id| revoke(&member, id))
+        .await;
+}
+
+async fn revoke(member: &Member, id: i64) {
+    // Since the scan, the term may have ended, or a client may have granted this ID again.
+    let Some(term) = member.lessor().expired_in_term(id) else {
+        return;
+    };
+    let op = Op::LeaseRevoke(pb::LeaseRevokeRequest { id });
+    match member.propose_as_leader(term, op).await {
+        Ok(_) => member.metrics.server.lease_expired.inc(),
+        Err(Error::LeaseNotFound | Error::Stopped) => {}
+        Err(error) => {
+            tracing::warn!("lease-id" = format!("{id:016x}"), %error, "failed to revoke lease");
+            if matches!(error, Error::NotLeader | Error::TooManyRequests) {
+                member.lessor().requeue_expired(&[id], member.now());
+            }
+        }
+    }
+}
+
+async fn checkpoint(member: Arc<Member>) {
+    while !member.is_stopping() {
+        member.runtime.sleep(lease::SCAN_INTERVAL).await;
+        for _ in 0..lease::MAX_CHECKPOINT_ENTRIES_PER_SCAN {
+            if !member.proposer.baseline.has_lease_checkpoints()
+                || !propose_due_checkpoints(&member).await
+            {
+                break;
+            }
+        }
+    }
+}
+
+/// Proposes one entry of checkpoints. Returns whether there may be more.
+async fn propose_due_checkpoints(member: &Member) -> bool {
+    let _order = member.renewals.checkpoint_order.write().await;
+    let (term, due) = {
+        let mut lessor = member.lessor();
+        let due = lessor.due_checkpoints(member.now(), lease::MAX_CHECKPOINTS_PER_ENTRY);
+        (lessor.term(), due)
+    };
+    match term {
+        Some(term) if !due.is_empty() => propose_checkpoints(member, term, &due).await.is_ok(),
+        _ => false,
+    }
+}
+
+/// Resets the replicated remaining TTL of a lease that was renewed in `term`. Returns whether that has
+/// succeeded. Otherwise the renewal must not be acknowledged, because the next leader would cut it short.
+pub(crate) async fn clear_checkpoint(member: &Member, term: u64, id: i64) -> bool {
+    let _order = member.renewals.checkpoint_order.read().await;
+    let result = propose_checkpoints(member, term, &[(id, 0)]).await;
+    if let Err(error) = &result {
+        tracing::warn!("lease-id" = %format_args!("{id:016x}"), %error, "failed to checkpoint lease");
+    }
+    result.is_ok()
+}
+
+async fn propose_checkpoints(member: &Member, term: u64, ttls: &[(i64, i64)]) -> Result<(), Error> {
+    let checkpoint = |&(id, remaining_ttl)| pb::LeaseCheckpoint { id, remaining_ttl };
+    let checkpoints = ttls.iter().map(checkpoint).collect();
+    let op = Op::LeaseCheckpoint(pb::LeaseCheckpointRequest { checkpoints });
+    member.propose_as_leader(term, op).await.map(drop)
+}
