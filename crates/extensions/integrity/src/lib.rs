@@ -4,6 +4,7 @@
 //! * `repair` replaces a record that fails its checksum by a peer's copy.
 //! * `monitor` compares digests with the peers, and decides on quarantine, leadership and shutdown by
 //!   the rules in `survey`.
+//! * `fingerprints` reports divergence in a cluster that writes too little for digests.
 //! * `last_resort` decides whether a leader sends corrupt records in a snapshot.
 //! * `notices` notifies the peers of a shutdown.
 //! * `routes` has the peer protocol of all these.
@@ -11,6 +12,7 @@
 //! Architecture invariant: a safeguard may always report. It changes data or stops the member only
 //! on proof, and never at the cost of the quorum.
 
+mod fingerprints;
 mod last_resort;
 mod monitor;
 mod notices;
@@ -34,6 +36,7 @@ use transport::routes::{Route, RouteRequest, RouteResponse};
 pub use routes::RECORDS as RECORD_ROUTE;
 pub use scrubber::Scrubber;
 
+use fingerprints::Comparisons;
 use notices::Notices;
 use survey::Mismatch;
 
@@ -84,6 +87,7 @@ pub struct Integrity {
     digest_interval: Duration,
     /// A disagreement on digests in which this member is not part of a majority.
     mismatch: Mutex<Option<Mismatch>>,
+    comparisons: Mutex<Comparisons>,
     /// The peers that responded to the last repair attempt, and so have none of the unrepaired
     /// records.
     lacking: Mutex<Vec<u64>>,
@@ -106,6 +110,7 @@ impl Integrity {
             powers,
             digest_interval: settings.digests,
             mismatch: Mutex::default(),
+            comparisons: Mutex::default(),
             lacking: Mutex::default(),
             notices: Mutex::default(),
         }
@@ -113,7 +118,8 @@ impl Integrity {
 
     fn set_mismatch(&self, mismatch: Option<Mismatch>) {
         let mut current = self.mismatch.lock();
-        let index = mismatch.as_ref().map_or(0, |mismatch| mismatch.index);
+        let index = mismatch.as_ref().map(|mismatch| mismatch.index);
+        let index = index.or_else(|| self.difference_index()).unwrap_or(0);
         self.member
             .metrics
             .own
@@ -138,12 +144,14 @@ impl Extension for Integrity {
     }
 
     fn database_replaced(&self) {
+        self.comparisons.lock().clear();
         self.set_mismatch(None);
         self.lacking.lock().clear();
     }
 
     fn status_errors(&self) -> Vec<String> {
         let mut errors = Vec::from_iter(self.mismatch.lock().as_ref().map(Mismatch::to_string));
+        errors.extend(self.differences().iter().map(ToString::to_string));
         if self.powers.quarantine.findings().is_catching_up() {
             errors.push("the write-ahead log is incomplete: not voting until caught up".to_owned());
         }

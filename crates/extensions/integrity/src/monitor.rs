@@ -13,8 +13,6 @@ use crate::Integrity;
 use crate::routes::IntegrityReport;
 use crate::survey::{Exit, Mismatch, Report, Survey};
 
-/// How many times a new digest is compared. Lagging peers do not have it yet the first time.
-const COMPARISONS_PER_DIGEST: u32 = 3;
 /// The pause between leadership transfers doubles from one recovery interval up to 2 to the power of
 /// this.
 const MAX_TRANSFER_DOUBLINGS: u32 = 5;
@@ -63,41 +61,10 @@ fn choose_successor(
     candidates.iter().copied().find(follows_log)
 }
 
-/// Decides when digests are compared. An idle cluster sends no requests.
-struct Schedule {
-    next: Instant,
-    /// The newest span at the last comparison.
-    span: u64,
-    /// Remaining comparisons for that span.
-    left: u32,
-}
-
-impl Schedule {
-    fn is_due(&mut self, integrity: &Integrity) -> bool {
-        let now = integrity.member.runtime.now();
-        if now < self.next {
-            return false;
-        }
-        self.next = now + integrity.digest_interval;
-        let digests = integrity.storage.digests.all();
-        let newest = digests.last().map_or(0, |digest| digest.last);
-        if std::mem::replace(&mut self.span, newest) != newest {
-            self.left = COMPARISONS_PER_DIGEST;
-        }
-        let is_due = self.left > 0 || integrity.mismatch.lock().is_some();
-        self.left = self.left.saturating_sub(1);
-        is_due
-    }
-}
-
 /// Runs until the member stops.
 pub(super) async fn run(integrity: Arc<Integrity>) {
     let member = &integrity.member;
-    let mut schedule = Schedule {
-        next: member.runtime.now(),
-        span: 0,
-        left: 0,
-    };
+    let mut next_survey = member.runtime.now();
     let backoff =
         || TransferBackoff::new(member.limits.election_timeout, member.intervals.recovery);
     let mut transfers = backoff();
@@ -110,11 +77,13 @@ pub(super) async fn run(integrity: Arc<Integrity>) {
         let must_act = !member.limits.report_only
             && (condition.is_quarantined()
                 || condition == Condition::Degraded && member.is_leader());
-        if !schedule.is_due(&integrity) && !must_act {
+        if member.runtime.now() < next_survey && !must_act {
             continue;
         }
+        next_survey = member.runtime.now() + integrity.digest_interval;
         let generation = integrity.powers.quarantine.findings().generation();
         let survey = integrity.survey().await;
+        integrity.compare_fingerprints(&survey);
         integrity.evaluate_survey(&survey, generation).await;
         if must_act && member.is_leader() {
             transfers.attempt(member.runtime.now(), || integrity.resign(&survey));
@@ -131,6 +100,7 @@ impl Integrity {
         IntegrityReport {
             digests: digests.map(|digest| (digest.last, digest.sum)).collect(),
             condition: Some(self.member.condition()),
+            fingerprint: self.storage.fingerprints.latest(),
         }
     }
 

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use go_compat::Hex;
 use http::{HeaderName, HeaderValue, StatusCode};
-use member::extension::{Condition, Peer};
+use member::extension::{Condition, Fingerprint, Peer};
 use transport::ClientError;
 use transport::routes::{self, Route, RouteRequest, RouteResponse};
 
@@ -29,6 +29,8 @@ const NOTICE: Route = Route::post("/members/given-up");
 pub(crate) const ALL: [Route; 3] = [DIGESTS, RECORDS, NOTICE];
 
 const CONDITION_HEADER: HeaderName = HeaderName::from_static("x-stele-integrity");
+/// `[index,term,revision,keys]`. Earlier releases would reject another field in the body.
+const FINGERPRINT_HEADER: HeaderName = HeaderName::from_static("x-stele-fingerprint");
 /// Length to which a shutdown reason is truncated.
 const MAX_REASON_CHARS: usize = 1024;
 
@@ -39,6 +41,8 @@ pub(crate) struct IntegrityReport {
     pub digests: Vec<(u64, u32)>,
     /// `None` from etcd, and from a Stele release that neither reports a condition nor serves records.
     pub condition: Option<Condition>,
+    /// The state of the keys after the last applied entry; `None` from etcd and earlier releases.
+    pub fingerprint: Option<Fingerprint>,
 }
 
 impl Integrity {
@@ -60,6 +64,16 @@ impl Integrity {
             let name = HeaderValue::from_static(condition.name());
             response.headers_mut().insert(CONDITION_HEADER, name);
         }
+        if let Some(Fingerprint {
+            index,
+            term,
+            revision,
+            keys,
+        }) = report.fingerprint
+            && let Ok(value) = format!("[{index},{term},{revision},{keys}]").parse()
+        {
+            response.headers_mut().insert(FINGERPRINT_HEADER, value);
+        }
         response
     }
 
@@ -78,7 +92,12 @@ impl Integrity {
             }
             let condition = response.headers().get(CONDITION_HEADER);
             let condition = condition.map(|name| Condition::parse(name.as_bytes()));
-            Ok(IntegrityReport { digests, condition })
+            let fingerprint = response.headers().get(FINGERPRINT_HEADER);
+            Ok(IntegrityReport {
+                digests,
+                condition,
+                fingerprint: fingerprint.and_then(parse_fingerprint),
+            })
         };
         let (request, timeout) = (DIGESTS.request(""), self.member.intervals.peer_request);
         self.peers
@@ -145,6 +164,16 @@ impl Integrity {
             .request(&peer.urls, request, timeout, parse)
             .await
     }
+}
+
+fn parse_fingerprint(header: &HeaderValue) -> Option<Fingerprint> {
+    let (index, term, revision, keys) = serde_json::from_slice(header.as_bytes()).ok()?;
+    Some(Fingerprint {
+        index,
+        term,
+        revision,
+        keys,
+    })
 }
 
 fn parse_record_path(suffix: &str) -> Option<(Vec<u8>, u32)> {

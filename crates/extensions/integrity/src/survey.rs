@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use go_compat::Hex;
-use member::extension::Condition;
+use member::extension::{Condition, Fingerprint};
 
 use crate::routes::IntegrityReport;
 
@@ -17,6 +17,7 @@ pub(super) struct Report {
     digests: BTreeMap<u64, u32>,
     /// `None` if the member runs etcd.
     pub condition: Option<Condition>,
+    pub fingerprint: Option<Fingerprint>,
 }
 
 impl Report {
@@ -25,6 +26,7 @@ impl Report {
             id,
             digests: report.digests.into_iter().collect(),
             condition: report.condition,
+            fingerprint: report.fingerprint,
         }
     }
 
@@ -39,7 +41,7 @@ impl Report {
         matches!(self.condition, None | Some(Condition::Healthy))
     }
 
-    fn has_diverged(&self) -> bool {
+    pub fn has_diverged(&self) -> bool {
         matches!(
             self.condition,
             Some(Condition::Diverged | Condition::Stopping)
@@ -227,6 +229,7 @@ mod tests {
                 id,
                 digests: (1..).zip(sums.iter().copied()).collect(),
                 condition: *condition,
+                fingerprint: None,
             });
         Survey {
             own: reports.next().unwrap(),

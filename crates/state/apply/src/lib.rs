@@ -9,6 +9,7 @@
 
 mod alarm;
 mod digests;
+mod fingerprints;
 mod host;
 mod invalid_utf8;
 mod kv;
@@ -21,6 +22,7 @@ mod txn;
 
 pub use alarm::{AlarmView, Alarms};
 pub use digests::{DIGEST_SPAN, Digest, Digests};
+pub use fingerprints::{Fingerprint, Fingerprints};
 pub use host::ApplyHost;
 pub use kv::{is_rebuilding, range_options, range_response, store_error};
 pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachine, StateMachineParts};

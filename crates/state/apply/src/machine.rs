@@ -20,7 +20,7 @@ use crate::alarm::{AlarmView, Alarms};
 use crate::digests::{DigestRecorder, Digests};
 use crate::quota::Quota;
 use crate::request::{Op, Request};
-use crate::{Response, Rules, kv, txn};
+use crate::{Fingerprints, Response, Rules, kv, txn};
 
 /// The components of a [`StateMachine`].
 pub struct StateMachineParts {
@@ -62,6 +62,7 @@ pub struct StateMachine {
     /// and must not change it again.
     consistent: Position,
     digest_recorder: DigestRecorder,
+    fingerprints: Arc<Fingerprints>,
     /// The lease that the current entry has revoked, and its keys.
     revoked: Option<(i64, Vec<Bytes>)>,
 }
@@ -143,6 +144,7 @@ impl StateMachine {
             rules: Rules::CURRENT,
             consistent,
             digest_recorder: DigestRecorder::new(consistent.index),
+            fingerprints: Arc::default(),
             revoked: None,
         };
         machine.adopt_stored_version();
@@ -157,6 +159,7 @@ impl StateMachine {
         if version.is_some_and(|version| version < Version::V3_5) {
             self.consistent.term = 0;
         }
+        self.fingerprints.reset(self.consistent, &self.kv);
     }
 
     /// Declares the alarms, by type and member ID, that a release before 3.5 may have stored ahead
@@ -182,6 +185,11 @@ impl StateMachine {
     /// Returns the digests of the applied entries, for comparison with other members.
     pub fn digests(&self) -> &Arc<Digests> {
         &self.digest_recorder.digests
+    }
+
+    /// Returns the fingerprints after the recent entries, for comparison with other members.
+    pub fn fingerprints(&self) -> &Arc<Fingerprints> {
+        &self.fingerprints
     }
 
     /// Sets how many entries one digest covers. All members of a cluster must use the same number; only the simulator changes
@@ -274,6 +282,7 @@ impl StateMachine {
             kv::lock(&self.lessor).detach_revoked(id, &keys);
         }
         self.digest_recorder.end_entry(at.index, &mut self.kv);
+        self.fingerprints.record(at, &self.kv);
     }
 
     /// Returns whether old members apply the entry at `at` without any permission check. Stele never

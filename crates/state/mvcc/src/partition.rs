@@ -106,6 +106,8 @@ pub(crate) struct Finished {
     pub leases: Vec<(i64, Bytes)>,
     /// The number of changes.
     pub revisions: usize,
+    /// The XOR of the live keys' digests.
+    pub live_digest: u64,
 }
 
 /// Spreads a hash over both ends of 64 bits, which the table uses.
@@ -184,18 +186,20 @@ impl Partition {
             .into_iter()
             .map(locate)
             .filter_map(|(block, i)| blocks[block][i].take());
-        let (mut leases, mut revisions) = (Vec::new(), 0);
+        let (mut leases, mut revisions, mut live_digest) = (Vec::new(), 0, 0);
         let leaves = LeafRun::new(keys.map(|RebuiltKey { entry, lease }| {
             if lease != 0 && entry.is_live() {
                 leases.push((lease, Bytes::copy_from_slice(entry.key())));
             }
             revisions += entry.len();
+            live_digest ^= entry.live_digest();
             entry
         }));
         Finished {
             leaves,
             leases,
             revisions,
+            live_digest,
         }
     }
 }

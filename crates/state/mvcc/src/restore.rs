@@ -54,6 +54,7 @@ pub(crate) struct RebuiltState {
     pub state: State,
     pub leases: Vec<(i64, Bytes)>,
     pub compactions: CompactionRevisions,
+    pub live_digest: u64,
     /// The records that are still corrupt in the file. The index holds their expected contents.
     pub corrupt: Vec<CorruptRecord>,
 }
@@ -81,6 +82,9 @@ pub(crate) fn run(
         corrupt: &corrupt,
     };
     let (partitions, last) = read_partitions(source, threads, backend.size())?;
+    let live_digest = partitions
+        .iter()
+        .fold(0, |all, part| all ^ part.live_digest);
     let (tree, leases, revisions) = merge(partitions);
     let current = last
         .max(1)
@@ -101,6 +105,7 @@ pub(crate) fn run(
         state,
         leases,
         compactions,
+        live_digest,
         corrupt,
     })
 }

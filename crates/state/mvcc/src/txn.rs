@@ -386,15 +386,16 @@ impl<'a> WriteTxn<'a> {
         if let Some(sink) = writer.store().sink() {
             sink.publish(revision, events.clone());
         }
-        publish(writer.store(), &events, &details, revision);
+        writer.live_digest ^= publish(writer.store(), &events, &details, revision);
         writer.set_current(revision);
         TxnOutcome { revision, events }
     }
 }
 
 /// Inserts changes into the index in chunks. Readers ignore changes above the visible revision,
-/// which advances only with the last chunk.
-fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
+/// which advances only with the last chunk. Returns the change of [`Writer::live_digest`].
+fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) -> u64 {
+    let mut digest = 0;
     let stamp = |event: &Event| {
         let checksum = details[event.sub as usize].checksum;
         Stamp::new(Revision::new(revision, event.sub), checksum)
@@ -411,10 +412,10 @@ fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
         state.revisions += rest.len();
         while let Some(event) = rest.first() {
             if event.kind == EventKind::Put {
-                state.put(event, stamp(event));
+                state.put(event, stamp(event), &mut digest);
                 rest = &rest[1..];
             } else {
-                rest = &rest[state.delete_run(rest, &stamp)..];
+                rest = &rest[state.delete_run(rest, &stamp, &mut digest)..];
             }
         }
         if chunks.peek().is_none() {
@@ -422,11 +423,13 @@ fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
         }
         state.shrink_cache();
     }
+    digest
 }
 
 impl State {
     /// Applies a put. Its value is cached if the previous one was, or if the cache wants any write.
-    fn put(&mut self, event: &Event, stamp: Stamp) {
+    fn put(&mut self, event: &Event, stamp: Stamp, digest: &mut u64) {
+        *digest ^= stamp.digest();
         let cache = &mut self.cache;
         self.tree.upsert(&event.key, &mut |entry| {
             let was_cached = entry.as_ref().is_some_and(|entry| entry.cached().is_some());
@@ -445,13 +448,19 @@ impl State {
             if !is_cached {
                 entry.mark_unused();
             }
+            *digest ^= entry.live_digest();
             entry.put(stamp);
             None
         });
     }
 
     /// Applies the leading deletions of `events` whose keys share a leaf. Returns their number.
-    fn delete_run(&mut self, events: &[Event], stamp: &dyn Fn(&Event) -> Stamp) -> usize {
+    fn delete_run(
+        &mut self,
+        events: &[Event],
+        stamp: &dyn Fn(&Event) -> Stamp,
+        digest: &mut u64,
+    ) -> usize {
         let deletions = events
             .iter()
             .take_while(|event| event.kind == EventKind::Delete);
@@ -463,6 +472,7 @@ impl State {
             self.cache.removed(entry.set_cached(None).as_ref());
             if let Some(stamp) = stamps.next() {
                 debug_assert!(entry.is_live());
+                *digest ^= entry.live_digest();
                 entry.tombstone(stamp);
             }
         });

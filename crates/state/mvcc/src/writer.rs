@@ -33,6 +33,7 @@ pub struct Writer {
     pub(crate) counts: OpCounters,
     /// The running checksum of the changes since the last `take_digest`.
     digest: u32,
+    pub(crate) live_digest: u64,
 }
 
 /// Rebuilds the index from the backend and resumes an interrupted compaction.
@@ -53,6 +54,7 @@ pub fn open(backend: Arc<Backend>, config: Config) -> Result<Restored, Error> {
         worker: None,
         counts: OpCounters::default(),
         digest: 0,
+        live_digest: restored.live_digest,
     };
     writer.start();
     Ok(Restored {
@@ -75,7 +77,8 @@ impl Writer {
         &self.store
     }
 
-    pub(crate) fn current(&self) -> i64 {
+    /// Returns the current revision.
+    pub fn current(&self) -> i64 {
         self.current
     }
 
@@ -91,6 +94,12 @@ impl Writer {
     /// diverged, the next change to it shows up in the digest.
     pub fn take_digest(&mut self) -> u32 {
         std::mem::take(&mut self.digest)
+    }
+
+    /// Returns a hash of the latest records of all live keys. Neither a compaction nor a restart changes
+    /// it, so members can compare it at any revision.
+    pub fn live_digest(&self) -> u64 {
+        self.live_digest
     }
 
     pub(crate) fn add_to_digest(&mut self, key: &[u8], record: u32) {
@@ -175,7 +184,7 @@ impl Writer {
         self.release_index();
         let restored = restore::run(backend, cache, corrupt)?;
         self.current = restored.state.current;
-        self.digest = 0;
+        (self.digest, self.live_digest) = (0, restored.live_digest);
         self.store.hashes.clear();
         let compactions = restored.compactions;
         let mut state = self.store.write();

@@ -62,6 +62,7 @@ impl<'a> Host<'a> {
             store: Arc::clone(&self.member.store),
             backend: Arc::clone(&self.member.backend),
             digests: Arc::clone(self.machine.digests()),
+            fingerprints: Arc::clone(self.machine.fingerprints()),
             quota: self.member.space.quota,
         }
     }

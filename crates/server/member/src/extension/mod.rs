@@ -25,6 +25,7 @@ pub use self::powers::{
 pub use self::view::{Inspector, MemberView, Storage};
 pub use crate::corruption::{Condition, Findings};
 pub use crate::peers::Peer;
+pub use apply::Fingerprint;
 
 /// The calls from the core to an extension. None of them may block.
 pub trait Extension: Send + Sync + 'static {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::{AlarmMember, ResponseHeader};
 use api::stelepb::Watcher;
-use apply::{Digests, Quota};
+use apply::{Digests, Fingerprints, Quota};
 use membership::Membership;
 use metrics::Metrics;
 use mvcc::KeyRanges;
@@ -159,6 +159,8 @@ pub struct Storage {
     pub backend: Arc<backend::Backend>,
     /// The digests of the applied entries.
     pub digests: Arc<Digests>,
+    /// The fingerprints of the keys after the recent entries.
+    pub fingerprints: Arc<Fingerprints>,
     /// The database's quota.
     pub quota: Quota,
 }

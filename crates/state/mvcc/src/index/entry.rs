@@ -133,6 +133,11 @@ impl Entry {
         self.head.revision()
     }
 
+    /// Returns this key's share of [`crate::Writer::live_digest`].
+    pub fn live_digest(&self) -> u64 {
+        if self.deleted { 0 } else { self.head.digest() }
+    }
+
     /// Records a put.
     pub fn put(&mut self, stamp: Stamp) {
         let revision = stamp.revision();
