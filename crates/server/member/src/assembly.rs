@@ -29,6 +29,7 @@ use crate::corruption::markers::Markers;
 use crate::extension::{Extension, Host, Worker};
 use crate::files::Files;
 use crate::leadership::Leadership;
+use crate::local_data::LocalData;
 use crate::member::Pools;
 use crate::network::RaftTransport;
 use crate::propose::proposer::Proposer;
@@ -229,6 +230,7 @@ impl<'a> Loaded<'a> {
             &serving,
             &env.metrics,
         );
+        let local_data = LocalData::new(&log.start, log.initialized);
         let node = start_node(settings.raft.clone(), log.start, wiring).map_err(failed)?;
         self.peer_sink.start(&node);
         speed_up_first_election(config, &node, log.is_sole_voter, &env);
@@ -298,6 +300,7 @@ impl<'a> Loaded<'a> {
             epoch,
             applied: AtomicU64::new(applied),
             serving,
+            local_data,
             leadership: Leadership::default(),
         });
         hooks.connect(&member);

@@ -19,6 +19,7 @@ use crate::corruption::{Condition, Corruption, records};
 use crate::extension::{Extension, Extensions};
 use crate::files::Files;
 use crate::leadership::Leadership;
+use crate::local_data::LocalData;
 use crate::peer_api::PeerService;
 use crate::propose::proposer::Proposer;
 use crate::propose::read_index::Awaits;
@@ -62,6 +63,7 @@ pub struct Member {
 
     // The local state.
     pub(crate) serving: Arc<Serving>,
+    pub(crate) local_data: LocalData,
     pub(crate) corruption: Corruption,
     pub(crate) space: Arc<Space>,
     pub(crate) pools: Pools,

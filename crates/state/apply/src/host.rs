@@ -117,8 +117,14 @@ impl StateMachine {
         };
         host.before_apply(at, &request);
         let started = host.now();
+        let changes_auth = request.op.changes_auth();
         match self.apply(at, request, waiter.is_some(), started) {
-            Ok(applied) => host.after_apply(entry, applied, started, waiter),
+            Ok(applied) => {
+                if changes_auth && matches!(applied.result, Some(Ok(_))) {
+                    self.make_durable()?;
+                }
+                host.after_apply(entry, applied, started, waiter);
+            }
             Err(Fatal::CorruptRecord) => {
                 host.postpone(waiter);
                 return Err(Fatal::CorruptRecord);
@@ -147,9 +153,20 @@ impl StateMachine {
             };
             let json = membership::conf_state_json(&state);
             self.end_conf_change(at, Some(json.into()));
+            // The initial members are in term 1, and the WAL has them as committed from the start.
+            if outcome.result.is_ok() && at.term > 1 {
+                self.make_durable()?;
+            }
         }
         host.finish_conf_change(at.index, outcome, waiter);
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Commits the database before a membership or auth change is acknowledged. The commit index is not
+    /// synced, so a restarted member would otherwise need a leader to learn of the change again. It would
+    /// serve reads with the old permissions meanwhile, or wait for the vote of a removed member.
+    fn make_durable(&mut self) -> Result<(), Fatal> {
+        self.db().commit().wait().map_err(Fatal::Commit)
     }
 
     /// Returns the state machine's position if it is exactly at entry `applied` and the term is

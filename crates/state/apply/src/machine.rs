@@ -113,6 +113,9 @@ pub enum Fatal {
     /// the caller may apply the entry again after a repair.
     #[error("unexpected error during txn with writes: {}", api::Error::Corrupt)]
     CorruptRecord,
+    /// The database could not be committed.
+    #[error("failed to commit the database: {0}")]
+    Commit(backend::Error),
     /// An entry of a kind that etcd never writes.
     #[error("unknown entry type; must be either EntryNormal or EntryConfChange: {0}")]
     UnknownEntryType(i32),

@@ -54,6 +54,11 @@ pub enum Op {
 const MAX_SMALL_TXN_OPS: usize = 8;
 
 impl Op {
+    /// Returns whether the operation changes users, roles, or whether authentication is enabled.
+    pub fn changes_auth(&self) -> bool {
+        matches!(self, Self::Auth(op) if !op.is_read_only() && !matches!(op, AuthOp::Authenticate(_)))
+    }
+
     /// Clears all `prev_kv` flags. They only affect the response, so the effect on the store stays
     /// the same.
     pub fn drop_previous_values(&mut self) {

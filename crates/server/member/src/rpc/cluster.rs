@@ -13,8 +13,8 @@ use crate::peer_api::promote_error;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay between attempts to forward a promotion to the leader.
 const PROMOTE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How often to check whether a forwarded promotion has been applied locally.
-const PROMOTE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How often to check whether a change that one member has applied has reached another.
+const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn to_wire(member: &membership::Member) -> pb::Member {
     pb::Member {
@@ -47,7 +47,11 @@ impl Cluster for Member {
             return Err(membership::Error::LastVoter.into());
         }
         self.check_strict(Reconfiguration::Remove(id))?;
-        self.propose_conf_change(&Change::Remove(id)).await
+        self.propose_conf_change(&Change::Remove(id)).await?;
+        if id == self.id {
+            self.wait_for_peers_to_disconnect().await;
+        }
+        Ok(())
     }
 
     async fn member_update(&self, id: u64, peer_urls: Vec<String>) -> Result<(), api::Error> {
@@ -134,6 +138,19 @@ impl Member {
             .await
     }
 
+    /// Waits briefly until the peers have dropped this removed member, which they do once the removal is
+    /// durable there. The client may destroy this member as soon as it has the response, and a peer that
+    /// has missed the commit could need its vote.
+    async fn wait_for_peers_to_disconnect(&self) {
+        let deadline = self.runtime.now() + self.intervals.leave;
+        while self.network.active_peers() > 0
+            && !self.is_stopping()
+            && self.runtime.now() < deadline
+        {
+            self.runtime.sleep(CHANGE_POLL_INTERVAL).await;
+        }
+    }
+
     /// Waits until a forwarded promotion is applied locally. The response lists the local
     /// membership, which lags behind the leader's.
     async fn wait_for_promotion(&self, id: u64) {
@@ -145,7 +162,7 @@ impl Member {
                 .is_some_and(|member| member.is_learner)
         };
         while is_still_learner() && !self.is_stopping() && self.runtime.now() < deadline {
-            self.runtime.sleep(PROMOTE_POLL_INTERVAL).await;
+            self.runtime.sleep(CHANGE_POLL_INTERVAL).await;
         }
     }
 

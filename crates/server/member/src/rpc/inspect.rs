@@ -83,7 +83,7 @@ impl Member {
     /// Returns the keys that `caller` may read. The member first catches up if it can, so that
     /// callers see their own writes; without a quorum, diagnosis must still work.
     pub(crate) async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, Error> {
-        self.check_quarantine(caller)?;
+        self.check_local_data(caller)?;
         if self.has_leader() {
             self.runtime
                 .timeout(CATCH_UP_TIMEOUT, self.linearizable())

@@ -200,7 +200,7 @@ impl Member {
         self.check_quarantine(caller)?;
         match serializable {
             true if self.is_stopping() => Err(api::Error::Stopped),
-            true => Ok(()),
+            true => self.check_local_data(caller),
             false => self.linearizable().await,
         }
     }

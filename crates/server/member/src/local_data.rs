@@ -1,0 +1,64 @@
+//! The rule for serving local data before the member has caught up with a leader.
+//!
+//! etcd serves nothing until then. This member serves serializable reads and snapshots, which helps in an outage, but
+//! only if its data is a state that clients may see.
+
+use api::raftpb::{Entry, EntryType};
+use apply::Request;
+use service::Caller;
+
+use crate::Member;
+
+/// What the files showed at startup.
+#[derive(Debug)]
+pub(crate) struct LocalData {
+    /// Whether a WAL already existed.
+    has_run_before: bool,
+    /// Whether a restore has created the files.
+    is_restored: bool,
+    /// The last auth change in the log that was not known to be committed, or 0. Another member may
+    /// have acknowledged it.
+    auth_change_index: u64,
+}
+
+impl LocalData {
+    pub fn new(start: &consensus::Start, has_run_before: bool) -> Self {
+        let changes_auth = |entry: &&Entry| {
+            entry.r#type == EntryType::Normal as i32
+                && Request::decode(&entry.data).is_ok_and(|request| request.op.changes_auth())
+        };
+        let known = start.hard_state.commit.max(start.conf_index);
+        let mut tail = start
+            .entries
+            .iter()
+            .rev()
+            .take_while(|entry| entry.index > known);
+        Self {
+            has_run_before,
+            // Term 1 has no leader, so only a restore takes a snapshot in it.
+            is_restored: start.snapshot.term == 1,
+            auth_change_index: tail.find(changes_auth).map_or(0, |entry| entry.index),
+        }
+    }
+}
+
+impl Member {
+    /// Rejects a client's request for local data that is quarantined, that has never been the cluster's, or
+    /// whose permissions may have been replaced. Clients retry all of these on another member.
+    pub(crate) fn check_local_data(&self, caller: &Caller) -> Result<(), api::Error> {
+        self.check_quarantine(caller)?;
+        if self.serving.is_published() || matches!(caller, Caller::Root) {
+            return Ok(());
+        }
+        let local = &self.local_data;
+        // A member publishes its client URLs through the log, after all the data that preceded it.
+        let has_caught_up_once =
+            (self.membership().local()).is_some_and(|own| !own.client_urls.is_empty());
+        let has_data = local.has_run_before && (has_caught_up_once || local.is_restored);
+        if has_data && self.applied() >= local.auth_change_index {
+            Ok(())
+        } else {
+            Err(api::Error::NoLeader)
+        }
+    }
+}
