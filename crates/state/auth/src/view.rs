@@ -158,7 +158,9 @@ impl AuthView {
     /// Checks after a read that the auth revision of its permission check is still current.
     pub fn still_current(&self, info: Option<&AuthInfo>) -> Result<(), api::Error> {
         match info {
-            Some(info) if info.revision != 0 && info.revision != self.revision() => {
+            Some(info)
+                if self.enabled() && info.revision != 0 && info.revision != self.revision() =>
+            {
                 Err(api::Error::AuthOldRevision)
             }
             _ => Ok(()),

@@ -33,9 +33,10 @@ pub fn snapshots(
     };
     let mut databases = surplus(fs, dir, ".snap.db", keep)?;
     databases.retain(|path| !is_pending(path));
-    let mut removed = remove(fs, &databases, false)?;
-    removed.extend(remove(fs, &surplus(fs, dir, ".snap", keep)?, false)?);
-    Ok(removed)
+    // A file of one kind that cannot be deleted must not keep those of the other.
+    let databases = remove(fs, &databases, false);
+    let snapshots = remove(fs, &surplus(fs, dir, ".snap", keep)?, false);
+    Ok([databases?, snapshots?].concat())
 }
 
 /// Returns the files with `suffix` except for the last `keep`.

@@ -11,7 +11,7 @@ use tonic::Status;
 use watch::{Body, EventKind, WatchSpec};
 
 use super::call::Call;
-use super::recipe::{self, CleanupGuard, WaitQueue};
+use super::recipe::{self, WaitQueue};
 use super::services::{ResponseSender, Services, single_message};
 use super::tally::Tally;
 
@@ -54,7 +54,9 @@ impl<F: Frontend> Services<F> {
             && let Err(status) = self.set_value(caller, &leader, value, lease).await
         {
             // A candidate that cannot update its value must not lead with the old one.
-            let _ = self.recipe_txn(caller, resignation(&leader)).await;
+            self.cleanup_guard(caller, &leader.key, leader.rev)
+                .run()
+                .await;
             return Err(status);
         }
         self.wait_to_lead(caller, &queue, &leader).await?;
@@ -64,8 +66,8 @@ impl<F: Frontend> Services<F> {
         })
     }
 
-    /// Waits for all earlier candidates to leave. A caller that disconnects resigns; one that
-    /// receives an error keeps its position and may campaign again. A candidate whose own key is
+    /// Waits for all earlier candidates to leave. A caller that disconnects, or whose member stops, resigns.
+    /// After any other error it keeps its position and may campaign again. A candidate whose own key is
     /// gone by then has not won.
     async fn wait_to_lead(
         &self,
@@ -74,15 +76,15 @@ impl<F: Frontend> Services<F> {
         leader: &LeaderKey,
     ) -> Result<(), Status> {
         let caller = &self.member.pin_identity(caller).await;
-        let (member, request) = (Arc::clone(&self.member), resignation(leader));
-        let guard_caller = caller.clone();
-        let guard =
-            CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
-        let own = match self.wait_for_turn(caller, queue, leader.rev).await {
-            Ok(()) => self.read_own(caller, &leader.key, leader.rev).await,
-            Err(status) => Err(status),
-        };
-        guard.disarm();
+        let guard = self.cleanup_guard(caller, &leader.key, leader.rev);
+        let own = self
+            .wait_for_turn(caller, queue, &leader.key, leader.rev)
+            .await;
+        if own.is_err() && self.stop.is_cancelled() {
+            guard.run().await;
+        } else {
+            guard.disarm();
+        }
         own?.map(drop)
             .ok_or_else(|| Status::unknown("election: session is expired"))
     }

@@ -1,7 +1,5 @@
 //! The Lock service.
 
-use std::sync::Arc;
-
 use api::etcdserverpb as pb;
 use api::v3lockpb as lockpb;
 use bytes::Bytes;
@@ -9,7 +7,7 @@ use service::{Caller, Frontend};
 use tonic::Status;
 
 use super::call::Call;
-use super::recipe::{self, CleanupGuard, WaitQueue, recipe_status};
+use super::recipe::{self, WaitQueue, recipe_status};
 use super::services::Services;
 use super::tally::Tally;
 use super::validate;
@@ -67,14 +65,14 @@ impl<F: Frontend> Services<F> {
         created: i64,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         let caller = &self.member.pin_identity(caller).await;
-        let (member, request) = (Arc::clone(&self.member), recipe::release(key, created));
-        let guard_caller = caller.clone();
-        let guard =
-            CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
-        self.wait_for_turn(caller, queue, created).await?;
-        let own = self.read_own(caller, key, created).await?;
-        guard.disarm();
-        let own = own.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
+        let guard = self.cleanup_guard(caller, key, created);
+        let own = self.wait_for_turn(caller, queue, key, created).await;
+        if own.is_err() {
+            guard.run().await;
+        } else {
+            guard.disarm();
+        }
+        let own = own?.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
         Ok(own.header)
     }
 

@@ -7,6 +7,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -208,6 +209,13 @@ impl<F: Frontend> Services<F> {
         response.await.map_err(recipe_status)
     }
 
+    /// Returns a guard that deletes `key` if it still has the create revision `created`.
+    pub(super) fn cleanup_guard(&self, caller: &Caller, key: &Bytes, created: i64) -> CleanupGuard {
+        let (member, caller) = (Arc::clone(&self.member), caller.clone());
+        let request = release(key, created);
+        CleanupGuard::new(async move { member.txn(&caller, request).await.map(drop) })
+    }
+
     /// Reads a range, retrying after a leader change.
     pub(super) async fn recipe_range(
         &self,
@@ -229,7 +237,7 @@ impl<F: Frontend> Services<F> {
 
     /// Reads the caller's own key. Returns `None` if the key created at `created` is gone: a key
     /// that was created again has a later position in the queue.
-    pub(super) async fn read_own(
+    async fn read_own(
         &self,
         caller: &Caller,
         key: &Bytes,
@@ -240,19 +248,21 @@ impl<F: Frontend> Services<F> {
         Ok(exists.then_some(own))
     }
 
-    /// Waits until the key created at revision `created` has no predecessor.
+    /// Waits until the `key` created at revision `created` has no predecessor, and then
+    /// [reads](Self::read_own) it.
     pub(super) async fn wait_for_turn(
         &self,
         caller: &Caller,
         queue: &WaitQueue,
+        key: &Bytes,
         created: i64,
-    ) -> Result<(), Status> {
+    ) -> Result<Option<pb::RangeResponse>, Status> {
         loop {
             let response = self
                 .recipe_range(caller, queue.predecessor(created))
                 .await?;
             let Some(predecessor) = response.kvs.first() else {
-                return Ok(());
+                return self.read_own(caller, key, created).await;
             };
             let next = revision(response.header.as_ref()) + 1;
             self.wait_deleted(caller, predecessor.key(), next).await?;
@@ -321,7 +331,7 @@ impl<F: Frontend> Services<F> {
 
 /// A drop guard that removes a waiter's key if the call is canceled or fails while it waits.
 ///
-/// The cleanup runs in a separate task, because the call's future no longer exists to await it.
+/// The cleanup runs in a separate task, so that its proposal is not withdrawn when the caller leaves.
 pub(super) struct CleanupGuard(Option<Work>);
 
 type Work = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
@@ -336,18 +346,31 @@ impl CleanupGuard {
     pub fn disarm(mut self) {
         self.0 = None;
     }
+
+    /// Runs the cleanup before the call fails. A graceful stop waits for calls but not for tasks, and the
+    /// client's retry must not lose its key to a late cleanup.
+    pub async fn run(mut self) {
+        if let Some(task) = self.spawn() {
+            // The task has logged its error.
+            let _ = task.await;
+        }
+    }
+
+    fn spawn(&mut self) -> Option<tokio::task::JoinHandle<()>> {
+        let work = self.0.take()?;
+        // Without a runtime the member has stopped. The key is deleted when its lease expires.
+        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        Some(runtime.spawn(threads::task(async {
+            if let Err(error) = work.await {
+                tracing::warn!(%error, "failed to delete the key of a caller that has left");
+            }
+        })))
+    }
 }
 
 impl Drop for CleanupGuard {
     fn drop(&mut self) {
-        // Without a runtime the member has stopped. The key is deleted when its lease expires.
-        if let (Some(work), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(threads::task(async {
-                if let Err(error) = work.await {
-                    tracing::warn!(%error, "failed to delete the key of a caller that has left");
-                }
-            }));
-        }
+        self.spawn();
     }
 }
 

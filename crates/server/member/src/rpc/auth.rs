@@ -110,13 +110,14 @@ impl Member {
     pub(crate) async fn identify(&self, caller: &Caller) -> Result<Option<AuthInfo>, Error> {
         match caller {
             Caller::Anonymous => Ok(None),
+            // Authentication may be enabled by the time that the request is applied.
+            Caller::CommonName(name) => Ok(Some(AuthInfo {
+                username: Arc::clone(name),
+                revision: self.auth.revision(),
+            })),
             _ if !self.auth.enabled() => Ok(None),
             Caller::Root => Ok(Some(AuthInfo {
                 username: "root".into(),
-                revision: self.auth.revision(),
-            })),
-            Caller::CommonName(name) => Ok(Some(AuthInfo {
-                username: Arc::clone(name),
                 revision: self.auth.revision(),
             })),
             Caller::Token(token) => {

@@ -260,13 +260,16 @@ async fn purge(member: Arc<Member>, keep: Retention) {
         let (fs, dirs) = (Arc::clone(&member.files.fs), dirs.clone());
         let applied = member.applied();
         let purge = move || {
-            wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots, applied)?;
-            wal::purge::segments(fs.as_ref(), &dirs.wal, keep.segments).map(drop)
+            // Both run even if one fails: the WAL would fill the disk.
+            let snapshots = wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots, applied);
+            let segments = wal::purge::segments(fs.as_ref(), &dirs.wal, keep.segments);
+            for error in [snapshots, segments].into_iter().filter_map(Result::err) {
+                tracing::error!(%error, "failed to purge files");
+            }
         };
         match member.runtime.blocking("purge", purge).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "failed to purge files"),
-            Err(_) => return,
+            Ok(()) | Err(api::Error::Stopped) => {}
+            Err(error) => tracing::error!(%error, "failed to purge files"),
         }
         member.runtime.sleep(interval).await;
     }

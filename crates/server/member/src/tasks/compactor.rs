@@ -27,34 +27,37 @@ pub(crate) async fn run(member: Arc<Member>, option: AutoCompaction) {
     }
 }
 
-/// A sliding window of revision samples. Periodic compaction compacts at the oldest one.
+/// A sliding window of revision samples. Periodic compaction compacts at the newest one that is at least
+/// a period old.
 #[derive(Debug)]
 struct Window {
-    samples: VecDeque<i64>,
-    keep: usize,
+    /// Times and revisions, oldest first.
+    samples: VecDeque<(Duration, i64)>,
+    period: Duration,
     interval: Duration,
     due: Duration,
     last: Option<i64>,
 }
 
 impl Window {
-    fn new(period: Duration, now: Duration) -> Self {
-        let interval = period.min(MAX_PERIODIC_INTERVAL);
-        let sample = sample_interval(period);
-        let keep = (period.as_nanos() / sample.as_nanos().max(1)) as usize + 1;
+    fn new(period: Duration, now: Duration, revision: i64) -> Self {
         Self {
-            samples: VecDeque::new(),
-            keep,
-            interval,
+            samples: VecDeque::from([(now, revision)]),
+            period,
+            interval: period.min(MAX_PERIODIC_INTERVAL),
             due: now + period,
             last: None,
         }
     }
 
     /// Records the current revision.
-    fn sample(&mut self, revision: i64) {
-        self.samples.push_back(revision);
-        while self.samples.len() > self.keep {
+    fn sample(&mut self, now: Duration, revision: i64) {
+        self.samples.push_back((now, revision));
+        while self
+            .samples
+            .get(1)
+            .is_some_and(|(time, _)| now.saturating_sub(*time) >= self.period)
+        {
             self.samples.pop_front();
         }
     }
@@ -62,7 +65,7 @@ impl Window {
     /// Returns the revision to compact at, if a compaction is due and the revision has changed
     /// since the last one.
     fn due_revision(&self, now: Duration) -> Option<i64> {
-        let oldest = *self.samples.front()?;
+        let (_, oldest) = *self.samples.front()?;
         (now >= self.due && self.last != Some(oldest)).then_some(oldest)
     }
 
@@ -77,12 +80,12 @@ fn sample_interval(period: Duration) -> Duration {
 }
 
 async fn run_periodic(member: &Arc<Member>, period: Duration) {
-    let mut window = Window::new(period, member.now());
+    let mut window = Window::new(period, member.now(), member.store.current_revision());
     let pause = sample_interval(period);
     while !member.is_stopping() {
         member.runtime.sleep(pause).await;
-        window.sample(member.store.current_revision());
-        let now = member.now();
+        let (revision, now) = (member.store.current_revision(), member.now());
+        window.sample(now, revision);
         let Some(revision) = window.due_revision(now).filter(|_| member.is_leader()) else {
             continue;
         };
@@ -170,26 +173,35 @@ mod tests {
 
     #[test]
     fn first_compaction_waits_for_and_retains_one_period() {
-        let mut window = Window::new(10 * MINUTE, Duration::ZERO);
+        let mut window = Window::new(10 * MINUTE, Duration::ZERO, 1);
         let mut compacted = Vec::new();
         for minute in 1..=12_u32 {
             let now = MINUTE * minute;
-            window.sample(i64::from(minute) * 100);
+            window.sample(now, i64::from(minute) * 100);
             if let Some(revision) = window.due_revision(now) {
                 compacted.push((minute, revision));
                 window.record_compaction(revision, now);
             }
         }
-        assert_eq!(compacted, [(10, 100)]);
+        assert_eq!(compacted, [(10, 1)]);
+    }
+
+    #[test]
+    fn period_that_is_no_multiple_of_the_sample_interval_is_retained() {
+        let mut window = Window::new(65 * MINUTE, Duration::ZERO, 0);
+        for minute in (6..=132).step_by(6) {
+            window.sample(MINUTE * minute, i64::from(minute));
+        }
+        assert_eq!(window.due_revision(132 * MINUTE), Some(66));
     }
 
     #[test]
     fn long_period_compacts_hourly_and_skips_idle_store() {
-        let mut window = Window::new(24 * 60 * MINUTE, Duration::ZERO);
+        let mut window = Window::new(24 * 60 * MINUTE, Duration::ZERO, 1);
         let mut compacted = Vec::new();
         for step in 1..=260_u32 {
             let now = 6 * MINUTE * step;
-            window.sample(i64::from(step.min(10)));
+            window.sample(now, i64::from(step.min(10)));
             if let Some(revision) = window.due_revision(now) {
                 compacted.push((step, revision));
                 window.record_compaction(revision, now);
