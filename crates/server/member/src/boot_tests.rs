@@ -783,3 +783,34 @@ fn snapshot_waiting_for_commit_does_not_block_requests() {
     drop(stall);
     started.stop();
 }
+
+#[test]
+fn write_of_a_certificate_user_survives_a_concurrent_auth_enable() {
+    let home = tempfile::tempdir().unwrap();
+    let started = start(home.path());
+    let (member, caller) = (&started.running.member, &Caller::CommonName("root".into()));
+    let user = pb::AuthUserAddRequest {
+        name: "root".into(),
+        password: "secret".into(),
+        ..Default::default()
+    };
+    let grant = pb::AuthUserGrantRoleRequest {
+        user: "root".into(),
+        role: "root".into(),
+    };
+    run(async {
+        member.auth(caller, AuthOp::UserAdd(user)).await.unwrap();
+        member
+            .auth(caller, AuthOp::UserGrantRole(grant))
+            .await
+            .unwrap();
+        let info = member.identify(caller).await.unwrap();
+        member
+            .auth(caller, AuthOp::Enable(pb::AuthEnableRequest {}))
+            .await
+            .unwrap();
+        let put = foreign_put(0, "k").1.op;
+        member.proposer.propose(info, put, None).await.unwrap();
+    });
+    started.stop();
+}

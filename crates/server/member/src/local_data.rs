@@ -14,8 +14,8 @@ use crate::Member;
 pub(crate) struct LocalData {
     /// Whether a WAL already existed.
     has_run_before: bool,
-    /// Whether a restore has created the files.
-    is_restored: bool,
+    /// Whether the log starts at a snapshot from before the first election, such as a restore writes.
+    starts_at_initial_snapshot: bool,
     /// The last auth change in the log that was not known to be committed, or 0. Another member may
     /// have acknowledged it.
     auth_change_index: u64,
@@ -35,8 +35,7 @@ impl LocalData {
             .take_while(|entry| entry.index > known);
         Self {
             has_run_before,
-            // Term 1 has no leader, so only a restore takes a snapshot in it.
-            is_restored: start.snapshot.term == 1,
+            starts_at_initial_snapshot: start.snapshot.term == 1,
             auth_change_index: tail.find(changes_auth).map_or(0, |entry| entry.index),
         }
     }
@@ -54,7 +53,8 @@ impl Member {
         // A member publishes its client URLs through the log, after all the data that preceded it.
         let has_caught_up_once =
             (self.membership().local()).is_some_and(|own| !own.client_urls.is_empty());
-        let has_data = local.has_run_before && (has_caught_up_once || local.is_restored);
+        let is_restored = local.starts_at_initial_snapshot && self.store.current_revision() > 1;
+        let has_data = local.has_run_before && (has_caught_up_once || is_restored);
         if has_data && self.applied() >= local.auth_change_index {
             Ok(())
         } else {

@@ -504,3 +504,29 @@ fn a_million_leases_need_a_bounded_number_of_calls() {
     assert_eq!(drain(&mut lessor, s(5000)), []);
     assert_eq!(lessor.expired(s(5001), 500).ids.len(), 500);
 }
+
+#[test]
+fn renewal_clears_a_checkpoint_that_is_still_in_flight() {
+    let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
+    lessor.promote(1, s(0), s(1));
+    lessor.grant(&mut bucket, 1, 310, s(0)).unwrap();
+    assert_eq!(lessor.due_checkpoints(s(300), 1000), [(1, 10)]);
+    let renewed = Renewal::Renewed {
+        ttl: 310,
+        clear_checkpoint: true,
+    };
+    assert_eq!(lessor.renew(1, s(300)), Ok(renewed));
+}
+
+#[test]
+fn expiry_holds_for_its_whole_term_and_no_longer() {
+    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    lessor.promote(4, s(0), s(1));
+    lessor.grant(&mut bucket, 1, 5, s(0)).unwrap();
+    assert_eq!(drain(&mut lessor, s(6)), [1]);
+    lessor.promote(4, s(6), s(1));
+    assert_eq!(lessor.renew(1, s(6)), Ok(Renewal::Expired));
+    assert_eq!(lessor.expired_in_term(1), Some(4));
+    lessor.promote(5, s(6), s(1));
+    assert_eq!(lessor.expired_in_term(1), None);
+}

@@ -54,8 +54,8 @@ impl OwnMetrics {
             ),
             digest_mismatch_index: factory.gauge(
                 "stele_digest_mismatch_index",
-                "The last log index of the earliest recent span in which a peer's digest differs from this member's. \
-                 0 if all agree.",
+                "The last log index of the earliest recent span in which a peer's digest differs from this member's, \
+                 or else an index at which their keys differ. 0 if all agree.",
             ),
             quarantined: factory.gauge(
                 "stele_member_quarantined",

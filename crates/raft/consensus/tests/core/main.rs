@@ -97,6 +97,7 @@ fn settle(core: &mut Core) -> Output {
         all.apply.extend(out.apply);
         all.reads.extend(out.reads);
         all.dropped.extend(out.dropped);
+        all.refused.extend(out.refused);
         all.leadership = out.leadership.or(all.leadership);
         all.first_commit_in_term = out.first_commit_in_term.or(all.first_commit_in_term);
     }
@@ -378,6 +379,28 @@ fn rule_g_proposals_wait_during_leadership_transfer() {
             .len(),
         2
     );
+}
+
+#[test]
+fn decision_is_appended_in_its_term_and_never_held_or_forwarded() {
+    let is_appended = |core: &mut Core, term| {
+        core.propose([Proposal {
+            term: Some(term),
+            ..Proposal::new(9, "decision".into())
+        }]);
+        let out = settle(core);
+        assert!(of_kind(&out, MessageType::MsgProp).is_empty());
+        let is_appended = out.persist.iter().any(|job| !job.entries.is_empty());
+        assert_eq!(out.refused.is_empty(), is_appended);
+        is_appended
+    };
+    let mut core = leader();
+    assert!(is_appended(&mut core, 3));
+    assert!(!is_appended(&mut core, 2));
+    core.transfer_leader(2);
+    assert!(!is_appended(&mut core, 3));
+    core.step(message(MessageType::MsgHeartbeat, 2, 4)).unwrap();
+    assert!(!is_appended(&mut core, 3) && !is_appended(&mut core, 4));
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Tests that inject crashes, disk errors, corruption and malicious input.
 
+mod acknowledged;
 mod broken_disks;
 mod checked_load;
+mod cleanups;
 mod corruption;
 mod disruptions;
 mod failpoints;

@@ -1,6 +1,7 @@
 //! Corrupt records, diverged members and incomplete logs, on real servers (docs/operating/corruption.md).
 
 mod digests;
+mod fingerprints;
 mod hash_checks;
 mod leftovers;
 mod logs;
@@ -19,7 +20,7 @@ const HEALTHY: &str = "healthy-value";
 const CORRUPTED: &str = "damaged-value";
 
 /// Repeats `attempt` until it succeeds.
-async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
+pub(super) async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
         match attempt().await {
@@ -31,21 +32,21 @@ async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>)
 }
 
 /// Puts until it succeeds, since leadership may move.
-async fn put(clients: &mut Clients, key: &str, value: &str) {
+pub(super) async fn put(clients: &mut Clients, key: &str, value: &str) {
     eventually(async || clients.put(key, value).await).await;
 }
 
-fn clients(server: &Server) -> Clients {
+pub(super) fn clients(server: &Server) -> Clients {
     Clients::new(&server.url())
 }
 
 /// The value of a key by a linearizable read, which is retried until it succeeds.
-async fn value(server: &Server, key: &str) -> Option<String> {
+pub(super) async fn value(server: &Server, key: &str) -> Option<String> {
     let (pair, _) = eventually(async || clients(server).get(key, 0).await).await;
     pair.map(|pair| String::from_utf8_lossy(pair.value.as_ref()).into_owned())
 }
 
-async fn status(server: &Server) -> pb::StatusResponse {
+pub(super) async fn status(server: &Server) -> pb::StatusResponse {
     let request = pb::StatusRequest {};
     let response = eventually(async || clients(server).maintenance.status(request).await);
     response.await.into_inner()
@@ -71,7 +72,7 @@ async fn error_with(server: &Server, fragment: &str) -> String {
 }
 
 /// The sum of a metric's series.
-fn metric(server: &Server, name: &str) -> u64 {
+pub(super) fn metric(server: &Server, name: &str) -> u64 {
     let metrics = scrape::scrape(&server.endpoint());
     let sum = metrics
         .get(name)

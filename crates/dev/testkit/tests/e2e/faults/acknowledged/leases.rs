@@ -1,0 +1,101 @@
+//! Leases end neither early nor late.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use testkit::inject::links::Shape;
+use testkit::{Cluster, Server, own};
+use tokio::task::JoinSet;
+
+use super::{clients, eventually, put, until, until_leaderless};
+
+/// Grants the leases 1 to `count`, except for those that an election loses.
+async fn grant_all(server: &Server, count: i64, ttl: i64) {
+    let (clients, mut grants) = (clients(server), JoinSet::new());
+    for id in 1..=count {
+        let mut clients = clients.clone();
+        grants.spawn(async move { clients.grant(id, ttl).await });
+    }
+    grants.join_all().await;
+}
+
+async fn leases(server: &Server) -> BTreeSet<i64> {
+    let list = async || {
+        clients(server)
+            .lease
+            .lease_leases(pb::LeaseLeasesRequest {})
+            .await
+    };
+    let listed = eventually(list).await.into_inner().leases;
+    listed.iter().map(|lease| lease.id).collect()
+}
+
+/// Renews the leases from `count` down to 1, and returns their TTLs.
+async fn renew_all(server: &Server, count: i64) -> Result<BTreeMap<i64, i64>, tonic::Status> {
+    let requests = (1..=count).rev().map(|id| pb::LeaseKeepAliveRequest { id });
+    let mut lease = clients(server).lease;
+    let mut responses = lease
+        .lease_keep_alive(tokio_stream::iter(requests))
+        .await?
+        .into_inner();
+    let mut ttls = BTreeMap::new();
+    while let Some(response) = responses.message().await? {
+        ttls.insert(response.id, response.ttl);
+    }
+    Ok(ttls)
+}
+
+fn delay_links(cluster: &Cluster, millis: u64) {
+    let round_trip = Duration::from_millis(millis);
+    cluster.links().set_shape(Shape {
+        round_trip,
+        ..Shape::default()
+    });
+}
+
+/// The leader loses its quorum just before the leases are due, and wins the next election too.
+#[tokio::test(flavor = "multi_thread")]
+async fn lease_renewed_after_a_reelection_is_not_revoked_for_the_old_term() {
+    const COUNT: i64 = 400;
+    const TTL: Duration = Duration::from_secs(5);
+    let mut cluster = Cluster::start_linked(&[own::etcd(), own::etcd()], &[]).await;
+    let leader = cluster.leader().await;
+    grant_all(&cluster.servers[leader], COUNT, TTL.as_secs() as i64).await;
+    eventually(async || renew_all(&cluster.servers[leader], COUNT).await).await;
+    tokio::time::sleep(TTL.mul_f64(0.92)).await;
+    cluster.servers[1 - leader].kill();
+    // The longer log wins the election.
+    let mut writer = clients(&cluster.servers[leader]);
+    tokio::spawn(async move { writer.put("longest", "log").await });
+    until_leaderless(&cluster.servers[leader]).await;
+    delay_links(&cluster, 40);
+    cluster.servers[1 - leader].respawn();
+
+    let server = &cluster.servers[leader];
+    put(&mut clients(server), "elected", "again").await;
+    let sent = Instant::now();
+    let mut renewed = eventually(async || renew_all(server, COUNT).await).await;
+    renewed.retain(|_, ttl| *ttl > 0);
+    until("the end of the TTL", async || {
+        let alive = leases(server).await;
+        let lost = renewed.keys().filter(|id| !alive.contains(id)).count();
+        let is_due = sent.elapsed() >= TTL;
+        assert!(lost == 0 || is_due, "{lost} renewed leases are gone");
+        is_due
+    })
+    .await;
+}
+
+/// Sixteen revocations per two round trips would not finish before the wait times out.
+#[tokio::test(flavor = "multi_thread")]
+async fn expiry_keeps_up_between_distant_members() {
+    let cluster = Cluster::start_linked(&[own::etcd(), own::etcd()], &[]).await;
+    let leader = &cluster.servers[cluster.leader().await];
+    delay_links(&cluster, 300);
+    grant_all(leader, 2500, 2).await;
+    until("all leases expire", async || {
+        leases(leader).await.is_empty()
+    })
+    .await;
+}

@@ -1,0 +1,99 @@
+//! Writes that were refused or abandoned while they waited for a leader never apply.
+
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use testkit::{Cluster, Server, wait};
+use tonic::Code;
+
+use super::{clients, cluster, eventually, metric, put, until, until_leaderless, value};
+
+/// Returns two members, of which the second is down.
+async fn without_quorum() -> Cluster {
+    let mut cluster = cluster(2, &[]);
+    cluster.servers[0].wait_storage_version();
+    cluster.servers[1].kill();
+    until_leaderless(&cluster.servers[0]).await;
+    until("no proposal", async || pending(&cluster.servers[0]) == 0).await;
+    cluster
+}
+
+fn pending(server: &Server) -> u64 {
+    metric(server, "etcd_server_proposals_pending")
+}
+
+/// Restores the quorum, and waits for a write that follows anything that is still queued.
+async fn recover(cluster: &mut Cluster) {
+    cluster.servers[1].respawn();
+    put(&mut clients(&cluster.servers[0]), "later", "v").await;
+}
+
+/// Raft's ticks stop during a pause, whereas the request's timeout runs on.
+#[tokio::test(flavor = "multi_thread")]
+async fn put_that_is_refused_after_a_pause_never_applies() {
+    let mut cluster = without_quorum().await;
+    let server = &cluster.servers[0];
+    let mut writer = clients(server);
+    let call = tokio::spawn(async move { writer.put("refused", "v").await });
+    until("the put waits", async || {
+        pending(server) == 1 || call.is_finished()
+    })
+    .await;
+    server.pause();
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    server.resume();
+    assert_eq!(
+        call.await.unwrap().unwrap_err().code(),
+        Code::DeadlineExceeded
+    );
+    recover(&mut cluster).await;
+    assert_eq!(value(&cluster.servers[0], "refused").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_whose_clients_have_left_are_withdrawn() {
+    let mut cluster = without_quorum().await;
+    let server = &cluster.servers[0];
+    let (mut writer, mut admin) = (clients(server), clients(server).cluster);
+    let peer_urls = vec![format!("https://{}", server.peer_endpoint())];
+    let update = pb::MemberUpdateRequest {
+        id: super::status(server).await.header.unwrap().member_id,
+        peer_urls: peer_urls.clone(),
+    };
+    let calls =
+        tokio::spawn(
+            async move { tokio::join!(writer.put("grpc", "v"), admin.member_update(update)) },
+        );
+    let mut json = TcpStream::connect(server.endpoint()).unwrap();
+    let body = r#"{"key":"anNvbg=="}"#;
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length:";
+    write!(json, "{head} {}\r\n\r\n{body}", body.len()).unwrap();
+    until("the writes wait", async || {
+        pending(server) == 3 || calls.is_finished()
+    })
+    .await;
+    calls.abort();
+    drop(json);
+    // Shorter than the request timeout, which would hide a missing withdrawal.
+    wait::until(Duration::from_secs(3), || {
+        (pending(server) == 0).then_some(())
+    });
+
+    recover(&mut cluster).await;
+    let server = &cluster.servers[0];
+    assert_eq!(
+        [value(server, "grpc").await, value(server, "json").await],
+        [None, None]
+    );
+    let list = pb::MemberListRequest { linearizable: true };
+    let listed = eventually(async || clients(server).cluster.member_list(list).await).await;
+    assert!(
+        listed
+            .get_ref()
+            .members
+            .iter()
+            .all(|member| member.peer_urls != peer_urls)
+    );
+}
