@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::files::{self, Layout};
+use data_dir::DataDir;
+
+use crate::files;
 use crate::{Error, Interrupt, Progress};
 
 /// Defragments the database in `data_dir`. The new file atomically replaces the old one.
@@ -12,13 +14,14 @@ pub fn defragment(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<(), Error> {
-    let path = Layout::new(data_dir, None).db();
+    let dirs = DataDir::new(data_dir, None);
+    let path = dirs.db();
     files::must_exist(&path)?;
     let mut config = backend::Config::new(&path);
     config.bbolt.lock_timeout = timeout;
     config.bbolt.cancel_lock_wait = Some(interrupt.flag());
     files::log_opening(&path, timeout);
-    let fs = disk::for_member(data_dir, None);
+    let fs = dirs.file_system();
     let (backend, _writer) = backend::open(fs, config).map_err(files::cannot_open(&path))?;
     let progress = Progress::new(interrupt, "defragmenting", backend.size_in_use());
     let result = backend.defrag_while(&|copied| progress.reached(copied).is_ok());

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use go_compat::{os_error, quote};
+use go_compat::os_error;
 
 /// An error from an `etcdutl` operation.
 #[derive(Debug, thiserror::Error)]
@@ -75,11 +75,11 @@ pub enum Error {
         defect: String,
     },
     /// The destination data directory is not empty.
-    #[error("data-dir {} not empty or could not be read", quote(&.0.display().to_string()))]
+    #[error("{}", data_dir::Error::DataDirInUse(.0.clone()))]
     DataDirInUse(PathBuf),
-    /// The destination WAL directory is already in use.
-    #[error("wal-dir {} exists", quote(&.0.display().to_string()))]
-    WalDirExists(PathBuf),
+    /// The data directory cannot be changed.
+    #[error(transparent)]
+    Directory(data_dir::Error),
     /// Any other error, as a message.
     #[error("{0}")]
     Other(String),
@@ -94,6 +94,16 @@ impl Error {
             operation,
             path: path.to_path_buf(),
             source,
+        }
+    }
+}
+
+impl From<data_dir::Error> for Error {
+    fn from(error: data_dir::Error) -> Self {
+        match error {
+            data_dir::Error::DataDirInUse(dir) => Self::DataDirInUse(dir),
+            data_dir::Error::Log(error) => Self::Log(error),
+            other => Self::Directory(other),
         }
     }
 }

@@ -1,7 +1,6 @@
-//! Data directory layout, file helpers and read-only database access.
+//! File helpers and read-only database access.
 
-use std::os::unix::fs::{MetadataExt as _, chown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,106 +15,14 @@ pub fn real() -> Arc<dyn Fs> {
     Arc::new(RealFs)
 }
 
-/// The paths of a member's files.
-#[derive(Clone, Debug)]
-pub struct Layout {
-    /// The data directory.
-    pub root: PathBuf,
-    /// The directory of the database and of snapshot files.
-    pub snap: PathBuf,
-    /// The WAL directory.
-    pub wal: PathBuf,
-}
-
 /// A callback that receives a key and its value.
 type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Error> + 'a;
-
-impl Layout {
-    /// Returns the layout under `root`, with an optional separate WAL directory.
-    pub fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
-        let member = root.join("member");
-        Self {
-            root: root.to_path_buf(),
-            snap: member.join("snap"),
-            wal: wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf),
-        }
-    }
-
-    /// Returns the data directories directly below the root, one of which the user may have meant.
-    pub(crate) fn nested_data_dirs(&self) -> Vec<PathBuf> {
-        let entries = std::fs::read_dir(&self.root).into_iter().flatten();
-        let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-        dirs.retain(|dir| Self::new(dir, None).snap.is_dir());
-        dirs.sort_unstable();
-        dirs
-    }
-
-    /// Returns the path of the database file.
-    pub fn db(&self) -> PathBuf {
-        self.snap.join("db")
-    }
-}
 
 /// Fails with the message of etcd's tool if `path` does not exist.
 pub fn must_exist(path: &Path) -> Result<(), Error> {
     std::fs::metadata(path)
         .map(|_| ())
         .map_err(Error::file("stat", path))
-}
-
-/// Durably replaces the directory `name` with `new`, and keeps the previous content as `old`. All
-/// three must have the same parent, and the content of `new` must already be durable.
-pub(crate) fn replace(fs: &dyn Fs, new: &Path, name: &Path, old: &Path) -> Result<(), Error> {
-    let rename = |from: &Path, to: &Path| fs.rename(from, to).map_err(Error::file("rename", to));
-    let parent = disk::parent(name);
-    let sync = || fs.sync_dir(&parent).map_err(Error::file("sync", &parent));
-    // The entry for `new` must be durable before it is swapped in.
-    sync()?;
-    // `name` must exist at all times: a member that starts and finds nothing would bootstrap a new
-    // cluster. Renaming `new` to `old` first makes the exchange the last step, so after a crash the
-    // previous content already has its final name.
-    rename(new, old)?;
-    if fs.exchange(old, name).is_err() {
-        // Not every file system supports an atomic exchange.
-        rename(old, new)?;
-        rename(name, old)?;
-        rename(new, name).inspect_err(|_| drop(rename(old, name)))?;
-    }
-    sync()
-}
-
-/// Creates or overwrites a small file, and syncs it and its directory.
-pub(crate) fn write_durably(fs: &dyn Fs, path: &Path, content: &[u8]) -> Result<(), Error> {
-    let write = || {
-        let file = fs.open(path, disk::OpenOptions::create())?;
-        file.set_len(0)?;
-        file.write_all_at(content, 0)?;
-        file.sync_all()?;
-        fs.sync_dir(&disk::parent(path))
-    };
-    write().map_err(Error::file("write", path))
-}
-
-/// Recursively gives `path` the owner and group of `owner`, so that the member's user can access
-/// what root has created. Root keeps the files if it would lose its own access to them.
-pub(crate) fn chown_like(path: &Path, owner: &Path) -> Result<(), Error> {
-    let expected = std::fs::metadata(owner).map_err(Error::file("stat", owner))?;
-    if rustix::process::geteuid().is_root() && !disk::may_change_owners() {
-        return Ok(());
-    }
-    let mut pending = vec![path.to_path_buf()];
-    while let Some(path) = pending.pop() {
-        let found = std::fs::metadata(&path).map_err(Error::file("stat", &path))?;
-        if (found.uid(), found.gid()) != (expected.uid(), expected.gid()) {
-            chown(&path, Some(expected.uid()), Some(expected.gid()))
-                .map_err(Error::file("chown", &path))?;
-        }
-        if found.is_dir() {
-            let entries = std::fs::read_dir(&path).map_err(Error::file("open", &path))?;
-            pending.extend(entries.flatten().map(|entry| entry.path()));
-        }
-    }
-    Ok(())
 }
 
 /// A read-only view of a database file.

@@ -98,7 +98,8 @@ impl Server {
         let tls = &self.started.client_tls;
         let is_generated = tls.auto_tls && tls.cert_file.is_empty();
         let ca_file = if is_generated {
-            let generated = self.data_dir().join("fixtures/client/cert.pem");
+            let fixtures = bootstrap::DataDir::new(self.data_dir(), None).fixtures();
+            let generated = fixtures.join("client/cert.pem");
             generated.to_string_lossy().into_owned()
         } else {
             tls.trusted_ca_file.clone()

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backup::read::{Leases, Moment, Restored};
-use backup::write::{MARKER_FILE, Marker};
+use backup::write::Marker;
 use backup::{History, Target};
+use data_dir::OtherFiles;
 use disk::{File, Fs, LockKind, OpenOptions};
 
 use super::Backups;
@@ -113,14 +114,16 @@ impl Backups<'_> {
         target: Target,
         leases: Leases,
         options: &Restore,
+        other_files: OtherFiles,
         bump: Bump,
     ) -> Result<Outcome, Error> {
         let at = self.select(&[target])?;
         let moment = self.moment(at, target)?;
-        let fs = disk::for_member(&options.data_dir, options.wal_dir.as_deref());
+        let dirs = options.dirs();
+        let (fs, log) = (dirs.file_system_to_create(), wal::Options::for_tools());
         let (interrupt, history) = (self.interrupt, self.histories[at].id);
         let marker = Marker::restored_from(&self.url, moment.manifest());
-        let outcome = options.run_with(&fs, wal::Options::for_tools(), interrupt, |path| {
+        let outcome = options.run_with(&fs, log, other_files, interrupt, |path| {
             let file = fs
                 .open(path, OpenOptions::create())
                 .map_err(Error::file("open", path))?;
@@ -137,8 +140,8 @@ impl Backups<'_> {
             Ok((filled, outcome))
         })?;
         // It only concerns the next history, so the directory is complete without it.
-        let path = options.data_dir.join("member").join(MARKER_FILE);
-        if let Err(error) = crate::files::write_durably(fs.as_ref(), &path, &marker.encode()) {
+        let name = data_dir::Marker::BackupHistory;
+        if let Err(error) = dirs.write_marker(fs.as_ref(), name, &marker.encode()) {
             tracing::warn!(%error, "failed to record the restored history");
         }
         Ok(outcome)

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use api::etcdserverpb::Metadata;
 use disk::Fs;
-use membership::MemberLog;
+use membership::{MemberLog, Settings, Version};
 use prost::Message as _;
 use wal::{LogRecord, Scan, WalSnapshot};
 
@@ -91,6 +91,17 @@ impl Log {
                 (self.term, self.vote, self.commit) = (state.term, state.vote, state.commit);
             }
             LogRecord::Snapshot(snapshot) => self.snapshots.push(snapshot),
+        }
+    }
+
+    /// Returns the settings with which to read this member's membership.
+    pub fn settings(&self) -> Settings {
+        Settings {
+            local_id: self.member_id,
+            cluster_id: self.cluster_id,
+            max_learners: usize::MAX,
+            // Compatibility is checked separately, using the storage version.
+            server_version: Version::new(u32::MAX, 0, 0),
         }
     }
 

@@ -5,6 +5,7 @@
 mod content;
 mod log;
 mod members;
+mod outlook;
 mod repair;
 mod survivor;
 mod v2;
@@ -13,15 +14,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use disk::Fs;
+use data_dir::{DataDir, ShortLog, SnapshotFile, snapshot_members};
+use disk::{Fs, RealFs};
 use go_compat::Hex;
-use membership::{Membership, Review, Settings, StoredMembers, Version};
+use membership::{Membership, Review, StoredMembers, Version};
 use v2store::Cluster;
 
-use crate::files::{self, Database, Layout};
+use crate::files::{self, Database};
 use crate::{Error, Interrupt, status};
 use content::Content;
 use log::Log;
+use outlook::{Effect, Replayed};
 pub use survivor::{Data, Survivor};
 use v2::V2Summary;
 
@@ -43,6 +46,7 @@ pub struct Problem {
     pub description: String,
     /// The repair that `--repair` would apply, if there is one.
     pub repair: Option<Repair>,
+    effect: Effect,
 }
 
 /// A repair that cannot lose anything acknowledged to a client or peer.
@@ -55,19 +59,32 @@ pub enum Repair {
 }
 
 impl Problem {
-    fn new(text: impl Into<String>) -> Self {
+    fn new(effect: Effect, text: impl Into<String>) -> Self {
         Self {
             description: text.into(),
             repair: None,
+            effect,
         }
     }
 }
 
-/// Everything that was read from a directory.
+/// The result of reading a directory.
+#[derive(Default)]
+struct Inspection {
+    report: Report,
+    /// Present if the database is intact.
+    findings: Option<Findings>,
+    /// Present if the database is intact or missing.
+    replayed: Option<Replayed>,
+}
+
+/// Everything that was read from a directory with an intact database.
 struct Findings {
-    layout: Layout,
+    dirs: DataDir,
     content: Content,
     log: Log,
+    /// The `.snap` file at which the WAL starts.
+    file: Option<SnapshotFile>,
     /// The membership stored in the database.
     stored: StoredMembers,
     /// The stored membership compared with the snapshot and the WAL.
@@ -85,25 +102,26 @@ pub fn check(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<Report, Error> {
-    require_member(&Layout::new(data_dir, wal_dir))?;
-    inspect(data_dir, wal_dir, timeout, interrupt).map(|(report, _)| report)
+    let dirs = DataDir::new(data_dir, wal_dir);
+    require_member(&dirs)?;
+    inspect(&dirs, timeout, interrupt).map(|found| found.report)
 }
 
 /// Fails unless there is a database or a WAL to check.
-fn require_member(layout: &Layout) -> Result<(), Error> {
-    let root = &layout.root;
-    require_directory(root)?;
-    if has_database(layout) || wal::exists(files::real().as_ref(), &layout.wal) {
+fn require_member(dirs: &DataDir) -> Result<(), Error> {
+    let root = &dirs.root;
+    require_directory(dirs)?;
+    if dirs.has_database(&RealFs) || dirs.has_log(&RealFs) {
         return Ok(());
     }
     let mut entries = std::fs::read_dir(root).map_err(Error::file("open", root))?;
-    let reason = match layout.nested_data_dirs().first() {
+    let reason = match dirs.nested_data_dirs().first() {
         Some(nested) => format!("did you mean {}?", nested.display()),
         None if entries.next().is_none() => "it is empty".to_owned(),
         None => format!(
             "there is no database in {} and no WAL in {}",
-            layout.snap.display(),
-            layout.wal.display()
+            dirs.snap.display(),
+            dirs.wal.display()
         ),
     };
     Err(Error::Other(format!(
@@ -112,26 +130,20 @@ fn require_member(layout: &Layout) -> Result<(), Error> {
     )))
 }
 
-/// Fails if `data_dir` is a file, or lies inside a data directory.
-fn require_directory(data_dir: &Path) -> Result<(), Error> {
-    files::must_exist(data_dir)?;
-    let is_inside = data_dir.join("snap").is_dir() || data_dir.join("wal").is_dir();
-    if !data_dir.is_dir() || is_inside && !data_dir.join("member").exists() {
-        return Err(Error::NoDataDir(data_dir.to_path_buf()));
+/// Fails if the root is a file, or lies inside a data directory.
+fn require_directory(dirs: &DataDir) -> Result<(), Error> {
+    files::must_exist(&dirs.root)?;
+    if !dirs.root.is_dir() || dirs.is_member_dir() {
+        return Err(Error::NoDataDir(dirs.root.clone()));
     }
     // Otherwise unreadable files would look like missing ones.
-    let db = Layout::new(data_dir, None).db();
+    let db = dirs.db();
     match std::fs::metadata(&db) {
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
             Err(Error::file("stat", &db)(error))
         }
         _ => Ok(()),
     }
-}
-
-/// etcd 2.3 has an empty database file, and so does an interrupted first start.
-fn has_database(layout: &Layout) -> bool {
-    std::fs::metadata(layout.db()).is_ok_and(|file| file.len() > 0)
 }
 
 /// Runs [`check`] and applies the lossless repairs. Returns a description of each repair and the
@@ -142,7 +154,7 @@ pub fn repair(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<(Vec<String>, Report), Error> {
-    let fs = disk::for_member(data_dir, wal_dir);
+    let fs = DataDir::new(data_dir, wal_dir).file_system();
     let log = wal::Options::for_tools();
     repair_on(&fs, &log, data_dir, wal_dir, timeout, interrupt)
 }
@@ -156,8 +168,11 @@ pub fn repair_on(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<(Vec<String>, Report), Error> {
-    require_member(&Layout::new(data_dir, wal_dir))?;
-    let (report, findings) = inspect(data_dir, wal_dir, timeout, interrupt)?;
+    let dirs = DataDir::new(data_dir, wal_dir);
+    require_member(&dirs)?;
+    let Inspection {
+        report, findings, ..
+    } = inspect(&dirs, timeout, interrupt)?;
     let mut done = Vec::new();
     let Some(findings) = findings else {
         return Ok((done, report));
@@ -174,98 +189,82 @@ pub fn repair_on(
 }
 
 fn inspect(
-    data_dir: &Path,
-    wal_dir: Option<&Path>,
+    dirs: &DataDir,
     timeout: Option<Duration>,
     interrupt: &Interrupt,
-) -> Result<(Report, Option<Findings>), Error> {
-    let fs = files::real();
-    require_directory(data_dir)?;
-    let layout = Layout::new(data_dir, wal_dir);
-    let (has_db, has_log) = (has_database(&layout), wal::exists(fs.as_ref(), &layout.wal));
-    let mut report = Report::default();
-    if !has_db && !has_log {
-        return Ok((report, None));
-    }
-    let log = if has_log {
-        Log::read(fs.as_ref(), &layout.wal, interrupt)?
+) -> Result<Inspection, Error> {
+    require_directory(dirs)?;
+    let (has_db, has_log) = (dirs.has_database(&RealFs), dirs.has_log(&RealFs));
+    let mut found = Inspection::default();
+    let log = match (has_db, has_log) {
+        (_, true) => Log::read(&RealFs, &dirs.wal, interrupt)?,
+        (true, false) => Log::default(),
+        (false, false) => return Ok(found),
+    };
+    let report = &mut found.report;
+    report.problems = outlook::marked_corruption(dirs);
+    let file = SnapshotFile::read(&RealFs, dirs, &log.snapshot());
+    if has_db {
+        let database = Database::open_until(files::real(), &dirs.db(), timeout, interrupt);
+        if let Some((content, stored)) = report.read(database, dirs, &log, interrupt)? {
+            let findings = Findings::new(dirs, log, file, content, stored);
+            let replayed = findings.replay();
+            report.compare(&findings, &replayed, has_log);
+            (found.findings, found.replayed) = (Some(findings), Some(replayed));
+        }
     } else {
-        Log::default()
-    };
-    if !has_db {
-        let v2 = V2Summary::read(fs.as_ref(), &layout, None).ok();
-        report.without_database(&layout, &log, v2.as_ref());
-        return Ok((report, None));
+        let v2 = V2Summary::read(&RealFs, dirs, None).ok();
+        report.without_database(dirs, &log, v2.as_ref());
+        found.replayed = Some(replay_from_snapshot(dirs, &log, file.as_ref()));
     }
-    let database = Database::open_until(fs, &layout.db(), timeout, interrupt);
-    let read = report.read(database, &layout, &log, interrupt)?;
-    let Some((content, stored)) = read else {
-        report.predict_start();
-        return Ok((report, None));
-    };
-    let review = members::review(&layout, &log, &stored);
-    // An unreadable v2 store must not prevent the report on the rest.
-    let v2 = Some(()).filter(|()| has_log && content.is_before_3_6());
-    let v2 = v2.and_then(|()| V2Summary::read(files::real().as_ref(), &layout, Some(&stored)).ok());
-    let cluster = match &v2 {
-        Some(v2) => v2.cluster.clone(),
-        None => Cluster::from(&review.members),
-    };
-    let findings = Findings {
-        layout,
-        content,
-        log,
-        stored,
-        review,
-        cluster,
-        v2,
-    };
-    report.problems.extend(marked_problems(data_dir));
-    report.compare(&findings, has_log);
-    Ok((report, Some(findings)))
+    if let Some(replayed) = found.replayed.as_ref().filter(|_| has_log) {
+        report.check_vote(dirs, replayed);
+    }
+    report.predict_start(found.replayed.as_ref(), has_db);
+    Ok(found)
 }
 
-/// Returns the problems that the member has recorded in marker files.
-fn marked_problems(data_dir: &Path) -> Vec<Problem> {
-    let read = |name: &str| {
-        let content = std::fs::read(data_dir.join("member").join(name)).ok()?;
-        Some(String::from_utf8_lossy(&content).into_owned())
-    };
-    let stopped = read("differs").map(|reason| {
-        format!("This member shut down because its data is corrupt, and refuses to restart: {reason}. Remove it and re-add it.")
-    });
-    let quarantined = read("quarantined").map(|reason| {
-        format!("This member is quarantined, so it votes but serves no data: {reason}. Remove it and re-add it.")
-    });
-    let corrupt = read("corrupt-records").map(|_| {
-        "The database has corrupt records. Start the member so that a peer can repair them, or overwrite their keys and \
-         compact. etcd, and a restore from this database, would accept the corrupt bytes."
-            .to_owned()
-    });
-    let problems = stopped.or(quarantined).into_iter().chain(corrupt);
-    problems.map(Problem::new).collect()
+/// Replays the log on the members of the snapshot at which it starts.
+fn replay_from_snapshot(dirs: &DataDir, log: &Log, file: Option<&SnapshotFile>) -> Replayed {
+    let snapshot = snapshot_members(&log.snapshot(), file, log.settings());
+    let members = snapshot
+        .document
+        .unwrap_or_else(|| Membership::new(log.settings()));
+    Replayed::read(dirs, log, &members, snapshot.index)
+}
+
+/// Returns the effect of a corrupt WAL. A start does not read the oldest segments.
+fn corrupt_log_effect(dirs: &DataDir) -> Effect {
+    match wal::newest_snapshot(&RealFs, &dirs.wal) {
+        Ok(_) => Effect::Unknown,
+        Err(_) => Effect::Fails,
+    }
 }
 
 impl Report {
+    fn add(&mut self, effect: Effect, text: impl Into<String>) {
+        self.problems.push(Problem::new(effect, text));
+    }
+
     /// Reads the database. If it is corrupt, records the problem and returns `None`.
     fn read(
         &mut self,
         database: Result<Database, Error>,
-        layout: &Layout,
+        dirs: &DataDir,
         log: &Log,
         interrupt: &Interrupt,
     ) -> Result<Option<(Content, StoredMembers)>, Error> {
         let database = match database {
             Ok(database) => database,
             Err(Error::Database(bbolt::Error::Timeout)) => {
-                return Err(files::locked(&layout.db()));
+                return Err(files::locked(&dirs.db()));
             }
             Err(Error::Database(error @ bbolt::Error::Io { .. })) => return Err(error.into()),
             Err(error) => {
-                self.problems.push(Problem::new(format!(
+                self.add(Effect::Fails, format!(
                     "The database {} cannot be opened: {error}. Restore a snapshot, or remove this member and re-add it.",
-                    layout.db().display()
-                )));
+                    dirs.db().display()
+                ));
                 return Ok(None);
             }
         };
@@ -278,25 +277,20 @@ impl Report {
             Ok(content) => content,
             Err(Error::Interrupted) => return Err(Error::Interrupted),
             Err(error) => {
-                self.problems.push(Problem::new(format!(
-                    "The database contains invalid records: {error}. Restore a snapshot."
-                )));
+                self.add(
+                    Effect::Unknown,
+                    format!("The database contains invalid records: {error}. Restore a snapshot."),
+                );
                 return Ok(None);
             }
         };
-        let settings = Settings {
-            local_id: log.member_id,
-            cluster_id: log.cluster_id,
-            max_learners: 1,
-            // Compatibility is checked separately, using the storage version.
-            server_version: Version::new(u32::MAX, 0, 0),
-        };
-        let membership = match Membership::load(settings, &database) {
+        let membership = match Membership::load(log.settings(), &database) {
             Ok(membership) => membership,
             Err(error) => {
-                self.problems.push(Problem::new(format!(
-                    "The members in the database cannot be read: {error}."
-                )));
+                self.add(
+                    Effect::Fails,
+                    format!("The members in the database cannot be read: {error}."),
+                );
                 return Ok(None);
             }
         };
@@ -304,7 +298,7 @@ impl Report {
         Ok(Some((content, stored)))
     }
 
-    fn without_database(&mut self, layout: &Layout, log: &Log, v2: Option<&V2Summary>) {
+    fn without_database(&mut self, dirs: &DataDir, log: &Log, v2: Option<&V2Summary>) {
         if let Some(v2) = v2 {
             self.describe_member(log, &v2.cluster.members);
             self.facts
@@ -325,28 +319,27 @@ impl Report {
         if let Some(v2) = v2.filter(predates_v3) {
             self.start = match v2.keys {
                 0 => "creates an empty database, since there are no keys to migrate".to_owned(),
-                keys => v2_rejection(&layout.root, keys),
+                keys => v2_rejection(&dirs.root, keys),
             };
         } else if log.corruption.is_none() && log.member_id == 0 {
-            self.problems.push(Problem::new(format!(
+            self.add(Effect::Unknown, format!(
                 "There is no database, and the WAL in {} is empty. Restore a snapshot, or remove this member and re-add it.",
-                layout.wal.display()
-            )));
+                dirs.wal.display()
+            ));
         } else if log.corruption.is_none() && log.snapshot().index > 0 {
-            self.problems.push(Problem::new(format!(
+            self.add(Effect::Fails, format!(
                 "The database {} is missing, and the WAL starts after entry {}, so the earlier entries are lost. Restore a \
                  snapshot, or remove this member and re-add it.",
-                layout.db().display(),
+                dirs.db().display(),
                 log.snapshot().index
-            )));
+            ));
         }
         self.problems.extend(log.corruption.as_ref().map(|corruption| {
-            Problem::new(format!(
+            Problem::new(corrupt_log_effect(dirs), format!(
                 "The WAL is corrupt: {corruption}. The entries after that point cannot be recovered from this directory. Restore a \
                  backup, or remove this member and re-add it."
             ))
         }));
-        self.predict_start();
     }
 
     fn add_page_errors(&mut self, corruption: &[String]) {
@@ -355,65 +348,74 @@ impl Report {
         if corruption.len() > MAX_SHOWN_ERRORS {
             shown.push_str("; …");
         }
-        self.problems.push(Problem::new(format!(
+        self.add(Effect::Unknown, format!(
             "The database has {} page errors ({shown}). Restore a snapshot, or remove this member and \
              re-add it.",
             corruption.len()
-        )));
+        ));
     }
 
     /// Describes the directory and checks that the database, the WAL and the membership are
     /// consistent.
-    fn compare(&mut self, findings: &Findings, has_log: bool) {
+    fn compare(&mut self, findings: &Findings, replayed: &Replayed, has_log: bool) {
         self.describe(findings, has_log);
         let (content, log) = (&findings.content, &findings.log);
         let position = content.position;
         if !has_log {
-            self.problems.push(Problem::new(format!(
+            // On an unused database, the member would start as a new one.
+            let effect = if position.index == 0 {
+                Effect::Unknown
+            } else {
+                Effect::Fails
+            };
+            self.add(effect, format!(
                 "The database has applied up to entry {}, but there is no WAL in {}. If the WAL is elsewhere, pass --wal-dir. \
                  Otherwise restore the database as a new member: etcdutl snapshot restore --skip-hash-check.",
                 position.index,
-                findings.layout.wal.display()
-            )));
-            return self.predict_start();
+                findings.dirs.wal.display()
+            ));
+            return;
         }
         self.check_log(findings);
         let snapshot = log.snapshot();
-        if position.index != 0 && position.index < snapshot.index {
-            let received = findings
-                .layout
-                .snap
-                .join(format!("{:016x}.snap.db", snapshot.index));
-            if !files::real().exists(&received) {
-                self.problems.push(Problem::new(format!(
-                    "The database ends at entry {}, but the WAL starts after entry {}, so the entries in between are lost. Remove \
-                     this member and re-add it.",
-                    position.index, snapshot.index
-                )));
-            }
+        let is_from_v2 = position.index == 0
+            && findings
+                .file
+                .as_ref()
+                .is_some_and(SnapshotFile::is_before_v3);
+        if position.index < snapshot.index
+            && !is_from_v2
+            && !findings.dirs.received_db(snapshot.index).exists()
+        {
+            self.add(Effect::Fails, format!(
+                "The database ends at entry {}, but the WAL starts after entry {}, so the entries in between are lost. Remove \
+                 this member and re-add it.",
+                position.index, snapshot.index
+            ));
         }
         if let Err(error) = membership::check_storage_version(content.release, Version::RELEASE) {
-            self.problems.push(Problem::new(format!(
+            self.add(Effect::Fails, format!(
                 "The data was written by a newer release ({}): {error}. Start that release, or see etcdutl migrate.",
                 content.release.short()
-            )));
+            ));
         }
-        self.check_members(findings);
-        if self.problems.is_empty() {
-            self.start = healthy_start(findings);
+        self.check_members(findings, replayed);
+        let keys = findings.v2.as_ref().map_or(0, |v2| v2.keys);
+        // If Stele or etcd 3.6 or later ran here last, the member has not been serving these keys.
+        if keys > 0 && content.release < Version::V3_6 && !log.is_tagged {
+            self.start = v2_rejection(&findings.dirs.root, keys);
         }
-        self.predict_start();
     }
 
     fn check_log(&mut self, findings: &Findings) {
         let (log, position) = (&findings.log, findings.content.position);
         if let Some(corruption) = &log.corruption {
-            self.problems.push(Problem::new(format!(
+            self.add(corrupt_log_effect(&findings.dirs), format!(
                 "The WAL is corrupt: {corruption}. Entries after that point may have been acknowledged. In a multi-member cluster, \
                  remove this member and re-add it. In a single-member cluster, restore the database, which is complete up to entry \
                  {}: etcdutl snapshot restore --skip-hash-check.",
                 position.index
-            )));
+            ));
             return;
         }
         // A corrupt length field in the middle also looks like a torn tail, but then acknowledged
@@ -424,29 +426,51 @@ impl Report {
                        acknowledged, and the next start also truncates it."
                     .to_owned(),
                 repair: Some(Repair::TruncateWal),
+                effect: Effect::Repaired,
             });
         }
         if position.index > log.last_index() {
-            let single_member = findings.is_single_member();
-            let advice = if single_member {
-                "This member is the only voter, so --repair can start a new WAL where the database ends."
-            } else {
-                "The member starts, but does not vote until a leader has sent it the missing entries. The other voters must \
-                 form a quorum without it."
-            };
-            self.problems.push(Problem {
-                description: format!(
-                    "The WAL ends at entry {}, before the database, which ends at entry {}. {advice}",
-                    log.last_index(),
-                    position.index
-                ),
-                repair: single_member.then_some(Repair::NewWal),
-            });
+            self.check_short_log(findings);
         }
     }
 
+    fn check_short_log(&mut self, findings: &Findings) {
+        let (applied, last) = (findings.content.position.index, findings.log.last_index());
+        let (effect, repair, advice) = match findings.dirs.judge_short_log(
+            &RealFs,
+            &findings.stored.members,
+            applied,
+        ) {
+            ShortLog::Expected => return,
+            _ if findings.is_single_member() => (
+                Effect::Fails,
+                Some(Repair::NewWal),
+                "This member is the only voter, so --repair can start a new WAL where the database ends.",
+            ),
+            ShortLog::Fatal => (
+                Effect::Fails,
+                None,
+                "No other voter has the missing entries. Restore the newest WAL, or see etcdutl recover.",
+            ),
+            ShortLog::Incomplete => (
+                Effect::CatchesUp,
+                None,
+                "The member starts, but does not vote until a leader has sent it the missing entries. If the other members \
+                 cannot elect one, see etcdutl recover.",
+            ),
+        };
+        let description = format!(
+            "The WAL ends at entry {last}, before the database, which ends at entry {applied}. {advice}"
+        );
+        self.problems.push(Problem {
+            description,
+            repair,
+            effect,
+        });
+    }
+
     /// Compares the three records of the membership: the database, its conf state and the WAL.
-    fn check_members(&mut self, findings: &Findings) {
+    fn check_members(&mut self, findings: &Findings, replayed: &Replayed) {
         // There are no members until the first entry is applied.
         if findings.content.position.index == 0 {
             return;
@@ -454,7 +478,7 @@ impl Report {
         let review = &findings.review;
         if let Some(refusal) = review.startup_error() {
             let text = format!("The membership is corrupt: {refusal}.");
-            return self.problems.push(Problem::new(text));
+            return self.add(Effect::Fails, text);
         }
         if !review.disputed.is_empty() {
             let ids: Vec<String> = review
@@ -462,26 +486,22 @@ impl Report {
                 .iter()
                 .map(|id| Hex(*id).to_string())
                 .collect();
-            self.problems.push(Problem::new(format!(
+            self.add(Effect::Unknown, format!(
                 "The database and the WAL disagree about the members [{}], and a start leaves their records unchanged. \
                  Compare with 'etcdctl member list' on the other members; if this member is wrong, remove it and re-add it \
                  with an empty data directory.",
                 ids.join(" ")
-            )));
+            ));
         }
         if review.members.conf_state() != findings.stored.members.conf_state() {
             let text = "the members in the database differ from those in the WAL, as after some releases up to 3.5. The list above is \
                         correct, and a start corrects the database";
             self.facts.push(("Note", text.to_owned()));
         }
-        let own = findings.log.member_id;
-        if findings.v2.is_none() && review.members.member(own).is_none() {
-            let text = if review.members.is_removed(own) {
-                "This member was removed from its cluster. Its data can no longer be used."
-            } else {
-                "The database does not list the member that the WAL belongs to. Are they from the same directory?"
-            };
-            self.problems.push(Problem::new(text));
+        let members = &replayed.members;
+        let is_listed = members.local().is_some() || members.is_removed(members.local_id());
+        if findings.v2.is_none() && !is_listed {
+            self.add(Effect::Unknown, "The database does not list the member that the WAL belongs to. Are they from the same directory?");
         }
     }
 
@@ -522,23 +542,47 @@ impl Report {
         self.facts
             .push(("Member", format!("{name} {member} of cluster {cluster}")));
     }
-
-    fn predict_start(&mut self) {
-        if !self.problems.is_empty() {
-            let harmless = |problem: &Problem| problem.repair == Some(Repair::TruncateWal);
-            self.start = if self.problems.iter().all(harmless) {
-                "truncates the WAL after its last complete record and continues".to_owned()
-            } else {
-                "fails or runs on inconsistent data; do not start this member until it is repaired"
-                    .to_owned()
-            };
-        } else if self.start.is_empty() {
-            self.start = "rebuilds the database from the WAL".into();
-        }
-    }
 }
 
 impl Findings {
+    fn new(
+        dirs: &DataDir,
+        log: Log,
+        file: Option<SnapshotFile>,
+        content: Content,
+        stored: StoredMembers,
+    ) -> Self {
+        let review = members::review(file.as_ref(), &log, &stored);
+        // An unreadable v2 store must not prevent the report on the rest.
+        let v2 = content
+            .is_before_3_6()
+            .then(|| V2Summary::read(&RealFs, dirs, Some(&stored)));
+        let v2 = v2.and_then(Result::ok);
+        let cluster = match &v2 {
+            Some(v2) => v2.cluster.clone(),
+            None => Cluster::from(&review.members),
+        };
+        Self {
+            dirs: dirs.clone(),
+            content,
+            log,
+            file,
+            stored,
+            review,
+            cluster,
+            v2,
+        }
+    }
+
+    fn replay(&self) -> Replayed {
+        let applied = self.content.position.index;
+        // The database that came with the snapshot may not be installed yet.
+        if applied == 0 || (applied < self.log.snapshot().index && self.file.is_some()) {
+            return replay_from_snapshot(&self.dirs, &self.log, self.file.as_ref());
+        }
+        Replayed::read(&self.dirs, &self.log, &self.review.members, applied)
+    }
+
     /// Whether this is the cluster's only member, so that no peer relies on its WAL.
     fn is_single_member(&self) -> bool {
         let mut members = self.cluster.members.iter().map(|member| member.id);
@@ -554,27 +598,6 @@ fn v2_rejection(data_dir: &Path, keys: usize) -> String {
          to v3, --v2-deprecation=write-only-drop-data drops them",
         data_dir.display()
     )
-}
-
-fn healthy_start(findings: &Findings) -> String {
-    let keys = findings.v2.as_ref().map_or(0, |v2| v2.keys);
-    // If Stele or etcd 3.6 or later ran here last, the member has not been serving these keys.
-    if keys > 0 && findings.content.release < Version::V3_6 && !findings.log.is_tagged {
-        return v2_rejection(&findings.layout.root, keys);
-    }
-    let (log, position) = (&findings.log, findings.content.position);
-    let unapplied = log.commit.saturating_sub(position.index);
-    let replay = match unapplied {
-        0 => "has no entries to replay".to_owned(),
-        1 => "replays one entry".to_owned(),
-        n => format!("replays {n} entries"),
-    };
-    let voters = findings.cluster.conf_state().voters.len();
-    let quorum = match voters {
-        0 | 1 => "becomes the leader".to_owned(),
-        n => format!("needs {} of {n} voters to elect a leader", n / 2 + 1),
-    };
-    format!("{replay}, then {quorum}")
 }
 
 fn describe_members(members: &[membership::Member]) -> String {

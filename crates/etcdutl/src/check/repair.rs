@@ -1,17 +1,17 @@
 //! Repairs that cannot lose acknowledged writes or votes.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::etcdserverpb::Metadata;
 use api::raftpb::HardState;
+use data_dir::{Kept, Replacement, chown_like};
 use disk::Fs;
 use prost::Message as _;
 use wal::WalSnapshot;
 
 use super::{Findings, Repair};
 use crate::Error;
-use crate::files;
 use crate::legacy::{create_empty_wal as write_log, save_snapshot};
 
 /// Applies a repair. Returns a description of what was done and where the old files are kept.
@@ -23,7 +23,7 @@ pub(super) fn apply(
 ) -> Result<String, Error> {
     match repair {
         Repair::TruncateWal => {
-            wal::repair(fs.as_ref(), &findings.layout.wal)?;
+            wal::repair(fs.as_ref(), &findings.dirs.wal)?;
             Ok(
                 "truncated the WAL after its last complete record; the old segment is kept as *.wal.broken"
                     .to_owned(),
@@ -48,7 +48,7 @@ fn replace_wal(
     options: &wal::Options,
 ) -> Result<PathBuf, Error> {
     let (log, position) = (&findings.log, findings.content.position);
-    let dir = &findings.layout.wal;
+    let dirs = &findings.dirs;
     let snapshot = WalSnapshot {
         index: position.index,
         term: position.term,
@@ -58,33 +58,17 @@ fn replace_wal(
         node_id: log.member_id,
         cluster_id: log.cluster_id,
     };
-    let new = unused_sibling(fs.as_ref(), dir, "new");
-    save_snapshot(fs, &findings.layout.snap, &findings.cluster, &snapshot)?;
+    let replacement = Replacement::begin(fs.as_ref(), dirs, Kept::OldLog)?;
+    let new = &replacement.staged().wal;
+    save_snapshot(fs, &dirs.snap, &findings.cluster, &snapshot)?;
     let state = HardState {
         term: log.term,
         vote: log.vote,
         commit: log.commit,
     };
     let metadata = metadata.encode_to_vec();
-    write_log(fs, &new, &metadata, &snapshot, &state, options.clone())?;
-    files::chown_like(&new, dir)?;
-    files::chown_like(&findings.layout.snap, &findings.layout.snap)?;
-    let kept = unused_sibling(fs.as_ref(), dir, "old");
-    files::replace(fs.as_ref(), &new, dir, &kept)?;
-    Ok(kept)
-}
-
-/// Returns an unused sibling path of `dir`, of the form `dir.SUFFIX.N`.
-fn unused_sibling(fs: &dyn Fs, dir: &Path, suffix: &str) -> PathBuf {
-    // Removes a trailing slash.
-    let dir: PathBuf = dir.components().collect();
-    let name = |n: u32| {
-        let mut name = dir.as_os_str().to_owned();
-        name.push(format!(".{suffix}.{n}"));
-        PathBuf::from(name)
-    };
-    let mut names = (1..).map(name);
-    names
-        .find(|name| !fs.exists(name))
-        .unwrap_or_else(|| name(0))
+    write_log(fs, new, &metadata, &snapshot, &state, options.clone())?;
+    chown_like(new, &dirs.wal)?;
+    chown_like(&dirs.snap, &dirs.snap)?;
+    Ok(replacement.finish()?.pop().unwrap_or_default())
 }

@@ -3,14 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::etcdserverpb::InternalRaftRequest;
-use api::raftpb::{Entry, EntryType};
-use membership::{Member, Membership, Replay, Settings};
-use prost::Message as _;
-use wal::{LogRecord, Scan};
+use data_dir::{DataDir, Vote};
+use disk::RealFs;
+use membership::{Member, Membership};
 
-use super::{Findings, Log, Repair, inspect};
-use crate::files::{self, Layout};
+use super::outlook::{Effect, marked_corruption};
+use super::{Findings, Inspection, Log, Problem, inspect};
 use crate::restrictions::{Login, Restrictions};
 use crate::{Error, Interrupt};
 
@@ -37,15 +35,19 @@ pub struct Survivor {
     pub nested: Vec<PathBuf>,
     /// Its content, unless its database is missing or corrupt.
     pub data: Option<Data>,
-    /// Why no member should start on it as it is.
+    /// The members of the cluster after the committed entries, if the files show them.
+    pub members: Vec<Member>,
+    /// The voters after all entries, if a conf change is not known to be committed.
+    pub pending_voters: Option<Vec<u64>>,
+    /// Whether its member votes after a start; `None` if it should not be started.
+    pub vote: Option<Vote>,
+    /// What is wrong with it.
     pub problems: Vec<String>,
 }
 
 /// The content of a data directory whose database is intact.
 #[derive(Clone, Debug)]
 pub struct Data {
-    /// The members of the cluster, after the committed entries.
-    pub members: Vec<Member>,
     /// The membership in the database, with the repairs that a start would make.
     pub membership: Membership,
     /// Its authentication and alarms.
@@ -58,17 +60,36 @@ pub struct Data {
     pub committed: u64,
     /// Whether the member has found its own data to be corrupt.
     pub is_suspect: bool,
+    /// Whether `--force-new-cluster` works on the directory.
+    pub can_force: bool,
 }
 
 impl Survivor {
+    fn at(dir: &Path, wal_dir: Option<&Path>) -> Self {
+        let dirs = DataDir::new(dir, wal_dir);
+        Self {
+            // The operator's spelling, unless commands could not use it.
+            dir: if dirs.root == dir {
+                dir.to_path_buf()
+            } else {
+                dirs.root
+            },
+            wal_dir: wal_dir.map(|_| dirs.wal),
+            ..Self::default()
+        }
+    }
+
     /// Describes a directory that does not exist.
     pub fn missing(dir: &Path, wal_dir: Option<&Path>) -> Self {
         Self {
-            dir: dir.to_path_buf(),
-            wal_dir: wal_dir.map(Path::to_path_buf),
             problems: vec!["The directory does not exist".to_owned()],
-            ..Self::default()
+            ..Self::at(dir, wal_dir)
         }
+    }
+
+    /// Returns the paths of its files.
+    pub fn dirs(&self) -> DataDir {
+        DataDir::new(&self.dir, self.wal_dir.as_deref())
     }
 
     /// Checks a directory without changing it. Fails only if that is impossible, as when a member
@@ -79,133 +100,94 @@ impl Survivor {
         timeout: Option<Duration>,
         interrupt: &Interrupt,
     ) -> Result<Self, Error> {
-        let (report, findings) = inspect(dir, wal_dir, timeout, interrupt)?;
-        // A start truncates a torn tail by itself.
-        let problems = report
+        let dirs = DataDir::new(dir, wal_dir);
+        let found = inspect(&dirs, timeout, interrupt)?;
+        let (has_wal, effect) = (dirs.has_log(&RealFs), found.report.worst_effect());
+        let data = found
+            .findings
+            .as_ref()
+            .map(|findings| Data::new(findings, &found));
+        let problems = found
+            .report
             .problems
-            .into_iter()
-            .filter(|p| p.repair != Some(Repair::TruncateWal));
-        // The advice after the first sentence assumes a cluster with a quorum.
-        let summary = |text: &str| {
-            let sentences = text.trim_end_matches('.').split(". ").enumerate();
-            let kept =
-                sentences.filter(|(at, sentence)| *at == 0 || sentence.contains("--wal-dir"));
-            kept.map(|(_, sentence)| sentence)
-                .collect::<Vec<_>>()
-                .join(". ")
-        };
-        let mut problems: Vec<String> = problems
-            .map(|problem| summary(&problem.description))
-            .collect();
-        if findings.is_none() && problems.is_empty() {
+            .iter()
+            .filter(|problem| problem.effect != Effect::Repaired);
+        let mut problems: Vec<String> = problems.map(summary).collect();
+        if data.is_none() && problems.is_empty() {
             problems.push("There is no database".to_owned());
         }
-        let (fs, layout) = (files::real(), Layout::new(dir, wal_dir));
-        let has_wal = wal::exists(fs.as_ref(), &layout.wal);
-        let data = findings.as_ref().map(|findings| Data::new(dir, findings));
-        let log = match findings {
+        let log = match found.findings {
             Some(findings) => findings.log,
             // Without its database, a WAL still shows which entries existed.
-            None if has_wal => Log::read(fs.as_ref(), &layout.wal, interrupt)?,
+            None if has_wal => Log::read(&RealFs, &dirs.wal, interrupt)?,
             None => Log::default(),
         };
         let is_vacant = data.is_none() && !has_wal;
-        let nested = is_vacant.then(|| layout.nested_data_dirs());
+        let nested = is_vacant.then(|| dirs.nested_data_dirs());
         let nested = nested.unwrap_or_default();
         let hint = |dir: &PathBuf| format!("Did you mean {}?", dir.display());
         problems.extend(nested.first().map(hint));
+        let applied = data.as_ref().map_or(0, |data| data.applied);
+        let (members, pending) = found.replayed.map(|it| (it.members, it.pending)).unzip();
         Ok(Self {
             nested,
-            committed: match &data {
-                Some(data) => data.committed,
-                None => log.commit.min(log.last_index()),
-            },
+            committed: applied.max(log.commit.min(log.last_index())),
             has_wal,
-            lacks_wal: !has_wal && dir.join("member").exists(),
+            lacks_wal: !has_wal && dirs.member.exists(),
             member_id: log.member_id,
             cluster_id: log.cluster_id,
-            last: log
-                .last_index()
-                .max(data.as_ref().map_or(0, |data| data.applied)),
-            dir: dir.to_path_buf(),
-            wal_dir: wal_dir.map(Path::to_path_buf),
+            last: applied.max(log.last_index()),
             data,
+            members: members
+                .iter()
+                .flat_map(Membership::members)
+                .cloned()
+                .collect(),
+            pending_voters: pending.flatten().map(|members| members.conf_state().voters),
+            vote: match effect {
+                None | Some(Effect::Repaired | Effect::Withholds) => {
+                    has_wal.then_some(Vote::Allowed)
+                }
+                Some(Effect::CatchesUp) => Some(Vote::AfterCatchUp),
+                Some(Effect::Excluded | Effect::Unknown | Effect::Fails) => None,
+            },
             problems,
+            ..Self::at(dir, wal_dir)
         })
     }
 }
 
+/// Returns a problem without its advice, which assumes a cluster with a quorum.
+fn summary(problem: &Problem) -> String {
+    let sentences = problem
+        .description
+        .trim_end_matches('.')
+        .split(". ")
+        .enumerate();
+    let kept = sentences.filter(|(at, sentence)| *at == 0 || sentence.contains("--wal-dir"));
+    kept.map(|(_, sentence)| sentence)
+        .collect::<Vec<_>>()
+        .join(". ")
+}
+
 impl Data {
-    fn new(dir: &Path, findings: &Findings) -> Self {
+    fn new(findings: &Findings, found: &Inspection) -> Self {
         let (log, applied) = (&findings.log, findings.content.position.index);
-        let mut data = Self {
+        let mut restrictions = findings.content.restrictions;
+        if restrictions.login == Login::None
+            && found.replayed.as_ref().is_some_and(|it| it.enables_auth)
+        {
+            restrictions.login = Login::Password;
+        }
+        Self {
             membership: findings.review.members.clone(),
-            members: findings.cluster.members.clone(),
-            restrictions: findings.content.restrictions,
+            restrictions,
             revision: findings.content.revision(),
             applied,
             committed: applied.max(log.commit.min(log.last_index())),
-            is_suspect: !super::marked_problems(dir).is_empty(),
-        };
-        if data.committed > applied {
-            data.replay(findings);
-        }
-        data
-    }
-
-    /// Adds what the entries after the database change about the members and the login. A killed
-    /// member has not saved its last changes.
-    fn replay(&mut self, findings: &Findings) {
-        let fs = files::real();
-        // The report names a WAL that cannot be read.
-        let Ok(mut scan) = Scan::from_index(fs.as_ref(), &findings.layout.wal, self.applied) else {
-            return;
-        };
-        let mut entries: Vec<Entry> = Vec::new();
-        while let Ok(Some(record)) = scan.next() {
-            let LogRecord::Entry(entry) = record else {
-                continue;
-            };
-            // An entry replaces those at and after its index.
-            entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
-            if (self.applied + 1..=self.committed).contains(&entry.index)
-                && (membership::is_read_at_startup(&entry) || enables_auth(&entry))
-            {
-                entries.push(entry);
-            }
-        }
-        if self.restrictions.login == Login::None && entries.iter().any(enables_auth) {
-            self.restrictions.login = Login::Password;
-        }
-        // The members of the v2 store already come from the WAL.
-        if findings.v2.is_none() {
-            let mut replay = self.start_replay();
-            for entry in &entries {
-                replay.apply(entry);
-            }
-            self.members = replay.finish().members().cloned().collect();
+            is_suspect: !marked_corruption(&findings.dirs).is_empty(),
+            can_force: applied <= log.last_index()
+                && found.report.worst_effect() < Some(Effect::Unknown),
         }
     }
-
-    /// Returns the membership from which a start would replay the log.
-    pub(crate) fn start_replay(&self) -> Replay {
-        let stored = &self.membership;
-        let settings = Settings {
-            max_learners: usize::MAX,
-            ..stored.settings()
-        };
-        let members = stored.members().cloned();
-        Replay::after(&Membership::of(
-            settings,
-            members,
-            stored.removed(),
-            stored.version(),
-        ))
-    }
-}
-
-fn enables_auth(entry: &Entry) -> bool {
-    entry.r#type == EntryType::Normal as i32
-        && InternalRaftRequest::decode(entry.data.clone())
-            .is_ok_and(|request| request.auth_enable.is_some())
 }

@@ -1,12 +1,12 @@
 //! v2 store summary for directories of etcd 2.3 to 3.5, where it is also the source of the
 //! membership.
 
+use data_dir::DataDir;
 use disk::Fs;
 use membership::{StoredMembers, Version};
 use v2store::{Cluster, Store};
 
 use crate::Error;
-use crate::files::Layout;
 use crate::legacy::History;
 
 /// Summary of the v2 store.
@@ -26,10 +26,10 @@ impl V2Summary {
     /// one.
     pub fn read(
         fs: &dyn Fs,
-        layout: &Layout,
+        dirs: &DataDir,
         stored: Option<&StoredMembers>,
     ) -> Result<Self, Error> {
-        let store = History::read(fs, layout)?.store(stored)?;
+        let store = History::read(fs, dirs)?.store(stored)?;
         Self::at(&store, crate::clock::now())
     }
 
@@ -80,8 +80,8 @@ mod tests {
     #[test]
     fn a_key_counts_until_it_expires() {
         let unpacked = testkit::old::unpack("3.4.15-mixed");
-        let layout = Layout::new(&unpacked.member("m1"), None);
-        let history = History::read(&disk::RealFs, &layout).unwrap();
+        let dirs = DataDir::new(&unpacked.member("m1"), None);
+        let history = History::read(&disk::RealFs, &dirs).unwrap();
         let store = history.store(None).unwrap();
         let expiry = store.keys().find_map(|key| key.expires).unwrap();
         let describe = |now| V2Summary::at(&store, now).unwrap().describe().unwrap();

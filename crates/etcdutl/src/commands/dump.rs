@@ -4,11 +4,12 @@ use std::io::Write as _;
 use std::path::Path;
 
 use cli::{Command, Failure, Flag, Invocation};
+use data_dir::DataDir;
 
 use super::lock_timeout;
 use crate::dump;
 use crate::dump::decoder::Decoder;
-use crate::files::{self, Layout};
+use crate::files;
 
 const LIMIT: Flag<u64> = Flag::uint("limit", 0, "Maximum number of records to show (0: all)");
 const DECODE: Flag<bool> = Flag::switch("decode", "Decode records into a readable form");
@@ -134,10 +135,10 @@ fn wal(call: &mut Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("dump wal requires exactly one argument"));
     };
     let wal_dir = Some(call.flags.get(&WAL_DIR)).filter(|dir| !dir.is_empty());
-    let layout = Layout::new(Path::new(dir), wal_dir.as_deref().map(Path::new));
+    let dirs = DataDir::new(Path::new(dir), wal_dir.as_deref().map(Path::new));
     let fs = files::real();
     let result = if call.flags.get(&RAW) {
-        dump::wal::show_raw(fs.as_ref(), &layout, &mut call.out)
+        dump::wal::show_raw(fs.as_ref(), &dirs, &mut call.out)
     } else {
         let selection = dump::wal::Selection {
             start: call.flags.get(&START_INDEX),
@@ -152,7 +153,7 @@ fn wal(call: &mut Invocation) -> Result<(), Failure> {
             .map_err(Failure::error)?;
         dump::wal::show(
             fs.as_ref(),
-            &layout,
+            &dirs,
             &selection,
             decoder.as_mut(),
             &mut call.out,

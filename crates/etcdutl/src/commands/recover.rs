@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use backup::format_time;
 use cli::{Command, Failure, Flag, Invocation};
+use data_dir::DataDir;
 use go_compat::Hex;
 use serde_json::{Value, json};
 
@@ -80,7 +81,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         let survivors = dirs.iter().enumerate().map(|(at, dir)| {
             let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
             let (dir, wal_dir) = (Path::new(dir), wal_dir.map(Path::new));
-            if may_be_missing && matches!(dir.try_exists(), Ok(false)) {
+            if may_be_missing && matches!(DataDir::new(dir, None).root.try_exists(), Ok(false)) {
                 return Ok(Survivor::missing(dir, wal_dir));
             }
             Survivor::read(dir, wal_dir, timeout, interrupt)

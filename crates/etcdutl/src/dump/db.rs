@@ -8,18 +8,19 @@ use api::authpb::{Role, User};
 use api::leasepb::Lease;
 use api::mvccpb::KeyValue;
 use backend::Bucket;
+use data_dir::DataDir;
 use go_compat::{quote, quote_bytes};
 use mvcc::Revision;
 use prost::Message as _;
 
 use crate::Error;
-use crate::files::{self, Database, Layout};
+use crate::files::{self, Database};
 
 /// Resolves an argument, either a database file or a data directory, to the database file.
 pub fn resolve_file(argument: &Path) -> Result<PathBuf, Error> {
     files::must_exist(argument)?;
     let path = if argument.is_dir() {
-        Layout::new(argument, None).db()
+        DataDir::new(argument, None).db()
     } else {
         argument.to_path_buf()
     };

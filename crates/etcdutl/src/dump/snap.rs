@@ -3,11 +3,12 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use data_dir::DataDir;
 use disk::Fs;
 use go_compat::Hex;
 
 use crate::Error;
-use crate::files::{self, Layout};
+use crate::files;
 
 /// Resolves an argument to `.snap` files: the file itself, or all of a data directory, oldest
 /// first.
@@ -16,7 +17,7 @@ pub fn resolve_files(fs: &dyn Fs, argument: &Path) -> Result<Vec<PathBuf>, Error
     if !argument.is_dir() {
         return Ok(vec![argument.to_path_buf()]);
     }
-    let dir = Layout::new(argument, None).snap;
+    let dir = DataDir::new(argument, None).snap;
     let entries = fs.read_dir(&dir).map_err(Error::file("open", &dir))?;
     let names = entries.into_iter().map(|entry| entry.name);
     let is_snapshot = |name: &String| Path::new(name).extension().is_some_and(|e| e == "snap");

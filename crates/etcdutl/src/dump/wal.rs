@@ -4,6 +4,7 @@ use std::io::Write;
 
 use api::etcdserverpb::{InternalRaftRequest, Metadata};
 use api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState};
+use data_dir::DataDir;
 use disk::Fs;
 use go_compat::{Hex, quote, quote_bytes};
 use prost::Message as _;
@@ -11,7 +12,6 @@ use wal::{LogRecord, Scan, WalSnapshot};
 
 use super::decoder::Decoder;
 use crate::Error;
-use crate::files::Layout;
 
 /// Which entries to show.
 #[derive(Clone, Debug)]
@@ -43,12 +43,12 @@ fn find_snapshot(all: Vec<WalSnapshot>, name: &str) -> Result<WalSnapshot, Error
 /// Prints the snapshot, the metadata and the entries of a WAL.
 pub fn show(
     fs: &dyn Fs,
-    layout: &Layout,
+    dirs: &DataDir,
     selection: &Selection,
     decoder: Option<&mut Decoder>,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let mut snapshots = wal::valid_snapshots(fs, &layout.wal)?;
+    let mut snapshots = wal::valid_snapshots(fs, &dirs.wal)?;
     let newest = match &selection.snapshot {
         Some(name) => find_snapshot(snapshots, name)?,
         None => snapshots.pop().unwrap_or_default(),
@@ -75,7 +75,7 @@ pub fn show(
         state,
         last,
         count,
-    } = Summary::read(fs, layout, start)?;
+    } = Summary::read(fs, dirs, start)?;
     writeln!(
         out,
         "WAL metadata:\nnodeID={} clusterID={} term={} commitIndex={} vote={}",
@@ -98,7 +98,7 @@ pub fn show(
         "{:4}\t{:>10}\ttype\tdata{decoder_columns}",
         "term", "index"
     )?;
-    let shown = show_entries(fs, layout, selection, start, decoder, out)?;
+    let shown = show_entries(fs, dirs, selection, start, decoder, out)?;
     let kinds = if selection.kinds.is_empty() {
         "Normal,ConfigChange".to_owned()
     } else {
@@ -111,14 +111,14 @@ pub fn show(
 /// Prints the selected entries starting at `start`. Returns their number.
 fn show_entries(
     fs: &dyn Fs,
-    layout: &Layout,
+    dirs: &DataDir,
     selection: &Selection,
     start: u64,
     mut decoder: Option<&mut Decoder>,
     out: &mut dyn Write,
 ) -> Result<u64, Error> {
     let mut shown = 0;
-    let mut scan = Scan::from_index(fs, &layout.wal, start.saturating_sub(1))?;
+    let mut scan = Scan::from_index(fs, &dirs.wal, start.saturating_sub(1))?;
     while let Some(record) = next(&mut scan)? {
         let LogRecord::Entry(entry) = record else {
             continue;
@@ -149,8 +149,8 @@ fn show_entries(
 }
 
 /// Prints every record in write order, including entries that later ones overwrite.
-pub fn show_raw(fs: &dyn Fs, layout: &Layout, out: &mut dyn Write) -> Result<(), Error> {
-    let mut scan = Scan::all(fs, &layout.wal)?;
+pub fn show_raw(fs: &dyn Fs, dirs: &DataDir, out: &mut dyn Write) -> Result<(), Error> {
+    let mut scan = Scan::all(fs, &dirs.wal)?;
     while let Some(record) = next(&mut scan)? {
         match record {
             LogRecord::Checksum(crc) => writeln!(out, "CRC: {crc}")?,
@@ -208,9 +208,9 @@ struct Summary {
 }
 
 impl Summary {
-    fn read(fs: &dyn Fs, layout: &Layout, start: u64) -> Result<Self, Error> {
+    fn read(fs: &dyn Fs, dirs: &DataDir, start: u64) -> Result<Self, Error> {
         let mut summary = Self::default();
-        let mut scan = Scan::all(fs, &layout.wal)?;
+        let mut scan = Scan::all(fs, &dirs.wal)?;
         while let Some(record) = next(&mut scan)? {
             match record {
                 LogRecord::Metadata(bytes) => {

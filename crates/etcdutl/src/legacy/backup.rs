@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::raftpb::{ConfState, Entry, EntryType, Snapshot, SnapshotMetadata};
 use backend::Bucket;
+use data_dir::{DataDir, OtherFiles, Stage, chown_like};
 use disk::Fs;
 use go_compat::Hex;
 use membership::Member;
@@ -14,8 +15,7 @@ use wal::snap::Snapshotter;
 
 use super::History;
 use super::migrate::{copy_database, find_database};
-use super::staging::Staging;
-use crate::files::{self, Layout};
+use crate::files;
 use crate::{Error, Interrupt};
 
 /// Placeholder name of the only member in the copy.
@@ -45,17 +45,13 @@ pub struct Backup {
 impl Backup {
     /// Creates the copy. Start a member from it with `--force-new-cluster`.
     pub fn run(&self, interrupt: &Interrupt) -> Result<(), Error> {
-        let fs = files::real();
-        files::must_exist(&self.data_dir)?;
-        let old = Layout::new(&self.data_dir, self.wal_dir.as_deref());
+        let old = DataDir::new(&self.data_dir, self.wal_dir.as_deref());
+        let copy = DataDir::new(&self.backup_dir, self.backup_wal_dir.as_deref());
+        files::must_exist(&old.root)?;
+        let fs = old.file_system_to_copy(&copy);
         let history = History::read(fs.as_ref(), &old)?;
-        let staging = Staging::new(
-            fs.as_ref(),
-            &self.backup_dir,
-            self.backup_wal_dir.as_deref(),
-            &old,
-        )?;
-        let new = &staging.layout;
+        let stage = Stage::begin(fs.as_ref(), &copy, OtherFiles::Reject)?;
+        let new = stage.staged();
         let member = Member {
             id: self.member_id,
             name: NAME.to_owned(),
@@ -93,7 +89,10 @@ impl Backup {
         log.save(Some(&history.state), &entries)?;
         log.close()?;
         interrupt.check()?;
-        staging.finish()?;
+        stage.finish()?;
+        // The directories may have existed.
+        chown_like(&copy.root, &old.member)?;
+        chown_like(&copy.wal, &old.member)?;
         Ok(())
     }
 
@@ -146,8 +145,8 @@ fn publishes_attributes(entry: &Entry) -> bool {
 }
 
 /// Makes `member` the only member in the copied database.
-fn reset_membership(fs: &Arc<dyn Fs>, layout: &Layout, member: &Member) -> Result<(), Error> {
-    let db = bbolt::Db::open(fs.clone(), &layout.db(), bbolt::Options::default())?;
+fn reset_membership(fs: &Arc<dyn Fs>, dirs: &DataDir, member: &Member) -> Result<(), Error> {
+    let db = bbolt::Db::open(fs.clone(), &dirs.db(), bbolt::Options::default())?;
     let mut tx = db.write()?;
     for bucket in [Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved] {
         let name = bucket.name().as_bytes();

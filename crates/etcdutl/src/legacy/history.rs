@@ -2,13 +2,13 @@
 
 use api::raftpb::{Entry, HardState, Snapshot};
 use backend::Position;
+use data_dir::DataDir;
 use disk::Fs;
 use membership::{MemberLog, StoredMembers};
 use v2store::{LogClock, Store};
 use wal::{LogRecord, Scan, WalSnapshot};
 
 use crate::Error;
-use crate::files::Layout;
 
 /// A WAL and the snapshot that it starts from.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ pub(crate) struct History {
 
 impl History {
     /// Reads the history without modifying any file.
-    pub fn read(fs: &dyn Fs, layout: &Layout) -> Result<Self, Error> {
-        let known = wal::valid_snapshots(fs, &layout.wal)?;
-        let snapshot = newest_snapshot(fs, layout, &known)?;
+    pub fn read(fs: &dyn Fs, dirs: &DataDir) -> Result<Self, Error> {
+        let known = wal::valid_snapshots(fs, &dirs.wal)?;
+        let snapshot = newest_snapshot(fs, dirs, &known)?;
         let start = snapshot
             .as_ref()
             .map_or_else(WalSnapshot::default, |snapshot| WalSnapshot {
@@ -36,10 +36,10 @@ impl History {
                 term: snapshot.metadata.term,
                 conf_state: None,
             });
-        let log = wal::read_only(fs, &layout.wal, &start).map_err(|error| match error {
+        let log = wal::read_only(fs, &dirs.wal, &start).map_err(|error| match error {
             wal::Error::FileNotFoundForIndex(0) => Error::Other(format!(
                 "the WAL in {} does not start at the first entry, and no .snap file covers the earlier entries",
-                layout.wal.display()
+                dirs.wal.display()
             )),
             other => other.into(),
         })?;
@@ -91,9 +91,9 @@ impl History {
 /// Returns the last timestamp in the WAL, in nanoseconds since the Unix epoch. Reads all segments,
 /// because members take their snapshots at different entries and the last timestamped entry can
 /// precede one of them.
-pub(super) fn last_timestamp(fs: &dyn Fs, layout: &Layout) -> Result<Option<i64>, Error> {
+pub(super) fn last_timestamp(fs: &dyn Fs, dirs: &DataDir) -> Result<Option<i64>, Error> {
     let mut clock = LogClock::default();
-    let mut scan = Scan::all(fs, &layout.wal)?;
+    let mut scan = Scan::all(fs, &dirs.wal)?;
     loop {
         match scan.next() {
             Ok(Some(LogRecord::Entry(entry))) => clock.observe(&entry),
@@ -107,11 +107,11 @@ pub(super) fn last_timestamp(fs: &dyn Fs, layout: &Layout) -> Result<Option<i64>
 /// Returns the newest readable `.snap` file that has a WAL record.
 fn newest_snapshot(
     fs: &dyn Fs,
-    layout: &Layout,
+    dirs: &DataDir,
     known: &[WalSnapshot],
 ) -> Result<Option<Snapshot>, Error> {
     for at in known.iter().rev().filter(|at| at.index > 0) {
-        let path = layout
+        let path = dirs
             .snap
             .join(format!("{:016x}-{:016x}.snap", at.term, at.index));
         if !fs.exists(&path) {

@@ -3,11 +3,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use data_dir::DataDir;
 use disk::OpenOptions;
 use membership::Version;
 
 use super::{MigrateV2, Migrated};
-use crate::files::{self, Layout};
+use crate::files;
 use crate::{Error, Interrupt};
 
 /// The file in which the script records the data's release and storage backend.
@@ -39,7 +40,7 @@ impl Kubernetes {
     /// Migrates the data from any earlier release in one step, and updates `version.txt`.
     pub fn run(&self, interrupt: &Interrupt) -> Result<KubernetesOutcome, Error> {
         self.check_target()?;
-        let dir = &self.migration.data_dir;
+        let dir = &DataDir::new(&self.migration.data_dir, None).root;
         let before = read_version(dir)?;
         if let Some(version) = before.as_deref().and_then(parse)
             && version.cluster() > Version::RELEASE.cluster()
@@ -50,8 +51,8 @@ impl Kubernetes {
                 Version::RELEASE
             )));
         }
-        let layout = Layout::new(dir, self.migration.wal_dir.as_deref());
-        let migrated = if wal::exists(files::real().as_ref(), &layout.wal) {
+        let dirs = DataDir::new(dir, self.migration.wal_dir.as_deref());
+        let migrated = if wal::exists(files::real().as_ref(), &dirs.wal) {
             self.migration.run(interrupt)?
         } else {
             None
@@ -117,7 +118,7 @@ fn read_version(dir: &Path) -> Result<Option<String>, Error> {
 
 /// Replaces `version.txt` atomically.
 fn write_version(dir: &Path, text: &str) -> Result<(), Error> {
-    let fs = disk::for_member(dir, None);
+    let fs = DataDir::new(dir, None).file_system_to_create();
     disk::create_dir_durably(fs.as_ref(), dir, 0o700).map_err(Error::file("mkdir", dir))?;
     let (path, temporary): (PathBuf, PathBuf) = (
         dir.join(VERSION_FILE),

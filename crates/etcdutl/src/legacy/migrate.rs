@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Snapshot, SnapshotMetadata};
+use data_dir::{DataDir, Kept, OtherFiles, Replacement, Stage, chown_like};
 use disk::Fs;
 use membership::{Membership, Settings, StoredMembers, Version};
 use wal::WalSnapshot;
@@ -16,9 +17,8 @@ use wal::snap::Snapshotter;
 use super::hash::state_hash;
 use super::history::last_timestamp;
 use super::records::{self, Added, Additions, NewKey};
-use super::staging::Staging;
 use super::{History, catch_up, create_empty_wal};
-use crate::files::{self, Database, Layout};
+use crate::files::{self, Database};
 use crate::{Error, Interrupt};
 
 /// Options of `migrate-v2`.
@@ -86,9 +86,9 @@ impl MigrateV2 {
     /// no v2 keys.
     pub fn run(&self, interrupt: &Interrupt) -> Result<Option<Migrated>, Error> {
         let fs = files::real();
-        files::must_exist(&self.data_dir)?;
-        let old = Layout::new(&self.data_dir, self.wal_dir.as_deref());
-        if !wal::exists(fs.as_ref(), &old.wal) {
+        let old = DataDir::new(&self.data_dir, self.wal_dir.as_deref());
+        files::must_exist(&old.root)?;
+        if !old.has_log(fs.as_ref()) {
             return Err(Error::Other(format!(
                 "there is no WAL in {}; is it elsewhere (--wal-dir)?",
                 old.wal.display()
@@ -126,14 +126,6 @@ impl MigrateV2 {
         };
         let keys = self.keys(&store, &mut migrated);
         migrated.lease_start = UnixNanos(self.lease_start(fs.as_ref(), &old, &keys)?);
-        let staging = match &self.output {
-            Some(dir) => Staging::new(fs.as_ref(), dir, None, &old)?,
-            None => Staging::replacing(fs.as_ref(), &old, self.wal_dir.as_deref())?,
-        };
-        let new = &staging.layout;
-        if let Some(from) = database {
-            copy_database(&fs, &from, &new.db(), self.timeout, interrupt)?;
-        }
         let additions = Additions {
             keys,
             cluster: &cluster,
@@ -145,16 +137,45 @@ impl MigrateV2 {
             replace: self.replace,
             now: migrated.lease_start.0,
         };
-        let added = write_member(&fs, new, &history, &additions, interrupt)?;
-        (migrated.revisions, migrated.leases) = (added.revisions, added.leases);
-        migrated.hash = state_hash(&new.db(), &cluster, interrupt)?;
-        interrupt.check()?;
-        migrated.kept = staging.finish()?;
+        migrated.kept = self.publish(&old, |fs, new| {
+            if let Some(from) = database {
+                copy_database(fs, &from, &new.db(), self.timeout, interrupt)?;
+            }
+            let added = write_member(fs, new, &history, &additions, interrupt)?;
+            (migrated.revisions, migrated.leases) = (added.revisions, added.leases);
+            migrated.hash = state_hash(&new.db(), &cluster, interrupt)?;
+            interrupt.check()
+        })?;
         Ok(Some(migrated))
     }
 
+    /// Puts what `fill` writes into the output directory, or in the place of `old`. Returns the new
+    /// paths of the replaced directories.
+    fn publish(
+        &self,
+        old: &DataDir,
+        fill: impl FnOnce(&Arc<dyn Fs>, &DataDir) -> Result<(), Error>,
+    ) -> Result<Vec<PathBuf>, Error> {
+        let Some(output) = &self.output else {
+            let fs = old.file_system();
+            let replacement = Replacement::begin(fs.as_ref(), old, Kept::V2)?;
+            fill(&fs, replacement.staged())?;
+            old.copy_markers(fs.as_ref(), replacement.staged())?;
+            return Ok(replacement.finish()?);
+        };
+        let output = DataDir::new(output, None);
+        let fs = old.file_system_to_copy(&output);
+        let stage = Stage::begin(fs.as_ref(), &output, OtherFiles::Reject)?;
+        fill(&fs, stage.staged())?;
+        stage.finish()?;
+        old.copy_markers(fs.as_ref(), &output)?;
+        // The directory may have existed.
+        chown_like(&output.root, &old.member)?;
+        Ok(Vec::new())
+    }
+
     /// Returns the time that the TTLs of new leases count from, or 0 if no key needs a lease.
-    fn lease_start(&self, fs: &dyn Fs, old: &Layout, keys: &[NewKey]) -> Result<i64, Error> {
+    fn lease_start(&self, fs: &dyn Fs, old: &DataDir, keys: &[NewKey]) -> Result<i64, Error> {
         if keys.iter().all(|key| key.expires.is_none()) {
             return Ok(0);
         }
@@ -220,7 +241,7 @@ impl MigrateV2 {
 /// entry.
 fn write_member(
     fs: &Arc<dyn Fs>,
-    new: &Layout,
+    new: &DataDir,
     history: &History,
     additions: &Additions<'_>,
     interrupt: &Interrupt,
@@ -243,12 +264,10 @@ fn predates_v3(cluster: &v2store::Cluster) -> bool {
 
 /// Returns the database that matches the WAL. A snapshot received from the leader but not yet
 /// installed takes precedence.
-pub(super) fn find_database(fs: &dyn Fs, layout: &Layout, history: &History) -> Option<PathBuf> {
+pub(super) fn find_database(fs: &dyn Fs, dirs: &DataDir, history: &History) -> Option<PathBuf> {
     let start = history.start().index;
-    let received = layout.snap.join(format!("{start:016x}.snap.db"));
-    // etcd 2.3 has an empty database file, and so does an interrupted first start.
-    let has_content = |path: &Path| std::fs::metadata(path).is_ok_and(|file| file.len() > 0);
-    let own = Some(layout.db()).filter(|path| has_content(path));
+    let received = dirs.received_db(start);
+    let own = dirs.has_database(fs).then(|| dirs.db());
     let applied = own.as_ref().and_then(|path| {
         let database = Database::open(files::real(), path, Some(Duration::ZERO)).ok()?;
         backend::read_position(&database.tx).ok()?

@@ -9,7 +9,6 @@ mod kubernetes;
 mod log;
 mod migrate;
 mod records;
-mod staging;
 
 pub use backup::Backup;
 pub(crate) use history::History;
@@ -17,4 +16,3 @@ pub use kubernetes::{Kubernetes, KubernetesOutcome};
 pub(crate) use log::create_empty_wal;
 pub(crate) use migrate::save_snapshot;
 pub use migrate::{MigrateV2, Migrated, UnixNanos};
-pub(crate) use staging::ensure_stopped;

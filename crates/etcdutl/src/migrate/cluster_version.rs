@@ -10,13 +10,13 @@ use api::etcdserverpb::{InternalRaftRequest, Metadata};
 use api::raftpb::{Entry, EntryType, HardState};
 use backend::{Backend, Bucket, Op, Records};
 use bytes::Bytes;
+use data_dir::DataDir;
 use disk::Fs;
 use membership::{Membership, Persist, Settings, StorageVersionError, Version};
 use prost::Message as _;
 use wal::{Recovered, Wal, WalSnapshot};
 
 use crate::Error;
-use crate::files::Layout;
 use crate::restore::save_snapshot_file;
 
 /// Prepares the directory for release `target`. Returns the changes of the database, which the
@@ -26,7 +26,7 @@ use crate::restore::save_snapshot_file;
 /// even if the record is already low enough.
 pub(super) fn lower(
     fs: &Arc<dyn Fs>,
-    layout: &Layout,
+    dirs: &DataDir,
     backend: &Backend,
     target: Version,
     is_downgrade: bool,
@@ -56,25 +56,25 @@ pub(super) fn lower(
         canceled.map_err(fatal)?;
     }
     let applied = backend.position().unwrap_or_default().index;
-    save_snapshot(fs, layout, &membership, applied, target)?;
+    save_snapshot(fs, dirs, &membership, applied, target)?;
     Ok(changes.0)
 }
 
 /// Saves a Raft snapshot at index `applied`: the `.snap` file, then the WAL record.
 fn save_snapshot(
     fs: &Arc<dyn Fs>,
-    layout: &Layout,
+    dirs: &DataDir,
     membership: &Membership,
     applied: u64,
     target: Version,
 ) -> Result<(), Error> {
-    let snapshots = wal::valid_snapshots(fs.as_ref(), &layout.wal)?;
+    let snapshots = wal::valid_snapshots(fs.as_ref(), &dirs.wal)?;
     let start = snapshots.last().cloned().unwrap_or_default();
     let options = wal::Options {
         applied,
         ..wal::Options::for_tools()
     };
-    let (mut wal, log) = Wal::open(fs.clone(), &layout.wal, &start, options)?;
+    let (mut wal, log) = Wal::open(fs.clone(), &dirs.wal, &start, options)?;
     check(&log, membership, applied, target)?;
     let last = log.entries.iter().find(|entry| entry.index == applied);
     let snapshot = WalSnapshot {
@@ -83,7 +83,7 @@ fn save_snapshot(
         conf_state: Some(membership.conf_state()),
     };
     // Also for an existing snapshot: 3.5 reads the cluster version from this file.
-    save_snapshot_file(fs, &layout.snap, &snapshot, membership)?;
+    save_snapshot_file(fs, &dirs.snap, &snapshot, membership)?;
     if applied > start.index {
         // The WAL's commit index may lag, and a snapshot beyond it would be ignored.
         let state = HardState {

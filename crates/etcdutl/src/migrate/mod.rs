@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use backend::{Bucket, Op};
 use bytes::Bytes;
+use data_dir::DataDir;
 use disk::Fs;
 use go_compat::quote;
 use membership::{MetaChange, StorageVersionError, Version};
 use wal::{LogRecord, Scan, WalSnapshot};
 
 use crate::Error;
-use crate::files::{self, Layout};
+use crate::files;
 
 /// Parses a target version of the form `X.Y`. The error is a message for an invalid argument.
 pub fn parse_target(text: &str) -> Result<Version, String> {
@@ -51,9 +52,9 @@ pub fn migrate(
     force: bool,
     timeout: Option<Duration>,
 ) -> Result<(), Error> {
-    let fs = disk::for_member(data_dir, wal_dir);
-    let layout = Layout::new(data_dir, wal_dir);
-    let path = layout.db();
+    let dirs = DataDir::new(data_dir, wal_dir);
+    let fs = dirs.file_system();
+    let path = dirs.db();
     files::must_exist(&path)?;
     let mut config = backend::Config::new(&path);
     config.bbolt.lock_timeout = timeout;
@@ -68,11 +69,11 @@ pub fn migrate(
     let needed = if current == target {
         None
     } else {
-        wal_version(fs.as_ref(), &layout.wal)
+        wal_version(fs.as_ref(), &dirs.wal)
             .inspect_err(|error| tracing::error!(%error, "Failed to finalize config"))?
     };
     let plan = plan(current, target, needed).and_then(|steps| {
-        let changes = cluster_version::lower(&fs, &layout, &backend, target, target < current)?;
+        let changes = cluster_version::lower(&fs, &dirs, &backend, target, target < current)?;
         Ok((steps, changes))
     });
     let (steps, mut changes) = match plan {

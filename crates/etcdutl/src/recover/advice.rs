@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use backup::format_time;
+use data_dir::{DataDir, Marker};
 use go_compat::{Url, join_host_port, shell_word};
 use membership::Member;
 
@@ -52,8 +53,8 @@ impl Recovery {
         let mut steps: Vec<Step> = choices.collect();
         if self.method == Method::Restart {
             let members = self
-                .intact()
-                .filter_map(|(survivor, _)| Some(start(survivor, &self.member_of(survivor)?)));
+                .startable()
+                .filter_map(|survivor| Some(start(survivor, &self.member_of(survivor)?)));
             steps.push(step(
                 "Start these members, each on its host and with its other usual flags.",
                 members,
@@ -99,6 +100,7 @@ impl Recovery {
         let usual = "with its other usual flags";
         if matches!(self.method, Method::Force(_)) && !is_applied {
             steps.push(step("Keep a copy.", keep::copy(home)));
+            steps.extend(rearm_force(&home.dirs()));
             steps.push(step(
                 format!("Start {name} as a single-member cluster, {usual}. Remove --force-new-cluster before its next start."),
                 [format!("{} --force-new-cluster", start(home, first))],
@@ -123,9 +125,9 @@ impl Recovery {
         let restore = match self.restored() {
             Some(backup) => restore_backup(backup, home),
             None => format!(
-                "etcdutl snapshot restore {}/member/snap/db --skip-hash-check --bump-revision {DATABASE_BUMP} \
+                "etcdutl snapshot restore {} --skip-hash-check --bump-revision {DATABASE_BUMP} \
                  --mark-compacted",
-                path_word(&keep::place(home))
+                path_word(&DataDir::new(&keep::place(home), None).db())
             ),
         };
         let into = |place: &Survivor| {
@@ -258,6 +260,14 @@ impl Recovery {
              etcdctl --endpoints {endpoints}{user} {args} && exit; sleep 1; done; exit 1)"
         )
     }
+}
+
+/// Returns the step that lets a member force a cluster although its last start had the same flag.
+fn rearm_force(dirs: &DataDir) -> Option<Step> {
+    let text = "Delete the record that makes --auto-join ignore a repeated --force-new-cluster.";
+    let command = format!("rm -f {}", path_word(&dirs.marker(Marker::AutoJoin)));
+    dirs.is_force_spent(&disk::RealFs)
+        .then(|| step(text, [command]))
 }
 
 /// Returns the command that restores `backup` after the data of `home` has been moved aside.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use membership::Member;
 
-use super::{Method, Recovery, keep};
+use super::{Method, Recovery};
 use crate::Error;
 use crate::check::Survivor;
 
@@ -20,16 +20,16 @@ pub struct Identity {
 impl Recovery {
     /// Returns the members according to the newest copy that lists them.
     pub(super) fn old_members(&self) -> &[Member] {
-        match (self.restored(), self.newest_data()) {
+        match (self.restored(), self.best_informed()) {
             (Some(end), _) if !end.members.is_empty() => &end.members,
-            (_, Some(data)) => &data.members,
+            (_, Some(survivor)) => &survivor.members,
             _ => &[],
         }
     }
 
     /// Returns the member that a directory belongs to, if the files show that.
     pub(super) fn member_of(&self, survivor: &Survivor) -> Option<Member> {
-        let own = survivor.data.as_ref().map_or(&[][..], |data| &data.members);
+        let own = &survivor.members[..];
         let found = match own {
             [only] if !survivor.has_wal => Some(only),
             _ => own
@@ -110,7 +110,7 @@ impl Recovery {
     pub(super) fn new_directory(&self, name: &str) -> Survivor {
         let stem = format!("{}.{}", name.replace('/', "_"), self.token());
         Survivor {
-            dir: keep::unused(Path::new(&stem), ".etcd"),
+            dir: data_dir::unused_name(Path::new(&stem), ".etcd"),
             ..Survivor::default()
         }
     }

@@ -6,36 +6,13 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use data_dir::{Kept, unused_name};
 use go_compat::shell_word;
 
 use crate::check::Survivor;
 
-/// The suffix of the directory that keeps the data from before a recovery.
-const KEPT_SUFFIX: &str = ".before-recovery";
-
 /// The data directory, inside the real one, in which a new `member` directory is built.
-pub(super) const STAGING_DIR: &str = "recovering";
-
-/// Returns the first name next to `path` for its old data that is not in use.
-pub(super) fn unused_name(path: &Path) -> PathBuf {
-    unused(path, KEPT_SUFFIX)
-}
-
-/// Returns `path` with `suffix`, and with a number after it if that name is in use.
-pub(super) fn unused(path: &Path, suffix: &str) -> PathBuf {
-    let name = |number: u32| {
-        let mut name = path.as_os_str().to_owned();
-        name.push(suffix);
-        if number > 1 {
-            name.push(format!(".{number}"));
-        }
-        PathBuf::from(name)
-    };
-    let mut names = (1..u32::MAX).map(name);
-    names
-        .find(|name| name.symlink_metadata().is_err())
-        .unwrap_or_default()
-}
+const STAGING_DIR: &str = "recovering";
 
 /// Returns a path as one argument of a command.
 pub(super) fn path_word(path: &Path) -> String {
@@ -49,33 +26,33 @@ pub(super) fn path_word(path: &Path) -> String {
 
 /// Returns an unused directory outside a survivor's own.
 pub(super) fn place(survivor: &Survivor) -> PathBuf {
-    let dir: PathBuf = survivor.dir.components().collect();
+    let dir = survivor.dirs().root;
     // `.` and `..` have no name to extend.
     match dir.file_name() {
-        Some(_) => unused_name(&dir),
-        None => unused_name(&dir.canonicalize().unwrap_or(dir)),
+        Some(_) => Kept::BeforeRecovery.name_for(&dir),
+        None => Kept::BeforeRecovery.name_for(&dir.canonicalize().unwrap_or(dir)),
     }
 }
 
 /// Returns the command that copies a survivor's data to its [`place`].
 pub(super) fn copy(survivor: &Survivor) -> Option<String> {
-    command(survivor, "cp -aL", &[survivor.dir.join("member")])
+    command(survivor, "cp -aL", &[survivor.dirs().member])
 }
 
 /// Returns the command that moves a survivor's data to its [`place`], if it has any. Everything
 /// else stays where it is: backups, keys and certificates are often kept in a data directory.
 pub(super) fn move_aside(survivor: &Survivor) -> Option<String> {
-    let member = Some(survivor.dir.join("member"));
+    let member = Some(survivor.dirs().member);
     let member = member.filter(|path| path.symlink_metadata().is_ok());
     command(survivor, "mv", member.as_slice())
 }
 
 /// Returns where `path` is after [`move_aside`], if that moves it.
 pub(super) fn moved(survivor: &Survivor, path: &Path) -> Option<PathBuf> {
-    let member = survivor.dir.join("member").canonicalize().ok()?;
+    let member = survivor.dirs().member.canonicalize().ok()?;
     let path = path.canonicalize().ok()?;
     let rest = path.strip_prefix(member).ok()?;
-    Some(place(survivor).join("member").join(rest))
+    Some(survivor.dirs().moved_to(&place(survivor)).member.join(rest))
 }
 
 /// An empty directory inside a survivor's own, for a restore that cannot write to that directly.
@@ -93,7 +70,7 @@ impl Staging {
     /// right owner.
     pub fn new(survivor: &Survivor) -> Option<Self> {
         let (dir, wal_dir) = (&survivor.dir, survivor.wal_dir.as_ref());
-        let member = dir.join("member");
+        let member = survivor.dirs().member;
         let is_foreign = |path: PathBuf| {
             path != member && !path.ends_with("lost+found") && Some(&path) != wal_dir
         };
@@ -105,18 +82,14 @@ impl Staging {
         if !loses_owner && !entries.any(|entry| is_foreign(entry.path())) {
             return None;
         }
-        let staging = unused(&dir.join(STAGING_DIR), "");
+        let staging = unused_name(&dir.join(STAGING_DIR), "");
         let word = path_word(&staging);
         let chown = needs_chown.then(|| format!(" && chown {uid}:{gid} {word}"));
-        let staged_wal_dir = |wal_dir: &PathBuf| match wal_dir.strip_prefix(&member) {
-            Ok(rest) => staging.join("member").join(rest),
-            Err(_) => wal_dir.clone(),
-        };
         Some(Self {
             create: format!("mkdir -m 700 {word}{}", chown.unwrap_or_default()),
             finish: format!("mv {word}/member {}/ && rmdir {word}", path_word(dir)),
             place: Survivor {
-                wal_dir: wal_dir.map(staged_wal_dir),
+                wal_dir: wal_dir.map(|_| survivor.dirs().moved_to(&staging).wal),
                 dir: staging,
                 ..Survivor::default()
             },
@@ -126,7 +99,7 @@ impl Staging {
 
 /// If the place exists by the time that the command runs, `mkdir` fails and nothing else happens.
 fn command(survivor: &Survivor, verb: &str, paths: &[PathBuf]) -> Option<String> {
-    let (member, place) = (survivor.dir.join("member"), place(survivor));
+    let (member, place) = (survivor.dirs().member, place(survivor));
     let (kept, kept_wal) = (path_word(&place), path_word(&place.join("wal")));
     let mut parts = vec![format!("mkdir -m 700 {kept}")];
     if !paths.is_empty() {

@@ -7,6 +7,9 @@ mod identity;
 mod keep;
 mod loss;
 mod origin;
+mod quorum;
+
+use data_dir::Vote;
 
 pub use self::advice::Step;
 pub use self::backup_end::{BackupEnd, Newer};
@@ -19,7 +22,7 @@ use crate::restrictions::Restrictions;
 /// Where the data of the recovered cluster comes from. Numbers are positions among the survivors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// A quorum is intact, and only has to be started.
+    /// The members can elect a leader, and only have to be started.
     Restart,
     /// This directory becomes a single-member cluster, with its database and its committed entries.
     Force(usize),
@@ -110,15 +113,6 @@ impl Recovery {
         data.max_by_key(|data| data.committed)
     }
 
-    /// Returns the directories on which a member can start.
-    fn intact(&self) -> impl Iterator<Item = (&Survivor, &Data)> {
-        let intact = self
-            .survivors
-            .iter()
-            .filter(|survivor| survivor.problems.is_empty());
-        intact.filter_map(|survivor| Some((survivor, survivor.data.as_ref()?)))
-    }
-
     fn best_method(&self) -> Option<Method> {
         if self.is_superseded() {
             return Some(Method::Backup);
@@ -129,24 +123,30 @@ impl Recovery {
             .enumerate()
             .rev()
             .filter_map(|(at, survivor)| {
-                survivor
+                let data = survivor
                     .data
                     .as_ref()
                     .filter(|data| !data.is_suspect && data.applied > 0)?;
-                Some(if survivor.problems.is_empty() {
+                Some(if data.can_force {
                     Method::Force(at)
                 } else {
                     Method::Database(at)
                 })
             });
         // A directory wins a tie with the backup, because it needs no revision bump.
-        let rank = |method: &Method| (self.kept_by(*method).0, matches!(method, Method::Force(_)));
+        let rank = |method: &Method| {
+            let votes = match method {
+                Method::Force(at) => Some(self.survivors[*at].vote == Some(Vote::Allowed)),
+                _ => None,
+            };
+            (self.kept_by(*method).0, votes)
+        };
         let best = directories
             .chain(self.backup.as_ref().map(|_| Method::Backup))
             .max_by_key(rank);
         // A quorum has every committed entry, unless its directories are old copies.
-        let newest = self.intact().map(|(survivor, _)| survivor.last).max();
-        let is_complete = best.is_some_and(|best| newest >= Some(self.kept_by(best).0));
+        let newest = self.kept_by(Method::Restart).0;
+        let is_complete = best.is_none_or(|best| newest >= self.kept_by(best).0);
         if self.has_quorum() && is_complete {
             Some(Method::Restart)
         } else {
@@ -154,25 +154,13 @@ impl Recovery {
         }
     }
 
-    fn has_quorum(&self) -> bool {
-        let Some((_, newest)) = self.intact().max_by_key(|(_, data)| data.committed) else {
-            return false;
-        };
-        let voters = newest.members.iter().filter(|member| !member.is_learner);
-        let present = voters.clone().filter(|voter| {
-            self.intact()
-                .any(|(survivor, _)| survivor.member_id == voter.id)
-        });
-        present.count() > voters.count() / 2
-    }
-
     /// Returns the index of the last entry that a method keeps, and a revision that it reaches.
     fn kept_by(&self, method: Method) -> (u64, i64) {
         let data = |at: usize| self.survivors[at].data.as_ref();
         let kept = match method {
             Method::Restart => self
-                .intact()
-                .map(|(survivor, data)| (survivor.last, data.revision))
+                .candidates()
+                .map(|it| (it.last, it.data.as_ref().map_or(0, |data| data.revision)))
                 .max(),
             Method::Force(at) => data(at).map(|data| (data.committed, data.revision)),
             Method::Database(at) => data(at).map(|data| (data.applied, data.revision)),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use backup::Id;
-use backup::write::{MARKER_FILE, Marker};
+use backup::write::Marker;
 use go_compat::Hex;
 
 use super::BackupEnd;
@@ -16,8 +16,10 @@ const ADVICE: &str = "their entries cannot be compared, as after a restore. Pass
 
 /// Returns what a directory knows about its backups.
 pub(super) fn marker(survivor: &Survivor) -> Option<Marker> {
-    let content = std::fs::read(survivor.dir.join("member").join(MARKER_FILE)).ok()?;
-    Marker::decode(&content)
+    let content = survivor
+        .dirs()
+        .read_marker(&disk::RealFs, data_dir::Marker::BackupHistory);
+    Marker::decode(&content.ok()??)
 }
 
 /// Returns the history that a directory's cluster has written to.

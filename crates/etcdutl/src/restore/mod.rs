@@ -4,9 +4,7 @@
 //! end. An interrupt, a kill or a corrupt snapshot therefore leaves the destination as it was.
 
 mod copy;
-mod destination;
 mod rewrite;
-mod stage;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,6 +13,7 @@ use api::etcdserverpb::Metadata;
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
+use data_dir::{DataDir, OtherFiles, Stage};
 use disk::Fs;
 use go_compat::{Url, parse_url_list};
 use membership::{InitialCluster, Member, Membership};
@@ -22,9 +21,7 @@ use prost::Message as _;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
-use crate::files::Layout;
 use crate::{Error, Interrupt};
-use stage::Stage;
 
 /// The term of the initial entries in a restored WAL.
 const INITIAL_TERM: u64 = 1;
@@ -66,9 +63,13 @@ struct NewCluster {
 }
 
 impl Restore {
+    pub(crate) fn dirs(&self) -> DataDir {
+        DataDir::new(&self.data_dir, self.wal_dir.as_deref())
+    }
+
     /// Creates the data directory.
     pub fn run(&self, interrupt: &Interrupt) -> Result<(), Error> {
-        let fs = disk::for_member(&self.data_dir, self.wal_dir.as_deref());
+        let fs = self.dirs().file_system_to_create();
         self.run_on(&fs, wal::Options::for_tools(), interrupt)
     }
 
@@ -79,7 +80,7 @@ impl Restore {
         log: wal::Options,
         interrupt: &Interrupt,
     ) -> Result<(), Error> {
-        self.run_with(fs, log, interrupt, |path| {
+        self.run_with(fs, log, OtherFiles::Reject, interrupt, |path| {
             let (snapshot, skip_check) = (&self.snapshot, self.skip_hash_check);
             let digest = copy::copy(fs.as_ref(), snapshot, path, skip_check, interrupt)?;
             let filled = Filled {
@@ -96,13 +97,14 @@ impl Restore {
         &self,
         fs: &Arc<dyn Fs>,
         log: wal::Options,
+        other_files: OtherFiles,
         interrupt: &Interrupt,
         fill: impl FnOnce(&Path) -> Result<(Filled, T), Error>,
     ) -> Result<T, Error> {
         let mut new_cluster = self.validate_cluster("")?;
-        let stage = Stage::begin(fs.as_ref(), &self.data_dir, self.wal_dir.as_deref())?;
+        let stage = Stage::begin(fs.as_ref(), &self.dirs(), other_files)?;
         self.log("restoring snapshot");
-        let (filled, result) = fill(&stage.layout().db())?;
+        let (filled, result) = fill(&stage.staged().db())?;
         if !filled.token_suffix.is_empty() && new_cluster.members.len() > 1 {
             new_cluster = self.validate_cluster(&filled.token_suffix)?;
         }
@@ -118,11 +120,11 @@ impl Restore {
             bump: filled.bump,
             is_verified: filled.is_verified,
         };
-        let membership = rewrite::rewrite(fs, &stage.layout().db(), &change, interrupt)?;
+        let membership = rewrite::rewrite(fs, &stage.staged().db(), &change, interrupt)?;
         write_log(
             fs,
             log,
-            stage.layout(),
+            stage.staged(),
             &new_cluster,
             &position,
             &membership,
@@ -130,7 +132,7 @@ impl Restore {
         interrupt.check()?;
         stage.finish()?;
         self.log("restored snapshot");
-        crate::restrictions::warn_of_restored_alarms(&Layout::new(&self.data_dir, None).db());
+        crate::restrictions::warn_of_restored_alarms(&self.dirs().db());
         Ok(result)
     }
 
@@ -155,12 +157,12 @@ impl Restore {
     }
 
     fn log(&self, message: &'static str) {
-        let layout = Layout::new(&self.data_dir, self.wal_dir.as_deref());
+        let dirs = self.dirs();
         tracing::info!(
             path = %self.snapshot.display(),
-            "wal-dir" = %layout.wal.display(),
-            "data-dir" = %layout.root.display(),
-            "snap-dir" = %layout.snap.display(),
+            "wal-dir" = %dirs.wal.display(),
+            "data-dir" = %self.data_dir.display(),
+            "snap-dir" = %dirs.snap.display(),
             "initial-memory-map-size" = self.initial_memory_map_size,
             "{message}"
         );
@@ -198,7 +200,7 @@ impl NewCluster {
 fn write_log(
     fs: &Arc<dyn Fs>,
     options: wal::Options,
-    layout: &Layout,
+    dirs: &DataDir,
     new_cluster: &NewCluster,
     position: &WalSnapshot,
     membership: &Membership,
@@ -207,14 +209,14 @@ fn write_log(
         node_id: new_cluster.own_id,
         cluster_id: new_cluster.cluster_id,
     };
-    let mut log = wal::Wal::create(fs.clone(), &layout.wal, &metadata.encode_to_vec(), options)?;
+    let mut log = wal::Wal::create(fs.clone(), &dirs.wal, &metadata.encode_to_vec(), options)?;
     let state = HardState {
         term: INITIAL_TERM,
         vote: new_cluster.members.first().map_or(0, |member| member.id),
         commit: position.index,
     };
     log.save(Some(&state), &new_cluster.entries())?;
-    save_snapshot_file(fs, &layout.snap, position, membership)?;
+    save_snapshot_file(fs, &dirs.snap, position, membership)?;
     log.save_snapshot(position)?;
     log.close()?;
     Ok(())

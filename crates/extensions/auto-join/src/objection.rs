@@ -1,5 +1,6 @@
 //! A member's own reasons not to form a new cluster.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -119,12 +120,14 @@ fn restore_command(config: &Config, token: u64) -> String {
         .iter()
         .map(|url| format!("{}={url}", config.name))
         .collect();
-    let wal_dir = config
-        .wal_dir
-        .iter()
-        .map(|dir| ("wal-dir", dir.display().to_string()));
+    // The operator has another working directory than the server.
+    let absolute = |dir: &Path| {
+        let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+        dir.display().to_string()
+    };
+    let wal_dir = config.wal_dir.iter().map(|dir| ("wal-dir", absolute(dir)));
     let flags = [
-        ("data-dir", config.data_dir.display().to_string()),
+        ("data-dir", absolute(&config.data_dir)),
         ("name", config.name.clone()),
         ("initial-advertise-peer-urls", urls.join(",")),
         ("initial-cluster", listed.join(",")),
@@ -135,5 +138,8 @@ fn restore_command(config: &Config, token: u64) -> String {
         .map(|(flag, value)| format!("--{flag} {}", shell_word(&value)))
         .collect();
     let url = shell_word(&config.backup.url);
-    format!("etcdutl backup restore {url} {}", flags.join(" "))
+    format!(
+        "etcdutl backup restore {url} {} --allow-other-files",
+        flags.join(" ")
+    )
 }

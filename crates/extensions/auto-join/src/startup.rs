@@ -238,6 +238,10 @@ impl Startup {
             .position(|member| member.name == self.config.name);
         let position = position.expect("the initial cluster was validated to contain this member");
         let store = self.env.backup_store.clone();
+        if store.is_some() || self.config.initial_cluster_state == config::ClusterState::Existing {
+            // This member may wait for a restore, which root may run.
+            self.dirs.claim(self.env.fs.as_ref())?;
+        }
         let mut objections = Objections::new(&self.config, store, self.rng.bits());
         let mut objection = Some(Objection::pending("it has not asked its peers yet"));
         let mut previous = None;

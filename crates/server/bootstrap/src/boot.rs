@@ -137,7 +137,7 @@ impl Bootstrap<'_> {
     pub fn run_with(&self, placement: Option<Placement>) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
         dirs.prepare(self.fs.as_ref())?;
-        dirs.check_not_diverged(self.fs.as_ref(), self.config.integrity_report_only)?;
+        super::checks::not_diverged(self.fs.as_ref(), &dirs, self.config.integrity_report_only)?;
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
         let origin = self.origin(initialized, placement)?;
         let files = Files::inspect(self, dirs, initialized)?;

@@ -4,8 +4,35 @@ use backend::Backend;
 use disk::Fs;
 use wal::WalSnapshot;
 
-use super::DataDir;
+use super::{DataDir, Marker};
 use crate::StartError;
+
+/// The fatal log message of a member that shuts down on corruption, and of every later start on
+/// that data directory.
+pub const DATA_DIVERGED: &str = "the data of this member are not those of its cluster";
+
+/// Rejects a directory whose member shut down because its data is corrupt. With `report_only`, only
+/// logs a warning.
+pub(super) fn not_diverged(
+    fs: &dyn Fs,
+    dirs: &DataDir,
+    report_only: bool,
+) -> Result<(), StartError> {
+    let Some(reason) = dirs.read_reason(fs, Marker::Diverged) else {
+        return Ok(());
+    };
+    if report_only {
+        tracing::warn!(reason, "starting on data that was found corrupt");
+        return Ok(());
+    }
+    Err(StartError::Fatal {
+        message: DATA_DIVERGED,
+        error: format!(
+            "{reason}; remove the member and add it again with an empty data directory. To start it anyway, delete {}",
+            dirs.marker(Marker::Diverged).display()
+        ),
+    })
+}
 
 /// Fails if the WAL starts at a snapshot and the database is missing, because only the database has
 /// the earlier state. Must be called before the database file is created.
@@ -94,4 +121,25 @@ pub(super) fn short_log_error(dirs: &DataDir, error: &wal::Error) -> StartError 
 fn failed(error: String) -> StartError {
     tracing::error!(error, "bootstrap failed");
     StartError::Failed(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use disk::RealFs;
+
+    use super::*;
+
+    #[test]
+    fn rejects_diverged_directory_with_reason_and_remedy() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = DataDir::new(&home.path().join("data"), None);
+        dir.prepare(&RealFs).unwrap();
+        not_diverged(&RealFs, &dir, false).unwrap();
+        dir.mark_diverged(&RealFs, "it is wrong").unwrap();
+        let error = not_diverged(&RealFs, &dir, false).unwrap_err().to_string();
+        assert!(error.contains("cluster: it is wrong; remove"), "{error}");
+        not_diverged(&RealFs, &dir, true).unwrap();
+        std::fs::remove_file(dir.member.join("differs")).unwrap();
+        not_diverged(&RealFs, &dir, false).unwrap();
+    }
 }

@@ -1,5 +1,7 @@
 //! Fatal errors and their exit codes.
 
+use data_dir::PrepareError;
+
 /// A startup failure or other fatal error. Each variant has etcd's log line and exit code
 /// (docs/operating/install.md).
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +73,31 @@ impl StartError {
             | Self::Discovery { error, .. }
             | Self::Panic { error, .. } => error,
             Self::FileLimitTooLow(_) => "",
+        }
+    }
+}
+
+impl From<PrepareError> for StartError {
+    fn from(error: PrepareError) -> Self {
+        match error {
+            PrepareError::Failed(error) => Self::Failed(error),
+            PrepareError::Fatal { message, error } => Self::Fatal { message, error },
+            PrepareError::Proxy => Self::Panic {
+                message: error.to_string(),
+                error: String::new(),
+            },
+        }
+    }
+}
+
+impl From<data_dir::Error> for StartError {
+    fn from(error: data_dir::Error) -> Self {
+        match error {
+            data_dir::Error::Log(error) => Self::Fatal {
+                message: "failed to save hard state and entries",
+                error: error.to_string(),
+            },
+            other => Self::Failed(other.to_string()),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use backend::Backend;
+use data_dir::SnapshotFile;
 use disk::Fs;
 use membership::{Membership, Version};
 use process::MemoryBudget;
@@ -12,7 +13,6 @@ use wal::snap::Snapshotter;
 
 use super::boot::Origin;
 use super::compat::v2_keys::{LastUser, V2Content};
-use super::members::SnapshotFile;
 use super::page_scan::{DeferredScan, MAX_SCAN_AT_OPEN_BYTES, log_recovered, open_failed};
 use super::{Bootstrap, DataDir, Marker, checks};
 use crate::StartError;

@@ -16,7 +16,7 @@ use super::boot::Origin;
 use super::compat::v2_keys::{LastUser, V2Content};
 use super::files::Files;
 use super::members::{self, Sources};
-use super::{Marker, compat, force_new_cluster};
+use super::{Marker, compat};
 use crate::StartError;
 
 /// A member's IDs, its WAL, and the initial state for consensus.
@@ -192,11 +192,8 @@ impl Files<'_> {
         let must_start = config.force_new_cluster || config.integrity_report_only;
         let membership = members::repair(backend, database, &sources, must_start)?;
         if config.force_new_cluster {
-            force_new_cluster::end_backup_history(self.bootstrap.fs.as_ref(), &self.dirs)?;
-            // The marker may say that the old cluster has removed this member.
-            let removed = (self.dirs).remove_marker(self.bootstrap.fs.as_ref(), Marker::AutoJoin);
-            removed.map_err(|error| self.marker_failed(Marker::AutoJoin, &error))?;
-            force_new_cluster::force_new_cluster(&mut wal, &mut recovered, &membership, index)?;
+            let fs = self.bootstrap.fs.as_ref();
+            (self.dirs).force_new_cluster(fs, &mut wal, &mut recovered, &membership, index)?;
         } else {
             tracing::info!(
                 "cluster-id" = %Hex(cluster_id),

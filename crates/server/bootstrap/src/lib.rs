@@ -9,25 +9,19 @@
 mod boot;
 mod checks;
 mod compat;
-mod datadir;
 mod error;
 mod files;
-mod force_new_cluster;
 mod identity;
 mod initial_members;
 mod join;
-mod markers;
 mod members;
 mod page_scan;
-mod set_aside;
 mod short_log;
 mod wiped;
 
 pub use boot::{Boot, Bootstrap, Observers, Placement};
-pub use datadir::{DATA_DIVERGED, DataDir};
+pub use checks::DATA_DIVERGED;
+pub use data_dir::{DataDir, LOST_VOLUME, Marker, members_of, read_store};
 pub use error::StartError;
 pub use initial_members::configured_initial_members;
-pub use markers::Marker;
-pub use members::{members_of, read_store};
 pub use page_scan::DeferredScan;
-pub use short_log::LOST_VOLUME;

@@ -6,6 +6,7 @@
 
 use api::etcdserverpb::Metadata;
 use backend::Backend;
+use data_dir::{LOST_VOLUME, ShortLog, Vote};
 use membership::Membership;
 use prost::Message as _;
 
@@ -13,10 +14,6 @@ use super::files::Files;
 use super::page_scan::open_failed;
 use super::{Boot, Marker, checks};
 use crate::StartError;
-
-/// Content of [`Marker::IncompleteLog`] after the loss of a volume, or on an old copy of one. It
-/// holds even if the files say that the member is the only voter.
-pub const LOST_VOLUME: &[u8] = b"lost-volume\n";
 
 impl Boot {
     /// Records that the files are an old copy, so that the member does not vote until it has caught up.
@@ -49,12 +46,15 @@ impl Files<'_> {
         // The database overrules the log here, so it must have been validated.
         let scanned = backend.scan();
         scanned.map_err(|error| open_failed(&self.dirs.db(), &error))?;
-        if self.bootstrap.config.force_new_cluster || !self.has_other_voters(backend) {
-            return Err(checks::short_log_error(&self.dirs, error));
-        }
-        let index = backend.position().map(|position| position.index);
-        if self.dirs.read_index_marker(fs, Marker::SnapshotAhead) == index {
-            return Ok(());
+        let applied = backend.position().map_or(0, |position| position.index);
+        // In a forced cluster, no other member is left to send the missing entries.
+        let members = self
+            .stored_members(backend)
+            .filter(|_| !self.bootstrap.config.force_new_cluster);
+        match members.map(|members| self.dirs.judge_short_log(fs, &members, applied)) {
+            None | Some(ShortLog::Fatal) => return Err(checks::short_log_error(&self.dirs, error)),
+            Some(ShortLog::Expected) => return Ok(()),
+            Some(ShortLog::Incomplete) => {}
         }
         tracing::warn!(%error, "the write-ahead log ends before the database");
         if fs.exists(&self.dirs.marker(Marker::IncompleteLog)) {
@@ -64,34 +64,22 @@ impl Files<'_> {
         written.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))
     }
 
-    /// Returns whether another member can become leader and send the missing entries.
-    fn has_other_voters(&self, backend: &Backend) -> bool {
+    fn stored_members(&self, backend: &Backend) -> Option<Membership> {
         let fs = self.bootstrap.fs.as_ref();
-        let metadata = wal::read_metadata(fs, &self.dirs.wal, &self.snapshot).ok();
-        let Some(own) = metadata.and_then(|bytes| Metadata::decode(&bytes[..]).ok()) else {
-            return false;
-        };
-        let membership = Membership::load(self.settings(own.node_id, own.cluster_id), backend);
-        membership.is_ok_and(|members| members.voters().any(|voter| voter.id != own.node_id))
+        let metadata = wal::read_metadata(fs, &self.dirs.wal, &self.snapshot).ok()?;
+        let own = Metadata::decode(&metadata[..]).ok()?;
+        Membership::load(self.settings(own.node_id, own.cluster_id), backend).ok()
     }
 
     /// Returns whether the member has to catch up before it votes, because of this start or an
     /// earlier one.
     pub(super) fn must_catch_up(&self, is_only_voter: bool) -> Result<bool, StartError> {
         let (fs, config) = (self.bootstrap.fs.as_ref(), self.bootstrap.config);
-        let marker = self.dirs.read_marker(fs, Marker::IncompleteLog);
-        let marker = marker.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))?;
-        let Some(marker) = marker else {
-            return Ok(false);
-        };
-        // A member that replays the cluster's history may be at a time when it was the only voter.
-        let is_only_voter = is_only_voter && marker != LOST_VOLUME;
-        if !(is_only_voter || config.force_new_cluster || config.integrity_report_only) {
+        let is_overruled = config.force_new_cluster || config.integrity_report_only;
+        if self.dirs.vote(fs, is_only_voter)? == Vote::AfterCatchUp && !is_overruled {
             return Ok(true);
         }
-        tracing::warn!("voting with a write-ahead log that may have lost acknowledged entries");
-        let removed = self.dirs.remove_marker(fs, Marker::IncompleteLog);
-        removed.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))?;
+        self.dirs.allow_voting(fs)?;
         Ok(false)
     }
 

@@ -98,11 +98,8 @@ pub struct Removal {
 impl Removal {
     /// Records the removal of member `id` for the next start.
     pub fn record(config: &Config, id: u64) -> Self {
-        let (data_dir, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
-        let (fs, dirs) = (
-            disk::for_member(data_dir, wal_dir),
-            DataDir::new(data_dir, wal_dir),
-        );
+        let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
+        let fs = dirs.file_system();
         if let Err(error) = auto_join::mark_removed(fs.as_ref(), &dirs, &config.name, id) {
             // The next start also asks its peers.
             tracing::error!(%error, "failed to record the removal of this member");

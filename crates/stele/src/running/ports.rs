@@ -382,7 +382,7 @@ impl PortOpener<'_> {
         }
         let hosts: Vec<String> = urls.iter().map(|url| url.host.clone()).collect();
         let auto_tls = AutoTls {
-            dir: &self.dirs.root.join("fixtures").join(kind),
+            dir: &self.dirs.fixtures().join(kind),
             hosts: &hosts,
             years: self.config.self_signed_cert_validity_years,
         };

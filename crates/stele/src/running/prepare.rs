@@ -43,11 +43,8 @@ impl Prepared {
         abort: &CancellationToken,
     ) -> Result<Self, StartError> {
         let local_address = check(&configured)?;
-        let (data_dir, wal_dir) = (&configured.data_dir, configured.wal_dir.as_deref());
-        let (fs, dirs) = (
-            disk::for_member(data_dir, wal_dir),
-            DataDir::new(data_dir, wal_dir),
-        );
+        let dirs = DataDir::new(&configured.data_dir, configured.wal_dir.as_deref());
+        let fs = dirs.file_system();
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         // Reject malformed flags of extensions before a new member is bootstrapped.
         standard_extensions::Settings::from_config(&configured)?;

@@ -6,6 +6,7 @@ use std::path::Path;
 use backup::read::Leases;
 use backup::{Target, format_time};
 use cli::{Command, Failure, Flag, Invocation};
+use data_dir::OtherFiles;
 use go_compat::human_bytes;
 use serde_json::json;
 
@@ -30,6 +31,10 @@ const DROP_LEASES: Flag<bool> = Flag::switch(
     "drop-leases",
     "Delete all leases and their keys, which would otherwise live for a whole TTL again",
 );
+const ALLOW_OTHER_FILES: Flag<bool> = Flag::switch(
+    "allow-other-files",
+    "Accept a data directory that holds no member's data, but other files such as backups or logs",
+);
 
 pub(super) fn command() -> Command {
     let command = Command::new(
@@ -46,6 +51,7 @@ pub(super) fn command() -> Command {
         .flag(&TO_TIME)
         .flag(&OUTPUT)
         .flag(&DROP_LEASES)
+        .flag(&ALLOW_OTHER_FILES)
         .exactly(1)
         .run(run)
 }
@@ -103,12 +109,17 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         )));
     }
     let (options, bump) = (snapshot::options(call, &source.url), bump(call)?);
+    let other_files = if call.flags.get(&ALLOW_OTHER_FILES) {
+        OtherFiles::Allow
+    } else {
+        OtherFiles::Reject
+    };
     let outcome = interruptible(|interrupt| {
         let mut backups = Backups::open(&source, interrupt)?;
         if is_snapshot {
             backups.restore_snapshot(target, leases, Path::new(&output))
         } else {
-            backups.restore_data_dir(target, leases, &options, bump)
+            backups.restore_data_dir(target, leases, &options, other_files, bump)
         }
     })?;
     let report = Report {

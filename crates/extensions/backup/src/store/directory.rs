@@ -118,14 +118,14 @@ impl Directory {
         let own = device(&self.root)?;
         let is_shared = |dir: &Path| device(dir) == Some(own);
         let data_dir = self.data_dir.as_deref()?;
-        let database = data_dir.join("member/snap/db");
+        let dirs = data_dir::DataDir::new(data_dir, self.wal_dir.as_deref());
+        let database = dirs.db();
         if is_shared(data_dir) || is_shared(&database) {
             // A defragmentation or a snapshot from the leader writes a second database.
             let bytes = std::fs::metadata(&database).map_or(0, |file| file.len());
             return Some(RESERVED_BYTES.saturating_add(bytes));
         }
-        let default = data_dir.join("member/wal");
-        is_shared(self.wal_dir.as_deref().unwrap_or(&default)).then_some(RESERVED_BYTES)
+        is_shared(&dirs.wal).then_some(RESERVED_BYTES)
     }
 
     /// Fails if writing `bytes` would leave too little space for the member, which a full disk

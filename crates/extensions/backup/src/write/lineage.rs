@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Digest, Id, Manifest};
 
-/// The name of the marker file in a data directory's `member` directory.
-pub const MARKER_FILE: &str = "backup-history";
-
 /// The identity of a history. Of two that members hold, the greater one replaces the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lineage {
@@ -87,15 +84,6 @@ impl Marker {
             lineage,
             stored: Some((url_id(url), manifest.history)),
             is_encrypted: manifest.encrypted,
-        }
-    }
-
-    /// Returns the marker for the same directory after its data has split off from the history.
-    #[must_use]
-    pub fn detached(self) -> Self {
-        Self {
-            directory: 0,
-            ..self
         }
     }
 

@@ -21,7 +21,7 @@ mod writer;
 pub use clocks::{Clock, Clocks};
 pub use election::{Report, Status, elect};
 pub use journal::Journal;
-pub use lineage::{Ids, Lineage, MARKER_FILE, Marker, url_id};
+pub use lineage::{Ids, Lineage, Marker, url_id};
 pub use settings::{Plaintext, Settings};
 pub use watchdog::Watchdog;
 pub use writer::{Outcome, Progress, Round, Writer, WriterParts};

@@ -5,10 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use api::raftpb::{Entry, EntryType};
 use config::Config;
+use data_dir::SnapshotFile;
 use v2store::Store;
 
 use crate::StartError;
-use crate::members::SnapshotFile;
 
 /// etcd 3.6's fatal message for such keys.
 const CUSTOM_CONTENT_MESSAGE: &str =

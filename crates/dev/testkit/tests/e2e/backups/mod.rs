@@ -1,8 +1,10 @@
 //! Continuous backups and recovery, with real binaries and real stores.
 
 mod bad_files;
+mod directories;
 mod histories;
 mod load;
+mod prediction;
 mod prune;
 mod recover;
 mod recover_steps;

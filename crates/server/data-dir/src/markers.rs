@@ -6,11 +6,13 @@ use std::path::PathBuf;
 
 use disk::{Fs, OpenOptions};
 
-use super::DataDir;
+use crate::{DataDir, Error};
 
 /// A marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
+    /// The member shut down because its data is corrupt, and must not start. Holds the reason.
+    Diverged,
     /// Records that failed their checksums and are not repaired, with what the index expected.
     CorruptRecords,
     /// The majority has contradicted this member, which serves no data. Holds the reason.
@@ -33,8 +35,23 @@ impl Marker {
     /// replaced.
     pub const OF_DATABASE: [Self; 2] = [Self::CorruptRecords, Self::Quarantined];
 
+    /// The markers that describe the database or the WAL, and do not hold for restored ones.
+    pub(crate) const OF_DATA: [Self; 7] = [
+        Self::Diverged,
+        Self::CorruptRecords,
+        Self::Quarantined,
+        Self::FailedEntry,
+        Self::IncompleteLog,
+        Self::SnapshotAhead,
+        Self::BackupHistory,
+    ];
+
+    /// The other markers, which a member that waits for a restore still needs.
+    pub(crate) const OF_MEMBER: [Self; 1] = [Self::AutoJoin];
+
     fn name(self) -> &'static str {
         match self {
+            Self::Diverged => "differs",
             Self::CorruptRecords => "corrupt-records",
             Self::Quarantined => "quarantined",
             Self::FailedEntry => "failed-entry",
@@ -91,5 +108,69 @@ impl DataDir {
         }
         fs.remove_file(&path)?;
         fs.sync_dir(&self.member)
+    }
+
+    /// Like [`DataDir::remove_marker`], with the path in the error.
+    pub(crate) fn discard_marker(&self, fs: &dyn Fs, marker: Marker) -> Result<(), Error> {
+        self.remove_marker(fs, marker)
+            .map_err(Error::file("remove", &self.marker(marker)))
+    }
+
+    /// Returns the text of a marker that exists. It is empty if the marker cannot be read.
+    pub fn read_reason(&self, fs: &dyn Fs, marker: Marker) -> Option<String> {
+        let content = self
+            .read_marker(fs, marker)
+            .transpose()?
+            .unwrap_or_default();
+        Some(String::from_utf8_lossy(&content).trim_end().to_owned())
+    }
+
+    /// Writes [`Marker::Diverged`] in place, so that it counts even if the disk has no room for
+    /// `reason`.
+    pub fn mark_diverged(&self, fs: &dyn Fs, reason: &str) -> io::Result<()> {
+        let file = fs.open(&self.marker(Marker::Diverged), OpenOptions::create())?;
+        file.write_all_at(reason.as_bytes(), 0)?;
+        file.sync_all()?;
+        fs.sync_dir(&self.member)
+    }
+
+    /// Returns the member's ID if [`Marker::AutoJoin`] says that its cluster has removed it.
+    pub fn marked_removed(&self, fs: &dyn Fs) -> Option<u64> {
+        let record = self.read_json_marker(fs, Marker::AutoJoin)?;
+        record["id"]
+            .as_u64()
+            .filter(|_| record["stage"] == "removed")
+    }
+
+    /// Returns whether [`Marker::AutoJoin`] makes a member with `--auto-join` ignore
+    /// `--force-new-cluster`.
+    pub fn is_force_spent(&self, fs: &dyn Fs) -> bool {
+        let record = self.read_json_marker(fs, Marker::AutoJoin);
+        record.is_some_and(|record| record["is_force_spent"] == true)
+    }
+
+    /// Reads the marker of an extension. Returns `None` if it is missing or malformed.
+    pub(crate) fn read_json_marker(
+        &self,
+        fs: &dyn Fs,
+        marker: Marker,
+    ) -> Option<serde_json::Value> {
+        serde_json::from_slice(&self.read_marker(fs, marker).ok()??).ok()
+    }
+
+    /// Copies one marker to `to`, if it exists.
+    pub fn copy_marker(&self, fs: &dyn Fs, marker: Marker, to: &Self) -> Result<(), Error> {
+        let content = self.read_marker(fs, marker);
+        let Some(content) = content.map_err(Error::file("read", &self.marker(marker)))? else {
+            return Ok(());
+        };
+        to.write_marker(fs, marker, &content)
+            .map_err(Error::file("write", &to.marker(marker)))
+    }
+
+    /// Copies all markers to `to`, where the same member continues with the same data.
+    pub fn copy_markers(&self, fs: &dyn Fs, to: &Self) -> Result<(), Error> {
+        let mut all = Marker::OF_DATA.into_iter().chain(Marker::OF_MEMBER);
+        all.try_for_each(|marker| self.copy_marker(fs, marker, to))
     }
 }

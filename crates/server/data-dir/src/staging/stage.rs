@@ -1,19 +1,17 @@
-//! Staging of a restore: the files are built in locked temporary directories and then renamed.
+//! Staging of a restore, or of a copy, into a directory without data.
 //!
 //! One rename suffices if the WAL and the database share a directory that does not exist yet.
 //! Otherwise the WAL is published first and the database last, because a member rejects a restored
 //! WAL without a database. A marker lets the next run recognize and remove such a WAL.
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use disk::{Fs, OpenOptions};
-use rustix::fs::{FlockOperation, flock};
 
 use super::destination::{Destination, Target};
-use crate::Error;
-use crate::files::Layout;
+use super::{OtherFiles, clear, create, lock, sync};
+use crate::{DataDir, Error, Marker};
 
 /// Name of the tree to publish, inside a staging directory.
 const CONTENT: &str = "new";
@@ -27,15 +25,17 @@ const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
 /// A restore in progress. Dropping it removes its staging directories.
 #[derive(Debug)]
-pub(super) struct Stage<'f> {
+pub struct Stage<'f> {
     fs: &'f dyn Fs,
     destination: Destination,
     /// The staged directories.
-    layout: Layout,
+    layout: DataDir,
     /// Staging directories with the open handles that hold their locks.
     locked: Vec<(PathBuf, std::fs::File)>,
     snap: Placement,
     wal: Placement,
+    /// The markers of deleted data that the destination still has.
+    stale: Vec<Marker>,
 }
 
 /// How one target gets from its staging directory to its final place.
@@ -81,8 +81,8 @@ impl Placement {
 
 impl<'f> Stage<'f> {
     /// Checks that the destination is free and removes what an interrupted restore has left.
-    pub fn begin(fs: &'f dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
-        let destination = Destination::new(data_dir, wal_dir);
+    pub fn begin(fs: &'f dyn Fs, dirs: &DataDir, other_files: OtherFiles) -> Result<Self, Error> {
+        let destination = Destination::new(dirs, other_files);
         destination.check_free(fs, &half_published(fs, &destination))?;
         let snap = Placement::new(fs, &destination.snap);
         let wal = Placement::new(fs, &destination.wal);
@@ -98,10 +98,15 @@ impl<'f> Stage<'f> {
             fs.remove_file(file).map_err(Error::file("remove", file))?;
             sync(fs, &disk::parent(file))?;
         }
+        let mut stale = Marker::OF_DATA.to_vec();
+        stale.retain(|marker| fs.exists(&dirs.marker(*marker)));
+        // The restored member may get the removed one's ID.
+        stale.extend(dirs.marked_removed(fs).map(|_| Marker::AutoJoin));
         let stage = Self {
             fs,
-            layout: Layout {
-                root: data_dir.to_path_buf(),
+            layout: DataDir {
+                root: snap.staging.clone(),
+                member: disk::parent(&snap.staged(&destination.snap)),
                 snap: snap.staged(&destination.snap),
                 wal: wal.staged(&destination.wal),
             },
@@ -109,6 +114,7 @@ impl<'f> Stage<'f> {
             locked,
             snap,
             wal,
+            stale,
         };
         for (staging, _) in &stage.locked {
             clear(fs, staging).map_err(Error::file("remove", staging))?;
@@ -118,14 +124,17 @@ impl<'f> Stage<'f> {
         Ok(stage)
     }
 
-    /// Returns the staged directories.
-    pub fn layout(&self) -> &Layout {
+    /// Returns the directories to fill. Only `snap` and `wal` are published.
+    pub fn staged(&self) -> &DataDir {
         &self.layout
     }
 
     /// Publishes the staged files durably. After an error nothing is published.
     pub fn finish(mut self) -> Result<(), Error> {
         sync(self.fs, &self.layout.snap)?;
+        for marker in &self.stale {
+            self.destination.dirs.discard_marker(self.fs, *marker)?;
+        }
         let mut renames = Vec::new();
         if self.wal.staging != self.snap.staging {
             let marker = self.snap.staging.join(MARKER);
@@ -177,20 +186,7 @@ fn lock_stagings(
         if locked.iter().any(|(held, _)| held == dir) {
             continue;
         }
-        create(fs, dir)?;
-        let handle = std::fs::File::open(dir).map_err(Error::file("open", dir))?;
-        // Other errors are ignored: some network file systems cannot lock directories.
-        let is_held = flock(&handle, FlockOperation::NonBlockingLockExclusive)
-            == Err(rustix::io::Errno::WOULDBLOCK);
-        // The previous holder removes the directory before it releases the lock.
-        let opened = handle.metadata().map_err(Error::file("stat", dir))?;
-        if is_held || !fs.id(dir).is_ok_and(|id| id.inode == opened.ino()) {
-            let root = destination.given.root.display();
-            return Err(Error::Other(format!(
-                "another restore to {root} is running"
-            )));
-        }
-        locked.push((dir.clone(), handle));
+        locked.push((dir.clone(), lock(fs, dir, &destination.dirs.root)?));
     }
     Ok(locked)
 }
@@ -230,26 +226,6 @@ fn read_prefix(fs: &dyn Fs, path: &Path) -> io::Result<Vec<u8>> {
     Ok(prefix)
 }
 
-/// Empties a staging directory; the directory itself carries the lock.
-fn clear(fs: &dyn Fs, staging: &Path) -> io::Result<()> {
-    fs.read_dir(staging)?.iter().try_for_each(|entry| {
-        let path = staging.join(&entry.name);
-        if entry.is_dir {
-            fs.remove_dir_all(&path)
-        } else {
-            fs.remove_file(&path)
-        }
-    })
-}
-
-fn create(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
-    disk::create_dir_durably(fs, dir, 0o700).map_err(Error::file("mkdir", dir))
-}
-
-fn sync(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
-    disk::sync_dir_if_supported(fs, dir).map_err(Error::file("sync", dir))
-}
-
 #[cfg(test)]
 mod tests {
     use disk::RealFs;
@@ -260,8 +236,14 @@ mod tests {
     fn a_second_restore_to_the_same_place_is_rejected_and_removes_nothing() {
         let dir_root = tempfile::tempdir().unwrap();
         let (data, log) = (dir_root.path().join("data"), dir_root.path().join("log"));
-        let first = Stage::begin(&RealFs, &data, Some(&log)).unwrap();
-        let error = Stage::begin(&RealFs, &data, None).unwrap_err();
+        let first = Stage::begin(
+            &RealFs,
+            &DataDir::new(&data, Some(&log)),
+            OtherFiles::Reject,
+        )
+        .unwrap();
+        let error =
+            Stage::begin(&RealFs, &DataDir::new(&data, None), OtherFiles::Reject).unwrap_err();
         assert!(error.to_string().starts_with("another restore"), "{error}");
         assert!(first.layout.snap.is_dir());
         drop(first);
@@ -280,7 +262,13 @@ mod tests {
         let segment = log.join(FIRST_SEGMENT);
         std::fs::write(staging.join(MARKER), "restored").unwrap();
         std::fs::write(&segment, "restored, then used").unwrap();
-        let begin = || Stage::begin(&RealFs, &data, Some(&log));
+        let begin = || {
+            Stage::begin(
+                &RealFs,
+                &DataDir::new(&data, Some(&log)),
+                OtherFiles::Reject,
+            )
+        };
         assert!(matches!(begin(), Err(Error::WalDirExists(_))));
         std::fs::write(&segment, "restored").unwrap();
         begin().unwrap();

@@ -1,69 +1,49 @@
-//! The data directory: its layout and its preparation at startup (docs/operating/install.md).
+//! Preparation of a data directory at startup (docs/operating/install.md).
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use disk::{Fs, OpenOptions};
 use go_compat::os_error;
 
-use crate::StartError;
-
-/// The paths of a member's files.
-#[derive(Clone, Debug)]
-pub struct DataDir {
-    /// `--data-dir`.
-    pub root: PathBuf,
-    /// `<data-dir>/member`.
-    pub member: PathBuf,
-    /// `<data-dir>/member/snap`: the database and snapshot files.
-    pub snap: PathBuf,
-    /// The WAL directory: `--wal-dir` or `<data-dir>/member/wal`.
-    pub wal: PathBuf,
-}
+use crate::DataDir;
 
 const DIR_MODE: u32 = 0o700;
+/// The file that shows whether a directory is writable.
+pub(crate) const PROBE: &str = ".touch";
 
-/// The fatal log message of a member that shuts down on corruption, and of every later start on
-/// that data directory.
-pub const DATA_DIVERGED: &str = "the data of this member are not those of its cluster";
+/// Why a server cannot use its data directory. etcd logs each case in its own way.
+#[derive(Debug, thiserror::Error)]
+pub enum PrepareError {
+    /// A directory cannot be written or synced.
+    #[error("{0}")]
+    Failed(String),
+    /// A failure with its own log message.
+    #[error("{message}: {error}")]
+    Fatal {
+        /// The log line's message.
+        message: &'static str,
+        /// The log line's `error` field.
+        error: String,
+    },
+    /// The directory belongs to a v2 proxy.
+    #[error("v2 http proxy has already been deprecated in 3.6")]
+    Proxy,
+}
 
 impl DataDir {
-    /// Returns the layout below `root`.
-    pub fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
-        let member = root.join("member");
-        Self {
-            root: root.to_path_buf(),
-            snap: member.join("snap"),
-            wal: wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf),
-            member,
-        }
-    }
-
-    /// Returns the path of the database file.
-    pub fn db(&self) -> PathBuf {
-        self.snap.join("db")
-    }
-
-    /// Returns whether a database exists. An empty file does not count; etcd 2.x and read-only
-    /// tools can leave one.
-    pub fn has_database(&self, fs: &dyn Fs) -> bool {
-        match fs.open(&self.db(), OpenOptions::read()) {
-            Ok(file) => file.len().is_ok_and(|length| length > 0),
-            // Other errors are reported when the database is opened.
-            Err(error) => error.kind() != io::ErrorKind::NotFound,
-        }
-    }
-
     /// Classifies the directory as `member` or `empty`, the values that etcd logs.
-    pub fn kind(&self, fs: &dyn Fs) -> Result<&'static str, StartError> {
+    pub fn kind(&self, fs: &dyn Fs) -> Result<&'static str, PrepareError> {
         if !fs.exists(&self.root) {
             return Ok("empty");
         }
-        let entries = fs.read_dir(&self.root).map_err(|error| StartError::Fatal {
-            message: "failed to list data directory",
-            error: path_error("open", &self.root, &error),
-        })?;
+        let entries = fs
+            .read_dir(&self.root)
+            .map_err(|error| PrepareError::Fatal {
+                message: "failed to list data directory",
+                error: path_error("open", &self.root, &error),
+            })?;
         let (mut member, mut proxy) = (false, false);
         for entry in entries {
             match entry.name.as_str() {
@@ -79,26 +59,23 @@ impl DataDir {
             }
         }
         match (member, proxy) {
-            (true, true) => Err(StartError::Fatal {
+            (true, true) => Err(PrepareError::Fatal {
                 message: "invalid datadir; both member and proxy directories exist",
                 error: String::new(),
             }),
-            (false, true) => Err(StartError::Panic {
-                message: "v2 http proxy has already been deprecated in 3.6".into(),
-                error: String::new(),
-            }),
+            (false, true) => Err(PrepareError::Proxy),
             (true, false) => Ok("member"),
             (false, false) => Ok("empty"),
         }
     }
 
     /// Creates missing directories and checks that they are writable.
-    pub fn prepare(&self, fs: &dyn Fs) -> Result<(), StartError> {
+    pub fn prepare(&self, fs: &dyn Fs) -> Result<(), PrepareError> {
         touch_dir(fs, &self.root)
-            .map_err(|e| StartError::Failed(format!("cannot access data directory: {e}")))?;
+            .map_err(|e| PrepareError::Failed(format!("cannot access data directory: {e}")))?;
         touch_dir(fs, &self.member)
-            .map_err(|e| StartError::Failed(format!("cannot access member directory: {e}")))?;
-        touch_dir(fs, &self.snap).map_err(|e| StartError::Fatal {
+            .map_err(|e| PrepareError::Failed(format!("cannot access member directory: {e}")))?;
+        touch_dir(fs, &self.snap).map_err(|e| PrepareError::Fatal {
             message: "failed to create snapshot directory",
             error: e,
         })?;
@@ -111,57 +88,13 @@ impl DataDir {
             &disk::parent(&self.root),
         ] {
             disk::sync_dir_if_supported(fs, dir).map_err(|e| {
-                StartError::Failed(format!(
+                PrepareError::Failed(format!(
                     "cannot sync directory: {}",
                     path_error("fsync", dir, &e)
                 ))
             })?;
         }
         Ok(())
-    }
-
-    fn diverged_marker(&self) -> PathBuf {
-        self.member.join("differs")
-    }
-
-    /// Marks the directory so that no member starts from it again. `reason` is shown at each
-    /// attempt.
-    pub fn mark_diverged(&self, fs: &dyn Fs, reason: &str) -> io::Result<()> {
-        let file = fs.open(&self.diverged_marker(), OpenOptions::create())?;
-        file.write_all_at(reason.as_bytes(), 0)?;
-        file.sync_all()?;
-        fs.sync_dir(&self.member)
-    }
-
-    /// Rejects a directory whose member shut down because its data is corrupt. With `report_only`,
-    /// only logs a warning.
-    pub(crate) fn check_not_diverged(
-        &self,
-        fs: &dyn Fs,
-        report_only: bool,
-    ) -> Result<(), StartError> {
-        let path = self.diverged_marker();
-        if !fs.exists(&path) {
-            return Ok(());
-        }
-        let mut reason = [0; 1024];
-        let read = fs
-            .open(&path, OpenOptions::read())
-            .and_then(|file| file.read_at(&mut reason, 0))
-            .unwrap_or_default();
-        let reason = String::from_utf8_lossy(&reason[..read]);
-        let reason = reason.trim_end();
-        if report_only {
-            tracing::warn!(reason, "starting on data that was found corrupt");
-            return Ok(());
-        }
-        Err(StartError::Fatal {
-            message: DATA_DIVERGED,
-            error: format!(
-                "{reason}; remove the member and add it again with an empty data directory. To start it anyway, delete {}",
-                path.display()
-            ),
-        })
     }
 
     /// Removes the temporary files of interrupted snapshot transfers.
@@ -201,7 +134,7 @@ fn touch_dir(fs: &dyn Fs, dir: &Path) -> Result<(), String> {
                 .map_err(|e| path_error("mkdir", dir, &e))?;
         }
     }
-    let probe = dir.join(".touch");
+    let probe = dir.join(PROBE);
     fs.open(
         &probe,
         OpenOptions {
@@ -239,23 +172,6 @@ mod tests {
     use disk::RealFs;
 
     use super::*;
-
-    #[test]
-    fn rejects_diverged_directory_with_reason_and_remedy() {
-        let home = tempfile::tempdir().unwrap();
-        let dir = DataDir::new(&home.path().join("data"), None);
-        dir.prepare(&RealFs).unwrap();
-        dir.check_not_diverged(&RealFs, false).unwrap();
-        dir.mark_diverged(&RealFs, "it is wrong").unwrap();
-        let error = dir
-            .check_not_diverged(&RealFs, false)
-            .unwrap_err()
-            .to_string();
-        assert!(error.contains("cluster: it is wrong; remove"), "{error}");
-        dir.check_not_diverged(&RealFs, true).unwrap();
-        std::fs::remove_file(dir.member.join("differs")).unwrap();
-        dir.check_not_diverged(&RealFs, false).unwrap();
-    }
 
     #[test]
     fn new_directory_is_accessible_only_to_owner() {

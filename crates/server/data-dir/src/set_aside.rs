@@ -12,14 +12,11 @@ use membership::{Membership, Settings, Version};
 use prost::Message as _;
 use wal::{SET_ASIDE_PREFIX, is_set_aside};
 
-use super::{DataDir, Marker};
+use crate::layout::LOST_AND_FOUND;
+use crate::paths::first_free;
+use crate::{DataDir, Marker};
 
 impl DataDir {
-    /// Returns whether there is a WAL.
-    pub fn has_log(&self, fs: &dyn Fs) -> bool {
-        wal::exists(fs, &self.wal)
-    }
-
     /// Returns whether there is a database that has applied an entry, or that cannot be read.
     pub fn has_applied_entries(&self, fs: &Arc<dyn Fs>) -> bool {
         let is_unused = || {
@@ -76,7 +73,7 @@ impl DataDir {
     /// auto-join moves last, so that the next start finishes an interrupted call.
     pub fn set_aside(&self, fs: &dyn Fs, id: u64) -> io::Result<PathBuf> {
         let last = self.marker(Marker::AutoJoin);
-        if !self.wal.starts_with(&self.member) && fs.exists(&self.wal) {
+        if self.has_separate_wal() && fs.exists(&self.wal) {
             move_aside(fs, &self.wal, id, &last)?;
         }
         move_aside(fs, &self.member, id, &last)
@@ -88,9 +85,11 @@ impl DataDir {
 fn move_aside(fs: &dyn Fs, dir: &Path, id: u64, last: &Path) -> io::Result<PathBuf> {
     let suffix = format!("{SET_ASIDE_PREFIX}{}", Hex(id));
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
-    let sibling = unused_name(&dir.with_file_name(format!("{name}.{suffix}")), |path| {
-        !fs.exists(path)
-    });
+    let sibling = first_free(
+        &dir.with_file_name(format!("{name}.{suffix}")),
+        '-',
+        |path| !fs.exists(path),
+    );
     if !dir.is_symlink() && fs.rename(dir, &sibling).is_ok() {
         fs.sync_dir(&disk::parent(dir))?;
         return Ok(sibling);
@@ -100,9 +99,9 @@ fn move_aside(fs: &dyn Fs, dir: &Path, id: u64, last: &Path) -> io::Result<PathB
         .into_iter()
         .map(|entry| entry.name)
         .collect();
-    names.retain(|name| !is_set_aside(name) && name != "lost+found");
+    names.retain(|name| !is_set_aside(name) && name != LOST_AND_FOUND);
     names.sort_by_key(|name| dir.join(name) == last);
-    let target = unused_name(&dir.join(suffix), |path| {
+    let target = first_free(&dir.join(suffix), '-', |path| {
         names.iter().all(|name| !fs.exists(&path.join(name)))
     });
     disk::create_dir_durably(fs, &target, 0o700)?;
@@ -112,16 +111,4 @@ fn move_aside(fs: &dyn Fs, dir: &Path, id: u64, last: &Path) -> io::Result<PathB
         fs.sync_dir(dir)?;
     }
     Ok(target)
-}
-
-/// Returns `path`, with a number appended if that is needed to make it free.
-fn unused_name(path: &Path, is_free: impl Fn(&Path) -> bool) -> PathBuf {
-    let (mut candidate, mut number) = (path.to_owned(), 1);
-    while !is_free(&candidate) {
-        number += 1;
-        let mut numbered = path.as_os_str().to_owned();
-        numbered.push(format!("-{number}"));
-        candidate = numbered.into();
-    }
-    candidate
 }

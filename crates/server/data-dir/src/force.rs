@@ -1,0 +1,142 @@
+//! Forcing a new cluster, for `--force-new-cluster` and `etcdutl recover`: turns the committed state
+//! of one member into a single-member cluster.
+
+use api::raftpb::{Entry, EntryType};
+use disk::Fs;
+use go_compat::Hex;
+use membership::{Change, Membership};
+use prost::Message as _;
+use wal::{Recovered, Wal};
+
+use crate::{DataDir, Error, Marker, members_after};
+
+/// The peer URL that etcd assigns to a member that is missing from its own membership.
+const FALLBACK_PEER_URL: &str = "http://localhost:2380";
+
+impl DataDir {
+    /// Discards the uncommitted entries, appends committed conf changes that remove all other
+    /// members, and drops the markers that refer to the old cluster. `consistent` is the database's
+    /// consistent index, which may exceed the WAL's commit index because that is not synced.
+    pub fn force_new_cluster(
+        &self,
+        fs: &dyn Fs,
+        wal: &mut Wal,
+        recovered: &mut Recovered,
+        membership: &Membership,
+        consistent: u64,
+    ) -> Result<(), Error> {
+        let (in_log, local) = (recovered.hard_state.commit, membership.local_id());
+        let commit = in_log.max(consistent);
+        let members = members_after(membership, &recovered.entries, consistent, commit);
+        if members.is_removed(local) {
+            return Err(Error::Removed(local));
+        }
+        self.end_backup_history(fs)?;
+        // The marker may say that the old cluster has removed this member.
+        self.discard_marker(fs, Marker::AutoJoin)?;
+        let forced = replace_uncommitted(recovered, commit, &changes(&members));
+        tracing::info!(
+            "cluster-id" = %Hex(membership.cluster_id()),
+            "local-member-id" = %Hex(local),
+            "wal-commit-index" = in_log,
+            "commit-index" = recovered.hard_state.commit,
+            "forcing restart member"
+        );
+        wal.save(Some(&recovered.hard_state), &forced)?;
+        recovered.entries.extend(forced);
+        self.allow_voting(fs)
+    }
+
+    /// Keeps a new cluster from continuing the backup history of the old one, whose lost writes its
+    /// retention would delete. Its first start need not have a backup URL, and may be cut short.
+    pub fn end_backup_history(&self, fs: &dyn Fs) -> Result<(), Error> {
+        let detached = self
+            .read_json_marker(fs, Marker::BackupHistory)
+            .and_then(detach);
+        if detached.is_some_and(|new| self.write_marker(fs, Marker::BackupHistory, &new).is_ok()) {
+            return Ok(());
+        }
+        // This also works on a full disk, and loses only the name of the parent.
+        self.discard_marker(fs, Marker::BackupHistory)
+    }
+}
+
+/// Clears the inode number in a backup marker, so that the directory counts as a copy. The other
+/// fields belong to the backup extension.
+fn detach(mut marker: serde_json::Value) -> Option<Vec<u8>> {
+    *marker.get_mut("directory")? = 0.into();
+    serde_json::to_vec(&marker).ok()
+}
+
+/// Returns the changes that leave the local member as the only one, and as a voter.
+fn changes(members: &Membership) -> Vec<Change> {
+    let local = members.local_id();
+    let mut changes = Vec::new();
+    if members.local().is_none() {
+        let member = membership::Member {
+            id: local,
+            peer_urls: vec![FALLBACK_PEER_URL.to_owned()],
+            ..membership::Member::default()
+        };
+        let as_learner = false;
+        changes.push(Change::Add { member, as_learner });
+    }
+    if members.local().is_some_and(|member| member.is_learner) {
+        // Otherwise there would be no voter. etcd leaves such a member waiting for a leader
+        // forever.
+        changes.push(Change::Promote(local));
+    }
+    let others = members.members().filter(|member| member.id != local);
+    changes.extend(others.map(|member| Change::Remove(member.id)));
+    changes
+}
+
+/// Returns the entries that take the place of those after `commit`, and commits them in the hard
+/// state.
+fn replace_uncommitted(recovered: &mut Recovered, commit: u64, changes: &[Change]) -> Vec<Entry> {
+    let has_uncommitted = recovered
+        .entries
+        .last()
+        .is_some_and(|entry| entry.index > commit);
+    discard_uncommitted(recovered, commit);
+    let state = &mut recovered.hard_state;
+    // If the latest hard state was lost, the stored one has an older term than the last entries.
+    if let Some(last) = recovered
+        .entries
+        .last()
+        .filter(|entry| entry.term > state.term)
+    {
+        (state.term, state.vote) = (last.term, 0);
+    }
+    let entry = |change: &Change| Entry {
+        r#type: EntryType::ConfChange as i32,
+        data: change.encode(0).encode_to_vec().into(),
+        ..Entry::default()
+    };
+    let mut forced: Vec<Entry> = changes.iter().map(entry).collect();
+    if forced.is_empty() && has_uncommitted {
+        // A WAL forgets entries only when another one takes their index.
+        forced.push(Entry::default());
+    }
+    state.commit = commit;
+    for entry in &mut forced {
+        state.commit += 1;
+        (entry.term, entry.index) = (state.term, state.commit);
+    }
+    forced
+}
+
+/// Discards the entries after `commit`, which no other member may have seen.
+fn discard_uncommitted(recovered: &mut Recovered, commit: u64) {
+    let keep = commit.saturating_sub(recovered.snapshot.index);
+    let keep = usize::try_from(keep).unwrap_or(usize::MAX);
+    if let Some(first) = recovered.entries.get(keep) {
+        tracing::info!(
+            "entry-index" = first.index,
+            "commit-index-from-wal" = commit,
+            "number-of-discarded-entries" = recovered.entries.len() - keep,
+            "discarding uncommitted WAL entries"
+        );
+        recovered.entries.truncate(keep);
+    }
+}

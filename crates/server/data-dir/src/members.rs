@@ -1,0 +1,120 @@
+//! The records of the membership outside the database: the `.snap` file and the log.
+
+use api::raftpb::{ConfState, Entry};
+use disk::Fs;
+use membership::{Membership, Replay, Settings, SnapshotMembers};
+use v2store::Store;
+use wal::WalSnapshot;
+
+use crate::DataDir;
+
+/// Parses the v2 store in a Raft snapshot. Logs a warning and returns `None` if it is unreadable.
+pub fn read_store(data: &[u8]) -> Option<Store> {
+    Store::from_document(data)
+        .inspect_err(|error| tracing::warn!(%error, "failed to read the data of a snapshot"))
+        .ok()
+}
+
+/// Extracts the membership from a snapshot's v2 store. Logs a warning and returns `None` if it is
+/// unreadable.
+pub fn members_of(store: &Store, settings: Settings) -> Option<Membership> {
+    let cluster = store
+        .cluster()
+        .inspect_err(|error| tracing::warn!(%error, "failed to read the members of a snapshot"))
+        .ok()?;
+    let (members, removed) = (cluster.members, cluster.removed);
+    Some(Membership::of(settings, members, removed, cluster.version))
+}
+
+/// The `.snap` file at which the WAL starts.
+pub struct SnapshotFile {
+    conf_state: ConfState,
+    /// The v2 store, with the members and any user keys; `None` if it is unreadable.
+    pub store: Option<Store>,
+}
+
+impl SnapshotFile {
+    /// Reads the file of a snapshot recorded in the WAL. Returns `None` if it is missing or
+    /// unreadable.
+    pub fn read(fs: &dyn Fs, dirs: &DataDir, at: &WalSnapshot) -> Option<Self> {
+        let name = format!("{:016x}-{:016x}.snap", at.term, at.index);
+        let path = dirs.snap.join(name);
+        if at.index == 0 || !fs.exists(&path) {
+            return None;
+        }
+        let snapshot = wal::snap::read(fs, &path)
+            .inspect_err(|error| {
+                tracing::warn!(path = %path.display(), %error, "failed to read a snap file");
+            })
+            .ok()?;
+        Some(Self {
+            conf_state: snapshot.metadata.conf_state,
+            store: read_store(&snapshot.data),
+        })
+    }
+
+    /// Returns whether etcd 2.x, which had no database, wrote the file. A missing cluster version
+    /// does not count: a new cluster of any release briefly has none, and its database is required.
+    pub fn is_before_v3(&self) -> bool {
+        let cluster = self.store.as_ref().and_then(|store| store.cluster().ok());
+        let version = cluster.and_then(|known| known.version);
+        version.is_some_and(|version| version.major < 3)
+    }
+}
+
+/// Returns what the snapshot record `at` and its `file` say about the members.
+pub fn snapshot_members(
+    at: &WalSnapshot,
+    file: Option<&SnapshotFile>,
+    settings: Settings,
+) -> SnapshotMembers {
+    let store = file.and_then(|file| file.store.as_ref());
+    let conf_state = file.map(|file| &file.conf_state).or(at.conf_state.as_ref());
+    SnapshotMembers {
+        index: at.index,
+        conf_state: conf_state.cloned().unwrap_or_default(),
+        document: store.and_then(|store| members_of(store, settings)),
+    }
+}
+
+/// Returns the membership after entry `last` of `log`, given the `members` after entry `applied`.
+pub fn members_after(members: &Membership, log: &[Entry], applied: u64, last: u64) -> Membership {
+    let mut replay = Replay::after(members);
+    let unapplied = log
+        .iter()
+        .filter(|entry| entry.index > applied && entry.index <= last);
+    unapplied.for_each(|entry| replay.apply(entry));
+    replay.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use membership::LegacyRequest;
+
+    use super::*;
+
+    fn file_at(version: Option<&str>) -> SnapshotFile {
+        let mut store = Store::new();
+        if let Some(version) = version {
+            let request = LegacyRequest::SetVersion(version.parse().unwrap());
+            let data = request.encode(1).into();
+            let entry = Entry {
+                index: 1,
+                data,
+                ..Entry::default()
+            };
+            store.apply(&entry).unwrap();
+        }
+        SnapshotFile {
+            conf_state: ConfState::default(),
+            store: Some(store),
+        }
+    }
+
+    #[test]
+    fn snapshot_without_cluster_version_is_not_from_2_x() {
+        assert!(!file_at(None).is_before_v3());
+        assert!(!file_at(Some("3.0.0")).is_before_v3());
+        assert!(file_at(Some("2.3.0")).is_before_v3());
+    }
+}

@@ -1,0 +1,160 @@
+//! The destination of a restore: which directories it needs, where their content is staged, and
+//! whether they are free.
+
+use std::path::{Path, PathBuf};
+
+use disk::Fs;
+
+use super::Kept;
+use crate::layout::LOST_AND_FOUND;
+use crate::paths::{resolve, with_suffix};
+use crate::{DataDir, Error, Marker};
+
+/// The suffix of staging directories. Only a restore creates or removes them.
+const SUFFIX: &str = ".restoring";
+
+/// What to do about files next to `member` that neither a member nor a tool has left there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OtherFiles {
+    /// They suggest a wrong path, as in etcd.
+    Reject,
+    /// They stay, like backups, logs or certificates.
+    Allow,
+}
+
+/// A directory that the restore fills: the snapshot directory or the WAL directory.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub dir: PathBuf,
+    /// The directory that the user named: `dir` or one of its ancestors.
+    pub base: PathBuf,
+}
+
+impl Target {
+    /// The outermost directory from `base` down to `dir` that does not exist yet.
+    pub fn first_missing(&self, fs: &dyn Fs) -> Option<&Path> {
+        self.chain().take_while(|dir| !fs.exists(dir)).last()
+    }
+
+    /// The staging directory. It lies next to the first missing directory, or inside `dir` if that
+    /// exists: an existing directory may be a mount point, or its parent may not be writable.
+    pub fn staging(&self, fs: &dyn Fs) -> PathBuf {
+        self.first_missing(fs)
+            .map_or_else(|| self.inner_staging(), staging_for)
+    }
+
+    /// Every place where an earlier run may have staged, whichever directories existed then.
+    pub fn possible_stagings(&self) -> impl Iterator<Item = PathBuf> {
+        let named = self.chain().filter(|dir| dir.file_name().is_some());
+        named.map(staging_for).chain([self.inner_staging()])
+    }
+
+    fn inner_staging(&self) -> PathBuf {
+        staging_for(&self.dir.join("files"))
+    }
+
+    /// `dir` and its ancestors up to `base`.
+    fn chain(&self) -> impl Iterator<Item = &Path> {
+        let ancestors = self.dir.ancestors();
+        ancestors.take_while(|dir| dir.starts_with(&self.base))
+    }
+}
+
+/// Where a restored member's files go.
+#[derive(Debug)]
+pub(super) struct Destination {
+    pub dirs: DataDir,
+    other_files: OtherFiles,
+    pub snap: Target,
+    pub wal: Target,
+}
+
+impl Destination {
+    pub fn new(dirs: &DataDir, other_files: OtherFiles) -> Self {
+        let target = |dir: &PathBuf| {
+            let base = if dir.starts_with(&dirs.root) {
+                &dirs.root
+            } else {
+                dir
+            };
+            Target {
+                dir: dir.clone(),
+                base: base.clone(),
+            }
+        };
+        Self {
+            dirs: dirs.clone(),
+            other_files,
+            snap: target(&dirs.snap),
+            wal: target(&dirs.wal),
+        }
+    }
+
+    pub fn possible_stagings(&self) -> impl Iterator<Item = PathBuf> {
+        let snap = self.snap.possible_stagings();
+        snap.chain(self.wal.possible_stagings())
+    }
+
+    /// Fails unless both directories are missing or hold no data. `leftovers` are files of an
+    /// interrupted restore, which the caller will remove.
+    pub fn check_free(&self, fs: &dyn Fs, leftovers: &[PathBuf]) -> Result<(), Error> {
+        let dirs = &self.dirs;
+        let markers = Marker::OF_DATA.into_iter().chain(Marker::OF_MEMBER);
+        let mut ignored = vec![dirs.fixtures(), dirs.replacement_dir()];
+        ignored.extend(markers.map(|marker| dirs.marker(marker)));
+        ignored.extend(self.possible_stagings().chain(leftovers.iter().cloned()));
+        let ignored: Vec<PathBuf> = ignored.iter().map(|path| resolve(path)).collect();
+        let is_free = |dir: &Path| !fs.exists(dir) || self.holds_no_data(dir, &ignored);
+        let checked = match self.other_files {
+            OtherFiles::Reject => &dirs.root,
+            OtherFiles::Allow => &dirs.member,
+        };
+        if !is_free(checked) {
+            return Err(Error::DataDirInUse(dirs.root.clone()));
+        }
+        if !is_free(&dirs.wal) {
+            return Err(Error::WalDirExists(dirs.wal.clone()));
+        }
+        if resolve(&dirs.snap).starts_with(resolve(&dirs.wal)) {
+            return Err(Error::DatabaseInWalDir(dirs.wal.clone()));
+        }
+        Ok(())
+    }
+
+    /// Whether `dir` holds only leftovers, `ignored` paths, and equally empty directories of the
+    /// layout.
+    fn holds_no_data(&self, dir: &Path, ignored: &[PathBuf]) -> bool {
+        // `Fs::read_dir` would hide names that are not UTF-8.
+        let Ok(mut entries) = std::fs::read_dir(dir) else {
+            return false;
+        };
+        let default = DataDir::new(&self.dirs.root, None);
+        let needed = [&default.snap, &default.wal, &self.dirs.wal].map(|dir| resolve(dir));
+        entries.all(|entry| {
+            let Ok(path) = entry.map(|entry| entry.path()) else {
+                return false;
+            };
+            let resolved = resolve(&path);
+            if needed.iter().any(|dir| dir.starts_with(&resolved)) {
+                return self.holds_no_data(&path, ignored);
+            }
+            ignored.contains(&resolved) || self.is_leftover(&path)
+        })
+    }
+
+    /// Whether the file system, a member or a tool has left `path`, and no start reads it.
+    fn is_leftover(&self, path: &Path) -> bool {
+        let own = [&self.dirs.member, &self.dirs.wal];
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_temporary = path.extension().is_some_and(|end| end == "tmp");
+        let is_kept =
+            wal::is_set_aside(&name) || own.iter().any(|dir| Kept::is_name_for(dir, path));
+        name == crate::prepare::PROBE
+            || (is_temporary && own.iter().any(|dir| path.starts_with(dir)))
+            || (path.is_dir() && (is_kept || name == LOST_AND_FOUND))
+    }
+}
+
+fn staging_for(path: &Path) -> PathBuf {
+    with_suffix(path, SUFFIX)
+}

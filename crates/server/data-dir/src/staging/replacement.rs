@@ -1,0 +1,214 @@
+//! Replacement of a stopped member's files. The old ones stay, unchanged, under another name.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use disk::{Fs, LockKind, OpenOptions};
+
+use super::{clear, create, lock, sync};
+use crate::paths::{first_free, is_unused, resolve, with_suffix};
+use crate::{DataDir, Error, unused_name};
+
+/// The reason for a replacement, which decides what is replaced and names the old files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kept {
+    /// All files from before a recovery.
+    BeforeRecovery,
+    /// All files from before the migration of v2 keys.
+    V2,
+    /// Only the WAL, from before a repair.
+    OldLog,
+}
+
+impl Kept {
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::BeforeRecovery => ".before-recovery",
+            Self::V2 => ".v2",
+            Self::OldLog => ".old",
+        }
+    }
+
+    /// Returns an unused name next to `dir` for its old content.
+    pub fn name_for(self, dir: &Path) -> PathBuf {
+        if self != Self::OldLog {
+            return unused_name(dir, self.suffix());
+        }
+        let mut names = (1..u32::MAX).map(|n| with_suffix(dir, &format!("{}.{n}", self.suffix())));
+        names.find(|name| is_unused(name)).unwrap_or_default()
+    }
+
+    /// Returns whether `path` holds the old content of `dir`.
+    pub(super) fn is_name_for(dir: &Path, path: &Path) -> bool {
+        let number = path
+            .extension()
+            .and_then(|end| end.to_str()?.parse::<u32>().ok());
+        let stem = number.map_or_else(|| path.to_owned(), |_| path.with_extension(""));
+        let all = [Self::BeforeRecovery, Self::V2, Self::OldLog];
+        all.iter()
+            .any(|kept| stem == with_suffix(dir, kept.suffix()))
+    }
+}
+
+/// A replacement in progress. Dropping it removes what it has staged.
+#[derive(Debug)]
+pub struct Replacement<'f> {
+    fs: &'f dyn Fs,
+    kept: Kept,
+    staged: DataDir,
+    /// The `member` directory, if it is replaced.
+    member: Option<PathBuf>,
+    /// The WAL directory, if it is replaced by itself.
+    wal: Option<PathBuf>,
+    _lock: std::fs::File,
+}
+
+impl<'f> Replacement<'f> {
+    /// Checks that no member runs on `old`, and removes what an interrupted replacement has left.
+    pub fn begin(fs: &'f dyn Fs, old: &DataDir, kept: Kept) -> Result<Self, Error> {
+        ensure_stopped(fs, &old.wal)?;
+        let root = old.replacement_dir();
+        let mut replacement = Self {
+            fs,
+            kept,
+            _lock: lock(fs, &root, &old.root)?,
+            staged: old.moved_to(&root),
+            member: (kept != Kept::OldLog).then(|| old.member.clone()),
+            wal: None,
+        };
+        clear(fs, &root).map_err(Error::file("remove", &root))?;
+        if kept == Kept::OldLog || old.has_separate_wal() {
+            // The new WAL must be on the disk that a link leads to.
+            let is_indirect = old.wal.is_symlink() || old.wal.file_name().is_none();
+            let dir = if is_indirect {
+                resolve(&old.wal)
+            } else {
+                old.wal.clone()
+            };
+            replacement.staged.wal = stage_log(fs, &dir)?;
+            replacement.wal = Some(dir);
+        }
+        create(fs, &replacement.staged.snap)?;
+        Ok(replacement)
+    }
+
+    /// Returns the directories to fill.
+    pub fn staged(&self) -> &DataDir {
+        &self.staged
+    }
+
+    /// Swaps the staged files in, durably. Returns the new paths of the replaced directories.
+    pub fn finish(mut self) -> Result<Vec<PathBuf>, Error> {
+        let (fs, staged) = (self.fs, &self.staged);
+        let mut kept = Vec::new();
+        // The database goes first: a migrated one is still correct with the old WAL, while the new
+        // WAL lacks entries that the old database needs.
+        if let Some(member) = &self.member {
+            sync(fs, &staged.snap)?;
+            sync(fs, &staged.member)?;
+            kept.extend(swap(fs, &staged.member, member, self.kept)?);
+        }
+        match self.wal.take() {
+            Some(dir) if staged.wal.starts_with(&dir) => {
+                kept.push(swap_files(fs, &staged.wal, &dir)?);
+            }
+            Some(dir) => kept.extend(swap(fs, &staged.wal, &dir, self.kept)?),
+            None => {}
+        }
+        Ok(kept)
+    }
+}
+
+impl Drop for Replacement<'_> {
+    fn drop(&mut self) {
+        let wal = self.wal.as_ref().map(|_| &self.staged.wal);
+        for dir in wal.into_iter().chain([&self.staged.root]) {
+            if let Err(error) = self.fs.remove_dir_all(dir) {
+                tracing::warn!(path = %dir.display(), %error, "failed to remove unfinished data");
+            }
+        }
+    }
+}
+
+/// Creates the staging directory for the WAL in `dir`: next to it, or inside if `dir` is a mount
+/// point or its parent is not writable. A rename fails in exactly those cases.
+fn stage_log(fs: &dyn Fs, dir: &Path) -> Result<PathBuf, Error> {
+    let (inside, beside) = (dir.join("staging.tmp"), with_suffix(dir, ".staging.tmp"));
+    for leftover in [&inside, &beside]
+        .into_iter()
+        .filter(|path| fs.exists(path))
+    {
+        fs.remove_dir_all(leftover)
+            .map_err(Error::file("remove", leftover))?;
+    }
+    create(fs, &inside)?;
+    if fs.rename(&inside, &beside).is_err() {
+        return Ok(inside);
+    }
+    sync(fs, dir)?;
+    sync(fs, &disk::parent(dir))?;
+    Ok(beside)
+}
+
+/// Replaces the directory `name` with `new`, and returns the name of its previous content, if any.
+fn swap(fs: &dyn Fs, new: &Path, name: &Path, kept: Kept) -> Result<Option<PathBuf>, Error> {
+    let rename = |from: &Path, to: &Path| fs.rename(from, to).map_err(Error::file("rename", to));
+    let old = fs.exists(name).then(|| kept.name_for(name));
+    // `name` must exist at all times: a member that starts and finds nothing would bootstrap a new
+    // cluster. Renaming `new` to `old` first makes the exchange the last step, so after a crash the
+    // previous content already has its final name.
+    rename(new, old.as_deref().unwrap_or(name))?;
+    sync(fs, &disk::parent(new))?;
+    if let Some(old) = &old
+        && fs.exchange(old, name).is_err()
+    {
+        // Not every file system supports an atomic exchange.
+        rename(old, new)?;
+        rename(name, old)?;
+        rename(new, name).inspect_err(|_| drop(rename(old, name)))?;
+    }
+    sync(fs, &disk::parent(name)).map(|()| old)
+}
+
+/// Moves the files of the WAL directory `dir` into a subdirectory, whose path is returned, and
+/// those of `new` into `dir`. The oldest segment goes first, so a start in between finds the end of
+/// the old log, or refuses.
+fn swap_files(fs: &dyn Fs, new: &Path, dir: &Path) -> Result<PathBuf, Error> {
+    let name = format!("{}log", wal::SET_ASIDE_PREFIX);
+    let old = first_free(&dir.join(name), '-', is_unused);
+    create(fs, &old)?;
+    for (from, to) in [(dir, old.as_path()), (new, dir)] {
+        let entries = fs.read_dir(from).map_err(Error::file("open", from))?;
+        for file in entries.iter().filter(|entry| !entry.is_dir) {
+            let target = to.join(&file.name);
+            fs.rename(&from.join(&file.name), &target)
+                .map_err(Error::file("rename", &target))?;
+            sync(fs, to)?;
+            sync(fs, from)?;
+        }
+    }
+    fs.remove_dir_all(new).map_err(Error::file("remove", new))?;
+    Ok(old)
+}
+
+/// Fails if a member is running, detected by the locks on its WAL segments. Up to 2.3 there is no
+/// other lock.
+fn ensure_stopped(fs: &dyn Fs, wal_dir: &Path) -> Result<(), Error> {
+    if !fs.exists(wal_dir) {
+        return Ok(());
+    }
+    let entries = fs.read_dir(wal_dir).map_err(Error::file("open", wal_dir))?;
+    let paths = entries.iter().map(|entry| wal_dir.join(&entry.name));
+    for path in paths.filter(|path| path.extension().is_some_and(|end| end == "wal")) {
+        let file = fs
+            .open(&path, OpenOptions::write())
+            .map_err(Error::file("open", &path))?;
+        match file.try_lock(LockKind::OpenFileWrite) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return Err(Error::Running(path));
+            }
+            other => other.map_err(Error::file("lock", &path))?,
+        }
+    }
+    Ok(())
+}
