@@ -49,7 +49,7 @@ pub(super) struct CatchUp {
     heard_at: u64,
     /// The tick since which the leader has counted on entries that this member has lost.
     lost_since: Option<u64>,
-    /// Whether the error about a leader that lags behind the database has been logged.
+    /// Whether the error about a leader that does not fit the database has been logged.
     reported: bool,
 }
 
@@ -156,7 +156,9 @@ impl Core {
             }
             _ if state.confirmed => true,
             Type::MsgHeartbeat => {
-                self.request_confirmation(message.from);
+                if !self.is_restored_alone(message) {
+                    self.request_confirmation(message.from);
+                }
                 false
             }
             Type::MsgReadIndexResp if is_current => {
@@ -183,6 +185,26 @@ impl Core {
         } else {
             HAS_ALL_ENTRIES.into()
         };
+    }
+
+    /// Returns whether a heartbeat shows that this member was restored from a snapshot file while its
+    /// cluster kept running, and reports that. A restore resets the log to a snapshot of term 1, so
+    /// the leader would send entries that the database already contains.
+    fn is_restored_alone(&mut self, heartbeat: &eraftpb::Message) -> bool {
+        let (last, (first, _)) = (self.last_position(), self.log_range());
+        let Some(state) = &mut self.catch_up else {
+            return false;
+        };
+        let is_restored =
+            last.term == 1 && first > last.index && state.database_index <= last.index;
+        let is_alone = is_restored && heartbeat.commit > last.index;
+        if is_alone && !std::mem::replace(&mut state.reported, true) {
+            tracing::error!(
+                "this member was restored from a snapshot, but its cluster was not; remove it and add it again with \
+                 an empty data directory, or stop all members and restore each"
+            );
+        }
+        is_alone
     }
 
     fn request_confirmation(&mut self, leader: u64) {

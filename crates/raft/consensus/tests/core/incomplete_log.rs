@@ -2,7 +2,7 @@
 
 use api::raftpb::{Entry, EntryType, Message, MessageType};
 use bytes::Bytes;
-use consensus::{Config, Core, Start};
+use consensus::{Config, Core, Position, Start};
 
 use crate::{
     add_learner, core, entries, leader, leader_of, members, message, of_kind, settle, start,
@@ -112,6 +112,25 @@ fn a_heartbeat_commits_no_entries_that_its_leader_may_have_replaced() {
         assert_eq!(reveals_loss(&mut core, 3, 12), is_lost);
         assert_eq!(core.committed(), committed);
     }
+}
+
+#[test]
+fn a_member_that_was_restored_alone_does_not_fetch_the_log_of_its_old_leader() {
+    let mut start = Start {
+        may_be_old_copy: true,
+        snapshot: Position { index: 10, term: 1 },
+        entries: Vec::new(),
+        ..start(members(&[1, 2, 3], &[]))
+    };
+    start.hard_state.term = 1;
+    let mut core = Core::new(Config::new(1), start, 1).unwrap();
+    assert!(reveals_loss(&mut core, 2, 50));
+    assert!(!reveals_loss(&mut core, 2, 50));
+    assert!(settle(&mut core).messages.is_empty());
+    assert!(!grants_vote(&mut core));
+    // The others are restored too.
+    confirm_leader(&mut core, 11);
+    assert_eq!(core.leadership().leader, 2);
 }
 
 #[test]
