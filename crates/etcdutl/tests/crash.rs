@@ -12,11 +12,12 @@ use std::sync::Arc;
 
 use api::RawKv;
 use backend::{Bucket, Position};
-use bootstrap::{Bootstrap, Observers, configured_initial_members};
+use bootstrap::{Boot, Bootstrap, Observers, configured_initial_members};
 use bytes::Bytes;
 use config::{Config, Outcome};
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
+use etcdutl::recover::{Identity, Recovery};
 use etcdutl::{Interrupt, Restore, check};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -136,8 +137,7 @@ impl Scenario {
         home.join("data/member/snap/db").exists() || wal::exists(&RealFs, &wal_dir)
     }
 
-    /// Bootstraps a member on the directory and returns its records.
-    fn start(self, home: &Path) -> Result<Records, String> {
+    fn boot(self, home: &Path) -> Result<Boot, String> {
         let config = self.config(home);
         let observers = Observers {
             backend: Arc::new(NoObserver),
@@ -151,7 +151,12 @@ impl Scenario {
             observers: &observers,
             initial_members: &|| configured_initial_members(&config),
         };
-        let boot = bootstrap.run().map_err(|error| error.to_string())?;
+        bootstrap.run().map_err(|error| error.to_string())
+    }
+
+    /// Bootstraps a member on the directory and returns its records.
+    fn start(self, home: &Path) -> Result<Records, String> {
+        let boot = self.boot(home)?;
         assert!(boot.initialized, "the member bootstrapped a new cluster");
         assert_eq!(boot.membership.members().count(), 1);
         let records = boot.backend.range(Bucket::Key, b"", None, 0);
@@ -341,4 +346,30 @@ fn wal_replacement_is_atomic() {
             wal_dir,
         });
     }
+}
+
+/// A crash right after `--force-new-cluster` leaves the same files as `recover --apply`.
+#[test]
+fn a_start_without_the_flag_completes_a_forced_cluster() {
+    let (root, interrupt) = (temp_dir(), Interrupt::default());
+    save_snapshot(&root.path().join("snapshot"));
+    let scenario = Scenario {
+        existing: &[],
+        wal_dir: None,
+    };
+    let mut restore = scenario.restore(root.path());
+    restore.initial_cluster += ",lost=http://localhost:2381";
+    restore.run_on(&real(), small_wal(), &interrupt).unwrap();
+    let survivor = check::Survivor::read(&restore.data_dir, None, None, &interrupt).unwrap();
+    let lost = survivor
+        .members
+        .iter()
+        .find(|member| member.name == "lost")
+        .unwrap()
+        .id;
+    let recovery = Recovery::assess(vec![survivor], None, Identity::default()).unwrap();
+    recovery.apply(&interrupt).unwrap();
+    let boot = scenario.boot(root.path()).unwrap();
+    assert!(boot.is_sole_voter);
+    assert!(boot.start.forced_out.contains(&lost));
 }

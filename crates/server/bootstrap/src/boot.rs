@@ -148,6 +148,9 @@ impl Bootstrap<'_> {
         identity.start.may_be_old_copy = !self.config.integrity_report_only;
         if self.config.force_new_cluster {
             identity.start.forced_out = identity.membership.members().map(|it| it.id).collect();
+        } else if identity.is_sole_voter {
+            // `etcdutl recover`, or a start that was cut short, may have logged the removals.
+            identity.start.forced_out = identity.membership.conf_state().voters;
         }
         tracing::info!("bootstrap successfully");
         let peers = match origin {

@@ -104,6 +104,29 @@ fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
 }
 
 #[test]
+fn a_survivor_that_has_spent_the_forcing_flag_can_force_again() {
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(
+        &vec![own::etcd(); 2],
+        &["--auto-join", "--force-new-cluster"],
+    );
+    eventually(&cluster.servers[0], &["put", "k", "v"]);
+    cluster.servers[0].stop();
+    cluster.servers[1].kill();
+    let survivor = &mut cluster.servers[0];
+    let mut plan = plan(&backup, &[text(survivor.data_dir())]);
+    // The start needs the member's usual flags, which already include the printed one.
+    let steps = plan["steps"].as_array_mut().unwrap();
+    let start = steps
+        .iter()
+        .position(|step| step["commands"].to_string().contains("--force-new-cluster"));
+    steps.truncate(start.unwrap());
+    follow(&backup, &plan);
+    survivor.respawn();
+    assert_eq!(eventually(survivor, &["get", "k"]), "k\nv\n");
+}
+
+#[test]
 fn a_backup_alone_gives_the_members_the_login_and_the_alarms() {
     let backup = Backup::directory();
     let url = format!("--backup-url={}", backup.url);
