@@ -74,6 +74,7 @@ impl World {
         }
         self.stop(member);
         self.hosts[member].disk.clear_faults();
+        self.operators.has_diverged = true;
         self.operators.has_tampered = true;
         if let Err(error) = self.hosts[member].diverge() {
             self.oracle
@@ -114,6 +115,7 @@ impl World {
         match self.hosts[member].restore_log(copy) {
             Ok(false) => {}
             Ok(true) => {
+                self.hosts[member].acknowledged_index = 0;
                 self.operators.has_tampered = true;
                 self.operators.rolled_back.push(member);
                 self.report.old_logs += 1;
@@ -248,6 +250,14 @@ impl World {
     /// Checks that a member reacts only to faults that it really has, and never raises an alarm.
     pub fn check_reactions(&mut self, member: usize) {
         self.check_withholding(member);
+        if self.hosts[member].reports_divergence()
+            && !self.operators.has_diverged
+            && !self.hosts.iter().any(|host| host.damage.has_happened())
+        {
+            self.oracle.report_violation(format!(
+                "member {member} reports a divergence that never happened"
+            ));
+        }
         let host = &mut self.hosts[member];
         let Some(process) = &host.process else {
             return;
@@ -378,8 +388,20 @@ impl World {
             self.require_write();
         }
         if intact_stele_members > voters.len() / 2 {
+            self.require_divergence_report();
             self.expose_diverged_members();
         }
+    }
+
+    /// Waits, without any write, until every diverged member reports an error.
+    fn require_divergence_report(&mut self) {
+        self.wait_until("a quiet cluster reports its divergence", |world| {
+            let mut diverged = world.running().filter(|(_, process)| process.is_diverged());
+            world.operators.lacks_healthy_source
+                || diverged.all(|(at, process)| {
+                    process.member.is_quarantined() || world.hosts[at].reports_divergence()
+                })
+        });
     }
 
     /// Writes until every diverged member has detected its divergence.

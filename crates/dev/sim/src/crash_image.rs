@@ -74,6 +74,7 @@ pub fn crash_cluster(mut script: Script, dir: &Path) -> CrashImage {
         !matches!(
             action,
             Action::Lease
+                | Action::LeaseBurst
                 | Action::Remove
                 | Action::Damage
                 | Action::Diverge

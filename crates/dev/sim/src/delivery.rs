@@ -8,6 +8,7 @@ use futures_util::FutureExt as _;
 use member::Runtime as _;
 use transport::SnapshotToSend;
 
+use crate::neighbor::FOREIGN;
 use crate::network::{Packet, TransportEvent};
 use crate::node::{Outgoing, Request, Respond, Target};
 use crate::oracle::hash;
@@ -61,15 +62,22 @@ impl World {
         match outgoing {
             Outgoing::Message(message) => self.send(from, message),
             Outgoing::Snapshot(snapshot) => self.send_database(from, snapshot),
-            Outgoing::Request(request) => {
-                if let Some(to) = self.hosts.iter().position(|host| host.url == request.url) {
+            Outgoing::Request(request) => match self.host_at(&request.url) {
+                Some(to) if self.hosts[to].misdirected_until <= self.now => {
                     self.transmit(from, to, Event::Request { from, to, request });
                 }
-            }
+                _ => self.export(request),
+            },
+            Outgoing::Response(FOREIGN, _) => self.exports.push(outgoing),
             Outgoing::Response(to, respond) => {
                 self.transmit(from, to, Event::Response(to, respond));
             }
         }
+    }
+
+    /// Returns the host with this peer URL.
+    pub fn host_at(&self, url: &str) -> Option<usize> {
+        self.hosts.iter().position(|host| host.url == url)
     }
 
     fn transmit(&mut self, from: usize, to: usize, event: Event) {
@@ -120,6 +128,7 @@ impl World {
     }
 
     pub fn send(&mut self, from: usize, message: Message) {
+        self.check_vote(from, &message);
         let Some(to) = self.network.find(message.to) else {
             return;
         };
@@ -168,7 +177,7 @@ impl World {
     }
 
     fn deliver(&mut self, packet: &Packet) {
-        let messages = self.network.receive(packet);
+        let mut messages = self.network.receive(packet);
         let sender = self.hosts[packet.from].id;
         let Some(process) = self.hosts[packet.to].enter(self.now) else {
             return;
@@ -180,9 +189,11 @@ impl World {
             }
             return;
         }
+        let receiver = std::sync::Arc::clone(&process.member);
+        self.shield_old_volume(packet.to, &mut messages);
         let mut unconfirmed = Vec::new();
         for message in messages {
-            let status = process.member.node().status();
+            let status = receiver.node().status();
             match unconfirmed_read_response(&status, &message)
                 .filter(|_| self.injected_bug == InjectedBug::Reads)
             {
@@ -192,7 +203,7 @@ impl World {
             }
         }
         flush(&*sink);
-        drop(sink);
+        drop((sink, receiver));
         for response in unconfirmed {
             self.send(packet.to, response);
         }

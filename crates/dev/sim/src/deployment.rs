@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use member::Member;
-use service::Cluster as _;
 
 use crate::node::{Flags, Host, StartupPeers};
 use crate::script::{Action, Script, Step};
@@ -28,7 +27,7 @@ pub(crate) struct Deployment {
     /// The IDs that the operator has tried to remove.
     removed: BTreeSet<u64>,
     /// The IDs whose volumes are lost.
-    lost: BTreeSet<u64>,
+    pub lost: BTreeSet<u64>,
     /// A wipe may have cost the quorum, so only safety is checked.
     may_lack_quorum: bool,
 }
@@ -73,6 +72,9 @@ impl World {
     /// Starts a process, which lists the current members. One that is about to leave lists itself too.
     pub fn start_waiting(&mut self, member: usize, mut flags: Flags) {
         flags.add("--auto-join");
+        if self.hosts[member].forces_new_cluster {
+            flags.add("--force-new-cluster");
+        }
         let (seed, listed) = (
             self.rng.bits(),
             self.initial_cluster(self.replicas().max(member + 1)),
@@ -201,6 +203,12 @@ impl World {
             self.oracle.start_over();
         }
         self.terminate(member);
+        self.keep_volume(member);
+        if is_harmless {
+            for host in &mut self.hosts {
+                host.earlier_volumes.clear();
+            }
+        }
         let host = &mut self.hosts[member];
         host.loses_power_at_start = (changes > 0).then_some(changes);
         host.replace_disk().expect("the disk of a member");
@@ -209,7 +217,7 @@ impl World {
 
     /// Returns whether the other listed members have the volumes of a quorum, in every configuration
     /// that a member may act on, or that a pending change may lead to.
-    fn keeps_quorum_without(&self, member: usize) -> bool {
+    pub fn keeps_quorum_without(&self, member: usize) -> bool {
         let Some(deployment) = self
             .deployment
             .as_ref()
@@ -223,7 +231,8 @@ impl World {
             .filter(|host| host.number != member && !host.gone);
         let intact = others
             .clone()
-            .filter(|host| host.number < deployment.replicas && !host.has_incomplete_log());
+            .filter(|host| host.number < deployment.replicas && !host.has_incomplete_log())
+            .filter(|host| host.rollback.is_none());
         let kept: Vec<u64> = intact
             .filter_map(|host| Some(host.stored_ids()?.0))
             .collect();
@@ -266,6 +275,7 @@ impl World {
         if number == self.hosts.len() {
             let mut host = Host::joiner(&self.dir, number, None).expect("a disk for a new member");
             host.existing = false;
+            host.forces_new_cluster = self.hosts[0].forces_new_cluster;
             self.network.add(host.id);
             self.hosts.push(host);
         }
@@ -315,21 +325,31 @@ impl World {
         }
     }
 
-    /// Removes and stops the members that are no longer listed, and restarts listed ones that idle or
-    /// wait with an old list.
-    pub fn reconcile_deployment(&mut self) {
-        let replicas = self.replicas();
-        let listed = self.initial_cluster(replicas);
-        for member in 0..replicas {
+    /// Restarts the listed members that wait with an old list, as a rolling update does, and those
+    /// that the operator has removed and listed again. Any other process that idles stays so: a
+    /// supervisor restarts only what exits.
+    fn roll_out_list(&mut self) {
+        let listed = self.initial_cluster(self.replicas());
+        for member in 0..self.replicas() {
             let host = &self.hosts[member];
-            if host
-                .waiting
-                .as_ref()
-                .is_some_and(|it| it.is_idle() || host.initial_cluster != listed)
-            {
+            let (Some(waiting), Some(deployment)) = (&host.waiting, &self.deployment) else {
+                continue;
+            };
+            let is_relisted = waiting.is_idle()
+                && host
+                    .held_ids()
+                    .iter()
+                    .any(|id| deployment.removed.contains(id));
+            if is_relisted || host.initial_cluster != listed {
                 self.terminate(member);
             }
         }
+    }
+
+    /// Applies the current list, and removes and stops the members that are no longer on it.
+    pub fn reconcile_deployment(&mut self) {
+        self.roll_out_list();
+        let replicas = self.replicas();
         let Some(via) = self.healthy_voter() else {
             return;
         };
@@ -340,9 +360,7 @@ impl World {
             match id {
                 Some(id) if self.keeps_quorum_without(member) => {
                     self.deployment().removed.insert(id);
-                    return self.call(via, async move |member| {
-                        drop(member.member_remove(id).await);
-                    });
+                    return self.remove(via, id);
                 }
                 None if member != via && !self.hosts[member].gone => {
                     self.hosts[member].gone = true;

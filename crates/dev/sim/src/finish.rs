@@ -3,7 +3,7 @@
 use service::State as _;
 use testkit::checked::check;
 
-use crate::node::Process;
+use crate::node::{Process, Waiting};
 use crate::script::InjectedBug;
 use crate::world::{MS, World};
 
@@ -72,13 +72,14 @@ impl World {
     /// Checks that a write succeeds. It retries, because a write can still be lost during a leader
     /// change.
     pub fn require_write(&mut self) {
-        let completed = self.clients.completed();
+        let first = self.clients.history.ops.len();
         for _ in 0..40 {
             if let Some(member) = self.healthy_voter() {
                 self.send_put(member, "last".to_owned(), 0);
             }
             self.run_until(self.now + 200 * MS);
-            if self.clients.completed() > completed || self.operators.lacks_healthy_source {
+            let mut sent = self.clients.history.ops[first..].iter();
+            if sent.any(|op| op.response.is_some()) || self.operators.lacks_healthy_source {
                 return;
             }
         }
@@ -104,10 +105,12 @@ impl World {
     /// Stops all faults, and starts the members that are down.
     pub fn heal(&mut self) {
         self.network.heal();
+        self.clients.impatient_percent = None;
         for member in 0..self.hosts.len() {
             let host = &mut self.hosts[member];
             (host.loses_power, host.is_held_down) = (false, false);
             (host.slow_syncs, host.loses_power_at_start) = ((0, 0), None);
+            host.misdirected_until = host.misdirected_until.min(self.now);
             host.disk.restart();
             host.disk.clear_faults();
             self.start(member);
@@ -153,8 +156,9 @@ impl World {
         let describe_host = |host: &crate::node::Host| {
             let Some(process) = &host.process else {
                 let (id, waits) = (host.id, host.waiting.is_some());
+                let idles = host.waiting.as_ref().is_some_and(Waiting::is_idle);
                 return format!(
-                    "{} ({id:x}) is down (gone: {}, waits: {waits})",
+                    "{} ({id:x}) is down (gone: {}, waits: {waits}, idles: {idles})",
                     host.number, host.gone
                 );
             };
@@ -224,8 +228,13 @@ impl World {
         }
     }
 
-    /// Checks the client history against the changes that the members applied.
+    /// Waits for the open calls, and checks the client history against what the members applied.
     fn check_history(&mut self) {
+        self.operators.has_left = true;
+        self.wait_until("all calls have ended", |world| {
+            !world.running().any(|(_, process)| process.has_open_calls())
+        });
+        self.check_log();
         let mut history = std::mem::take(&mut self.clients.history);
         history.base = 1;
         history.watch_logs.push(self.oracle.reference_log());

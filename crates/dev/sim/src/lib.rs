@@ -18,14 +18,14 @@
 //! * `work` runs the loops that production runs on threads. `operators` and `versions` reconfigure
 //!   the cluster. `corruption` corrupts data and checks how members react. `defrag` checks the
 //!   turns of automatic defragmentation. `backups` disturbs the backup store and restores from it.
-//!   `wipe` takes a member's volume away. `deployment` scales and wipes a cluster that has
-//!   `--auto-join`.
+//!   `wipe` takes a member's volume away, and `old_volumes` puts an earlier one back. `deployment`
+//!   scales and wipes a cluster that has `--auto-join`, and `neighbor` runs a second one beside it.
 //! * `trials` hold one fault in place and require progress while it lasts.
 //! * [`network`]: connections break, stall, have little bandwidth or are cut in one direction.
 //!   Messages are delayed, lost, duplicated and reordered.
 //! * [`clients`] send requests and record the responses, and the [`oracle`] records what members
 //!   apply and store. [`testkit::checked::check`] then verifies linearizability, watches and
-//!   leases.
+//!   leases. Every call must end, and a refused write must never apply.
 //!
 //! Each production thread becomes a work item that runs at a random time after it has something to
 //! do. The backend and the store keep their threads, but only get work while the simulator's thread
@@ -46,8 +46,10 @@ mod delivery;
 mod deployment;
 mod finish;
 pub mod generate;
+mod neighbor;
 pub mod network;
 pub mod node;
+mod old_volumes;
 mod operators;
 pub mod oracle;
 pub mod script;

@@ -4,8 +4,9 @@
 use rng::Rng;
 use service::{Caller, Cluster as _, Maintenance as _, State as _};
 
+use crate::clients::Outcome;
 use crate::node::Host;
-use crate::script::{Action, Step};
+use crate::script::{Action, Script, Step};
 use crate::world::{Event, MS, World};
 
 /// Interval between two reconciliation passes, in microseconds.
@@ -30,20 +31,27 @@ pub(crate) struct Operators {
     pub has_removed: bool,
     /// Some member was given a diverged history or an older log.
     pub has_tampered: bool,
+    /// Some member was given a diverged history.
+    pub has_diverged: bool,
     /// Members that got an older log and have not caught up since.
     pub rolled_back: Vec<usize>,
+    /// The script puts earlier volumes back.
+    pub keeps_volumes: bool,
     /// A diverged leader was the only source for a member that needs a snapshot.
     pub lacks_healthy_source: bool,
     /// The script is over, so no more faults are injected.
     pub is_done: bool,
+    /// The operators make no more calls.
+    pub has_left: bool,
     /// Diverged members that still run are removed, too.
     pub removes_diverged: bool,
 }
 
 impl Operators {
-    pub fn new(rng: &mut Rng) -> Self {
+    pub fn new(script: &Script, rng: &mut Rng) -> Self {
         Self {
             learner_limit: 1 + rng.below(MAX_LEARNER_LIMIT),
+            keeps_volumes: script.has(Action::OldVolume) || script.has(Action::TryReturnedVolume),
             ..Self::default()
         }
     }
@@ -82,6 +90,7 @@ impl World {
 
     /// Sends a request to a member, if it is serving. Operators ignore the response, and inspect
     /// the cluster again later.
+    #[track_caller]
     pub fn call<F>(
         &mut self,
         member: usize,
@@ -98,6 +107,26 @@ impl World {
                 response.await;
                 None
             }
+        });
+        self.settle(member);
+    }
+
+    /// Like [`World::call`], for a membership change that returns whether it has succeeded.
+    #[track_caller]
+    fn reconfigure<F>(
+        &mut self,
+        member: usize,
+        change: impl FnOnce(std::sync::Arc<member::Member>) -> F,
+    ) where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        let Some(process) = self.serving(member) else {
+            return;
+        };
+        process.request(|member| {
+            let outcome = Outcome::Reconfigured(member.node().status().committed + 1);
+            let response = change(member);
+            async move { response.await.then_some(outcome) }
         });
         self.settle(member);
     }
@@ -174,8 +203,8 @@ impl World {
         }
         let learner = host.as_learner();
         self.operators.additions += 1;
-        self.call(member, async move |member| {
-            drop(member.add_member(learner).await);
+        self.reconfigure(member, async move |member| {
+            member.add_member(learner).await.is_ok()
         });
     }
 
@@ -192,15 +221,19 @@ impl World {
         }
     }
 
-    fn remove(&mut self, member: usize, id: u64) {
-        self.call(member, async move |member| {
-            drop(member.member_remove(id).await);
+    /// Asks a member to remove the one with this ID.
+    pub fn remove(&mut self, member: usize, id: u64) {
+        self.reconfigure(member, async move |member| {
+            member.member_remove(id).await.is_ok()
         });
     }
 
     /// Runs one reconciliation pass: starts added members, and takes the next step to replace a
     /// member with corrupt data.
     pub fn reconcile_members(&mut self) {
+        if self.operators.has_left {
+            return;
+        }
         self.schedule(self.now + RECONCILE_INTERVAL, Event::Operate);
         if self.deployment.is_some() {
             return self.reconcile_deployment();

@@ -8,6 +8,7 @@ use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, Snapshot, SnapshotMetadata,
 };
 use backend::{Bucket, Position};
+use bytes::Bytes;
 use locks::Mutex;
 use membership::Membership;
 use mvcc::{Event, EventKind};
@@ -20,8 +21,21 @@ type Content = Vec<(Bucket, u32)>;
 /// The changes of one revision: key, whether it was deleted, and the record.
 type Changes = Vec<(String, bool, RawKv)>;
 
+/// An applied entry that holds a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Proposal {
+    pub index: u64,
+    pub term: u64,
+    pub data: Bytes,
+    /// Microseconds from the election of its term until a member first applied it.
+    pub term_age: Option<u64>,
+}
+
 #[derive(Debug, Default)]
 struct Observations {
+    /// The simulated time.
+    now: u64,
+    proposals: Vec<Proposal>,
     /// The term and content hash of each entry, by index.
     entries: BTreeMap<u64, (u64, u64)>,
     revisions: BTreeMap<i64, Changes>,
@@ -34,8 +48,8 @@ struct Observations {
     additions: BTreeSet<u64>,
     /// The revision and the checksum of the leases after each entry, in runs with backups.
     moments: BTreeMap<u64, (i64, u32)>,
-    /// The leader of each term.
-    leaders: BTreeMap<u64, u64>,
+    /// The leader of each term, and the time of its election.
+    leaders: BTreeMap<u64, (u64, u64)>,
     violations: Vec<String>,
 }
 
@@ -44,6 +58,11 @@ struct Observations {
 pub struct Oracle(Mutex<Observations>);
 
 impl Oracle {
+    /// Sets the time of the observations that follow.
+    pub fn set_time(&self, now: u64) {
+        self.0.lock().now = now;
+    }
+
     /// Records a violation.
     pub fn report_violation(&self, violation: String) {
         self.0.lock().violations.push(violation);
@@ -71,6 +90,17 @@ impl Oracle {
     /// Records that a member applies `entry`. All members must apply the same entry at each index.
     pub fn record_entry(&self, member: usize, entry: &Entry) {
         let mut observed = self.0.lock();
+        if entry.r#type == EntryType::Normal as i32 && !observed.entries.contains_key(&entry.index)
+        {
+            let elected = observed.leaders.get(&entry.term);
+            let term_age = elected.map(|(_, time)| observed.now - time);
+            observed.proposals.push(Proposal {
+                index: entry.index,
+                term: entry.term,
+                data: entry.data.clone(),
+                term_age,
+            });
+        }
         let found = (entry.term, hash(&entry.data) ^ entry.r#type as u64);
         let first = *observed.entries.entry(entry.index).or_insert(found);
         if first != found {
@@ -85,6 +115,11 @@ impl Oracle {
         {
             observed.additions.insert(entry.index);
         }
+    }
+
+    /// Returns the requests that members have applied.
+    pub(crate) fn proposals(&self) -> Vec<Proposal> {
+        self.0.lock().proposals.clone()
     }
 
     /// Records a member's membership at position `at`. All members must agree on it.
@@ -134,6 +169,17 @@ impl Oracle {
         )
     }
 
+    /// Returns the highest term that had a leader.
+    pub fn newest_term(&self) -> u64 {
+        self.0
+            .lock()
+            .leaders
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or(0)
+    }
+
     /// Returns the number of terms that had a leader.
     pub fn elections(&self) -> usize {
         self.0.lock().leaders.len()
@@ -176,7 +222,8 @@ impl Oracle {
     /// Records the leader of a term. There must be only one.
     pub fn record_leader(&self, term: u64, id: u64) {
         let mut observed = self.0.lock();
-        let first = *observed.leaders.entry(term).or_insert(id);
+        let now = observed.now;
+        let (first, _) = *observed.leaders.entry(term).or_insert((id, now));
         if first != id {
             observed
                 .violations
@@ -220,8 +267,11 @@ impl Oracle {
         let mut changes = Vec::new();
         for (revision, list) in &observed.revisions {
             // Changes earlier in the same transaction do not count as the previous state.
-            let before = stored.clone();
-            for (key, deleted, record) in list {
+            let previous: Vec<_> = list
+                .iter()
+                .map(|(key, ..)| stored.get(key).cloned())
+                .collect();
+            for ((key, deleted, record), before) in list.iter().zip(previous) {
                 let after = (!deleted).then(|| KeyState::from_kv(record).1);
                 match &after {
                     Some(pair) => stored.insert(key, pair.clone()),
@@ -231,7 +281,7 @@ impl Oracle {
                     revision: *revision,
                     key: key.clone(),
                     after,
-                    before: before.get(key).cloned(),
+                    before,
                 });
             }
         }

@@ -149,9 +149,30 @@ pub enum Action {
     Grow,
     /// Removes the last listed member, and restarts the others within `a` milliseconds.
     Shrink,
+    /// From now on, KV calls are retried as by etcd's Go client, and `a` percent of them have a
+    /// deadline or are cancelled.
+    GoClients,
+    /// Grants `a` leases with keys at once, and renews them for `b` milliseconds from when they are due.
+    LeaseBurst,
+    /// Isolates all followers for `a` milliseconds, and those that a quorum does not need for `b` more.
+    LoseQuorum,
+    /// Copies the volume, as a VM snapshot does.
+    CopyVolume,
+    /// Kills the member and puts back a volume that was copied or taken away: the latest if `a` is 0.
+    OldVolume,
+    /// In a script with this step and [`Action::AutoJoin`], every start has `--force-new-cluster`.
+    ForceFlag,
+    /// For `a` milliseconds, new requests to the member's address reach a second cluster.
+    StaleAddress,
+    /// Trial: `--force-new-cluster` is rolled out to members with `--auto-join`. If `b` is 1, all but
+    /// one have lost their volumes.
+    TryForcing,
+    /// Trial: a member with `--auto-join` gets the volume of its previous ID back. If `b` is 1, it
+    /// starts while its peers are down.
+    TryReturnedVolume,
     /// Trial: a member with `--auto-join` is wiped under writes; the leader if `b` is 1.
     TryRejoin,
-    /// Trial: a follower with `--auto-join` returns with an old copy of its volume. If `b` is 1, only
+    /// Trial: a follower returns with an old copy of its volume. If `b` is 1, only
     /// it could then give lagging members a quorum.
     TryOldVolume,
     /// Trial: syncs take `a` milliseconds on the leader (`b` is 0), a follower (1), both (2) or all
@@ -173,7 +194,7 @@ pub enum Action {
     TryNoSpace,
 }
 
-const ACTION_NAMES: [(Action, &str); 54] = [
+const ACTION_NAMES: [(Action, &str); 63] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -219,6 +240,15 @@ const ACTION_NAMES: [(Action, &str); 54] = [
     (Action::AutoJoin, "auto-join"),
     (Action::Grow, "grow"),
     (Action::Shrink, "shrink"),
+    (Action::GoClients, "go-clients"),
+    (Action::LeaseBurst, "lease-burst"),
+    (Action::LoseQuorum, "lose-quorum"),
+    (Action::CopyVolume, "copy-volume"),
+    (Action::OldVolume, "old-volume"),
+    (Action::ForceFlag, "force-flag"),
+    (Action::StaleAddress, "stale-address"),
+    (Action::TryForcing, "try-forcing"),
+    (Action::TryReturnedVolume, "try-returned-volume"),
     (Action::TryRejoin, "try-rejoin"),
     (Action::TryOldVolume, "try-old-volume"),
     (Action::TrySlowDisks, "try-slow-disks"),
@@ -242,8 +272,13 @@ impl Action {
         Self::TryNoSpace,
     ];
 
-    /// The trials that need [`Action::AutoJoin`].
-    pub const AUTO_JOIN_TRIALS: [Self; 2] = [Self::TryRejoin, Self::TryOldVolume];
+    /// The trials of members with [`Action::AutoJoin`].
+    pub const AUTO_JOIN_TRIALS: [Self; 4] = [
+        Self::TryForcing,
+        Self::TryReturnedVolume,
+        Self::TryRejoin,
+        Self::TryOldVolume,
+    ];
 
     /// Returns whether this is a trial.
     pub fn is_trial(self) -> bool {
@@ -268,6 +303,7 @@ impl Action {
                 | Self::Peek
                 | Self::Recall
                 | Self::Lease
+                | Self::LeaseBurst
                 | Self::Compact
         )
     }
@@ -288,6 +324,19 @@ pub struct Step {
     pub b: u64,
 }
 
+impl Step {
+    /// Creates a step from its fields, in the order of a script's line.
+    pub fn new(time: u64, action: Action, member: usize, a: u64, b: u64) -> Self {
+        Self {
+            time,
+            action,
+            member,
+            a,
+            b,
+        }
+    }
+}
+
 /// The complete description of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
@@ -300,6 +349,13 @@ pub struct Script {
     pub injected_bug: InjectedBug,
     /// The steps, ordered by time.
     pub steps: Vec<Step>,
+}
+
+impl Script {
+    /// Returns whether any step has this action.
+    pub fn has(&self, action: Action) -> bool {
+        self.steps.iter().any(|step| step.action == action)
+    }
 }
 
 impl fmt::Display for Script {

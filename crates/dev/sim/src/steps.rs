@@ -26,6 +26,9 @@ impl World {
                 self.send_read(member, step.b.is_multiple_of(2), 1 + 3 * step.a as i64);
             }
             Action::Lease => self.send_lease_grant(member, step.a as i64, step.b),
+            Action::LeaseBurst => self.send_lease_burst(member, step.a, step.b),
+            Action::GoClients => self.clients.impatient_percent = Some(step.a as usize),
+            Action::StaleAddress => self.misdirect(member, self.now + step.a * MS),
             Action::Compact => self.send_compaction(member),
             Action::Grow => self.grow(step.a),
             Action::Shrink => self.shrink(step.a),
@@ -60,14 +63,10 @@ impl World {
                 host.loses_power = true;
                 host.disk.kill_after(a);
             }
-            Action::Blackout => {
-                for member in 0..self.hosts.len() {
-                    self.hosts[member].loses_power = true;
-                    if self.hosts[member].is_up() {
-                        self.terminate(member);
-                    }
-                }
-            }
+            Action::Blackout => self.black_out(),
+            Action::LoseQuorum => self.lose_quorum(later, later + b * MS),
+            Action::CopyVolume => self.keep_volume(member),
+            Action::OldVolume => self.put_back_volume(member, a as usize),
             Action::Pause => host.paused_until = later.max(host.paused_until),
             Action::Suspend => self.suspend(member, later),
             Action::Clock => host
@@ -104,6 +103,31 @@ impl World {
             Action::Noise => self.network.disturb(a, now + b * MS),
             _ => self.operate(member, other, step),
         }
+    }
+
+    /// Cuts the power of all members.
+    pub fn black_out(&mut self) {
+        for member in 0..self.hosts.len() {
+            self.hosts[member].loses_power = true;
+            if self.hosts[member].is_up() {
+                self.terminate(member);
+            }
+        }
+    }
+
+    /// Isolates all followers: a minimal quorum until `until`, and the rest until `rest_until`. A write
+    /// makes the leader's log the longest, so that it is likely to be elected again.
+    fn lose_quorum(&mut self, until: u64, rest_until: u64) {
+        let Some(roles) = self.roles() else {
+            return;
+        };
+        let (needed, rest) = roles.split_quorum();
+        for (members, until) in [(needed, until), (rest, rest_until)] {
+            for member in members {
+                self.isolate(*member, until);
+            }
+        }
+        self.send_numbered_put(roles.leader, 0);
     }
 
     /// Suspends a machine. When it resumes, clients may reach it before its peers do.

@@ -12,6 +12,7 @@ impl World {
             return;
         }
         self.terminate(member);
+        self.keep_volume(member);
         let host = &mut self.hosts[member];
         host.loses_power_at_start = (changes > 0).then_some(changes);
         if let Err(error) = host.wipe() {
@@ -25,7 +26,7 @@ impl World {
 
     /// Returns whether all other members have complete logs, and know this one as started even
     /// after a crash. Otherwise it could not detect that it has lost its data.
-    fn may_wipe(&self, member: usize) -> bool {
+    pub fn may_wipe(&self, member: usize) -> bool {
         let id = self.hosts[member].id;
         let is_witness = |host: &Host| {
             host.stored_members.contains(&id)

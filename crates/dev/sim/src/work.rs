@@ -229,6 +229,10 @@ impl World {
             self.oracle
                 .report_violation(format!("member {member} rejects a message as malformed"));
         }
+        if status.leader != 0 {
+            self.note_leader(member);
+        }
+        self.follow_rollback(member);
         // A small quota is a reason for an alarm, and its trial corrupts nothing.
         if self.hosts.iter().all(|host| host.quota_bytes.is_none()) {
             self.check_reactions(member);
@@ -243,7 +247,8 @@ impl World {
             return;
         };
         match event {
-            member::Event::Published => process.serves = true,
+            member::Event::Leaderless => process.listens = true,
+            member::Event::Published => (process.listens, process.serves) = (true, true),
             member::Event::Removed if !process.scheduled.contains(&Work::Leave) => {
                 process.scheduled.push(Work::Leave);
                 self.schedule_work(member, Work::Leave, MS);

@@ -8,15 +8,18 @@ use auto_join::Arrival;
 use rng::Rng;
 use tempfile::TempDir;
 
-use crate::clients::Clients;
+use crate::clients::{Call, CallCounts, Clients};
 use crate::defrag::Defrags;
 use crate::delivery::Transfer;
 use crate::deployment::Deployment;
 use crate::network::{Network, Packet, TransportEvent};
-use crate::node::{Flags, Host, LogCopy, Process, Request, Respond, StartFailure, StartupPeers};
+use crate::node::{
+    Flags, Host, LogCopy, Outgoing, Process, Request, Respond, StartFailure, StartupPeers,
+};
+use crate::old_volumes::Rollback;
 use crate::operators::Operators;
 use crate::oracle::Oracle;
-use crate::script::{InjectedBug, Script, Step};
+use crate::script::{Action, InjectedBug, Script, Step};
 use crate::trials::CATCHUP_ENTRIES;
 use crate::watcher::Watcher;
 pub(crate) use crate::work::Work;
@@ -64,6 +67,12 @@ pub(crate) enum Event {
         lease: i64,
         until: u64,
     },
+    /// The caller of the operation with this index leaves.
+    Abandon(usize),
+    /// A client repeats a call that has failed on this member.
+    Retry(usize, Call),
+    /// Requests pass between this cluster and the second one.
+    Exchange,
     Watch(usize),
     /// A full disk has free space again.
     FreeSpace(usize),
@@ -82,6 +91,8 @@ pub struct Report {
     pub violations: Vec<String>,
     /// Number of requests that received a response.
     pub completed: usize,
+    /// What the calls went through.
+    pub calls: CallCounts,
     /// Number of key changes.
     pub changes: usize,
     /// Number of faults and operator actions.
@@ -98,6 +109,10 @@ pub struct Report {
     pub repaired: usize,
     /// Number of times that an older log was restored.
     pub old_logs: usize,
+    /// Number of times that an earlier volume was put back.
+    pub old_volumes: usize,
+    /// Number of requests that reached the second cluster.
+    pub misdirected: usize,
     /// Number of times that a member lost its volume.
     pub wipes: usize,
     /// Number of members that started under a new ID in a running cluster, with `--auto-join`.
@@ -132,6 +147,10 @@ pub(crate) struct World {
     pub defrags: Defrags,
     /// Set if the members have `--auto-join`.
     pub deployment: Option<Deployment>,
+    /// The second cluster, while an address leads to it.
+    pub neighbor: Option<Box<World>>,
+    /// Requests and responses for the other cluster.
+    pub exports: Vec<Outgoing>,
     /// The script's trials.
     pub trials: Vec<Step>,
     /// Until this time, databases are sent with the snapshot of an earlier entry.
@@ -191,6 +210,7 @@ impl World {
         for host in &mut hosts {
             network.add(host.id);
             host.inject_bug(script.injected_bug);
+            host.forces_new_cluster = script.has(Action::ForceFlag);
             host.clocks
                 .shift_wall_clock(rng.below(MAX_CLOCK_SKEW_MICROS) as i64);
         }
@@ -207,9 +227,11 @@ impl World {
             now: 0,
             events: BTreeMap::new(),
             event_count: 0,
-            operators: Operators::new(&mut rng),
+            operators: Operators::new(script, &mut rng),
             defrags: Defrags::default(),
             deployment,
+            neighbor: None,
+            exports: Vec::new(),
             trials,
             rng,
             injected_bug: script.injected_bug,
@@ -258,6 +280,7 @@ impl World {
         {
             let ((now, _), event) = entry.remove_entry();
             self.now = self.now.max(now);
+            self.oracle.set_time(self.now);
             self.process_event(event);
         }
         self.now = self.now.max(time);
@@ -305,6 +328,9 @@ impl World {
             Event::Response(member, respond) => self.take_response(member, respond),
             Event::OldLog(member, copy) => self.restore_log(member, &copy),
             Event::Renew { lease, until } => self.renew(lease, until),
+            Event::Abandon(index) => self.abandon(index),
+            Event::Retry(member, call) => self.retry(member, call),
+            Event::Exchange => self.exchange(),
             Event::Watch(watcher) => self.watch(watcher),
             Event::Wake(member) => self.wake(member),
             Event::FreeSpace(member) => self.hosts[member].disk.clear_faults(),
@@ -425,6 +451,11 @@ impl World {
             host.restore_unlisted_records()
                 .expect("the disk of a member");
         }
+        // A process may die before it has recorded that it has lost entries.
+        if host.rollback.is_some() && !host.has_incomplete_log() {
+            host.rollback = Some(Rollback::Unaware);
+        }
+        self.disconnect_clients(member);
         self.network.disconnect(self.now, member);
         self.schedule_network_events();
         if !self.hosts[member].gone {
@@ -442,16 +473,21 @@ impl World {
 
     /// Returns the member's process if clients can use it. They avoid a diverged member until it
     /// has detected the divergence, because until then it serves wrong data, as etcd would.
-    pub fn serving(&mut self, member: usize) -> Option<&mut Process> {
+    pub fn listening(&mut self, member: usize) -> Option<&mut Process> {
         let host = self
             .hosts
             .get_mut(member)
             .filter(|host| host.paused_until <= self.now)?;
         let is_usable = |process: &&mut Process| {
-            process.serves
+            process.listens
                 && (!process.is_diverged() || process.member.condition().is_quarantined())
         };
         host.enter(self.now).filter(is_usable)
+    }
+
+    /// Like [`World::listening`], for a member that has also published itself.
+    pub fn serving(&mut self, member: usize) -> Option<&mut Process> {
+        self.listening(member).filter(|process| process.serves)
     }
 
     /// Returns the members that have a process.
@@ -461,7 +497,8 @@ impl World {
             .filter_map(|host| Some((host.number, host.process.as_ref()?)))
     }
 
-    fn report(mut self) -> Report {
+    /// Ends the run.
+    pub fn report(mut self) -> Report {
         let mut report = std::mem::take(&mut self.report);
         report.violations = self.oracle.violations();
         report.completed = self.clients.completed();

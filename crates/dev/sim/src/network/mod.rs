@@ -67,7 +67,7 @@ pub struct Network {
 }
 
 /// Maximum number of members in a run.
-const MAX_MEMBERS: usize = 16;
+pub(crate) const MAX_MEMBERS: usize = 16;
 
 /// Returns a member's two peer URLs, one of which may be unreachable.
 fn addresses(member: usize) -> [String; 2] {

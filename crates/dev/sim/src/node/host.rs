@@ -18,8 +18,10 @@ use super::dialer::StartupPeers;
 use super::probe::Probe;
 use super::process::Process;
 use super::start::{self, Flags, StartParams};
+use super::tampering::VolumeCopy;
 use super::waiting::Waiting;
 use crate::cached::CachedFs;
+use crate::old_volumes::Rollback;
 use crate::oracle::Oracle;
 use crate::script::InjectedBug;
 
@@ -77,6 +79,16 @@ pub struct Host {
     pub quota_bytes: Option<u64>,
     /// Whether the member has ever lost its volume.
     pub was_wiped: bool,
+    /// Copies of the volume, and volumes that were taken away, oldest first.
+    pub earlier_volumes: Vec<VolumeCopy>,
+    /// Set from the return of an earlier volume until the member has caught up.
+    pub(crate) rollback: Option<Rollback>,
+    /// The member has acknowledged a membership change at this index or later, on this volume.
+    pub acknowledged_index: u64,
+    /// Whether the next start has `--force-new-cluster`.
+    pub forces_new_cluster: bool,
+    /// Until this time, the host's address leads to another cluster.
+    pub misdirected_until: u64,
     /// The next start ends in a power failure after this many mutating disk calls.
     pub loses_power_at_start: Option<u64>,
     /// The members that the database file lists as started.
@@ -179,6 +191,11 @@ impl Host {
             is_held_down: false,
             quota_bytes: None,
             was_wiped: false,
+            earlier_volumes: Vec::new(),
+            rollback: None,
+            acknowledged_index: 0,
+            forces_new_cluster: false,
+            misdirected_until: 0,
             loses_power_at_start: None,
             stored_members: Vec::new(),
             stored_voters: Vec::new(),
@@ -246,6 +263,11 @@ impl Host {
         self.disk.exists(&self.dirs.marker(Marker::IncompleteLog))
     }
 
+    /// Returns whether the member's metrics show a difference from a peer.
+    pub fn reports_divergence(&self) -> bool {
+        self.metrics.own.digest_mismatch_index.get() != 0
+    }
+
     /// Returns the time that a slow disk adds to a sync that begins at `now`.
     pub fn sync_time(&self, now: u64) -> u64 {
         let (time, until) = self.slow_syncs;
@@ -274,6 +296,7 @@ impl Host {
         self.disk = self.disk.replace()?;
         self.stored_members.clear();
         self.stored_voters.clear();
+        (self.rollback, self.acknowledged_index) = (None, 0);
         Ok(())
     }
 

@@ -36,6 +36,8 @@ type Serve = Box<dyn FnOnce(Target) -> BoxFuture<'static, Respond> + Send>;
 pub struct Request {
     /// The peer's URL.
     pub url: String,
+    /// Whether the peer serves it without comparing cluster IDs.
+    pub is_for_any_cluster: bool,
     /// Computes the response on the peer.
     pub serve: Serve,
 }
@@ -85,7 +87,7 @@ impl Peers {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        self.call_any(url, timeout, async |target| match target {
+        self.call_any(url, false, timeout, async |target| match target {
             Target::Member(api, is_etcd) => Some(serve(api, is_etcd).await),
             Target::StandIn(_) => None,
         })
@@ -95,6 +97,7 @@ impl Peers {
     fn call_any<T, F>(
         &self,
         url: Option<&str>,
+        is_for_any_cluster: bool,
         timeout: Duration,
         serve: impl FnOnce(Target) -> F + Send + 'static,
     ) -> PeerFuture<'_, T>
@@ -110,9 +113,11 @@ impl Peers {
             })
         });
         let url = url.unwrap_or_default().to_owned();
-        self.outbox
-            .lock()
-            .push(Outgoing::Request(Request { url, serve }));
+        self.outbox.lock().push(Outgoing::Request(Request {
+            url,
+            is_for_any_cluster,
+            serve,
+        }));
         Box::pin(async move {
             let response = self.runtime.timeout(timeout, response).await;
             response
@@ -258,26 +263,32 @@ impl Network for Peers {
             // Simulated members have no client ports.
             return Box::pin(std::future::ready(Err(ClientError::NoResponse)));
         }
-        self.call_any(Some(url), timeout, async move |target| {
-            let (api, is_etcd) = match target {
-                Target::Member(api, is_etcd) => (api, is_etcd),
-                Target::StandIn(announcement) => return Some(announcement.respond(route.path)),
-            };
-            if is_etcd {
-                assert_ne!(
-                    route,
-                    integrity::RECORD_ROUTE,
-                    "a member requested a record from etcd"
-                );
-                return Some(routes::not_found());
-            }
-            let response = api.serve(request).await;
-            if route == SPACE_ROUTE && hides_claims {
-                let mut report = SpaceReport::decode(response.into_body()).expect("a space report");
-                report.has_turn = false;
-                return Some(routes::protobuf(report.encode_to_vec()));
-            }
-            Some(response)
-        })
+        self.call_any(
+            Some(url),
+            !route.needs_cluster_id,
+            timeout,
+            async move |target| {
+                let (api, is_etcd) = match target {
+                    Target::Member(api, is_etcd) => (api, is_etcd),
+                    Target::StandIn(announcement) => return Some(announcement.respond(route.path)),
+                };
+                if is_etcd {
+                    assert_ne!(
+                        route,
+                        integrity::RECORD_ROUTE,
+                        "a member requested a record from etcd"
+                    );
+                    return Some(routes::not_found());
+                }
+                let response = api.serve(request).await;
+                if route == SPACE_ROUTE && hides_claims {
+                    let mut report =
+                        SpaceReport::decode(response.into_body()).expect("a space report");
+                    report.has_turn = false;
+                    return Some(routes::protobuf(report.encode_to_vec()));
+                }
+                Some(response)
+            },
+        )
     }
 }

@@ -1,9 +1,12 @@
 //! Member process: the production [`Member`], and the loops that production runs on threads.
 
+use std::panic::Location;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
+use futures_util::future::select;
 use locks::Mutex;
 use member::extension::{Extension, Worker};
 use member::{ApplyThread, Member, Runtime as _};
@@ -13,9 +16,13 @@ use transport::Sink;
 use super::executor::Executor;
 use super::peers::Peers;
 use super::probe::Probe;
-use super::start::{MAX_APPLYING_ENTRIES, MAX_LOG_BYTES};
+use super::start::{MAX_APPLYING_ENTRIES, MAX_LOG_BYTES, REQUEST_TIMEOUT};
 use crate::clients::Outcome;
 use crate::world::Work;
+
+/// A call must end within this many request timeouts. It may wait in turn for the member to be ready,
+/// for a leader, for room in the queues and for its result.
+const MAX_TIMEOUTS_PER_CALL: usize = 8;
 
 /// One incarnation of a member. Dropping it simulates a kill.
 pub struct Process {
@@ -40,6 +47,8 @@ pub struct Process {
     pub(crate) events: Receiver<member::Event>,
     /// Responses to clients that the world has not collected yet.
     pub(crate) outcomes: Arc<Mutex<Vec<Outcome>>>,
+    /// The client ports are open, which does not need a leader.
+    pub(crate) listens: bool,
     /// The member has published its attributes, so it has applied everything from before its start.
     pub(crate) serves: bool,
     /// Work that is already scheduled.
@@ -59,18 +68,32 @@ impl Process {
     }
 
     /// Runs a client's request as a task of this process, and queues its outcome.
+    #[track_caller]
     pub(crate) fn request<F>(&self, request: impl FnOnce(Arc<Member>) -> F)
     where
         F: Future<Output = Option<Outcome>> + Send + 'static,
     {
-        let (response, outcomes) = (
-            request(Arc::clone(&self.member)),
-            Arc::clone(&self.outcomes),
-        );
+        let (response, origin) = (request(Arc::clone(&self.member)), Location::caller());
+        let (outcomes, runtime) = (Arc::clone(&self.outcomes), self.executor.handle.clone());
+        let watchdog = async move {
+            // With separate sleeps, a pause of the process uses up only one of them.
+            for _ in 0..MAX_TIMEOUTS_PER_CALL {
+                runtime.sleep(REQUEST_TIMEOUT).await;
+            }
+            Some(Outcome::Hung(origin))
+        };
         self.executor.handle.spawn(Box::pin(async move {
-            let outcome = response.await;
+            let outcome = select(pin!(response), pin!(watchdog))
+                .await
+                .factor_first()
+                .0;
             outcomes.lock().extend(outcome);
         }));
+    }
+
+    /// Returns whether a request is in progress. Each holds a reference to the outcomes.
+    pub(crate) fn has_open_calls(&self) -> bool {
+        Arc::strong_count(&self.outcomes) > 1
     }
 
     /// Returns the time on the process's monotonic clock.

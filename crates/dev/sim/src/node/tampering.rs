@@ -34,10 +34,11 @@ pub struct LogCopy {
 }
 
 /// A copy of all files of a member.
+#[derive(Clone)]
 pub struct VolumeCopy(Vec<(PathBuf, Vec<u8>)>);
 
 impl Host {
-    /// Copies the files of a stopped member.
+    /// Copies the files, as a kill would leave them.
     pub fn copy_volume(&self) -> io::Result<VolumeCopy> {
         let (mut files, mut dirs) = (Vec::new(), vec![self.dirs.root.clone()]);
         while let Some(dir) = dirs.pop() {

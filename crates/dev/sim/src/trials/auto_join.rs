@@ -1,4 +1,4 @@
-//! Trials of members with `--auto-join`.
+//! Trials of members with `--auto-join`. That of an old volume also runs without the flag.
 
 use super::Roles;
 use super::load::{ELECTION, Load, Meter};
@@ -37,6 +37,38 @@ impl World {
             return Err(format!("wiped member {wiped} has the wrong ID"));
         }
         Ok(())
+    }
+
+    /// A member has replaced itself after a failed mount, and gets its real volume back. It becomes a
+    /// voter without help, even if it `starts_first`, when no peer can tell it of its removal.
+    pub(super) fn try_returned_volume(
+        &mut self,
+        roles: &Roles,
+        starts_first: bool,
+    ) -> Result<(), String> {
+        let (member, before) = (roles.followers[0], self.report.old_volumes);
+        self.try_rejoin(roles, false)?;
+        Meter::start(self).drive(self, &Load::light(), 3 * ELECTION);
+        self.put_back_volume(member, 0);
+        if self.report.old_volumes == before {
+            return Err(format!("member {member} cannot get its volume back"));
+        }
+        if starts_first {
+            self.hold_down(&roles.all());
+            self.release(&[member]);
+            let delay = self.rng.below(8 * ELECTION);
+            self.run_until(self.now + delay);
+            self.release(&roles.all());
+        }
+        self.require_whole_cluster()
+    }
+
+    /// Waits until all listed members are voters with the same entries, and a write succeeds.
+    pub(super) fn require_whole_cluster(&mut self) -> Result<(), String> {
+        self.wait_until("the listed members form one cluster", |world| {
+            world.is_deployed() && world.has_converged()
+        });
+        self.require_write_within(&Load::light(), MAX_RECOVERY_TIME)
     }
 
     /// A follower notices that its volume is an old copy. It then either catches up, or, if the

@@ -7,6 +7,7 @@
 mod apply;
 mod auto_join;
 mod disks;
+mod forcing;
 mod link;
 mod load;
 mod space;
@@ -25,9 +26,9 @@ const SETTLE_TIME: u64 = 600 * MS;
 /// The end of a fault that lasts until the trial heals it.
 const UNTIL_HEALED: u64 = u64::MAX;
 
-/// The voters' roles at the start of a trial.
-struct Roles {
-    leader: usize,
+/// The voters' roles at one moment.
+pub(crate) struct Roles {
+    pub leader: usize,
     /// In random order; never empty.
     followers: Vec<usize>,
 }
@@ -38,7 +39,7 @@ impl Roles {
     }
 
     /// Splits the followers into those that form a minimal quorum with the leader, and the rest.
-    fn split_quorum(&self) -> (&[usize], &[usize]) {
+    pub fn split_quorum(&self) -> (&[usize], &[usize]) {
         self.followers.split_at(self.followers.len().div_ceil(2))
     }
 }
@@ -83,12 +84,15 @@ impl World {
             Action::TryWipe => self.try_wipe(roles, a),
             Action::TryRejoin => self.try_rejoin(roles, b == 1),
             Action::TryOldVolume => self.try_old_volume(roles, b == 1),
+            Action::TryReturnedVolume => self.try_returned_volume(roles, b == 1),
+            Action::TryForcing => self.try_forcing(roles, b == 1),
             Action::TryNoSpace => self.try_no_space(roles, step.member % self.initial_members),
             action => Err(format!("{action:?} is not a trial")),
         }
     }
 
-    fn roles(&mut self) -> Option<Roles> {
+    /// Returns the current roles, if there is a leader with followers.
+    pub fn roles(&mut self) -> Option<Roles> {
         let (leader, voters) = (self.leader()?, self.oracle.conf_state().voters);
         let followers = self.hosts.iter().filter(|host| voters.contains(&host.id));
         let mut followers: Vec<usize> = followers.map(|host| host.number).collect();

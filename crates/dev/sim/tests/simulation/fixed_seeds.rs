@@ -239,6 +239,33 @@ fn wiped_members_rejoin_and_lose_no_write() {
 }
 
 #[test]
+fn lost_quorums_neither_apply_refused_writes_nor_expire_leases_early() {
+    let reports = pass(Action::LoseQuorum, 20);
+    let counts = reports.iter().map(|report| report.calls);
+    let counts: Vec<_> = counts
+        .map(|it| [it.refused, it.withdrawn, it.retried])
+        .collect();
+    assert!(counts.iter().any(|run| !run.contains(&0)), "{counts:?}");
+}
+
+#[test]
+fn members_on_earlier_volumes_catch_up_before_they_vote() {
+    let reports = pass(Action::OldVolume, 12);
+    assert!(reports.iter().any(|report| report.old_volumes > 0));
+    assert!(reports.iter().any(|report| report.calls.early_reads > 0));
+}
+
+#[test]
+fn rolling_out_the_forcing_flag_leaves_one_cluster() {
+    pass(Action::TryForcing, 6);
+}
+
+#[test]
+fn a_member_whose_real_volume_returns_joins_again() {
+    pass(Action::TryReturnedVolume, 6);
+}
+
+#[test]
 fn no_space_alarm_is_disarmed_only_when_all_members_have_room() {
     pass(Action::TryNoSpace, 3);
 }
@@ -247,7 +274,12 @@ fn no_space_alarm_is_disarmed_only_when_all_members_have_room() {
 fn the_same_seed_gives_the_same_run() {
     let scripts = (0..4).map(|seed| (seed, generate::script(seed)));
     let damaged = (0..4).map(|seed| (seed, generate::focused_on(Action::Damage, seed)));
-    let degraded = [Action::TryWipe, Action::SlowDisk, Action::ThinLink];
+    let degraded = [
+        Action::TryWipe,
+        Action::SlowDisk,
+        Action::ThinLink,
+        Action::LoseQuorum,
+    ];
     let degraded = degraded.map(|action| (1, generate::focused_on(action, 1)));
     let scripts: Vec<(u64, Script)> = scripts.chain(damaged).chain(degraded).collect();
     for (seed, script) in scripts {
@@ -259,7 +291,7 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn auto_join_survives_wipes_scaling_and_faults_while_forming() {
-    let mut total = [0; 3];
+    let mut total = [0; 5];
     for seed in 0..AUTO_JOIN_SEED_COUNT {
         let script = generate::focused_on(Action::AutoJoin, seed);
         let report = simulate_catching_panics(&script);
@@ -268,10 +300,13 @@ fn auto_join_survives_wipes_scaling_and_faults_while_forming() {
             "seed {seed}: {:#?}\n{script}",
             report.violations
         );
-        for (sum, count) in total
-            .iter_mut()
-            .zip([report.wipes, report.joins, report.set_aside])
-        {
+        for (sum, count) in total.iter_mut().zip([
+            report.wipes,
+            report.joins,
+            report.set_aside,
+            report.old_volumes,
+            report.misdirected,
+        ]) {
             *sum += count;
         }
     }

@@ -33,8 +33,13 @@ fn detects_ignored_syncs() {
 
 #[test]
 fn detects_lost_votes() {
-    // This needs two competing elections with a process exit between them.
-    let elections = |seed| generate::with_many_faults(&[Action::Kill, Action::Transfer], seed);
+    // This needs two competing elections with a process exit between them. Without writes, the logs
+    // are equal, so that any candidate can win.
+    let elections = |seed| {
+        let mut script = generate::with_many_faults(&[Action::Kill, Action::Transfer], seed);
+        script.steps.retain(|step| !step.action.is_request());
+        script
+    };
     detecting_seed_in(InjectedBug::Votes, elections);
 }
 

@@ -1,7 +1,7 @@
 //! Regression tests: shrunk scripts of runs that once failed.
 
-use sim::Script;
 use sim::shrink::simulate_catching_panics;
+use sim::{Action, Script};
 
 fn assert_passes(script: &str) {
     let script: Script = script.parse().unwrap();
@@ -145,7 +145,11 @@ fn leader_sends_a_snapshot_before_it_has_replayed_its_log() {
 /// installs first.
 #[test]
 fn purge_keeps_a_database_that_waits_for_a_stalled_apply() {
-    assert_passes(&sim::generate::degraded(8_001_735).to_string());
+    let mut script = sim::generate::degraded(8_001_735);
+    script
+        .steps
+        .retain(|step| !matches!(step.action, Action::GoClients | Action::LeaseBurst));
+    assert_passes(&script.to_string());
 }
 
 /// The follower has no pre-vote and forces an election while its snapshot fills the link.

@@ -1,5 +1,7 @@
 //! Script generator: derives client requests and randomly timed faults from a seed.
 
+mod episodes;
+
 use rng::Rng;
 
 use crate::script::{Action, InjectedBug, Script, Step};
@@ -24,24 +26,23 @@ pub fn script(seed: u64) -> Script {
 /// Returns a script for `seed` in which at least half of the faults, on average, are of the given
 /// kind.
 pub fn focused_on(action: Action, seed: u64) -> Script {
-    if matches!(
-        action,
-        Action::Backup | Action::Outage | Action::LateUploads
-    ) {
-        return with_backups(seed);
+    match action {
+        Action::Backup | Action::Outage | Action::LateUploads => with_backups(seed),
+        Action::AutoJoin
+        | Action::Grow
+        | Action::Shrink
+        | Action::ForceFlag
+        | Action::StaleAddress => with_auto_join(seed),
+        Action::LoseQuorum | Action::LeaseBurst | Action::GoClients => with_lost_quorums(seed),
+        Action::CopyVolume | Action::OldVolume => with_old_volumes(seed),
+        Action::Wipe => with_wipes(seed),
+        Action::LargePut => with_large_values(seed),
+        _ if action.is_trial() => trial(action, seed),
+        _ => with_frequent(action, seed),
     }
-    if matches!(action, Action::AutoJoin | Action::Grow | Action::Shrink) {
-        return with_auto_join(seed);
-    }
-    if action == Action::Wipe {
-        return with_wipes(seed);
-    }
-    if action == Action::LargePut {
-        return with_large_values(seed);
-    }
-    if action.is_trial() {
-        return trial(action, seed);
-    }
+}
+
+fn with_frequent(action: Action, seed: u64) -> Script {
     let mut rng = Rng::new(seed ^ 0xab00_7000);
     let initial_members = rng.pick(&[1, 3, 3, 5]);
     let kinds = faults(initial_members);
@@ -100,6 +101,47 @@ pub fn degraded(seed: u64) -> Script {
     ];
     let kinds = [&Action::TRIALS[..], &faults].concat();
     focused_on(Rng::new(seed ^ 0xde67_aded).pick(&kinds), seed)
+}
+
+/// Returns a script for `seed` with lost quorums, old volumes or a trial of `--auto-join`.
+pub fn mishaps(seed: u64) -> Script {
+    let faults = [Action::LoseQuorum, Action::OldVolume];
+    let kinds = [&Action::AUTO_JOIN_TRIALS[..], &faults, &faults].concat();
+    focused_on(Rng::new(seed ^ 0x0015_4a95).pick(&kinds), seed)
+}
+
+/// Returns a script in which the quorum is lost several times, while leases are due and calls wait.
+fn with_lost_quorums(seed: u64) -> Script {
+    use Action::{Kill, Pause, Power, SlowApply, SlowDisk, SlowLog, Stop, Suspend, Transfer};
+    let mut rng = Rng::new(seed ^ 0x1057_9007);
+    let members = rng.pick(&[3, 3, 3, 5]);
+    let other = rng.pick(&[
+        Kill, Pause, Power, SlowApply, SlowDisk, SlowLog, Stop, Suspend, Transfer,
+    ]);
+    let mut script = build(seed, &mut rng, members, &[]);
+    for _ in 0..rng.below(8_usize) {
+        script.steps.push(fault(&mut rng, other, members));
+    }
+    for time in (FIRST_FAULT_MILLIS..RUN_MILLIS).step_by(RUN_MILLIS / 3) {
+        script
+            .steps
+            .extend(episodes::lost_quorum(&mut rng, time as u64, members));
+    }
+    script.steps.sort_by_key(|step| step.time);
+    script
+}
+
+/// Returns a script in which members without `--auto-join` lose volumes and get earlier ones back.
+fn with_old_volumes(seed: u64) -> Script {
+    let (mut rng, mut script) = (Rng::new(seed ^ 0x001d_7015), with_wipes(seed));
+    script
+        .steps
+        .retain(|step| step.action != Action::Wipe || rng.chance(20));
+    script
+        .steps
+        .extend(episodes::rollbacks(&mut rng, script.initial_members));
+    script.steps.sort_by_key(|step| step.time);
+    script
 }
 
 /// Returns a script in which a few entries fill the in-memory log, so that members read entries
@@ -172,11 +214,14 @@ fn with_auto_join(seed: u64) -> Script {
         step.b = may_cost_quorum.into();
     }
     script.steps.push(auto_join_step(rng.pick(&[1, 1, 200])));
+    script
+        .steps
+        .extend(episodes::deployment_mistakes(&mut rng, members));
     script.steps.sort_by_key(|step| step.time);
     script
 }
 
-fn auto_join_step(start_millis: u64) -> Step {
+pub(crate) fn auto_join_step(start_millis: u64) -> Step {
     Step {
         time: 0,
         action: Action::AutoJoin,
@@ -209,6 +254,7 @@ fn trial(action: Action, seed: u64) -> Script {
             }
             (0, seed % 2)
         }
+        Action::TryForcing | Action::TryReturnedVolume => (0, seed % 2),
         _ => (0, 0),
     };
     let step = Step {
@@ -218,9 +264,9 @@ fn trial(action: Action, seed: u64) -> Script {
         a,
         b,
     };
-    let mode = Action::AUTO_JOIN_TRIALS
-        .contains(&action)
-        .then(|| auto_join_step(1));
+    let lacks_flag = action == Action::TryOldVolume && seed % 3 == 1;
+    let mode =
+        (Action::AUTO_JOIN_TRIALS.contains(&action) && !lacks_flag).then(|| auto_join_step(1));
     Script {
         seed,
         initial_members,
@@ -255,6 +301,7 @@ fn build(seed: u64, rng: &mut Rng, initial_members: usize, kinds: &[Action]) -> 
         let action = rng.pick(kinds);
         steps.push(fault(rng, action, initial_members));
     }
+    steps.extend(episodes::client_habits(seed, initial_members));
     steps.sort_by_key(|step| step.time);
     Script {
         seed,

@@ -1,0 +1,101 @@
+//! Lease holders.
+
+use std::time::Duration;
+
+use api::etcdserverpb::LeaseGrantRequest;
+use service::{Caller, Lease as _, State as _};
+use testkit::checked::history::LeaseHistory;
+
+use super::Outcome;
+use super::promises::is_refusal;
+use super::requests::admit;
+use crate::world::{Event, MS, World};
+
+/// Interval between two renewals of a lease, in microseconds.
+const RENEW_INTERVAL: u64 = 250 * MS;
+/// The TTL of the leases in a burst.
+pub(crate) const BURST_TTL_MILLIS: u64 = 1000;
+
+impl World {
+    /// Grants a lease, attaches a key to it and renews it for `renew_millis` milliseconds.
+    pub fn send_lease_grant(&mut self, member: usize, ttl: i64, renew_millis: u64) {
+        self.hold_lease(member, ttl, RENEW_INTERVAL, renew_millis * MS);
+        self.settle(member);
+    }
+
+    /// Grants `count` leases at once. Their holders are late: they begin to renew when the leases
+    /// are due, and continue for `renew_millis` milliseconds.
+    pub fn send_lease_burst(&mut self, member: usize, count: u64, renew_millis: u64) {
+        let (ttl, due) = (BURST_TTL_MILLIS as i64 / 1000, BURST_TTL_MILLIS * MS);
+        for _ in 0..count {
+            let first = due + self.rng.below(RENEW_INTERVAL);
+            self.hold_lease(member, ttl, first, due + renew_millis * MS);
+        }
+        self.settle(member);
+    }
+
+    /// Requests a lease, to be renewed between `first` and `last` microseconds from now.
+    fn hold_lease(&mut self, member: usize, ttl: i64, first: u64, last: u64) {
+        let (now, lease) = (self.now, self.clients.leases + 1);
+        let Some(process) = self.listening(member) else {
+            return;
+        };
+        let request = LeaseGrantRequest { ttl, id: lease };
+        process.request(|member| async move {
+            admit(&member, false).await.ok()?;
+            match member.lease_grant(&Caller::Anonymous, request).await {
+                Ok(granted) => Some(Outcome::Granted(lease, granted.ttl, now)),
+                Err(error) => is_refusal(&error).then_some(Outcome::GrantRefused(lease, error)),
+            }
+        });
+        self.clients.leases = lease;
+        let until = now + last;
+        self.schedule(now + first, Event::Renew { lease, until });
+    }
+
+    /// Renews a lease through a random member, which forwards the request to the leader that it
+    /// knows.
+    pub fn renew(&mut self, lease: i64, until: u64) {
+        if self.now > until {
+            return;
+        }
+        self.schedule(self.now + RENEW_INTERVAL, Event::Renew { lease, until });
+        let (target, now) = (self.rng.below(self.hosts.len()), self.now);
+        let process = self.listening(target);
+        let Some(process) = process.filter(|it| !it.is_diverged() && !it.member.is_quarantined())
+        else {
+            return;
+        };
+        let at = process.now();
+        process.request(|member| async move {
+            admit(&member, false).await.ok()?;
+            let ttl = match member.lease_renew_now(lease, at) {
+                Some(ttl) => ttl,
+                None => member.lease_renew(&Caller::Anonymous, lease).await.ok()?,
+            };
+            (ttl > 0).then_some(Outcome::Renewed(lease, now))
+        });
+        self.settle(target);
+    }
+
+    /// Records a grant that was sent at time `sent`, and attaches a key to the lease.
+    pub(super) fn record_grant(&mut self, member: usize, lease: i64, ttl: i64, sent: u64) {
+        let key = format!("lease/{lease}");
+        self.clients.history.leases.push(LeaseHistory {
+            id: lease,
+            key: key.clone(),
+            // Members' clocks may run slightly faster than simulated time.
+            ttl: Duration::from_millis(ttl as u64 * 999),
+            renewed: vec![Duration::from_micros(sent)],
+            revoked: None,
+        });
+        self.send_put(member, key, lease);
+    }
+
+    pub(super) fn record_renewal(&mut self, lease: i64, sent: u64) {
+        let mut histories = self.clients.history.leases.iter_mut();
+        if let Some(history) = histories.find(|history| history.id == lease) {
+            history.renewed.push(Duration::from_micros(sent));
+        }
+    }
+}

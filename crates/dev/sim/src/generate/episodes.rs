@@ -1,0 +1,122 @@
+//! Episodes: groups of steps whose relative timing matters, and that independent draws would rarely
+//! line up.
+
+use rng::Rng;
+
+use super::{FIRST_FAULT_MILLIS, RUN_MILLIS, fault, request};
+use crate::clients::BURST_TTL_MILLIS;
+use crate::script::{Action, Step};
+
+/// Interval between two scans for expired leases.
+const SCAN_MILLIS: u64 = 500;
+/// Within this time, members notice that they have no leader.
+const DETECTION_MILLIS: u64 = 300;
+
+fn fault_time(rng: &mut Rng) -> u64 {
+    rng.between(FIRST_FAULT_MILLIS as i64, RUN_MILLIS as i64) as u64
+}
+
+/// Returns the steps that set how the clients of any run behave.
+pub(super) fn client_habits(seed: u64, members: usize) -> Vec<Step> {
+    let rng = &mut Rng::new(seed ^ 0x00c1_1e75);
+    let mut steps = vec![Step::new(
+        0,
+        Action::GoClients,
+        0,
+        rng.pick(&[10, 30, 60]),
+        0,
+    )];
+    if rng.chance(10) {
+        let time = fault_time(rng);
+        steps.push(lease_burst(rng, time, members));
+    }
+    steps
+}
+
+fn lease_burst(rng: &mut Rng, time: u64, members: usize) -> Step {
+    let (count, renew_millis) = (rng.pick(&[24, 40, 64]), rng.pick(&[0, 1000, 1000]));
+    Step::new(
+        time,
+        Action::LeaseBurst,
+        rng.below(members),
+        count,
+        renew_millis,
+    )
+}
+
+/// Returns a burst of leases, and a loss of the quorum at about the time of their expiry. Calls
+/// arrive meanwhile. If the loss outlasts their timeout, a member that holds them pauses.
+pub(super) fn lost_quorum(rng: &mut Rng, time: u64, members: usize) -> Vec<Step> {
+    let granted = time + rng.below(SCAN_MILLIS);
+    let lost = granted + BURST_TTL_MILLIS + rng.below(SCAN_MILLIS / 2);
+    let (length, member) = (rng.pick(&[300, 400, 1300]), rng.below(members));
+    let mut steps = vec![
+        lease_burst(rng, granted, members),
+        Step::new(
+            lost,
+            Action::LoseQuorum,
+            member,
+            length,
+            rng.pick(&[0, 300, 300]),
+        ),
+    ];
+    let arrivals = 3 * DETECTION_MILLIS / 2;
+    for _ in 0..12 {
+        let time = lost + rng.below(arrivals);
+        steps.push(Step {
+            time,
+            member,
+            ..request(rng, members)
+        });
+    }
+    if length > arrivals {
+        let pause = length - arrivals - rng.below(DETECTION_MILLIS);
+        steps.push(Step::new(lost + arrivals, Action::Pause, member, pause, 0));
+    }
+    steps
+}
+
+/// Returns copies of volumes and their later returns. A fault follows each, which may cause an
+/// election before the member has caught up.
+pub(super) fn rollbacks(rng: &mut Rng, members: usize) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for _ in 0..rng.between(2, 6) {
+        let (member, one, two) = (rng.below(members), fault_time(rng), fault_time(rng));
+        let action = rng.pick(&[Action::Stop, Action::Isolate, Action::Blackout]);
+        let time = one.max(two) + rng.below(DETECTION_MILLIS);
+        steps.extend([
+            Step::new(one.min(two), Action::CopyVolume, member, 0, 0),
+            Step::new(one.max(two), Action::OldVolume, member, rng.below(4), 0),
+            Step {
+                time,
+                ..fault(rng, action, members)
+            },
+        ]);
+    }
+    steps
+}
+
+/// Returns some of the mistakes that happen around a deployment with `--auto-join`.
+pub(super) fn deployment_mistakes(rng: &mut Rng, members: usize) -> Vec<Step> {
+    let mut steps = Vec::new();
+    if rng.chance(30) {
+        steps.extend(rollbacks(rng, members));
+    }
+    if rng.chance(20) {
+        steps.push(Step::new(0, Action::ForceFlag, 0, 0, 0));
+    }
+    if rng.chance(25) {
+        // The first one is stale while the cluster forms.
+        for time in [0, fault_time(rng)] {
+            let millis = rng.pick(&[100, 300, 1000]);
+            steps.push(Step::new(
+                time,
+                Action::StaleAddress,
+                rng.below(members),
+                millis,
+                0,
+            ));
+        }
+    }
+    steps
+}
