@@ -6,6 +6,8 @@ use testkit::grpc::Clients;
 use testkit::inject::links::Cut;
 use testkit::{Cluster, own, wait};
 
+use super::corruption::metric;
+
 /// With `--auto-promote-learners`, a learner is promoted without a request.
 #[tokio::test(flavor = "multi_thread")]
 async fn caught_up_learner_is_promoted_automatically() {
@@ -179,8 +181,12 @@ async fn a_write_lost_with_a_connection_is_blamed_on_the_connection() {
         clients.clone().revision().await.is_ok(),
         "it knows the leader"
     );
-    cluster.links().isolate(follower, id, Cut::Reset);
+    // A follower that has seen the connection break holds its writes, so this one must be sent first.
+    cluster.links().isolate(follower, id, Cut::Stall);
     let response = tokio::spawn(async move { lost_write(&clients).await });
+    let pending = || metric(&cluster.servers[follower], "etcd_server_proposals_pending");
+    assert!(wait::until(wait::TIMEOUT, || (pending() > 0).then_some(())).is_some());
+    cluster.links().isolate(follower, id, Cut::Reset);
     // Long enough for the follower to campaign, and short enough that it rejoins the old leader
     // before the request times out.
     tokio::time::sleep(Duration::from_millis(2500)).await;
