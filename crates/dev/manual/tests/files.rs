@@ -74,7 +74,7 @@ fn man_page_lists_every_flag() {
     }
     assert!(plain.contains("ETCD_PEER_CLIENT_CERT_AUTH"));
     assert!(
-        page.starts_with(".ie") || page.contains(".TH etcd 8"),
+        page.lines().any(|line| line.starts_with(".TH etcd 8 ")),
         "{}",
         &page[..200]
     );

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
+use api::stelepb::TopRequest;
 use tonic::Status;
 
 use super::clients::prefix_end;
@@ -84,7 +85,8 @@ impl Watcher {
     /// Returns the next response, if one arrives in time.
     ///
     /// etcd starts a watcher before it records `prev_kv`, so the first events can lack their
-    /// previous values. The stream is then reopened once, on the same member.
+    /// previous values. The stream is then reopened once, on the same member. On Stele this is a
+    /// violation, unless a compaction has removed the value.
     async fn next(
         &mut self,
         stream: &mut WatchStream,
@@ -98,6 +100,15 @@ impl Watcher {
         };
         let has_previous = change.prev_kv.is_some();
         if !has_previous {
+            let revision = change.kv.as_ref().map_or(0, api::RawKv::mod_revision);
+            if revision > self.shared.compacted.load(Ordering::SeqCst)
+                && is_served_by_stele(&self.clients[self.endpoint], stream).await
+            {
+                self.violations.push(format!(
+                    "{}: member {} sent revision {revision} without its previous value",
+                    self.log.name, self.endpoint
+                ));
+            }
             *stream = self.open().await?;
         }
         self.is_stream_new = false;
@@ -195,6 +206,25 @@ impl Watcher {
             change.revision <= compacted && change.before.is_none() && !is_creation
         })
     }
+}
+
+/// Returns whether the process at the other end of `stream` is Stele. Cancels the stream's watcher.
+///
+/// Only Stele has the Inspect service. Tests replace binaries under load, so its response counts
+/// only if the stream is still served afterwards, which shows that both reached the same process.
+async fn is_served_by_stele(clients: &Clients, stream: &mut WatchStream) -> bool {
+    let probe = async {
+        clients.inspect().top(TopRequest::default()).await.ok()?;
+        // A stream's first watcher has the ID 0.
+        stream.cancel(0).await;
+        loop {
+            let response = stream.next(SILENCE_TIMEOUT).await.ok()??;
+            if response.canceled {
+                return Some(response.compact_revision == 0);
+            }
+        }
+    };
+    tokio::time::timeout(SILENCE_TIMEOUT, probe).await == Ok(Some(true))
 }
 
 /// Watches all keys up to the last revision of the load.
@@ -308,4 +338,31 @@ async fn until_progress(watcher: &mut Watcher) -> Result<bool, Status> {
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grpc::watch_key;
+    use crate::{Server, Version, interop, need, own};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn stream_is_attributed_to_the_process_that_opened_it() {
+        let mut server = Server::fresh(need!(interop::etcd(Version::V37)));
+        let open =
+            async |clients: &Clients| WatchStream::open(clients, watch_key("k", 0)).await.unwrap();
+        let clients = Clients::new(&server.url());
+        let mut old = open(&clients).await;
+        assert!(!is_served_by_stele(&clients, &mut old).await);
+
+        server.kill();
+        server.restart_as(own::etcd()).unwrap();
+        let clients = Clients::new(&server.url());
+        assert!(!is_served_by_stele(&clients, &mut old).await);
+        let mut new = open(&clients).await;
+        assert_eq!(
+            is_served_by_stele(&clients, &mut new).await,
+            !own::is_real()
+        );
+    }
 }

@@ -11,6 +11,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::watch_client::WatchClient;
+use api::stelepb::inspect_client::InspectClient;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3lockpb::lock_client::LockClient;
 use tonic::metadata::AsciiMetadataValue;
@@ -116,6 +117,11 @@ impl Clients {
     #[must_use]
     pub fn with(&self, credentials: Credentials) -> Self {
         Self::from_channel(self.channel.clone(), credentials)
+    }
+
+    /// Returns a client of the Inspect service on the same connection, without credentials.
+    pub(crate) fn inspect(&self) -> InspectClient<Channel> {
+        InspectClient::new(self.channel.clone())
     }
 
     fn from_channel(channel: Channel, credentials: Credentials) -> Self {
