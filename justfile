@@ -9,6 +9,10 @@ test *args:
 ci:
     bash .ci/run
 
+# Installs the system tools that the tests need, with apt.
+ci-tools:
+    bash .ci/install
+
 # The checks of scripts, workflows and dependencies that CI runs.
 lint:
     scripts/lint.sh

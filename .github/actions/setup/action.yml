@@ -12,6 +12,11 @@ runs:
     - name: Put just on the PATH
       shell: bash
       run: echo "$MAMBA_ROOT_PREFIX/envs/just/bin" >>"$GITHUB_PATH"
+    - name: Let the tests use sudo and the tools of `just ci-tools`
+      shell: bash
+      run: |
+        echo STELE_SUDO=1 >>"$GITHUB_ENV"
+        echo "$PWD/target/tools/debian" >>"$GITHUB_PATH"
     - uses: actions/setup-go@v5
       with:
         go-version-file: interop/v37/go.mod

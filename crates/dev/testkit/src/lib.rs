@@ -32,6 +32,7 @@ pub mod ports;
 pub mod pressure;
 pub mod proxy;
 pub mod raw;
+pub mod root;
 pub mod s3;
 pub mod scrape;
 pub mod server;

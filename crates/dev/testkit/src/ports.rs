@@ -4,8 +4,9 @@
 //! a port is reserved with a lock file, which all test processes respect and which the kernel
 //! unlocks when its holder exits.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -36,13 +37,11 @@ impl Port {
     /// # Panics
     /// If no port is left, or the lock directory cannot be created.
     pub fn reserve() -> Self {
-        let dir = Path::new(LOCK_DIR);
-        std::fs::create_dir_all(dir).expect("/tmp is writable");
         let start = (std::process::id() as u16).wrapping_mul(37) % PORT_COUNT;
         for _ in 0..PORT_COUNT {
             let step = NEXT_OFFSET.fetch_add(1, Ordering::Relaxed) % PORT_COUNT;
             let number = FIRST_PORT + (start + step) % PORT_COUNT;
-            let Ok(lock) = File::create(dir.join(number.to_string())) else {
+            let Ok(lock) = open_lock_file(number) else {
                 continue;
             };
             if lock.try_lock().is_ok() && is_free(number) {
@@ -64,9 +63,7 @@ impl Port {
     /// # Panics
     /// If the port does not become free in time.
     pub fn exactly(number: u16) -> Self {
-        let dir = Path::new(LOCK_DIR);
-        std::fs::create_dir_all(dir).expect("/tmp is writable");
-        let lock = File::create(dir.join(number.to_string())).expect("a lock file can be made");
+        let lock = open_lock_file(number).expect("a lock file can be made");
         wait::until(3 * wait::TIMEOUT, || {
             (lock.try_lock().is_ok() && is_free(number)).then_some(())
         })
@@ -81,6 +78,15 @@ impl Port {
     pub fn number(&self) -> u16 {
         self.number
     }
+}
+
+/// Opens the lock file of a port. All users share the files, and reading is enough to lock one.
+fn open_lock_file(number: u16) -> std::io::Result<File> {
+    if std::fs::create_dir(LOCK_DIR).is_ok() {
+        std::fs::set_permissions(LOCK_DIR, Permissions::from_mode(0o1777))?;
+    }
+    let path = Path::new(LOCK_DIR).join(number.to_string());
+    File::create_new(&path).or_else(|_| File::open(&path))
 }
 
 /// Returns whether nothing is listening on a port.

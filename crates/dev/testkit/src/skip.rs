@@ -2,6 +2,8 @@
 
 use std::io::Write as _;
 
+use crate::root;
+
 /// The reason why a test cannot run. It names what is missing.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
@@ -26,11 +28,14 @@ pub fn require_online() -> Result<(), Skip> {
     Ok(())
 }
 
-/// Reports the current test as skipped.
+/// Reports the current test as skipped, unless it can run through [`sudo`](root).
 ///
 /// # Panics
 /// If `CI=true`, where every test has to run, unless `STELE_OFFLINE` is set too.
 pub fn skipped(reason: &Skip) {
+    if root::run_instead_of_skipping(reason) {
+        return;
+    }
     assert!(
         is_offline() || std::env::var("CI").as_deref() != Ok("true"),
         "CI=true, but a test cannot run: {reason}"
@@ -43,6 +48,9 @@ pub fn skipped(reason: &Skip) {
 /// The test harness has no such outcome and counts the test as passed. The reason is therefore also
 /// appended to the file that `STELE_SKIP_LOG` names, which `scripts/test.sh` summarizes.
 pub fn report(reason: &Skip) {
+    if root::run_instead_of_skipping(reason) {
+        return;
+    }
     println!("skipped: {reason}");
     let Some(path) = std::env::var_os("STELE_SKIP_LOG") else {
         return;

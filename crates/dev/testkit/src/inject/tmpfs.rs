@@ -20,6 +20,7 @@ impl Tmpfs {
     /// # Panics
     /// If the mount point cannot be created.
     pub fn mount(megabytes: u32) -> Result<Self, Skip> {
+        crate::root::require()?;
         let dir = TempDir::with_prefix("stele-tmpfs-").expect("a temporary directory");
         let output = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={megabytes}m"), "tmpfs"])
@@ -29,7 +30,7 @@ impl Tmpfs {
         if output.status.success() {
             return Ok(Self { dir });
         }
-        Err(Skip::new("a tmpfs cannot be mounted (needs root)"))
+        Err(Skip::new("a tmpfs cannot be mounted"))
     }
 
     /// Returns the mount point.

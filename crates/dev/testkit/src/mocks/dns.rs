@@ -135,6 +135,7 @@ impl DnsServer {
     /// Starts a server for processes launched through [`DnsServer::wrapper`]. `resolv.conf` cannot
     /// specify a port, so the server listens on port 53 of a random loopback address.
     pub fn for_child_processes(zone: &Zone) -> Result<Self, Skip> {
+        crate::root::require()?;
         let seed = std::time::UNIX_EPOCH
             .elapsed()
             .map_or(0, |time| time.as_nanos() as u64);

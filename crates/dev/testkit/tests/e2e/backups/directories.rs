@@ -150,6 +150,7 @@ fn assert_owned_by_nobody(path: &Path) {
 
 #[test]
 fn what_root_creates_in_a_state_directory_belongs_to_its_user() {
+    testkit::need!(testkit::root::require());
     let scratch = Backup::directory();
     let server = with_key(scratch.member());
     back_up(&server, &[]);
@@ -201,6 +202,7 @@ fn the_logged_restore_works_with_relative_paths_certificates_and_other_files() {
 
 #[test]
 fn root_can_run_the_logged_restore_for_another_user() {
+    testkit::need!(testkit::root::require());
     let scratch = Backup::directory();
     fs::create_dir(scratch.path("backups")).unwrap();
     if chown(scratch.path("backups"), Some(NOBODY), None).is_err() {

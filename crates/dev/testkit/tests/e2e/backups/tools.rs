@@ -233,6 +233,7 @@ fn bad_backups_and_bad_requests_give_clear_errors_and_no_result() {
     testkit::Etcdctl::offline("mkfifo").ok(&[&fifo]);
     backup.fails("restore", &["--output", &fifo], "is not a regular file");
 
+    testkit::need!(testkit::root::require());
     if let Ok(small) = Tmpfs::mount(1) {
         std::fs::write(small.path().join("filler"), vec![0; 1000 << 10]).unwrap();
         backup.fails(

@@ -220,10 +220,9 @@ fn write_at(path: &Path, bytes: &[u8], offset: u64) {
 
 #[test]
 fn rejects_inaccessible_data_dir() {
-    if Command::new("setpriv").arg("--version").output().is_err()
-        || !rustix::process::getuid().is_root()
-    {
-        return testkit::skip::skipped(&Skip::new("needs root and setpriv"));
+    need!(testkit::root::require());
+    if Command::new("setpriv").arg("--version").output().is_err() {
+        return testkit::skip::skipped(&Skip::new("needs setpriv"));
     }
     let home = need!(etcd_data_dir());
     let unprivileged = [

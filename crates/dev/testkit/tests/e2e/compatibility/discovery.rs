@@ -764,6 +764,7 @@ fn initial_cluster_parsing_matches_etcd() {
 
 /// Checks that a process can be started in its own network namespace.
 fn require_network_namespace() -> Result<(), Skip> {
+    testkit::root::require()?;
     let status = Command::new("unshare").args(["--net", "true"]).status();
     match status {
         Ok(status) if status.success() => Ok(()),

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
-use testkit::{Etcdctl, Server, Skip, cache, need, own, skip, third_party, wait};
+use testkit::{Etcdctl, Server, Skip, cache, need, own, root, skip, third_party, wait};
 
 const BINARIES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -341,16 +341,23 @@ fn check_replacement(packages: &Path, scratch: &Path) {
         ("INSTALL", documented("### Debian package")),
         ("ROLL_BACK", documented("### Roll back the package")),
     ];
-    let mut unshare = Etcdctl::offline("unshare");
-    unshare.env = variables.map(|(name, value)| (name.into(), value)).into();
+    let variables = variables.map(|(name, value)| format!("{name}={value}"));
     let script = cache::workspace().join("crates/dev/testkit/tests/e2e/tooling/debian.sh");
     let private = ["--mount", "--pid", "--fork", "--kill-child", "bash"];
-    let is_possible = |probe: std::process::Output| probe.status.success();
-    let mut probe = unshare.command([&private[..], &[path_str(&script), "probe"]].concat());
-    if !probe.output().is_ok_and(is_possible) {
+    let run_script = |args: &[&str]| {
+        let mut command = root::env();
+        command
+            .args(&variables)
+            .arg("unshare")
+            .args(private)
+            .arg(&script)
+            .args(args);
+        Etcdctl::offline(command.get_program()).run(command.get_args())
+    };
+    if run_script(&["probe"]).code != 0 {
         return skip::report(&Skip::new("needs root, namespaces, overlayfs and apt"));
     }
-    unshare.ok(&[&private[..], &[path_str(&script)]].concat());
+    run_script(&[]).ok();
 }
 
 #[test]
@@ -382,12 +389,22 @@ fn released_artifacts_run_clusters_in_empty_roots() {
         return;
     }
     need!(skip::require_online());
-    let probe = Command::new("unshare").args(["--net", "true"]).output();
+    let probe = root::env().args(["unshare", "--net", "true"]).output();
     if !probe.is_ok_and(|output| output.status.success()) {
         return skip::report(&Skip::new("needs root and namespaces"));
     }
     let dir = tempfile::tempdir().unwrap();
     let (out, workspace) = (path_str(dir.path()), cache::workspace());
     run("bash", &["packaging/build.sh", "--out", out], &workspace);
-    run("python3", &["packaging/check.py", out], &workspace);
+    // Root must not be the one to install them.
+    for tools in ["containers", "qemu"] {
+        run("bash", &["scripts/tool.sh", tools], &workspace);
+    }
+    let check = ["python3", "-B", "packaging/check.py", out];
+    let output = root::env()
+        .args(check)
+        .current_dir(&workspace)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
 }

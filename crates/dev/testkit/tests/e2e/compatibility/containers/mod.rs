@@ -29,9 +29,10 @@ fn require_wrapper(wrapper: &[&str]) -> Result<(), Skip> {
     if let Err(error) = &status {
         testkit::skip::skipped(&Skip::new(format!("{}: {error}", wrapper[0])));
     }
+    testkit::root::require()?;
     match status {
-        Ok(status) if status.success() && rustix::process::getuid().is_root() => Ok(()),
-        _ => Err(Skip::new(format!("needs root and {}", wrapper[0]))),
+        Ok(status) if status.success() => Ok(()),
+        _ => Err(Skip::new(format!("{} is not permitted", wrapper[0]))),
     }
 }
 

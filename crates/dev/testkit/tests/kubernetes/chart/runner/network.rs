@@ -55,6 +55,7 @@ pub fn isolated(test: impl FnOnce()) {
     if std::env::var_os(MARKER).is_some() {
         return test();
     }
+    testkit::need!(testkit::root::require());
     for program in ["unshare", "nsenter", "ip"] {
         if let Err(error) = Command::new(program).arg("-V").output() {
             return skip::skipped(&Skip::new(format!("{program}: {error}")));
