@@ -1,6 +1,6 @@
 //! Fuzz body for untrusted log entries. Each entry is prefixed with its length in two bytes.
 
-#[path = "../../crates/state/apply/tests/support/mod.rs"]
+#[path = "../../crates/state/apply/tests/integration/support.rs"]
 mod support;
 
 use api::raftpb::ConfChange;

@@ -5,7 +5,7 @@
 //! checksums are recomputed.
 #![no_main]
 
-#[path = "../../crates/storage/bbolt/tests/exercise/mod.rs"]
+#[path = "../../crates/storage/bbolt/tests/integration/exercise.rs"]
 mod exercise;
 
 use std::sync::{Arc, LazyLock};

@@ -1,6 +1,7 @@
 //! Tests of the core's individual rules. The letters refer to the list of adaptations in
 //! `docs/internals/consensus.md`.
 
+mod hostile;
 mod incomplete_log;
 mod lagging;
 mod slow_disks;

@@ -1,0 +1,4 @@
+//! The integration tests, in one binary to save build time.
+
+mod port_zero;
+mod version;

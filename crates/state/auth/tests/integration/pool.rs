@@ -1,0 +1,208 @@
+//! Tests of the bcrypt thread pool.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use api::Error;
+use auth::{HashError, PasswordCheck, PasswordPool, PoolConfig};
+
+use crate::support::cheap;
+
+fn config() -> PoolConfig {
+    PoolConfig {
+        threads: 1,
+        ..PoolConfig::new(2, cheap(), [9; 32])
+    }
+}
+
+fn check_of(user: &str, password: &str, revision: u64) -> PasswordCheck {
+    let hash = auth::hash(password, cheap(), [5; 16]).unwrap().into();
+    PasswordCheck {
+        username: user.into(),
+        hash,
+        revision,
+    }
+}
+
+/// Verifies a password and waits for the result.
+fn check(pool: &PasswordPool, check: &PasswordCheck, password: &str) -> bool {
+    let (sender, receiver) = mpsc::channel();
+    let _interest = pool
+        .check(check.clone(), password, move |matches| {
+            sender.send(matches).unwrap();
+        })
+        .unwrap();
+    receiver.recv().unwrap()
+}
+
+#[test]
+fn passwords_are_checked_and_hashed() {
+    let pool = PasswordPool::start(config()).unwrap();
+    let ann = check_of("ann", "pw", 1);
+    assert!(check(&pool, &ann, "pw"));
+    assert!(!check(&pool, &ann, "pW"));
+    let (sender, receiver) = mpsc::channel();
+    let hash = |password| {
+        let sender = sender.clone();
+        let done = move |hash| sender.send(hash).unwrap();
+        let _interest = pool.hash(password, [1; 16], done).unwrap();
+        receiver.recv().unwrap()
+    };
+    assert!(auth::verify("new", hash("new".into()).unwrap().as_bytes()));
+    assert_eq!(hash("x".repeat(73)), Err(HashError::TooLong));
+}
+
+/// Blocks the pool's only thread until the sender is dropped.
+fn block(pool: &PasswordPool) -> mpsc::Sender<()> {
+    let (sender, receiver) = mpsc::channel::<()>();
+    let (started, running) = mpsc::channel();
+    let _interest = pool
+        .hash(String::new(), [0; 16], move |_| {
+            started.send(()).unwrap();
+            let _ = receiver.recv();
+        })
+        .unwrap();
+    running.recv().unwrap();
+    sender
+}
+
+#[test]
+fn verified_password_is_cached_until_revision_changes() {
+    let pool = PasswordPool::start(config()).unwrap();
+    let ann = check_of("ann", "pw", 1);
+    assert!(check(&pool, &ann, "pw"));
+    let blocked = block(&pool);
+    assert!(
+        check(&pool, &ann, "pw"),
+        "served from the cache while no thread is free"
+    );
+    let (sender, receiver) = mpsc::channel();
+    let mut interests = Vec::new();
+    for (check, password) in [
+        (ann.clone(), "pw "),
+        (
+            PasswordCheck {
+                username: "bob".into(),
+                ..ann.clone()
+            },
+            "pw",
+        ),
+        (
+            PasswordCheck {
+                hash: "$2a$".into(),
+                ..ann.clone()
+            },
+            "pw",
+        ),
+        (PasswordCheck { revision: 2, ..ann }, "pw"),
+    ] {
+        let sender = sender.clone();
+        let done = move |matches| sender.send(matches).unwrap();
+        interests.push(pool.check(check, password, done).unwrap());
+    }
+    assert_eq!(pool.queued(), 4);
+    assert!(receiver.try_recv().is_err(), "no other check is cached");
+    drop(blocked);
+    let results: Vec<bool> = receiver.iter().take(4).collect();
+    assert_eq!(results, [false, true, false, true]);
+}
+
+#[test]
+fn identical_checks_are_merged() {
+    let pool = PasswordPool::start(PoolConfig {
+        waiters: 5,
+        ..config()
+    })
+    .unwrap();
+    let blocked = block(&pool);
+    let (sender, receiver) = mpsc::channel();
+    let ann = check_of("ann", "pw", 1);
+    let submit = || {
+        let sender = sender.clone();
+        pool.check(ann.clone(), "pw", move |matches| {
+            sender.send(matches).unwrap();
+        })
+    };
+    let _interests: Vec<_> = (0..6).map(|_| submit().unwrap()).collect();
+    assert_eq!(pool.queued(), 1);
+    assert_eq!(submit().err(), Some(Error::TooManyRequests));
+    drop(blocked);
+    assert_eq!(receiver.iter().take(6).collect::<Vec<_>>(), [true; 6]);
+    // The waiter slots are free again.
+    pool.clear_cache();
+    let blocked = block(&pool);
+    let _interests: Vec<_> = (0..6).map(|_| submit().unwrap()).collect();
+    drop(blocked);
+    assert_eq!(receiver.iter().take(6).count(), 6);
+}
+
+#[test]
+fn full_pool_rejects_work() {
+    let pool = PasswordPool::start(PoolConfig {
+        queue: 2,
+        ..config()
+    })
+    .unwrap();
+    let blocked = block(&pool);
+    let submit = |password: &str| pool.check(check_of("ann", "pw", 1), password, |_| {});
+    let _first = submit("1").unwrap();
+    let _second = pool.hash("2".into(), [0; 16], |_| {}).unwrap();
+    assert_eq!(submit("3").err(), Some(Error::TooManyRequests));
+    assert_eq!(
+        pool.hash("4".into(), [0; 16], |_| {}).err(),
+        Some(Error::TooManyRequests)
+    );
+    let _merged = submit("1").unwrap();
+    drop(blocked);
+}
+
+#[test]
+fn abandoned_checks_leave_the_queue() {
+    let pool = PasswordPool::start(PoolConfig {
+        queue: 2,
+        ..config()
+    })
+    .unwrap();
+    let blocked = block(&pool);
+    let (sender, receiver) = mpsc::channel();
+    let submit = |password: &'static str| {
+        let sender = sender.clone();
+        let done = move |_| sender.send(password).unwrap();
+        pool.check(check_of("ann", "pw", 1), password, done)
+            .unwrap()
+    };
+    for password in ["1", "2", "3", "pw"] {
+        drop(submit(password));
+    }
+    let _waiting = submit("last");
+    drop(blocked);
+    assert_eq!(receiver.recv(), Ok("last"));
+}
+
+#[test]
+fn only_the_significant_part_of_a_long_password_is_checked() {
+    let pool = PasswordPool::start(config()).unwrap();
+    let ann = check_of("ann", &"é".repeat(36), 1);
+    assert!(check(&pool, &ann, &"é".repeat(100_000)));
+    assert!(!check(&pool, &ann, &format!("x{}", "é".repeat(100_000))));
+}
+
+#[test]
+fn dropping_the_pool_releases_waiters() {
+    let pool = PasswordPool::start(config()).unwrap();
+    let blocked = block(&pool);
+    let (sender, receiver) = mpsc::channel();
+    let _interest = pool
+        .check(check_of("ann", "pw", 1), "pw", move |matches| {
+            sender.send(matches).unwrap();
+        })
+        .unwrap();
+    let stopper = std::thread::Builder::new()
+        .spawn(move || drop(pool))
+        .unwrap();
+    std::thread::sleep(Duration::from_millis(20));
+    drop(blocked);
+    stopper.join().unwrap();
+    // Either the check ran in time, or its callback was dropped.
+    assert!(matches!(receiver.recv(), Ok(true) | Err(mpsc::RecvError)));
+}

@@ -1,0 +1,5 @@
+//! The integration tests, in one binary to save build time.
+
+mod database;
+mod lessor;
+mod model;

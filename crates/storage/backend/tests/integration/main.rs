@@ -1,0 +1,7 @@
+//! The integration tests, in one binary to save build time.
+
+mod common;
+
+mod crash;
+mod layers;
+mod maintenance;

@@ -1,0 +1,12 @@
+//! The integration tests, in one binary to save build time.
+//!
+//! `readers` is separate because it inspects the process, and `interop` because its child
+//! processes would inherit file locks.
+
+mod exercise;
+#[path = "../support/mod.rs"]
+mod support;
+
+mod crash;
+mod hostile;
+mod model;

@@ -1,0 +1,257 @@
+//! Startup errors, and reloading of files while a listener is running.
+
+use std::sync::{Arc, Mutex};
+
+use tls::{Error, Material, Observer, Protocol, ServerOptions, ServerTls, TlsFiles};
+
+use crate::common::{self, Ca, Dir, anonymous_client, client, handshake, server};
+
+fn startup_error(files: &TlsFiles) -> String {
+    let result = ServerTls::new(files, &Protocol::default(), ServerOptions::client());
+    result.err().unwrap().to_string()
+}
+
+/// Every expected message was observed in the log of etcd 3.7.3.
+#[test]
+fn startup_errors_match_etcd() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let good = dir.trusting("server", &ca.server(), &ca);
+    let other = dir.pair("other", &ca.server());
+    let junk = dir.put("junk", "junk");
+    let missing = dir.at("missing").to_str().unwrap().to_owned();
+    let with = |change: &dyn Fn(&mut TlsFiles)| {
+        let mut files = good.clone();
+        change(&mut files);
+        startup_error(&files)
+    };
+    let not_found = format!("open {missing}: no such file or directory");
+    assert_eq!(with(&|f| f.cert.clone_from(&missing)), not_found);
+    assert_eq!(with(&|f| f.key.clone_from(&missing)), not_found);
+    assert_eq!(with(&|f| f.trusted_ca.clone_from(&missing)), not_found);
+    let client_pair = |f: &mut TlsFiles| {
+        f.client_cert.clone_from(&missing);
+        f.client_key.clone_from(&other.key);
+    };
+    assert_eq!(with(&client_pair), not_found);
+    assert_eq!(
+        with(&|f| f.key.clone_from(&other.key)),
+        "tls: private key does not match public key"
+    );
+    assert_eq!(
+        with(&|f| f.cert.clone_from(&junk)),
+        "tls: failed to find any PEM data in certificate input"
+    );
+    assert_eq!(
+        with(&|f| f.key.clone_from(&junk)),
+        "tls: failed to find any PEM data in key input"
+    );
+    assert!(
+        with(&|f| f.key = String::new()).starts_with("KeyFile and CertFile must both be present")
+    );
+}
+
+#[test]
+fn client_listener_requires_http2_suite() {
+    let dir = Dir::new();
+    let files = dir.pair("server", &Ca::new("ca").server());
+    let protocol = Protocol::new("", "", &["TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"]).unwrap();
+    let result = ServerTls::new(&files, &protocol, ServerOptions::client());
+    assert_eq!(result.err(), Some(Error::SuiteOfHttp2));
+    assert!(ServerTls::new(&files, &protocol, ServerOptions::peer()).is_ok());
+}
+
+#[tokio::test]
+async fn a_new_certificate_is_used_at_the_next_handshake() {
+    let dir = Dir::new();
+    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let server = server(&dir.pair("server", &old.server()));
+    let (trusts_old, trusts_new) = (
+        anonymous_client(&dir, &old),
+        client(&TlsFiles {
+            trusted_ca: dir.put("new-ca.crt", new.pem()),
+            ..TlsFiles::default()
+        }),
+    );
+    assert!(handshake(&server, &trusts_old).await.client.is_ok());
+    assert!(handshake(&server, &trusts_new).await.client.is_err());
+
+    // Halfway through a rotation the pair does not match, so the old one stays in use.
+    let next = new.server();
+    dir.put("server.crt", &next.cert);
+    assert!(handshake(&server, &trusts_old).await.client.is_ok());
+    dir.put("server.key", &next.key);
+    assert!(handshake(&server, &trusts_old).await.client.is_err());
+    assert!(handshake(&server, &trusts_new).await.client.is_ok());
+
+    // Deleted files do not change anything either.
+    std::fs::remove_file(dir.at("server.crt")).unwrap();
+    assert!(handshake(&server, &trusts_new).await.client.is_ok());
+}
+
+#[tokio::test]
+async fn client_certificate_is_reloaded() {
+    let dir = Dir::new();
+    let (ca, other) = (Ca::new("ca"), Ca::new("other"));
+    let server = server(&dir.trusting("server", &ca.server(), &ca));
+    let client = client(&dir.trusting("client", &other.issue("alice", |_| {}), &ca));
+    assert!(handshake(&server, &client).await.server.is_err());
+    dir.pair("client", &ca.issue("alice", |_| {}));
+    assert!(handshake(&server, &client).await.server.is_ok());
+}
+
+/// Unlike etcd, which reads the CA file only at startup.
+#[tokio::test]
+async fn ca_bundle_is_reloaded_only_if_valid() {
+    let dir = Dir::new();
+    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let files = dir.trusting("server", &old.server(), &old);
+    let server = server(&files);
+    let of = |ca: &Ca, name: &str| client(&dir.trusting(name, &ca.issue(name, |_| {}), &old));
+    let (first, second) = (of(&old, "first"), of(&new, "second"));
+    let verdicts = async || {
+        let (first, second) = (
+            handshake(&server, &first).await,
+            handshake(&server, &second).await,
+        );
+        (first.server.is_ok(), second.server.is_ok())
+    };
+    assert_eq!(verdicts().await, (true, false));
+    let both = format!("{}{}", old.pem(), new.pem());
+    dir.put("server-ca.crt", both);
+    assert_eq!(verdicts().await, (true, true));
+    for bad in [
+        "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".to_owned(),
+        "junk".to_owned(),
+        String::new(),
+        Ca::expired("late").pem(),
+    ] {
+        dir.put("server-ca.crt", bad);
+        assert_eq!(verdicts().await, (true, true));
+    }
+    dir.put("server-ca.crt", new.pem());
+    assert_eq!(verdicts().await, (false, true));
+}
+
+#[tokio::test]
+async fn revocation_applies_from_next_connection() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let (alice, bob) = (ca.issue("alice", |_| {}), ca.issue("bob", |_| {}));
+    let mut files = dir.trusting("server", &ca.server(), &ca);
+    files.crl = dir.at("crl").to_str().unwrap().to_owned();
+    let server = server(&files);
+    let (alice_client, bob_client) = (
+        client(&dir.trusting("alice", &alice, &ca)),
+        client(&dir.trusting("bob", &bob, &ca)),
+    );
+    let rejection = async |client| handshake(&server, client).await.server.err();
+
+    // As in etcd, a CRL that has never been valid rejects every client certificate.
+    assert_eq!(
+        rejection(&alice_client).await.unwrap(),
+        format!("open {}: no such file or directory", files.crl)
+    );
+    dir.put("crl", "junk");
+    assert_eq!(
+        rejection(&alice_client).await.unwrap(),
+        "x509: malformed crl"
+    );
+
+    let (der, pem) = ca.revoke(&[&alice]);
+    dir.put("crl", &der);
+    let revoked = "transport: certificate serial 0a616c696365 revoked";
+    assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
+    assert_eq!(rejection(&bob_client).await, None);
+
+    dir.put("crl", ca.revoke(&[]).0);
+    assert_eq!(rejection(&alice_client).await, None);
+    dir.put("crl", pem);
+    assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
+
+    // Unlike in etcd, the last valid CRL stays in use.
+    dir.put("crl", &der[..der.len() - 1]);
+    assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
+    assert_eq!(rejection(&bob_client).await, None);
+    let several = format!("{}{}", ca.revoke(&[&alice]).1, ca.revoke(&[&bob]).1);
+    dir.put("crl", several);
+    assert!(rejection(&alice_client).await.is_some() && rejection(&bob_client).await.is_some());
+}
+
+/// An intermediate's serial number is checked like the leaf's.
+#[tokio::test]
+async fn every_certificate_of_a_chain_may_be_revoked() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let serial = vec![0x77];
+    let intermediate = ca.intermediate_with("below", |params| {
+        params.serial_number = Some(rcgen::SerialNumber::from(vec![0x77]));
+    });
+    let mut alice = intermediate.issue("alice", |_| {});
+    alice.cert.push_str(&intermediate.pem());
+    let mut files = dir.trusting("server", &ca.server(), &ca);
+    let listed = common::Leaf {
+        cert: String::new(),
+        key: String::new(),
+        serial,
+    };
+    files.crl = dir.put("crl", ca.revoke(&[&listed]).0);
+    let outcome = handshake(
+        &server(&files),
+        &client(&dir.trusting("client", &alice, &ca)),
+    )
+    .await;
+    assert_eq!(
+        outcome.rejection(),
+        "transport: certificate serial 77 revoked"
+    );
+}
+
+#[derive(Default)]
+struct RecordingObserver(Mutex<Vec<String>>);
+
+impl Observer for RecordingObserver {
+    fn loaded(&self, material: Material, expiry: Option<i64>) {
+        let text = format!("{} until {expiry:?}", material.name());
+        self.0.lock().unwrap().push(text);
+    }
+
+    fn failed(&self, material: Material) {
+        self.0
+            .lock()
+            .unwrap()
+            .push(format!("{} bad", material.name()));
+    }
+
+    fn rejected(&self) {
+        self.0.lock().unwrap().push("rejected".to_owned());
+    }
+}
+
+#[tokio::test]
+async fn observer_receives_reloads_and_rejections() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let leaf = ca.issue("server", |params| {
+        params.not_after = rcgen::date_time_ymd(2100, 1, 1);
+    });
+    let mut files = dir.trusting("server", &leaf, &ca);
+    files.crl = dir.put("crl", ca.revoke(&[]).0);
+    let observer = Arc::new(RecordingObserver::default());
+    let options = ServerOptions::client().with_observer(Arc::clone(&observer) as _);
+    let server = ServerTls::new(&files, &Protocol::default(), options).unwrap();
+    dir.put("server.crt", "junk");
+    server.refresh();
+    server.refresh();
+    let _ = handshake(&server, &anonymous_client(&dir, &ca)).await;
+    assert_eq!(
+        *observer.0.lock().unwrap(),
+        [
+            "certificate until Some(4102444800)",
+            "trusted-ca until Some(67090118400)",
+            "crl until Some(1706745600)",
+            "certificate bad",
+            "rejected",
+        ]
+    );
+}
