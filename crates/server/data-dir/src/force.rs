@@ -108,6 +108,8 @@ fn replace_uncommitted(recovered: &mut Recovered, commit: u64, changes: &[Change
     {
         (state.term, state.vote) = (last.term, 0);
     }
+    // A joiner that has never heard from a leader is in term 0, which no entry may have.
+    state.term = state.term.max(1);
     let entry = |change: &Change| Entry {
         r#type: EntryType::ConfChange as i32,
         data: change.encode(0).encode_to_vec().into(),
@@ -138,5 +140,17 @@ fn discard_uncommitted(recovered: &mut Recovered, commit: u64) {
             "discarding uncommitted WAL entries"
         );
         recovered.entries.truncate(keep);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forced_entries_of_an_empty_log_have_a_term() {
+        let mut empty = Recovered::default();
+        let forced = replace_uncommitted(&mut empty, 0, &[Change::Promote(1)]);
+        assert_eq!((forced[0].term, empty.hard_state.term), (1, 1));
     }
 }
