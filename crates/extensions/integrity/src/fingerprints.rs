@@ -60,12 +60,14 @@ impl Integrity {
             .members()
             .map(|member| member.id)
             .collect();
+        let notices = self.current_notices();
         let mut comparisons = self.comparisons.lock();
-        comparisons.retain(|id, _| members.contains(id));
+        // A shutdown notice has settled which side is wrong.
+        comparisons.retain(|id, _| members.contains(id) && notices.iter().all(|it| it.id != *id));
         for report in &survey.peers {
             let peer = report.id;
-            if report.has_diverged() {
-                // That member is quarantined, and reports the fault itself.
+            if report.has_diverged() || report.fingerprint.is_none() {
+                // A quarantined member reports the fault itself, and etcd could never clear it.
                 comparisons.remove(&peer);
             } else if let Some(theirs) = report.fingerprint
                 && let Some(own) = self.storage.fingerprints.nearest(theirs.index)
