@@ -125,6 +125,8 @@ impl Core {
 
     /// Handles a message during the recovery. Returns false if raft must not see it.
     pub(super) fn admit_while_catching_up(&mut self, message: &eraftpb::Message) -> bool {
+        // Members that were restored in turn have heard the old leader, but now form a new cluster.
+        let is_restored_alike = message.log_term == 1 && self.restored_at() == Some(message.index);
         let Some(state) = &mut self.catch_up else {
             return true;
         };
@@ -132,12 +134,12 @@ impl Core {
         state.other_voter.take_if(|id| *id != message.from);
         match message.get_msg_type() {
             Type::MsgTimeoutNow => false,
-            Type::MsgRequestPreVote => state.may_vote_for(message),
+            Type::MsgRequestPreVote => is_restored_alike || state.may_vote_for(message),
             Type::MsgRequestVote => {
-                let may_vote = is_current && state.may_vote_for(message);
+                let may_vote = is_current && (is_restored_alike || state.may_vote_for(message));
                 if may_vote {
                     (state.confirmed, state.heard_at) = (true, self.ticks);
-                    state.checks_appends = message.context.is_empty();
+                    state.checks_appends = !is_restored_alike && message.context.is_empty();
                 }
                 may_vote
             }
@@ -187,17 +189,23 @@ impl Core {
         };
     }
 
+    /// During a recovery, returns the last index of a log that is still as a restore has left it.
+    fn restored_at(&self) -> Option<u64> {
+        let database_index = self.catch_up.as_ref()?.database_index;
+        let (last, (first, _)) = (self.last_position(), self.log_range());
+        (last.term == 1 && first > last.index && database_index <= last.index).then_some(last.index)
+    }
+
     /// Returns whether a heartbeat shows that this member was restored from a snapshot file while its
     /// cluster kept running, and reports that. A restore resets the log to a snapshot of term 1, so
     /// the leader would send entries that the database already contains.
     fn is_restored_alone(&mut self, heartbeat: &eraftpb::Message) -> bool {
-        let (last, (first, _)) = (self.last_position(), self.log_range());
+        let is_alone = self
+            .restored_at()
+            .is_some_and(|index| heartbeat.commit > index);
         let Some(state) = &mut self.catch_up else {
             return false;
         };
-        let is_restored =
-            last.term == 1 && first > last.index && state.database_index <= last.index;
-        let is_alone = is_restored && heartbeat.commit > last.index;
         if is_alone && !std::mem::replace(&mut state.reported, true) {
             tracing::error!(
                 "this member was restored from a snapshot, but its cluster was not; remove it and add it again with \

@@ -129,6 +129,13 @@ fn a_member_that_was_restored_alone_does_not_fetch_the_log_of_its_old_leader() {
     assert!(settle(&mut core).messages.is_empty());
     assert!(!grants_vote(&mut core));
     // The others are restored too.
+    core.step(Message {
+        index: 10,
+        log_term: 1,
+        ..message(MessageType::MsgPreVote, 2, 2)
+    })
+    .unwrap();
+    assert!(!of_kind(&settle(&mut core), MessageType::MsgPreVoteResp)[0].reject);
     confirm_leader(&mut core, 11);
     assert_eq!(core.leadership().leader, 2);
 }
