@@ -32,7 +32,7 @@ struct Witnesses<'a> {
 /// decision `is_overdue`, such members count as lost.
 pub(crate) fn judge(own: Survivor, statuses: &[Option<Status>], is_overdue: bool) -> Verdict {
     let peers = Witnesses::of(own, statuses);
-    if let Some(reason) = peers.objection(own, statuses.len() + 1) {
+    if let Some(reason) = peers.objection(own, statuses.len() + 1, is_overdue) {
         return Verdict::Ignore(reason);
     }
     let rank = |it: &Survivor| (it.is_catching_up, it.id);
@@ -67,10 +67,15 @@ impl<'a> Witnesses<'a> {
     }
 
     /// Returns why the cluster needs no recovery by this member.
-    fn objection(&self, own: Survivor, listed: usize) -> Option<&'static str> {
+    fn objection(&self, own: Survivor, listed: usize, is_overdue: bool) -> Option<&'static str> {
         let any = |test: &dyn Fn(&View) -> bool| self.running.iter().any(|view| test(view));
         let (present, others, voters) = self.count_voters(own.id, listed);
-        if any(&|view| view.leader != 0 && view.leader != own.id) {
+        // A voter names a dead leader until it campaigns, and a learner does so forever.
+        let is_credible = |view: &View| {
+            let is_voter = view.member(view.id).is_some_and(|it| !it.is_learner);
+            view.leader == view.id || is_overdue && is_voter
+        };
+        if any(&|view| view.leader != 0 && view.leader != own.id && is_credible(view)) {
             Some("the cluster has another leader")
         } else if any(&|view| view.removed.contains(&own.id)) {
             Some("the cluster has removed this member")
@@ -173,6 +178,17 @@ mod tests {
             let responses = [1, 3, 4].map(|id| running(id, 5, change));
             assert_eq!(verdict(5, &responses), Verdict::Force, "{responses:?}");
         }
+    }
+
+    #[test]
+    fn a_dead_leader_that_a_peer_still_names_does_not_spend_the_flag() {
+        let learner = running(4, 4, |it| (it.leader, it.members[3].is_learner) = (1, true));
+        assert_eq!(verdict(4, &[learner]), Verdict::Force);
+        let voter = [None, None, None, Some(running(4, 5, |it| it.leader = 1))];
+        assert!(matches!(
+            judge(survivor(2), &voter, false),
+            Verdict::Wait(_)
+        ));
     }
 
     #[test]
