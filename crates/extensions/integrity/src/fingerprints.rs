@@ -72,6 +72,7 @@ impl Integrity {
             } else if let Some(theirs) = report.fingerprint
                 && let Some(own) = self.storage.fingerprints.nearest(theirs.index)
                 && let Some(differs) = have_diverged(own, theirs)
+                    .or_else(|| self.never_appended(theirs).then_some(true))
             {
                 let difference = differs.then_some(Difference { peer, own, theirs });
                 if let (None, Some(error)) =
@@ -81,6 +82,13 @@ impl Integrity {
                 }
             }
         }
+    }
+
+    /// Returns whether a peer has applied an entry of this leader's term that this leader never wrote.
+    /// The term then had another leader, before a majority was rolled back.
+    fn never_appended(&self, theirs: Fingerprint) -> bool {
+        let own = self.member.raft_status();
+        own.leader == own.id && own.term == theirs.term && own.last_index < theirs.index
     }
 
     /// Returns the differences from peers that currently stand.
