@@ -106,6 +106,11 @@ pub trait State {
     /// Returns whether this member knows a leader.
     fn has_leader(&self) -> bool;
 
+    /// Returns whether this member is the leader or is connected to it.
+    fn reaches_leader(&self) -> bool {
+        self.has_leader()
+    }
+
     /// Returns whether this member is the leader.
     fn is_leader(&self) -> bool;
 

@@ -23,6 +23,10 @@ impl State for Member {
         self.node.leader() != 0
     }
 
+    fn reaches_leader(&self) -> bool {
+        self.is_leader() || self.network.active_since(self.node.leader()).is_some()
+    }
+
     fn is_leader(&self) -> bool {
         self.node.leader() == self.id
     }

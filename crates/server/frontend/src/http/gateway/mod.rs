@@ -111,7 +111,7 @@ impl<F: Frontend> Gateway<F> {
         };
         let member = self.services.member();
         // A write must not outlive its client while it waits for a leader.
-        let lacks_leader = !member.has_leader() || !member.is_ready(false);
+        let lacks_leader = !member.reaches_leader() || !member.is_ready(false);
         if lacks_leader || route.is_some_and(is_blocking) {
             body.set_blocking();
         }

@@ -24,6 +24,15 @@ fn pending(server: &Server) -> u64 {
     metric(server, "etcd_server_proposals_pending")
 }
 
+/// Sends a put of the key `json` over HTTP/1.
+fn send_json_put(server: &Server) -> TcpStream {
+    let mut json = TcpStream::connect(server.endpoint()).unwrap();
+    let body = r#"{"key":"anNvbg=="}"#;
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length:";
+    write!(json, "{head} {}\r\n\r\n{body}", body.len()).unwrap();
+    json
+}
+
 /// Restores the quorum, and waits for a write that follows anything that is still queued.
 async fn recover(cluster: &mut Cluster) {
     cluster.servers[1].respawn();
@@ -66,10 +75,7 @@ async fn writes_whose_clients_have_left_are_withdrawn() {
         tokio::spawn(
             async move { tokio::join!(writer.put("grpc", "v"), admin.member_update(update)) },
         );
-    let mut json = TcpStream::connect(server.endpoint()).unwrap();
-    let body = r#"{"key":"anNvbg=="}"#;
-    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length:";
-    write!(json, "{head} {}\r\n\r\n{body}", body.len()).unwrap();
+    let json = send_json_put(server);
     until("the writes wait", async || {
         pending(server) == 3 || calls.is_finished()
     })
@@ -96,4 +102,29 @@ async fn writes_whose_clients_have_left_are_withdrawn() {
             .iter()
             .all(|member| member.peer_urls != peer_urls)
     );
+}
+
+/// The client closes so soon that it could be a half-close.
+#[tokio::test(flavor = "multi_thread")]
+async fn json_put_that_is_held_for_a_dead_leader_is_withdrawn() {
+    let mut cluster = cluster(2, &[]);
+    cluster.move_leader(1).await;
+    put(&mut clients(&cluster.servers[0]), "k", "v").await;
+    cluster.servers[1].kill();
+    let server = &cluster.servers[0];
+    until("no peer", async || {
+        metric(server, "etcd_network_active_peers") == 0
+    })
+    .await;
+    // The loss of this read's message makes the member hold its writes.
+    let _ = tokio::time::timeout(Duration::from_millis(100), clients(server).revision()).await;
+    let json = send_json_put(server);
+    until("the put waits", async || pending(server) > 0).await;
+    drop(json);
+    until_leaderless(server).await;
+    wait::until(Duration::from_secs(2), || {
+        (pending(server) == 0).then_some(())
+    });
+    recover(&mut cluster).await;
+    assert_eq!(value(&cluster.servers[0], "json").await, None);
 }
