@@ -1,5 +1,6 @@
 //! The decision of a member with data and `--force-new-cluster`, from one round of its peers' responses.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::protocol::{Status, Survivor, View};
@@ -35,7 +36,8 @@ pub(crate) fn judge(own: Survivor, statuses: &[Option<Status>], is_overdue: bool
     if let Some(reason) = peers.objection(own, statuses.len() + 1, is_overdue) {
         return Verdict::Ignore(reason);
     }
-    let rank = |it: &Survivor| (it.is_catching_up, it.id);
+    // The others set their data aside, so the member with the most must force.
+    let rank = |it: &Survivor| (it.is_catching_up, Reverse(it.applied), it.id);
     // A peer that has just started may not have replayed its membership yet.
     let is_alone = peers.running.is_empty() && peers.forcing.is_empty();
     if peers.is_any_starting {
@@ -121,6 +123,7 @@ mod tests {
         Survivor {
             cluster_id: 77,
             id,
+            applied: 10,
             is_catching_up: false,
         }
     }
@@ -189,6 +192,21 @@ mod tests {
             judge(survivor(2), &voter, false),
             Verdict::Wait(_)
         ));
+    }
+
+    #[test]
+    fn the_survivor_with_the_most_data_forces() {
+        let beside = |id, applied| {
+            verdict(
+                5,
+                &[Status::Forcing(Survivor {
+                    applied,
+                    ..survivor(id)
+                })],
+            )
+        };
+        assert_eq!(beside(1, 9), Verdict::Force);
+        assert!(matches!(beside(3, 11), Verdict::Wait(_)));
     }
 
     #[test]

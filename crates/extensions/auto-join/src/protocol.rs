@@ -68,6 +68,8 @@ pub(crate) struct Vacancy {
 pub(crate) struct Survivor {
     pub cluster_id: u64,
     pub id: u64,
+    /// The consistent index of its database.
+    pub applied: u64,
     /// Whether its log is incomplete, so that it does not vote.
     pub is_catching_up: bool,
 }

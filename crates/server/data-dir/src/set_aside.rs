@@ -34,6 +34,12 @@ impl DataDir {
         Some((metadata.node_id, metadata.cluster_id))
     }
 
+    /// Returns the consistent index of the database, if it can be read.
+    pub fn stored_index(&self, fs: &Arc<dyn Fs>) -> Option<u64> {
+        let image = SnapshotImage::open(Arc::clone(fs), &self.db()).ok()?;
+        Some(image.view().ok()?.position()?.index)
+    }
+
     /// Returns the name of member `id` in the database, if it can be read.
     pub fn stored_name(&self, fs: &Arc<dyn Fs>, id: u64) -> Option<String> {
         let view = SnapshotImage::open(Arc::clone(fs), &self.db())

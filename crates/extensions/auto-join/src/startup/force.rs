@@ -24,6 +24,7 @@ impl Startup {
         let own = Survivor {
             cluster_id,
             id,
+            applied: self.dirs.stored_index(&self.env.fs).unwrap_or(0),
             is_catching_up: self.env.fs.exists(&self.dirs.marker(Marker::IncompleteLog)),
         };
         self.env.announcement.set(Status::Forcing(own));
