@@ -88,6 +88,8 @@ pub struct Core {
     proposals: Proposals,
     /// Proposed conf changes. A leader accepts one at a time.
     conf_changes: Proposals,
+    /// The tick before which a follower forwards nothing; see [`Core::resumed`].
+    forward_at: u64,
     reads: Reads,
     /// A leader that was reported as unreachable and has sent nothing since; 0 if none.
     unreachable_leader: u64,
@@ -175,6 +177,7 @@ impl Core {
                 config.ticks(config.read_resend),
                 config.ticks(config.read_timeout),
             ),
+            forward_at: 0,
             unreachable_leader: 0,
             has_seen_leader: false,
             committed_term: 0,

@@ -185,6 +185,9 @@ impl Driver {
                 .map(|it| it.data.len())
                 .sum::<usize>()
         );
+        if self.core.holds_proposals() && (self.sinks.clock)() > self.next_tick + self.tick {
+            self.core.resumed();
+        }
         self.core.applied(self.shared.applied());
         if let Some((epoch, number)) = queue.persisted {
             self.core.persisted(epoch, number);

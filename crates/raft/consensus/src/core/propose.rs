@@ -51,6 +51,20 @@ impl Core {
         }
     }
 
+    /// Returns whether any proposal or conf change is held.
+    pub fn holds_proposals(&self) -> bool {
+        !self.proposals.is_empty() || !self.conf_changes.is_empty()
+    }
+
+    /// Reports that the process has resumed from a pause. The callers of held proposals may have left
+    /// meanwhile, and get the overdue tick and a whole further one to withdraw them.
+    pub fn resumed(&mut self) {
+        // A delay is never extended, so a process whose ticks are all late still makes progress.
+        if self.ticks >= self.forward_at {
+            self.forward_at = self.ticks + 2;
+        }
+    }
+
     /// Returns whether this member is a leader that `raft` lets append entries.
     fn can_append(&self) -> bool {
         let raft = &self.node.raft;
@@ -64,7 +78,11 @@ impl Core {
         match raft.state {
             StateRole::Leader => self.can_append() && !self.is_backlogged(),
             // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
-            StateRole::Follower => raft.leader_id != 0 && raft.leader_id != self.unreachable_leader,
+            StateRole::Follower => {
+                raft.leader_id != 0
+                    && raft.leader_id != self.unreachable_leader
+                    && self.ticks >= self.forward_at
+            }
             StateRole::Candidate | StateRole::PreCandidate => false,
         }
     }

@@ -405,6 +405,25 @@ fn decision_is_appended_in_its_term_and_never_held_or_forwarded() {
 }
 
 #[test]
+fn callers_can_withdraw_held_proposals_after_a_pause() {
+    let (mut core, held) = (core(&[1, 2, 3], &[]), proposals(2));
+    core.propose(held.clone());
+    core.resumed();
+    core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
+    core.tick();
+    settle(&mut core);
+    assert!(held[0].handoff.claim());
+    core.resumed();
+    core.tick();
+    assert_eq!(
+        of_kind(&settle(&mut core), MessageType::MsgProp)[0]
+            .entries
+            .len(),
+        1
+    );
+}
+
+#[test]
 fn rule_i_queued_proposals_share_one_append() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
