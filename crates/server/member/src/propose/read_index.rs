@@ -40,6 +40,8 @@ struct State {
     round: Option<(u64, Instant, Waiters)>,
     /// Readers whose index is known but not applied yet.
     confirmed: BTreeMap<u64, Waiters>,
+    /// The applied index that such readers have been waiting at, and since when.
+    stalled: Option<(u64, Instant)>,
     rounds: u64,
     /// The error for new reads once the member has stopped.
     closed: Option<api::Error>,
@@ -168,6 +170,22 @@ impl PendingReads {
                 self.round_failed(Some(number), &api::Error::Timeout, now)
             }
             _ => None,
+        }
+    }
+
+    /// Fails the readers that wait for apply once it has stayed at `applied` for `limit`. A member that
+    /// lags but makes progress keeps them.
+    pub fn expire_stalled(&self, now: Instant, limit: Duration, applied: u64) {
+        let mut wakes = WakeBatch::default();
+        let mut state = self.state.lock();
+        let earlier = state.stalled.take().filter(|(index, _)| *index == applied);
+        let since = earlier.map_or(now, |(_, since)| since);
+        if now.saturating_duration_since(since) < limit {
+            state.stalled = (!state.confirmed.is_empty()).then_some((applied, since));
+            return;
+        }
+        for (slot, _) in std::mem::take(&mut state.confirmed).into_values().flatten() {
+            slot.complete(Err(api::Error::Timeout), &mut wakes);
         }
     }
 

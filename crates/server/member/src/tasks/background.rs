@@ -14,6 +14,9 @@ use crate::corruption::{hash_check, incomplete_log};
 
 /// How often pending requests are checked for timeouts.
 const TIMEOUT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of request timeouts without any applied entry after which waiting reads fail. The
+/// installation of a snapshot can take more than one.
+const MAX_STALLED_TIMEOUTS: u32 = 4;
 /// How often expired tokens are removed.
 const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Duration of one full sweep of the value cache. A value that is read at least this often stays in
@@ -137,6 +140,8 @@ async fn expire_requests(member: Arc<Member>) {
             member.record_slow_read();
         }
         member.read_rounds.start(start);
+        let stall = MAX_STALLED_TIMEOUTS * limit;
+        member.reads.expire_stalled(now, stall, member.applied());
     }
 }
 
