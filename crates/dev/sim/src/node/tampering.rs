@@ -42,7 +42,8 @@ impl Host {
     pub fn copy_volume(&self) -> io::Result<VolumeCopy> {
         let (mut files, mut dirs) = (Vec::new(), vec![self.dirs.root.clone()]);
         while let Some(dir) = dirs.pop() {
-            for entry in self.disk.read_dir(&dir)? {
+            // The simulated disk rejects all calls once an injected crash has triggered.
+            for entry in disk::RealFs.read_dir(&dir)? {
                 let path = dir.join(entry.name);
                 if entry.is_dir {
                     dirs.push(path);
