@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use activity::{bytes, load};
 use api::stelepb::{SlowRequest, TopResponse, Traffic, Watcher};
+use api::top::{bytes, load};
 use cli::Table;
 use go_compat::{GoDuration, human_bytes};
 
@@ -86,7 +86,7 @@ impl EndpointTop {
         let first = tops.first().filter(|_| members.len() > 1)?;
         Some(Self {
             endpoint: format!("all {} members", members.len()),
-            top: activity::merge(&members.into_values().collect::<Vec<_>>()),
+            top: api::top::merge(&members.into_values().collect::<Vec<_>>()),
             order: first.order,
             limit: first.limit,
         })

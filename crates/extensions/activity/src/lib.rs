@@ -8,7 +8,6 @@
 //! number of requests, keys and clients. This crate takes the time as an argument.
 
 mod latency;
-mod merge;
 mod prefix;
 mod recorder;
 mod report;
@@ -16,5 +15,4 @@ mod sampler;
 mod sketch;
 
 pub use latency::Latencies;
-pub use merge::{bytes, load, merge};
 pub use recorder::Activity;

@@ -1,7 +1,7 @@
 //! Cluster discovery: how the initial members find each other without `--initial-cluster`.
 //!
 //! * [`srv`]: a DNS domain lists them in SRV records (`--discovery-srv`).
-//! * [`join`]: they register with an existing etcd cluster (`--discovery-token`,
+//! * `join`: they register with an existing etcd cluster (`--discovery-token`,
 //!   `--discovery-endpoints`).
 //!
 //! `docs/operating/discovery.md` describes the records, keys and messages. Discovery is not used
@@ -14,12 +14,18 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod clients;
+#[cfg(feature = "join")]
 mod error;
+#[cfg(feature = "join")]
 mod join;
+#[cfg(feature = "join")]
 mod registry;
+#[cfg(feature = "join")]
 mod service;
 pub mod srv;
 
+#[cfg(feature = "join")]
 pub use error::JoinError;
+#[cfg(feature = "join")]
 pub use join::{Registrant, join};
 pub use resolve::{Dns, LookupError, SrvRecord};

@@ -22,6 +22,9 @@ mod kv;
 mod raft;
 mod raw_kv;
 mod request_id;
+// Shared by etcdctl and the console; not part of the released API.
+#[doc(hidden)]
+pub mod top;
 mod wal;
 
 pub use deep_txn::{TXN_LEVELS, TxnError, decode_internal, decode_txn};

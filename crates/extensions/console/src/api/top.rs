@@ -67,7 +67,7 @@ impl<F: Frontend> Console<F> {
 }
 
 fn report(tops: &[(String, TopResponse)]) -> Value {
-    let merged = activity::merge(&tops.iter().map(|(_, top)| top).collect::<Vec<_>>());
+    let merged = api::top::merge(&tops.iter().map(|(_, top)| top).collect::<Vec<_>>());
     let total = merged.total.unwrap_or_default();
     let (mut members, mut watchers, mut requests) = (Vec::new(), Vec::new(), Vec::new());
     for (name, top) in tops {
@@ -103,11 +103,11 @@ fn report(tops: &[(String, TopResponse)]) -> Value {
 fn busiest(mut rows: Vec<Traffic>, total: &Traffic) -> Value {
     rows.sort_by_key(|row| Reverse(row.nanoseconds));
     let mut by_bytes: Vec<_> = rows.into_iter().enumerate().collect();
-    by_bytes.sort_by_key(|(_, row)| Reverse(activity::bytes(row)));
+    by_bytes.sort_by_key(|(_, row)| Reverse(api::top::bytes(row)));
     let ranked = by_bytes.into_iter().enumerate();
     let kept = ranked.filter(|(by_bytes, (by_time, _))| *by_bytes.min(by_time) < LIST_LEN);
     let mut rows: Vec<_> = kept.map(|(_, (_, row))| row).collect();
-    rows.sort_by(|a, b| activity::load(b, total).total_cmp(&activity::load(a, total)));
+    rows.sort_by(|a, b| api::top::load(b, total).total_cmp(&api::top::load(a, total)));
     rows.iter().map(traffic).collect()
 }
 
@@ -116,7 +116,7 @@ fn traffic(traffic: &Traffic) -> Value {
         "name": base64(&traffic.name),
         "requests": traffic.requests,
         "nanoseconds": traffic.nanoseconds,
-        "bytes": activity::bytes(traffic),
+        "bytes": api::top::bytes(traffic),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::stelepb::{TopResponse, Traffic};
+use crate::stelepb::{TopResponse, Traffic};
 
 /// Adds up the totals and the lists by name. Slow watchers and slow requests are concatenated.
 ///
@@ -31,7 +31,7 @@ pub fn merge(tops: &[&TopResponse]) -> TopResponse {
         merged.slow_watchers.extend_from_slice(&top.slow_watchers);
         merged.slow_requests.extend_from_slice(&top.slow_requests);
     }
-    let by_lag = |watcher: &api::stelepb::Watcher| std::cmp::Reverse(watcher.lag);
+    let by_lag = |watcher: &crate::stelepb::Watcher| std::cmp::Reverse(watcher.lag);
     merged.slow_watchers.sort_by_key(by_lag);
     merged.slow_requests.sort_by_key(|slow| slow.age_millis);
     merged
