@@ -130,19 +130,8 @@ impl<'a> Tokens<'a> {
     /// Returns the contents of the string at `start`, and the length of the whole token.
     fn text_at(&self, start: usize) -> Result<(Cow<'a, str>, usize), DecodeError> {
         let inner = &self.text[start + 1..];
-        let mut end = 0;
-        let mut plain = true;
-        loop {
-            match inner.get(end) {
-                Some(b'"') => break,
-                Some(b'\\') => {
-                    plain = false;
-                    end += 2;
-                }
-                Some(_) => end += 1,
-                None => return Err(DecodeError::unexpected_end()),
-            }
-        }
+        let (end, plain) =
+            go_compat::json_string_end(inner).ok_or_else(DecodeError::unexpected_end)?;
         let text = std::str::from_utf8(&inner[..end])
             .map_err(|_| self.syntax_error(start, "invalid UTF-8 in string"))?;
         let text = if plain {

@@ -85,19 +85,10 @@ impl<'t> Reader<'t> {
         if self.peek() != Some(b'"') {
             return Err(self.error("expected a string"));
         }
-        let bytes = self.text.as_bytes();
-        let (start, mut end, mut is_plain) = (self.offset, self.offset + 1, true);
-        loop {
-            match bytes.get(end) {
-                Some(b'"') => break,
-                Some(b'\\') => {
-                    is_plain = false;
-                    end += 2;
-                }
-                Some(_) => end += 1,
-                None => return Err(self.error("unterminated string")),
-            }
-        }
+        let start = self.offset;
+        let (length, is_plain) = go_compat::json_string_end(&self.text.as_bytes()[start + 1..])
+            .ok_or_else(|| self.error("unterminated string"))?;
+        let end = start + 1 + length;
         self.offset = end + 1;
         if is_plain {
             return Ok(Cow::Borrowed(&self.text[start + 1..end]));

@@ -1,4 +1,4 @@
-//! JSON string escaping.
+//! JSON strings: escaping them, and finding their end.
 
 use std::fmt::Write as _;
 
@@ -51,6 +51,23 @@ fn push_escaped(out: &mut String, c: char, escape: Escape) {
         '\x0c' if escape != Escape::Log => out.push_str("\\f"),
         c => {
             let _ = write!(out, "\\u{:04x}", c as u32);
+        }
+    }
+}
+
+/// Scans the bytes after a string's opening quote. Returns the offset of the closing quote and
+/// whether the string is free of escapes, which are not validated.
+#[inline]
+pub fn json_string_end(inner: &[u8]) -> Option<(usize, bool)> {
+    let (mut end, mut is_plain) = (0, true);
+    loop {
+        match inner.get(end)? {
+            b'"' => return Some((end, is_plain)),
+            b'\\' => {
+                is_plain = false;
+                end += 2;
+            }
+            _ => end += 1,
         }
     }
 }

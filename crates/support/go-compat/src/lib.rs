@@ -22,7 +22,7 @@ mod url;
 pub use bom::decode_bom;
 pub use duration::{DurationError, GoDuration, MAX_DURATION, format_nanos, parse_duration};
 pub use hex::{Hex, hex_bytes};
-pub use json::{Escape, push_json_string};
+pub use json::{Escape, json_string_end, push_json_string};
 pub use number::{NumberError, NumberErrorKind, parse_bool, parse_int, parse_uint};
 pub use os_error::os_error;
 pub use quote::{quote, quote_bytes, shell_word};

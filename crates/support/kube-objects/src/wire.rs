@@ -1,5 +1,7 @@
 //! Protobuf's wire format.
 
+use prost::encoding::{decode_varint, encoded_len_varint};
+
 use crate::Error;
 
 pub(crate) const INVALID: Error = Error::Invalid("protobuf");
@@ -16,16 +18,9 @@ pub(crate) enum Wire<'a> {
 /// Takes a varint from the start of `input`. It must have its shortest form, so that the number
 /// stands for exactly these bytes.
 pub(crate) fn varint(input: &mut &[u8]) -> Option<u64> {
-    let mut number = 0_u128;
-    for shift in (0..70).step_by(7) {
-        let byte = *input.split_off_first()?;
-        number |= u128::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            let is_shortest = byte != 0 || shift == 0;
-            return u64::try_from(number).ok().filter(|_| is_shortest);
-        }
-    }
-    None
+    let before = input.len();
+    let number = decode_varint(input).ok()?;
+    (before - input.len() == encoded_len_varint(number)).then_some(number)
 }
 
 /// Returns the fields of a message with their numbers. An error is the last item.

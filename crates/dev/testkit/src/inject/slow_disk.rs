@@ -5,11 +5,11 @@
 //! full speed. The server keeps the launcher's PID, and a separate process does the waiting.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use crate::{Builder, Server, cache};
+use super::shim;
+use crate::{Builder, Server};
 
 /// The file that holds the current delay, relative to the server's working directory.
 const CONTROL_FILE: &str = "sync-delay";
@@ -29,39 +29,19 @@ pub fn wrap(builder: Builder, delay: Duration) -> Builder {
 /// # Panics
 /// If the control file cannot be written.
 pub fn set_delay(server: &Server, delay: Duration) {
-    // Replace the file atomically, because the launcher may read it at any time.
-    let control = server.home().join(CONTROL_FILE);
-    let new = control.with_extension("new");
-    std::fs::write(&new, delay.as_micros().to_string())
-        .and_then(|()| std::fs::rename(&new, control))
-        .expect("the server's directory is writable");
+    let micros = delay.as_micros().to_string();
+    shim::write_control(&server.home().join(CONTROL_FILE), &micros);
 }
 
 /// Returns the path of the launcher, which is compiled once per process.
 fn launcher() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| {
-        let dir = cache::dir("slow_disk");
-        let source = cache::workspace().join("crates/dev/testkit/src/inject/slow_disk.c");
-        let (path, temp) = (
-            dir.join("slow_disk"),
-            dir.join(std::process::id().to_string()),
-        );
-        let output = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
-            .args(["-O1", "-Wall", "-Werror", "-pthread", "-o"])
-            .args([&temp, &source])
-            .output()
-            .expect("there is a C compiler");
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{stderr}");
-        // Other processes may be compiling it concurrently.
-        std::fs::rename(temp, &path).expect("the target directory is writable");
-        path
-    })
+    PATH.get_or_init(|| shim::compile("slow_disk", &["-pthread"]))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
     use std::time::Instant;
 
     use super::*;
