@@ -4,7 +4,7 @@
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use transport::codec::{
+use peer_transport::codec::{
     CodecError, Decoded, Frame, MessageDecoder, MsgAppDecoder, MsgAppEncoder, encode_message,
 };
 
@@ -18,7 +18,7 @@ fuzz_target!(|input: &[u8]| {
     let entries = read(&mut MsgAppDecoder::new(1, 2), bytes, whole);
     assert_eq!(read(&mut MsgAppDecoder::new(1, 2), bytes, piece), entries);
 
-    let _ = transport::codec::decode_message(bytes);
+    let _ = peer_transport::codec::decode_message(bytes);
     let mut encoder = MsgAppEncoder::default();
     for frame in messages.0.iter().chain(&entries.0) {
         if let Some(message) = &frame.message {

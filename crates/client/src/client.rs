@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use locks::RwLock;
+use primitives::RwLock;
 use tokio::time::Instant;
 
 use crate::endpoint::{Endpoint, TlsMode, redact_credentials};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use http::HeaderValue;
-use locks::RwLock;
+use primitives::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

@@ -38,7 +38,7 @@ fn the_dependency_tree_has_no_server_crate() {
     let is_own = |line: &&str| line.contains(crates.to_str().unwrap());
     let own: BTreeSet<_> = tree.lines().filter(is_own).map(name).collect();
     let expected =
-        ["api", "client", "go-compat", "locks", "tls"].map(|name| format!("stele-{name}"));
+        ["api", "client", "go-compat", "primitives", "tls"].map(|name| format!("stele-{name}"));
     assert!(own.iter().eq(&expected), "{own:?}");
     for package in tree.lines().map(name) {
         assert!(

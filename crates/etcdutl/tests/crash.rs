@@ -19,9 +19,9 @@ use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
 use etcdutl::recover::{Identity, Recovery};
 use etcdutl::{Interrupt, Restore, check};
+use peer_transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
-use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 
 /// Records of bucket `key`.
 type Records = Vec<(Bytes, Bytes)>;

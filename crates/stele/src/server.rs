@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread::JoinHandle;
 
 use client::{Client, Endpoint};
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::watch;
 
 use crate::supervisor::{self, Control, Plan, Started, Status};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// The result of a lookup; `None` while it runs.

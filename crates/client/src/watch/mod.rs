@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::Code;
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::retry::final_error;

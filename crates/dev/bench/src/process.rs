@@ -3,7 +3,7 @@
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::Error;
 

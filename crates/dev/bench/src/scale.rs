@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{CompactionRequest, DefragmentRequest};
-use locks::Mutex;
+use primitives::Mutex;
 use testkit::{Cluster, Etcdctl, Server};
 use tokio::runtime::Runtime;
 

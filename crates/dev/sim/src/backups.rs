@@ -13,7 +13,7 @@ use backup::write::Settings;
 use backup::{History, Identities, Line, Target};
 use backup_writer::BackupEnvironment;
 use disk::{Fs as _, OpenOptions, RealFs};
-use service::Backup as _;
+use member_api::Backup as _;
 use testkit::checked::history::KeyState;
 
 use crate::script::{Action, Script, Step};

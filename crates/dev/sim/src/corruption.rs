@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use backend::{Bucket, SnapshotImage};
 use member::extension::Condition;
+use member_api::{Maintenance as _, State as _};
 use mvcc::CorruptRecord;
-use service::{Maintenance as _, State as _};
 
 use crate::node::{Host, LogCopy};
 use crate::world::{Event, MS, World};

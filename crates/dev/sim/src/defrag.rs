@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use auto_defrag::Turn;
 use member::Runtime as _;
-use service::State as _;
+use member_api::State as _;
 
 use crate::world::World;
 

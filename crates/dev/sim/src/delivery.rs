@@ -6,7 +6,7 @@ use api::raftpb::{Message, MessageType};
 use consensus::{Role, Status};
 use futures_util::FutureExt as _;
 use member::Runtime as _;
-use transport::SnapshotToSend;
+use peer_transport::SnapshotToSend;
 
 use crate::neighbor::FOREIGN;
 use crate::network::{Packet, TransportEvent};
@@ -307,7 +307,7 @@ impl World {
             return false;
         };
         let snapshot = transfer.message.snapshot.as_ref();
-        let store = || -> Result<(), transport::BoxError> {
+        let store = || -> Result<(), peer_transport::BoxError> {
             let mut file =
                 sink.receive_snapshot(snapshot.map_or(0, |snapshot| snapshot.metadata.index))?;
             file.set_context(transfer.message.context.clone());
@@ -350,7 +350,7 @@ fn unconfirmed_read_response(status: &Status, message: &Message) -> Option<Messa
 }
 
 /// Ends a batch of messages, as a `peer` thread does.
-fn flush(sink: &dyn transport::Sink) {
+fn flush(sink: &dyn peer_transport::Sink) {
     let _role = threads::roles::Role::Peer.enter();
     sink.flush();
 }

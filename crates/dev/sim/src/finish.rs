@@ -1,6 +1,6 @@
 //! Final phase of a run: all faults stop, and the cluster must converge.
 
-use service::State as _;
+use member_api::State as _;
 use testkit::checked::check;
 
 use crate::node::{Process, Waiting};

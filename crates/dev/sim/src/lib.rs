@@ -4,7 +4,7 @@
 //! Each member is the production [`member::Member`], assembled by the same code as in the server:
 //! bootstrap, Raft with its fast paths, WAL, database, state machine, leases, ReadIndex, snapshots,
 //! versions, learner promotion and all corruption safeguards. Messages pass through the production
-//! queues ([`transport::queues`]) in etcd's encoding ([`transport::codec`]). The gRPC frontend and sockets
+//! queues ([`peer_transport::queues`]) in etcd's encoding ([`peer_transport::codec`]). The gRPC frontend and sockets
 //! are left out.
 //!
 //! The simulator supplies the environment: time and clocks, task scheduling, the network, disks and

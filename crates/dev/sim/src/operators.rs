@@ -1,8 +1,8 @@
 //! Simulated operators: they add, promote, remove and replace members through the cluster API, and
 //! choose flags.
 
-use rng::Rng;
-use service::{Caller, Cluster as _, Maintenance as _, State as _};
+use member_api::{Caller, Cluster as _, Maintenance as _, State as _};
+use primitives::Rng;
 
 use crate::clients::Outcome;
 use crate::node::Host;

@@ -9,9 +9,9 @@ use api::raftpb::{
 };
 use backend::{Bucket, Position};
 use bytes::Bytes;
-use locks::Mutex;
 use membership::Membership;
 use mvcc::{Event, EventKind};
+use primitives::Mutex;
 use prost::Message as _;
 use testkit::checked::history::{Change, KeyState, WatchLog};
 

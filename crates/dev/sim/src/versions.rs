@@ -2,9 +2,9 @@
 
 use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
+use member_api::Downgrade as _;
+use member_api::State as _;
 use membership::{Downgrade, Version, VersionDecision};
-use service::Downgrade as _;
-use service::State as _;
 
 use crate::world::World;
 

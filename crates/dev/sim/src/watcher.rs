@@ -7,7 +7,7 @@ use api::RawKv;
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
-use service::State as _;
+use member_api::State as _;
 use testkit::checked::history::{Change, KeyState, Observation, WatchLog};
 use watch::{StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec};
 

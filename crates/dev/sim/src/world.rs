@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use auto_join::Arrival;
-use rng::Rng;
+use primitives::Rng;
 use tempfile::TempDir;
 
 use crate::clients::{Call, CallCounts, Clients};

@@ -13,7 +13,7 @@ use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
-use locks::Mutex;
+use primitives::Mutex;
 
 /// Reads `+ <pid>` and `- <pid>` lines, and kills the remaining PIDs at EOF. It survives Ctrl-C and
 /// a closed terminal.

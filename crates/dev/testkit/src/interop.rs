@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::Command;
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::cache;
 use crate::skip::{self, Skip};

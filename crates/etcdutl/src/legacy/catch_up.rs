@@ -10,8 +10,8 @@ use auth::{AuthStore, AuthView, Cost, TokenProvider};
 use backend::{Backend, Position};
 use disk::Fs;
 use lease::Lessor;
-use locks::{Mutex, RwLock};
 use membership::{Membership, Settings, Version};
+use primitives::{Mutex, RwLock};
 
 use crate::{Error, Interrupt};
 

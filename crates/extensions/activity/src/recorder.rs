@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use api::stelepb::{SlowRequest, TopRequest, TopResponse};
 use bytes::Bytes;
 use hashbrown::DefaultHashBuilder;
-use locks::Mutex;
-use service::{ActivityRecorder, FinishedRequest};
+use member_api::{ActivityRecorder, FinishedRequest};
+use primitives::Mutex;
 
 use crate::sketch::{Counts, Sketch};
 use crate::{Latencies, prefix, report, sampler};

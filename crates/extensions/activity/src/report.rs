@@ -145,7 +145,7 @@ fn traffic(name: Vec<u8>, counts: Counts) -> Traffic {
 #[cfg(test)]
 #[allow(clippy::disallowed_methods)] // only as the origin of simulated time
 mod tests {
-    use service::{ActivityRecorder as _, FinishedRequest};
+    use member_api::{ActivityRecorder as _, FinishedRequest};
 
     use super::*;
 

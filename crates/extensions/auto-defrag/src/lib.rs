@@ -21,11 +21,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config::Config;
-use locks::{Mutex, MutexGuard};
 use member::extension::{AlarmControl, Defragmenter, Extension, MemberView, Peers, Storage};
+use peer_transport::BoxFuture;
+use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
+use primitives::{Mutex, MutexGuard};
 use prost::Message as _;
-use transport::BoxFuture;
-use transport::routes::{self, Route, RouteRequest, RouteResponse};
 
 pub use growth::GrowthWarning;
 pub use report::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use go_compat::Hex;
 use http::StatusCode;
+use peer_transport::ClientError;
+use peer_transport::routes::{self, Route, RouteResponse};
 use prost::Message as _;
-use transport::ClientError;
-use transport::routes::{self, Route, RouteResponse};
 
 use crate::AutoDefrag;
 

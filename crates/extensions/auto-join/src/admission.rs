@@ -3,7 +3,7 @@
 use go_compat::{Hex, parse_url_list, quote};
 use member::extension::{MemberView, Peers, Reconfigure};
 use membership::{Member, Membership};
-use transport::ClientError;
+use peer_transport::ClientError;
 
 use crate::protocol::{JoinRequest, STATUS_ROUTE, Status, parse_status, shares_url};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use member::extension::{Condition, Extension, MemberView, Peers, Reconfigure};
-use transport::BoxFuture;
-use transport::routes::{self, Route, RouteRequest, RouteResponse};
+use peer_transport::BoxFuture;
+use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 
 use crate::admission::{Admission, status_at};
 use crate::gather::gather;

@@ -10,8 +10,8 @@ use bootstrap::DataDir;
 use config::{ClusterState, Config};
 use disk::Fs;
 use go_compat::{Hex, shell_word};
-use locks::Mutex;
 use member::Runtime;
+use primitives::Mutex;
 
 use crate::protocol::Objection;
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use locks::Mutex;
 use membership::Member;
+use peer_transport::ClientError;
+use peer_transport::routes::{self, Route, RouteResponse};
+use primitives::Mutex;
 use serde::{Deserialize, Serialize};
-use transport::ClientError;
-use transport::routes::{self, Route, RouteResponse};
 
 /// Maximum size of a status. Each member that was ever removed takes about 20 bytes.
 const MAX_STATUS_BYTES: usize = 1 << 20;

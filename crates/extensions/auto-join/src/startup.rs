@@ -12,9 +12,9 @@ use disk::Fs;
 use go_compat::Hex;
 use member::{PeerFuture, Runtime};
 use membership::{InitialCluster, Member};
-use rng::Rng;
-use transport::routes::{RouteRequest, RouteResponse};
-use transport::{ClientError, RemoteCluster};
+use peer_transport::routes::{RouteRequest, RouteResponse};
+use peer_transport::{ClientError, RemoteCluster};
+use primitives::Rng;
 
 use crate::admission::SILENT_ELECTIONS;
 use crate::arrival::{Arrival, check_owner};

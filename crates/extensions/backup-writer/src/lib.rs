@@ -25,11 +25,11 @@ use std::time::Duration;
 use backup::Id;
 use backup::store::Store;
 use backup::write::{Clocks, Ids, Journal, Lineage, Marker, Report, Settings, Status, Watchdog};
-use locks::{Mutex, MutexGuard};
 use member::extension::{Condition, Extension, MarkerFile, MemberView, Peers, Storage};
+use peer_transport::BoxFuture;
+use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
+use primitives::{Mutex, MutexGuard};
 use tokio::sync::Notify;
-use transport::BoxFuture;
-use transport::routes::{self, Route, RouteRequest, RouteResponse};
 
 pub use self::environment::BackupEnvironment;
 

@@ -7,8 +7,8 @@ use api::{Code, Error};
 use backup::format_time;
 use backup::write::{Report, elect};
 use member::extension::{MemberView, Peer, Peers};
-use service::BackupFuture;
-use transport::routes::{self, Route};
+use member_api::BackupFuture;
+use peer_transport::routes::{self, Route};
 
 use super::coordinate::Poll;
 use crate::BackupWriter;
@@ -45,7 +45,7 @@ pub(super) async fn ask(
     (report.member == peer.id).then_some(Some(report)).ok_or(())
 }
 
-impl service::Backup for BackupWriter {
+impl member_api::Backup for BackupWriter {
     fn status(&self) -> BackupFuture<'_> {
         Box::pin(async { Ok(self.status_response(self.find_writer().await?)) })
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use backup::Error;
 use backup::write::{Lineage, Outcome, Progress, Round, Settings, Writer, WriterParts};
-use locks::Mutex;
 use member::extension::MemberView;
+use primitives::Mutex;
 
 use super::{Backups, coordinate, marker};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::join_all;
-use locks::Mutex;
 use member::extension::{Peer, Peers};
+use member_api::{Frontend, State};
+use primitives::Mutex;
 use serde::Serialize;
-use service::{Frontend, State};
 
 use crate::Sources;
 use crate::syncs::Syncs;

@@ -27,8 +27,8 @@ use frontend::http::reply::{self, Reply};
 use frontend::http::{Mount, drain};
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use member::extension::{Inspector, MemberView, Peers};
+use member_api::{Backup, Caller, Frontend};
 use net::Incoming;
-use service::{Backup, Caller, Frontend};
 use tokio::sync::Semaphore;
 
 use crate::api::Survey;

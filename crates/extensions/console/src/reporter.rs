@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use activity::Activity;
 use api::stelepb::{TopRequest, TopResponse};
 use http::StatusCode;
-use locks::Mutex;
 use member::extension::{Extension, Inspector, MemberView, Peers};
+use member_api::ActivityRecorder as _;
+use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
+use peer_transport::{BoxFuture, ClientError};
+use primitives::Mutex;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use service::ActivityRecorder as _;
-use transport::routes::{self, Route, RouteRequest, RouteResponse};
-use transport::{BoxFuture, ClientError};
 
 use crate::syncs::Syncs;
 

@@ -25,13 +25,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use go_compat::Hex;
-use locks::Mutex;
 use member::extension::{
     Extension, LeaderTransfer, MemberView, Peers, Quarantine, Repair, Shutdown, Storage,
 };
-use service::ShutdownNotice;
-use transport::BoxFuture;
-use transport::routes::{Route, RouteRequest, RouteResponse};
+use member_api::ShutdownNotice;
+use peer_transport::BoxFuture;
+use peer_transport::routes::{Route, RouteRequest, RouteResponse};
+use primitives::Mutex;
 
 pub use routes::RECORDS as RECORD_ROUTE;
 pub use scrubber::Scrubber;

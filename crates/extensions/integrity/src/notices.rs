@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use go_compat::Hex;
 use member::extension::Peer;
-use service::ShutdownNotice;
-use transport::ClientError;
+use member_api::ShutdownNotice;
+use peer_transport::ClientError;
 
 use crate::Integrity;
 

@@ -92,7 +92,7 @@ impl Integrity {
         &self,
         peer: &Peer,
         records: &[CorruptRecord],
-    ) -> Result<(), transport::ClientError> {
+    ) -> Result<(), peer_transport::ClientError> {
         let report = self.fetch_report(peer).await?;
         if report.condition.is_none() {
             // etcd does not serve records.

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use go_compat::Hex;
 use http::{HeaderName, HeaderValue, StatusCode};
 use member::extension::{Condition, Fingerprint, Peer};
-use transport::ClientError;
-use transport::routes::{self, Route, RouteRequest, RouteResponse};
+use peer_transport::ClientError;
+use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 
 use crate::Integrity;
 

@@ -36,7 +36,7 @@ use crate::{
     Config, Error, Leadership, MemberProgress, Output, Position, ReadError, Start, transitions,
     translate,
 };
-use rng::Rng;
+use primitives::Rng;
 
 /// A Ready whose messages are held until it is durable.
 #[derive(Debug)]

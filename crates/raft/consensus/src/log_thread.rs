@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use locks::StrictMutex;
+use primitives::StrictMutex;
 use threads::roles::{Role, Work};
 use threads::{BusyLoad, LoadMeter};
 

@@ -193,7 +193,7 @@ mod tests {
     use std::sync::Arc;
 
     use api::raftpb::SnapshotMetadata;
-    use locks::Mutex;
+    use primitives::Mutex;
 
     use super::*;
 

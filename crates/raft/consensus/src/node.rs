@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use api::raftpb::{ConfChange, ConfState, Message, Snapshot};
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Sinks};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use locks::StrictMutex;
+use primitives::StrictMutex;
 use threads::roles::{MAX_INLINE_ITERATIONS, Role, Shortcuts, Work};
 
 use crate::driver::{Driver, Next};

@@ -8,7 +8,7 @@ use config::{ClusterState, Config};
 use consensus::Start;
 use disk::Fs;
 use membership::{Membership, Version};
-use transport::Dialer;
+use peer_transport::Dialer;
 use wal::snap::Snapshotter;
 
 use super::files::Files;

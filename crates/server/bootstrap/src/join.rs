@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use go_compat::Hex;
 use membership::{InitialCluster, Version};
+use peer_transport::{PeerClient, PeerRuntime};
 use resolve::same_urls;
-use transport::{PeerClient, PeerRuntime};
 
 use super::Bootstrap;
 use super::boot::{Origin, Placement};

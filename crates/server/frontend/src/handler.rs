@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Request, Version, header};
+use member_api::Frontend;
 use net::{Handler, Incoming, Prepared};
-use service::Frontend;
 
 use crate::grpc::{ResponseBody, ResponseFuture, Services};
 use crate::http::{Endpoints, Filter, Gateway, Mount, drain, reply};

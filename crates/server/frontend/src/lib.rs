@@ -1,7 +1,7 @@
 //! Client API: the gRPC services, and the HTTP endpoints for health, version, metrics, profiles and
 //! the JSON gateway.
 //!
-//! The member is accessed only through [`service::Frontend`], so this crate can be tested against a
+//! The member is accessed only through [`member_api::Frontend`], so this crate can be tested against a
 //! fake.
 //!
 //! Architecture invariant: this crate is independent of Raft and of file formats.

@@ -13,9 +13,9 @@ use bootstrap::StartError;
 use config::{Config, Feature};
 use consensus::{Events, Node, WalStore, Wiring};
 use go_compat::{GoDuration, Hex};
-use locks::{Mutex, RwLock};
 use membership::{Membership, Version};
 use metrics::Metrics;
+use primitives::{Mutex, RwLock};
 
 use crate::Event;
 use crate::applying::applier::{Applier, ApplyObserver};
@@ -137,7 +137,7 @@ impl<'a> Loaded<'a> {
         // starts.
         let peer_sink = PeerSink::new(&state.membership, receiver, &env.events);
         env.network
-            .connect(Arc::clone(&peer_sink) as Arc<dyn transport::Sink>);
+            .connect(Arc::clone(&peer_sink) as Arc<dyn peer_transport::Sink>);
         for member in &boot.peers {
             env.network.add_peer(member.id, &member.peer_urls);
         }

@@ -15,10 +15,10 @@ use config::{Config, Outcome};
 use consensus::Proposal;
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
-use locks::Mutex;
+use member_api::{Auth as _, Caller, Cluster as _, Kv as _, Lease as _};
 use metrics::Metrics;
-use service::{Auth as _, Caller, Cluster as _, Kv as _, Lease as _};
-use transport::{Dialer, PlainDialer};
+use peer_transport::{Dialer, PlainDialer};
+use primitives::Mutex;
 
 use crate::Event;
 use crate::observers::DiskObserver;

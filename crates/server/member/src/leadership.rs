@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use consensus::LeadershipChange;
-use locks::{Mutex, MutexGuard};
-use service::State as _;
+use member_api::State as _;
+use primitives::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::Member;

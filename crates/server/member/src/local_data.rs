@@ -5,7 +5,7 @@
 
 use api::raftpb::{Entry, EntryType};
 use apply::Request;
-use service::Caller;
+use member_api::Caller;
 
 use crate::Member;
 

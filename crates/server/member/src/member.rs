@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::ResponseHeader;
 use apply::{AlarmView, Op, Response};
 use lease::Lessor;
-use locks::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use member_api::Caller;
 use membership::{Membership, Version};
 use metrics::Metrics;
-use service::Caller;
+use primitives::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::Event;
 use crate::compat::{self, gate};
@@ -168,13 +168,13 @@ impl Member {
         self.corruption.condition()
     }
 
-    /// Returns whether [`service::Requirement::Overview`] needs no login.
+    /// Returns whether [`member_api::Requirement::Overview`] needs no login.
     pub fn has_open_overview(&self) -> bool {
         compat::has_open_overview(self.release)
     }
 
     /// Returns the handler for peer requests other than Raft messages.
-    pub fn peer_api(self: &Arc<Self>) -> Arc<dyn transport::PeerApi> {
+    pub fn peer_api(self: &Arc<Self>) -> Arc<dyn peer_transport::PeerApi> {
         Arc::new(PeerService(Arc::clone(self)))
     }
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
-use transport::routes::{RouteRequest, RouteResponse};
-use transport::{
+use peer_transport::routes::{RouteRequest, RouteResponse};
+use peer_transport::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, PromoteError,
     SnapshotToSend, Versions,
 };
@@ -14,10 +14,10 @@ use transport::{
 /// The pending response to a request to a peer.
 pub type PeerFuture<'a, T, E = ClientError> = BoxFuture<'a, Result<T, E>>;
 
-/// Raft's transport, and requests to other members. The methods are those of [`transport::Transport`] and [`transport::PeerClient`].
+/// Raft's transport, and requests to other members. The methods are those of [`peer_transport::Transport`] and [`peer_transport::PeerClient`].
 pub trait Network: Send + Sync + 'static {
     /// Delivers everything that arrives to `sink` from now on.
-    fn connect(&self, sink: Arc<dyn transport::Sink>);
+    fn connect(&self, sink: Arc<dyn peer_transport::Sink>);
     /// Sends raft messages; never blocks, may drop them.
     fn send(&self, messages: Vec<Message>);
     /// Sends a database, and reports the outcome to the sink.

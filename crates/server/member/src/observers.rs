@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bootstrap::StartError;
-use locks::Mutex;
 use metrics::Metrics;
+use primitives::Mutex;
 
 use crate::Event;
 use crate::extension::Extensions;
@@ -133,7 +133,7 @@ impl mvcc::Observer for CompactionObserver {
 #[derive(Debug)]
 pub(crate) struct PeerObserver(pub Arc<Metrics>);
 
-impl transport::Observer for PeerObserver {
+impl peer_transport::Observer for PeerObserver {
     fn sent(&self, to: u64, bytes: usize) {
         self.0
             .peers

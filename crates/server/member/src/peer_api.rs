@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
-use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
-use transport::routes::{self, Route, RouteRequest, RouteResponse};
-use transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
+use member_api::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
+use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
+use peer_transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
 
 use crate::Member;
 
-/// Implements [`transport::PeerApi`] for a member.
+/// Implements [`peer_transport::PeerApi`] for a member.
 pub(crate) struct PeerService(pub Arc<Member>);
 
 fn lease_error(error: api::Error) -> LeaseError {
@@ -31,7 +31,7 @@ pub(crate) fn promote_error(error: &api::Error) -> PromoteError {
     }
 }
 
-impl transport::PeerApi for PeerService {
+impl peer_transport::PeerApi for PeerService {
     fn versions(&self) -> Versions {
         let storage = membership::detect_storage_version(self.0.backend.as_ref());
         Versions {

@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock};
 use api::raftpb::Message;
 use consensus::StepError;
 use go_compat::Hex;
-use locks::{Mutex, RwLock};
+use member_api::Maintenance as _;
 use membership::{Effect, Membership, Version};
-use service::Maintenance as _;
+use primitives::{Mutex, RwLock};
 
 use crate::Event;
 use crate::Member;
@@ -65,7 +65,7 @@ impl PeerSink {
     }
 }
 
-impl transport::Sink for PeerSink {
+impl peer_transport::Sink for PeerSink {
     fn step(&self, message: Message) -> Result<(), StepError> {
         match self.node.get() {
             Some(node) => node.enqueue_message(message),
@@ -99,7 +99,7 @@ impl transport::Sink for PeerSink {
     fn receive_snapshot(
         &self,
         index: u64,
-    ) -> Result<Box<dyn transport::SnapshotFile>, transport::BoxError> {
+    ) -> Result<Box<dyn peer_transport::SnapshotFile>, peer_transport::BoxError> {
         if self.node.get().is_none() {
             return Err("the member is not started yet".into());
         }

@@ -4,8 +4,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use peer_transport::BoxFuture;
 use tokio::sync::oneshot;
-use transport::BoxFuture;
 
 /// Clocks, timers, tasks and threads.
 pub trait Runtime: Send + Sync + 'static {

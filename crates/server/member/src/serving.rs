@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::watch;
 
 use crate::Member;

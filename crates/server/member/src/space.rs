@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use apply::Quota;
 use backend::Backend;
 use go_compat::human_bytes;
-use locks::Mutex;
 use metrics::Metrics;
 use mvcc::PinnedView;
+use primitives::Mutex;
 
 use crate::Member;
 use crate::extension::{Extension, Extensions};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::Bucket;
 use bytes::Bytes;
-use locks::RwLock;
+use primitives::RwLock;
 use prost::Message;
 
 /// The active alarms, as a set of (type, member ID) pairs. Owned by the state machine.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 /// Number of entries that one digest covers. A span starts at a multiple of this number.
 pub const DIGEST_SPAN: u64 = 1024;

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use backend::Position;
-use locks::Mutex;
+use primitives::Mutex;
 
 /// Number of recent fingerprints to keep. Members that are further apart compare digests.
 const MAX_FINGERPRINTS: usize = 2 * crate::DIGEST_SPAN as usize;

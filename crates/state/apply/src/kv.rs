@@ -2,8 +2,8 @@
 
 use api::etcdserverpb as pb;
 use lease::Lessor;
-use locks::{Mutex, MutexGuard};
 use mvcc::{Deferral, RangeOptions};
+use primitives::{Mutex, MutexGuard};
 
 /// Maximum number of changes that become visible under the lessor's lock, together with their lease
 /// attachments. Frontend and peer threads wait for that lock to renew leases, so a larger

@@ -11,10 +11,10 @@ use auth::AuthStore;
 use backend::Position;
 use bytes::Bytes;
 use lease::Lessor;
-use locks::{Mutex, RwLock};
 use membership::{Change, Membership, Persist, Version};
 use mvcc::Deferral;
 use pb::alarm_request::AlarmAction;
+use primitives::{Mutex, RwLock};
 
 use crate::alarm::{AlarmView, Alarms};
 use crate::digests::{DigestRecorder, Digests};

@@ -5,11 +5,11 @@ use std::cmp::Ordering;
 use api::RawKv;
 use api::etcdserverpb as pb;
 use lease::Lessor;
-use locks::Mutex;
 use mvcc::{Deferral, DeferredRange, KeyMeta, RangeOptions, RangeResult};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as RequestOp;
 use pb::response_op::Response as ResponseOp;
+use primitives::Mutex;
 
 use crate::kv;
 

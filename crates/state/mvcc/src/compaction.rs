@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use backend::Ticket;
-use locks::{Condvar, Mutex};
+use primitives::{Condvar, Mutex};
 
 use crate::{Error, Store, compaction_pass};
 

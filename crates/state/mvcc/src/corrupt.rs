@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use backend::{Bucket, Op, View};
 use bytes::Bytes;
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 use crate::index::Entry;
 use crate::{Error, Revision, Store, record};

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::index::{Count, Tree};
 use crate::span::Span;

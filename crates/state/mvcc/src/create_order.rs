@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use api::KeyRange;
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::index::{Entry, Leaves, Tree};
 use crate::shortlist::Shortlist;

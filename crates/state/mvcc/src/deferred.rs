@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use api::RawKv;
 use backend::View;
 use in_flight::{Charge, InFlight, Reservation};
-use locks::Mutex;
+use primitives::Mutex;
 use prost::encoding::encoded_len_varint;
 
 use crate::collector::{Collector, Query};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use backend::{Bucket, View};
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::read::MAX_STEP_LEAVES;
 use crate::span::Span;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use locks::{Condvar, Mutex};
+use primitives::{Condvar, Mutex};
 
 /// The revisions that are being read outside the index lock.
 ///

@@ -11,7 +11,7 @@ use std::thread;
 
 use backend::{Backend, Bucket, View};
 use bytes::Bytes;
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::compaction::{FINISHED, SCHEDULED};
 use crate::index::{Stamp, Tree};

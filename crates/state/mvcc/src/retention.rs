@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use api::RawKv;
 use backend::{Bucket, View};
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::index::Stamp;
 use crate::{Error, Revision, Store};

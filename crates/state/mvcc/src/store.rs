@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use api::RawKv;
 use backend::Backend;
-use locks::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use primitives::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::compaction::Compaction;
 use crate::corrupt::Registry;

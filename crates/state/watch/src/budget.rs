@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use in_flight::{Charge, InFlight};
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::revision::{Revision, RevisionData};
 

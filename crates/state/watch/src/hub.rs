@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use locks::Mutex;
+use primitives::Mutex;
 use threads::roles::{Role, Shortcuts, Work};
 
 use crate::Event;

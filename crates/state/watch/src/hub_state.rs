@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
 use in_flight::InFlight;
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 use crate::budget::Budget;
 use crate::command::Command;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::Origin;
 use crate::budget::{Budget, MIN_ALLOWANCE_BYTES, Retained};

@@ -11,9 +11,9 @@ use disk::Fs;
 use member::PeerFuture;
 use member::os::OsRuntime;
 use metrics::TlsMetrics;
+use peer_transport::routes::{RouteRequest, RouteResponse};
+use peer_transport::{PeerClient, RemoteCluster};
 use tokio_util::sync::CancellationToken;
-use transport::routes::{RouteRequest, RouteResponse};
-use transport::{PeerClient, RemoteCluster};
 
 use super::ports::{self, Ports};
 use super::prepare::failed;

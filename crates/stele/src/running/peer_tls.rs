@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use config::Config;
 use member::Member;
+use peer_transport::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
 use tls::{ClientOptions, ClientTls, ConnAddrs, Protocol, ServerTls, TlsFiles};
-use transport::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
 
 use super::addresses::url_strings;
 

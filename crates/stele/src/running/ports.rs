@@ -11,8 +11,8 @@ use disk::Fs;
 use go_compat::Url;
 use metrics::TlsMetrics;
 use net::{Listener, Port, Security, SocketFile, Tls, address, listen};
+use peer_transport::Dialer;
 use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
-use transport::Dialer;
 
 use super::addresses::url_strings;
 use super::peer_tls::{TlsAcceptor, expected_domain, tls_dialer};
@@ -51,8 +51,8 @@ pub(super) struct Ports {
 /// A listener for peers.
 pub(super) struct PeerPort {
     pub name: String,
-    pub listener: transport::Listener,
-    pub acceptor: Arc<dyn transport::Acceptor>,
+    pub listener: peer_transport::Listener,
+    pub acceptor: Arc<dyn peer_transport::Acceptor>,
     /// The file of a Unix socket, which is removed when this is dropped.
     pub file: Option<SocketFile>,
 }
@@ -207,7 +207,7 @@ impl PortOpener<'_> {
             }
             let name = address(url, false);
             let listener = self.listen(url, &name)?;
-            let acceptor: Arc<dyn transport::Acceptor> = if url.is_tls() {
+            let acceptor: Arc<dyn peer_transport::Acceptor> = if url.is_tls() {
                 files.require(&name).map_err(|error| error.to_string())?;
                 let server = match &tls {
                     Some(tls) => ServerTls::clone(tls),
@@ -218,14 +218,14 @@ impl PortOpener<'_> {
                 tls = Some(server.clone());
                 Arc::new(TlsAcceptor(server))
             } else {
-                Arc::new(transport::PlainAcceptor)
+                Arc::new(peer_transport::PlainAcceptor)
             };
             let name = listener.to_string();
             let (listener, file) = match listener {
-                Listener::Tcp(listener) => (transport::Listener::Tcp(listener), None),
+                Listener::Tcp(listener) => (peer_transport::Listener::Tcp(listener), None),
                 Listener::Unix(socket) => {
                     let (listener, file) = socket.into_parts();
-                    (transport::Listener::Unix(listener), Some(file))
+                    (peer_transport::Listener::Unix(listener), Some(file))
                 }
             };
             ports.push(PeerPort {

@@ -10,8 +10,8 @@ use config::Config;
 use disk::Fs;
 use member::{DiskObserver, Event};
 use metrics::{Metrics, TlsMetrics};
+use peer_transport::Dialer;
 use tokio_util::sync::CancellationToken;
-use transport::Dialer;
 
 use super::local_address::local_address;
 use super::log::{log_configuration, log_kind};

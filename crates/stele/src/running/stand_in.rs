@@ -10,9 +10,9 @@ use std::time::Duration;
 use auto_join::Announcement;
 use http::StatusCode;
 use net::{Listener, Security};
+use peer_transport::routes::{self, RouteResponse};
+use peer_transport::{Acceptor, PeerRuntime, PlainAcceptor};
 use tls::{ServerOptions, ServerTls};
-use transport::routes::{self, RouteResponse};
-use transport::{Acceptor, PeerRuntime, PlainAcceptor};
 
 use super::peer_tls::TlsAcceptor;
 use super::ports::Ports;
@@ -49,8 +49,10 @@ impl StandIn {
                 Security::Tls(_) => Arc::new(TlsAcceptor(self.http1_tls(ports)?)),
             };
             let listener = match &port.listener {
-                Listener::Tcp(socket) => transport::Listener::Tcp(socket.try_clone()?),
-                Listener::Unix(socket) => transport::Listener::Unix(socket.listener().try_clone()?),
+                Listener::Tcp(socket) => peer_transport::Listener::Tcp(socket.try_clone()?),
+                Listener::Unix(socket) => {
+                    peer_transport::Listener::Unix(socket.listener().try_clone()?)
+                }
             };
             self.runtime.stand_in(listener, acceptor, health)?;
         }

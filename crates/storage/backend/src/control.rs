@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use locks::{Condvar, Mutex};
+use primitives::{Condvar, Mutex};
 
 use crate::Error;
 use crate::layers::Watermark;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use disk::Fs;
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::layers::Layers;
 use crate::position::{self, Position};

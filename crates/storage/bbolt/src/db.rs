@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use disk::{File, Fs, LockKind, Map, OpenOptions};
-use locks::{Condvar, Mutex, MutexGuard};
+use primitives::{Condvar, Mutex, MutexGuard};
 
 use crate::commit::CommitStats;
 use crate::error::Error;

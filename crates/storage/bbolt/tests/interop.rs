@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use bbolt::{Bucket, BucketMut, Error, Options};
-use rng::Rng;
+use primitives::Rng;
 use support::{assert_valid, open};
 
 /// Builds `interop/boltcheck` once per test run. Reports the test as skipped if that fails.

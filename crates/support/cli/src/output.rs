@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use locks::Mutex;
+use primitives::Mutex;
 use signal_hook::consts::SIGPIPE;
 
 /// Standard output or standard error of a command. Clones share the destination.

@@ -5,7 +5,7 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::Output;
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 use rustix::fs::fstatvfs;
 
 use crate::real::free_bytes;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use locks::RwLock;
+use primitives::RwLock;
 
 use crate::registry::{self, RegistryError};
 use crate::request::Request;

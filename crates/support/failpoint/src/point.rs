@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::endpoint::RESPONSE_LOCK;
 use crate::terms::{Action, Terms};

@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 
 pub use charge::Charge;
 pub use reservation::{Demand, Rejected, Reservation};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use locks::RwLock;
+use primitives::RwLock;
 
 use crate::output::Output;
 use crate::sampler::Sampler;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use locks::{Condvar, Mutex, MutexGuard};
+use primitives::{Condvar, Mutex, MutexGuard};
 use tracing::dispatcher::{self, DefaultGuard};
 use tracing::span::EnteredSpan;
 use tracing::subscriber::NoSubscriber;

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use locks::{Condvar, Mutex, StrictMutex};
+use primitives::{Condvar, Mutex, StrictMutex};
 
 /// The queued input of an [`Inbox`].
 pub trait Input: Default {

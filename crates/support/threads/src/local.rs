@@ -4,7 +4,7 @@ use std::any::{Any, TypeId};
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::Group;
 

@@ -2,7 +2,7 @@
 //! interleaving with up to three preemptions. A lost wake-up shows as a deadlock, because `loom`'s waits never time out.
 
 // The included modules find the locks below in place of the real ones.
-extern crate self as locks;
+extern crate self as primitives;
 
 #[path = "../src/inline/cell.rs"]
 mod cell;

@@ -5,7 +5,7 @@
 use std::fs;
 use std::sync::Arc;
 
-use locks::Mutex;
+use primitives::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{
     Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType, Quantile, Summary,

@@ -3,8 +3,8 @@
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use member_api::method::{Info, Method};
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec};
-use service::method::{Info, Method};
 
 use super::buckets::CALL;
 use super::factory::MetricFactory;

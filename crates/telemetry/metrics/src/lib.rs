@@ -1,4 +1,4 @@
-//! Prometheus metrics for `/metrics`, under etcd's names.
+//! Prometheus metrics for `/metrics`, under etcd's names, and the [slow-request log](slowlog).
 //!
 //! Series are resolved once and then only incremented. The request path looks up no labels, except
 //! for a client version that it has not seen before. Gauges are read from the member at scrape
@@ -25,6 +25,7 @@ mod proxy;
 mod scraped;
 mod server;
 mod sharded;
+pub mod slowlog;
 mod storage;
 mod text;
 mod tls;
@@ -32,11 +33,11 @@ mod watch;
 
 use factory::MetricFactory;
 use go::GoMetrics;
+use member_api::Frontend;
 use membership::Version;
 use memory::MemoryMetrics;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Registry};
 use scraped::ScrapedGauges;
-use service::Frontend;
 
 pub use apply::{ApplyMetrics, op_name};
 pub use backup::BackupMetrics;

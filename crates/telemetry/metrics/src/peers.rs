@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use go_compat::Hex;
-use locks::Mutex;
+use primitives::Mutex;
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
 use super::buckets::{ROUND_TRIP, SNAPSHOT_SAVE};

@@ -1,9 +1,9 @@
 //! Gauges that are read at scrape time.
 
 use go_compat::Hex;
-use locks::Mutex;
+use member_api::{Frontend, Gauges};
+use primitives::Mutex;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec};
-use service::{Frontend, Gauges};
 
 use super::factory::MetricFactory;
 use super::process::ProcessMetrics;

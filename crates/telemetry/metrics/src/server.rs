@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use locks::RwLock;
+use primitives::RwLock;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 use super::buckets::{COMMIT, DISK};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use locks::Mutex;
+use primitives::Mutex;
 
 /// Number of shards. Threads beyond this many share them.
 const SHARD_COUNT: usize = 16;

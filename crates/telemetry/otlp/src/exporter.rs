@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::{Client, Event};
 use http::uri::Authority;
-use locks::Mutex;
+use primitives::Mutex;
 use prost::Message as _;
 use tokio::sync::{OnceCell, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};

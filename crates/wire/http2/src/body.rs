@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 /// A queued chunk shorter than this absorbs the next one, because each chunk has memory overhead
 /// that flow control does not count.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 
-use locks::Mutex;
+use primitives::Mutex;
 use threads::InlinePhase;
 
 /// The queue of woken streams.

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::watch;
 
 use crate::dns::{Dns, HOSTS, hosts_entries};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use locks::Mutex;
+use primitives::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

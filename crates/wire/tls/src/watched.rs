@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::Error;
 use crate::observer::{Material, Observer};

@@ -10,7 +10,7 @@ mod verdict;
 
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use self::cells::Cell;
 use crate::args::Args;

@@ -5,7 +5,7 @@ mod pages;
 #[cfg(test)]
 mod tests;
 
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard, Rng};
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::io;
@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use disk::testing::{Fault, OpKind};
 use disk::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, RealFs};
-use rng::Rng;
 
 use names::Names;
 use pages::{Pages, SECTOR_BYTES, Survival};

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use disk::parent;
-use rng::Rng;
+use primitives::Rng;
 
 use super::pages::Survival;
 

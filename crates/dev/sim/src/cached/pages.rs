@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use disk::File;
-use rng::Rng;
+use primitives::Rng;
 
 /// The largest unit that a disk writes atomically.
 pub(super) const SECTOR_BYTES: u64 = 512;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::{Code, Error};
 use futures_util::future::{AbortHandle, Abortable};
 use member::Member;
-use service::State as _;
+use member_api::State as _;
 use testkit::checked::history::{Op, Request};
 
 use super::promises::{WriteId, is_refusal};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::etcdserverpb::LeaseGrantRequest;
-use service::{Caller, Lease as _, State as _};
+use member_api::{Caller, Lease as _, State as _};
 use testkit::checked::history::LeaseHistory;
 
 use super::Outcome;

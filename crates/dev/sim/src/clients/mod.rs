@@ -10,7 +10,7 @@ use std::panic::Location;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use service::Kv as _;
+use member_api::Kv as _;
 use testkit::checked::history::{History, Request, Response, ResponseBody};
 
 use calls::Attempt;

@@ -2,10 +2,10 @@
 
 use api::etcdserverpb as pb;
 use member::Member;
+use member_api::{Caller, Kv as _, State as _};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as OpRequest;
 use pb::response_op::Response as OpResponse;
-use service::{Caller, Kv as _, State as _};
 use testkit::checked::history::{KeyState, Request, ResponseBody};
 
 /// Holds a call until the member is ready for it, as the frontend does.

@@ -1,7 +1,7 @@
 //! Episodes: groups of steps whose relative timing matters, and that independent draws would rarely
 //! line up.
 
-use rng::Rng;
+use primitives::Rng;
 
 use super::{FIRST_FAULT_MILLIS, RUN_MILLIS, fault, request};
 use crate::clients::BURST_TTL_MILLIS;

@@ -2,7 +2,7 @@
 
 mod episodes;
 
-use rng::Rng;
+use primitives::Rng;
 
 use crate::script::{Action, InjectedBug, Script, Step};
 

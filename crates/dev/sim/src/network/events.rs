@@ -3,9 +3,9 @@
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use peer_transport::codec::StreamDecoder;
+use peer_transport::queues::{StreamKind, Taken};
 use prost::Message as _;
-use transport::codec::StreamDecoder;
-use transport::queues::{StreamKind, Taken};
 
 use super::{MAX_MEMBERS, Network, Packet, is_proposal};
 use crate::world::Event;
@@ -151,7 +151,7 @@ impl Network {
     }
 
     fn mark_address_unreachable(&self, from: usize, to: usize, address: usize) {
-        let url = transport::PeerUrl::parse(&super::addresses(to)[address]);
+        let url = peer_transport::PeerUrl::parse(&super::addresses(to)[address]);
         let url = url.expect("an address of the member");
         self.links[from * MAX_MEMBERS + to].picker.unreachable(&url);
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use api::raftpb::{Message, MessageType};
-use transport::codec::StreamEncoder;
-use transport::queues::{Outbox, Picker, Posts, StreamKind, Streams};
+use peer_transport::codec::StreamEncoder;
+use peer_transport::queues::{Outbox, Picker, Posts, StreamKind, Streams};
 
 /// Capacity of a stream's outbox, in messages. It is small, so that it sometimes overflows.
 const MAX_OUTBOX_MESSAGES: usize = 24;

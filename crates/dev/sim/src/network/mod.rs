@@ -1,6 +1,6 @@
 //! Simulated peer network.
 //!
-//! Outgoing messages wait in the production queues of [`transport::queues`], which route, coalesce and
+//! Outgoing messages wait in the production queues of [`peer_transport::queues`], which route, coalesce and
 //! drop them. Connections carry them in the real wire encoding. A stream delivers in order until it
 //! breaks. Without a stream, each message travels in its own `POST` request.
 
@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
-use rng::Rng;
-use transport::codec::{StreamDecoder, decode_message};
-use transport::queues::{Posted, Sent, StreamKind};
+use peer_transport::codec::{StreamDecoder, decode_message};
+use peer_transport::queues::{Posted, Sent, StreamKind};
+use primitives::Rng;
 
 pub use events::TransportEvent;
 use link::Link;

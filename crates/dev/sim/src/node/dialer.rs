@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use peer_transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
-use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 
 use super::Process;
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use locks::Mutex;
 use member::{Runtime, Wakeups};
-use transport::BoxFuture;
+use peer_transport::BoxFuture;
+use primitives::Mutex;
 
 /// A blocking job, and the name of the thread that production would run it on.
 pub type Job = (&'static str, Box<dyn FnOnce() + Send>);

@@ -9,15 +9,15 @@ use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
 use auto_defrag::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
 use auto_join::Announcement;
-use locks::Mutex;
 use member::{Network, PeerFuture, Runtime};
-use prost::Message as _;
-use tokio::sync::oneshot;
-use transport::routes::{self, RouteRequest, RouteResponse};
-use transport::{
+use peer_transport::routes::{self, RouteRequest, RouteResponse};
+use peer_transport::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, PeerApi, PromoteError,
     Sink, SnapshotToSend, Versions,
 };
+use primitives::Mutex;
+use prost::Message as _;
+use tokio::sync::oneshot;
 
 /// Hands a response to the task that waits for it. Dropping it breaks the connection.
 pub type Respond = Box<dyn FnOnce() + Send>;

@@ -7,11 +7,11 @@ use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
 use futures_util::future::select;
-use locks::Mutex;
 use member::extension::{Extension, Worker};
 use member::{ApplyThread, Member, Runtime as _};
-use service::State as _;
-use transport::Sink;
+use member_api::State as _;
+use peer_transport::Sink;
+use primitives::Mutex;
 
 use super::executor::Executor;
 use super::peers::Peers;

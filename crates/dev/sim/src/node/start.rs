@@ -18,9 +18,9 @@ use disk::Fs;
 use member::extension::Host;
 use member::{Environment, Intervals, Loaded, Runtime, Settings};
 use metrics::Metrics;
+use peer_transport::Dialer;
+use primitives::Rng;
 use prost::Message as _;
-use rng::Rng;
-use transport::Dialer;
 
 use super::dialer::StartupPeers;
 use super::executor::Executor;

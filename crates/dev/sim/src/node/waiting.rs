@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use auto_join::{Announcement, Arrival, Environment, PeerQueries};
 use bootstrap::{Marker, StartError};
-use locks::Mutex;
 use member::{Network, PeerFuture, Runtime};
-use transport::routes::{self, RouteRequest, RouteResponse};
-use transport::{ClientError, RemoteCluster};
+use peer_transport::routes::{self, RouteRequest, RouteResponse};
+use peer_transport::{ClientError, RemoteCluster};
+use primitives::Mutex;
 
 use super::executor::Executor;
 use super::peers::{Outgoing, Peers};

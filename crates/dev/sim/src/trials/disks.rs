@@ -3,7 +3,7 @@
 //! etcd's timers pause while it syncs. It therefore keeps its leader however slow the disks
 //! are, and serves every request whose syncs fit into the request timeout.
 
-use service::State as _;
+use member_api::State as _;
 
 use super::load::{ELECTION, Load, Meter, REQUEST_TIMEOUT};
 use super::{Roles, UNTIL_HEALED};

@@ -13,7 +13,7 @@ mod load;
 mod space;
 mod volume;
 
-use service::State as _;
+use member_api::State as _;
 
 use crate::script::{Action, Step};
 use crate::world::{MS, World};

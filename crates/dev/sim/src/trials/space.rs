@@ -1,6 +1,6 @@
 //! Trial of the NOSPACE alarm under `--auto-defrag`.
 
-use service::Maintenance as _;
+use member_api::Maintenance as _;
 
 use super::Roles;
 use super::load::{ELECTION, Load, Meter};

@@ -15,7 +15,7 @@ use super::clients::prefix_end;
 use super::history::{Change, KeyState, Observation, WatchLog};
 use super::worker::{LoadState, error_kind};
 use crate::grpc::{Clients, WatchStream};
-use rng::Rng;
+use primitives::Rng;
 
 /// A stream is abandoned if it stays silent for this long despite progress requests.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::history::{KeyState, LeaseHistory, Op, Request, Response, ResponseBody};
 use crate::grpc::Clients;
-use rng::Rng;
+use primitives::Rng;
 
 /// The usual request timeout. It exceeds the server's own timeout (7 s), so that late responses
 /// from a paused server are checked too.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 use rustix::process::{Pid, Signal};
 
 use super::Side;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::admin::Admin;
 use super::generate::{Generator, KEYS};
 use super::request::Request;
-use rng::Rng;
+use primitives::Rng;
 
 /// The credentials that a request carries.
 #[derive(Clone, Debug)]

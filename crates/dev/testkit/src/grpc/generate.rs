@@ -6,7 +6,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use bytes::Bytes;
 
 use super::request::Request;
-use rng::Rng;
+use primitives::Rng;
 
 /// Returns the first `count` requests for `seed`. For one seed, a shorter list is a prefix of a
 /// longer one.

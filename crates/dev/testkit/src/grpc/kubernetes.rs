@@ -9,7 +9,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use bytes::Bytes;
 
 use super::request::Request;
-use rng::Rng;
+use primitives::Rng;
 
 /// Returns the first `count` requests for `seed`.
 pub fn kubernetes(seed: u64, count: usize) -> Vec<Request> {

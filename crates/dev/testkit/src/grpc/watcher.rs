@@ -9,7 +9,7 @@ use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use api::mvccpb::Event;
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -219,6 +219,6 @@ impl Received {
     }
 }
 
-fn lock(received: &Mutex<Received>) -> locks::MutexGuard<'_, Received> {
+fn lock(received: &Mutex<Received>) -> primitives::MutexGuard<'_, Received> {
     received.lock()
 }

@@ -17,8 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use locks::{Mutex, MutexGuard};
-use rng::Rng;
+use primitives::{Mutex, MutexGuard, Rng};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};

@@ -11,8 +11,8 @@ use hyper::body::{Body, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use locks::Mutex;
 use otlp::message::{Attribute, ExportRequest, Span, Value};
+use primitives::Mutex;
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 

@@ -14,7 +14,7 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 use tempfile::TempDir;
 
 use crate::skip::Skip;
-use rng::Rng;
+use primitives::Rng;
 
 /// Maximum size of a UDP response; a longer one is truncated and needs TCP.
 const MAX_DATAGRAM_BYTES: usize = 512;

@@ -2,7 +2,7 @@
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use rng::Rng;
+use primitives::Rng;
 use tokio::task::JoinSet;
 use tonic::Status;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use client::{Client, Error, Event, Messages, Observer};
 use go_compat::GoDuration;
-use locks::Mutex;
 use logging::{Level, Record};
+use primitives::Mutex;
 use tokio::time::timeout;
 
 use crate::connect::Log;

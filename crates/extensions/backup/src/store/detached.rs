@@ -8,7 +8,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
-use locks::Mutex;
+use primitives::Mutex;
 
 use super::{Cancel, Child, Object, Store};
 use crate::{Error, Id};

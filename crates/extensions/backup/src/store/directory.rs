@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use disk::{DirEntry, FileId, Fs, OpenOptions};
-use locks::Mutex;
+use primitives::Mutex;
 
 use super::{BYTES_PER_ACTIVITY, Child, Object, Store, check_size};
 use crate::{Error, Id};

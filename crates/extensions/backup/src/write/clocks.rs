@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::format::CLOCK_TOLERANCE_MICROS;
 use crate::{ClockReading, Time};

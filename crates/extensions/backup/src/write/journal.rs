@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use backend::{Backend, Bucket, EntryWrites, Position, Tap, View};
 use bytes::Bytes;
-use locks::Mutex;
 use mvcc::Revision;
+use primitives::Mutex;
 
 use super::chunks::{Chunks, dump_state};
 use super::clocks::{Clocks, Uptime, micros};

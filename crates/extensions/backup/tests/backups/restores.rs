@@ -9,7 +9,7 @@ use backup::read::{Leases, Reader};
 use backup::store::{Directory, Fault, Memory, Store};
 use backup::write::{Outcome, Settings};
 use backup::{Error, History, Identities, Target};
-use rng::Rng;
+use primitives::Rng;
 
 use crate::rig::{QUOTA, Rig, keys_of, restore, settings};
 

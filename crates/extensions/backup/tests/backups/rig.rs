@@ -12,7 +12,7 @@ use backup::store::{Memory, Store};
 use backup::write::{Clocks, Ids, Journal, Lineage, Outcome, Round, Settings, Writer, WriterParts};
 use backup::{Error, History, Identities, Target, Time};
 use disk::{Fs as _, OpenOptions, RealFs};
-use rng::Rng;
+use primitives::Rng;
 use tempfile::TempDir;
 
 /// The buckets that a restore must reproduce byte for byte.

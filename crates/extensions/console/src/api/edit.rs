@@ -5,9 +5,9 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use bytes::Bytes;
 use http::StatusCode;
+use member_api::{Caller, Frontend};
 use serde::Deserialize;
 use serde_json::json;
-use service::{Caller, Frontend};
 
 use crate::Console;
 use crate::wire::{Binary, Failure, Response};

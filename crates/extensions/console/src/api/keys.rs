@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use member_api::{Caller, Frontend};
 use mvcc::{EventKind, KeyRanges, Page, Store, Usage};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::{Caller, Frontend};
 
 use super::{largest, value};
 use crate::Console;

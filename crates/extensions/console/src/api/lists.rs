@@ -10,10 +10,10 @@ use api::stelepb::Watcher;
 use backend::{Bucket, View};
 use futures_util::future::join_all;
 use member::extension::Inspector;
+use member_api::{Caller, Frontend};
 use mvcc::KeyRanges;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::{Caller, Frontend};
 
 use crate::Console;
 use crate::wire::{Failure, Response, base64_start};

@@ -9,9 +9,9 @@ mod session;
 mod top;
 mod value;
 
+use member_api::{Caller, Frontend, Requirement};
 use net::Incoming;
 use serde_json::json;
-use service::{Caller, Frontend, Requirement};
 
 pub(crate) use overview::Survey;
 

@@ -7,9 +7,9 @@ use api::etcdserverpb::AlarmType;
 use api::stelepb::BackupStatusResponse;
 use bytes::Bytes;
 use futures_util::future::join;
+use member_api::{Caller, Frontend};
 use mvcc::KeyRanges;
 use serde_json::{Value, json};
-use service::{Caller, Frontend};
 use tokio::sync::Mutex;
 
 use crate::Console;

@@ -4,9 +4,9 @@ use api::authpb::permission::Type;
 use api::authpb::{Role, User};
 use api::etcdserverpb::AuthenticateRequest;
 use backend::{Bucket, View};
+use member_api::{Caller, Frontend, Requirement};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::{Caller, Frontend, Requirement};
 
 use crate::Console;
 use crate::wire::Response;

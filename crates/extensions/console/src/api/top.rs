@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use api::stelepb::{SlowRequest, TopRequest, TopResponse, Traffic};
 use futures_util::future::join_all;
+use member_api::Frontend;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::Frontend;
 
 use super::lists::watcher;
 use crate::Console;

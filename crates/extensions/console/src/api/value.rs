@@ -3,9 +3,9 @@
 use api::RawKv;
 use api::etcdserverpb::RangeRequest;
 use kube_objects::{ManagedFields, Object, Options, SecretData, Value as Decoded};
+use member_api::{Caller, Frontend};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service::{Caller, Frontend};
 
 use crate::Console;
 use crate::wire::{Binary, Failure, Response, base64};

@@ -11,7 +11,7 @@ use crate::disk::Disk;
 use crate::history::History;
 use crate::machine::Machine;
 use crate::member::Member;
-use rng::Rng;
+use primitives::Rng;
 
 /// Time units per tick.
 const TICK: u64 = 10;

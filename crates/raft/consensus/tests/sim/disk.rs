@@ -5,7 +5,7 @@ use api::raftpb::{ConfState, Entry, HardState, Snapshot};
 use consensus::{LogRead, Persist, Position, Start};
 
 use crate::machine::Machine;
-use rng::Rng;
+use primitives::Rng;
 
 #[derive(Clone, Debug)]
 pub enum Record {

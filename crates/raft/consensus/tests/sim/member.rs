@@ -11,7 +11,7 @@ use consensus::{ApplyBatch, Config, Core, LogRead, Output, Role, Start};
 use crate::disk::{Disk, Record};
 use crate::history::History;
 use crate::machine::{Machine, conf_change};
-use rng::Rng;
+use primitives::Rng;
 
 pub struct Member {
     pub id: u64,

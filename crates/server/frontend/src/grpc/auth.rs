@@ -2,8 +2,8 @@
 
 use api::etcdserverpb as pb;
 use auth::{AuthOp, AuthResponse};
+use member_api::Frontend;
 use prost::Message as _;
-use service::Frontend;
 use tonic::Status;
 
 use super::call::Call;

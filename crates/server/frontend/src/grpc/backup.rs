@@ -1,7 +1,7 @@
 //! The Backup service, which etcd does not have.
 
 use api::stelepb as pb;
-use service::{Backup, Frontend, Requirement};
+use member_api::{Backup, Frontend, Requirement};
 use tonic::Status;
 
 use super::call::Call;

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
+use member_api::Caller;
+use member_api::method::{Kind, Method};
 use net::{Incoming, Secured};
-use service::Caller;
-use service::method::{Kind, Method};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 

@@ -10,8 +10,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use in_flight::{Charge, InFlight};
+use member_api::{Kv, Partial};
 use prost::encoding::{WireType, encode_key, encode_varint};
-use service::{Kv, Partial};
 use tonic::{Code, Status};
 
 use super::frame;

@@ -2,7 +2,7 @@
 
 use api::Error;
 use api::etcdserverpb as pb;
-use service::{Frontend, Requirement};
+use member_api::{Frontend, Requirement};
 use tonic::Status;
 
 use super::call::Call;

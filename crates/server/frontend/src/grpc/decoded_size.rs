@@ -4,8 +4,8 @@
 //! memory, so operations are counted before they are decoded.
 
 use api::Error;
+use member_api::method::Method;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use service::method::Method;
 
 /// Memory that an operation needs, with its response.
 const BYTES_PER_OPERATION: usize = 512;

@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 use api::v3electionpb as electionpb;
 use bytes::Bytes;
 use electionpb::LeaderKey;
-use service::{Caller, Frontend};
+use member_api::{Caller, Frontend};
 use tonic::Status;
 use watch::{Body, EventKind, WatchSpec};
 

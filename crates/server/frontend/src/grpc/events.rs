@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use api::Error;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use member_api::Frontend;
 use metrics::WatchResponseKind;
 use prost::Message as _;
-use service::Frontend;
 use threads::InlinePhase;
 use tonic::Status;
 use watch::{

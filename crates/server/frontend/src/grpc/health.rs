@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::Error;
 use api::health::health_check_response::ServingStatus;
 use api::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse};
-use service::Frontend;
+use member_api::Frontend;
 use tonic::{Code, Status};
 
 use super::call::Call;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use api::stelepb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
-use service::{Frontend, Requirement};
+use member_api::{Frontend, Requirement};
 use tonic::Status;
 
 use super::call::Call;

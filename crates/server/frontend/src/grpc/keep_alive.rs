@@ -11,7 +11,7 @@ use api::Error;
 use api::etcdserverpb as pb;
 use futures_util::{FutureExt as _, StreamExt as _};
 use in_flight::{Charge, InFlight};
-use service::{Caller, Frontend};
+use member_api::{Caller, Frontend};
 use tonic::{Code, Status};
 
 use super::call::Call;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 use http::Response;
-use service::{Frontend, Partial, Requirement};
+use member_api::{Frontend, Partial, Requirement};
 use tonic::Status;
 
 use super::body::ResponseBody;
@@ -110,7 +110,7 @@ impl<F: Frontend> Services<F> {
         self.member.check_quota(apply::txn_cost(&request))?;
         validate::txn(&request, self.settings.max_txn_ops)?;
         let span = trace::txn(tally, &request);
-        let is_read = service::is_read_only(&request);
+        let is_read = member_api::is_read_only(&request);
         let result = self.member.begin_txn(&call.caller(), request).await;
         trace::finish(span);
         let partial = result?;

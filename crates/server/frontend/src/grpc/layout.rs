@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use api::RawKv;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use member_api::{DeferredRange, Partial};
 use pb::response_op::Response as Op;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
-use service::{DeferredRange, Partial};
 
 /// A part of an encoded message. A number is that of the field in which the pairs are.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Layout {
     }
 
     fn pairs(&mut self, field: u32, mut kvs: Vec<RawKv>) {
-        let placeholder = kvs.pop_if(|kv| service::is_placeholder(kv));
+        let placeholder = kvs.pop_if(|kv| member_api::is_placeholder(kv));
         self.length += kvs.iter().map(field_len).sum::<usize>();
         self.pieces.push_back(Piece::Pairs(field, kvs.into_iter()));
         if let Some(range) = placeholder.and_then(|_| self.deferred.next()) {

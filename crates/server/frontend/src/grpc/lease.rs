@@ -6,8 +6,8 @@ use std::time::Instant;
 use api::etcdserverpb as pb;
 use http::Response;
 use http2::ReceivedData;
+use member_api::Frontend;
 use prost::Message as _;
-use service::Frontend;
 use tonic::Status;
 
 use super::body::{InlineResponder, ResponseBody};

@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use api::v3lockpb as lockpb;
 use bytes::Bytes;
-use service::{Caller, Frontend};
+use member_api::{Caller, Frontend};
 use tonic::Status;
 
 use super::call::Call;

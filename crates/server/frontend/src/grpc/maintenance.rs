@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use api::Error;
 use api::etcdserverpb as pb;
+use member_api::{Frontend, Requirement};
 use pb::alarm_request::AlarmAction;
-use service::{Frontend, Requirement};
 use tonic::Status;
 
 use super::call::Call;

@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use in_flight::{Charge, InFlight};
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 /// Maximum number of queued messages. The work waits while the queue is full.
 const MAX_QUEUED_MESSAGES: usize = 8;

@@ -6,7 +6,7 @@ use api::Error;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::{BufMut, Bytes, BytesMut};
-use service::{Frontend, Partial};
+use member_api::{Frontend, Partial};
 use tonic::Status;
 
 use super::call::Call;
@@ -81,7 +81,7 @@ impl<F: Frontend> Services<F> {
             mut response,
             deferred,
         } = partial;
-        response.kvs.pop_if(|kv| service::is_placeholder(kv));
+        response.kvs.pop_if(|kv| member_api::is_placeholder(kv));
         for range in deferred {
             let mut left = range.pairs();
             while left > 0 {

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use api::Error;
 use api::etcdserverpb as pb;
 use bytes::{Bytes, BytesMut};
+use member_api::{Caller, Frontend, Requirement};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request as Op;
 use pb::response_op::Response as Outcome;
-use service::{Caller, Frontend, Requirement};
 use tonic::Status;
 use watch::{Body, Filters, StreamConfig, StreamReceiver, WatchItem, WatchSpec};
 

@@ -1,12 +1,12 @@
-//! Recording of calls in the [`service::ActivityRecorder`]. A request's key and user are looked up
+//! Recording of calls in the [`member_api::ActivityRecorder`]. A request's key and user are looked up
 //! only if it is sampled or slow.
 
 use std::time::{Duration, Instant};
 
+use member_api::method::Method;
+use member_api::{FinishedRequest, Frontend};
+use metrics::slowlog::Breakdown;
 use prost::encoding::decode_varint;
-use service::method::Method;
-use service::{FinishedRequest, Frontend};
-use slowlog::Breakdown;
 use watch::Origin;
 
 use super::call::Call;

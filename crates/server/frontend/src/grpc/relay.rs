@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request};
+use member_api::method::{Kind, Method};
 use metrics::Metrics;
 use net::Incoming;
-use service::method::{Kind, Method};
 use tonic::{Code, Status};
 
 use super::ResponseFuture;

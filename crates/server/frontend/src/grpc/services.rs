@@ -10,11 +10,11 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode, header};
-use metrics::Metrics;
+use member_api::method::{self, Method};
+use member_api::{ActivityRecorder, Backup, Frontend};
+use metrics::{Metrics, slowlog};
 use net::{Incoming, Prepared, VARYING_HEADER};
 use prost::Message;
-use service::method::{self, Method};
-use service::{ActivityRecorder, Backup, Frontend};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use member_api::Frontend;
 use prost::Message as _;
-use service::Frontend;
 use tokio::time::{Sleep, sleep_until};
 
 use super::body::{Prelude, PreludeStep, ResponseBody};

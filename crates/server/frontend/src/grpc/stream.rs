@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Error;
-use service::Frontend;
+use member_api::Frontend;
 use tonic::Status;
 
 use super::body::ResponseBody;

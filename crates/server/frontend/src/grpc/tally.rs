@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use locks::Mutex;
+use member_api::method::Method;
 use metrics::Metrics;
+use metrics::slowlog::ResponseSummary;
 use otlp::Span;
-use service::method::Method;
-use slowlog::ResponseSummary;
+use primitives::Mutex;
 use tonic::{Code, Status};
 
 use super::trace::{CODE_NAMES, is_server_error};

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use api::etcdserverpb::AlarmType;
 use http::{StatusCode, Uri};
-use service::Frontend;
+use member_api::Frontend;
 
 use super::reply::{self, Reply};
 use super::{Endpoints, query};

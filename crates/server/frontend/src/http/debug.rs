@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use http::{HeaderValue, Request, StatusCode, header};
-use service::Frontend;
+use member_api::Frontend;
 
 use super::reply::{self, Reply};
 use super::{Endpoints, json, query};

@@ -3,7 +3,7 @@
 use api::Error;
 use api::etcdserverpb as pb;
 use http::StatusCode;
-use service::{Caller, Frontend};
+use member_api::{Caller, Frontend};
 
 use super::reply::{self, Reply};
 use super::{Endpoints, query};

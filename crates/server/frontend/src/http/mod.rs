@@ -1,4 +1,4 @@
-//! Plain HTTP endpoints: health, version and metrics. The crate `transport` serves the endpoints that
+//! Plain HTTP endpoints: health, version and metrics. The crate `peer-transport` serves the endpoints that
 //! members call on each other.
 //!
 //! `handler` routes by protocol: HTTP/2 goes to gRPC and HTTP/1 comes here.
@@ -30,8 +30,8 @@ pub use gateway::{Dialect, Gateway};
 pub use mount::Mount;
 pub use routes::metrics;
 
+use member_api::Frontend;
 use metrics::Metrics;
-use service::Frontend;
 
 /// The HTTP endpoints of a member.
 #[derive(Debug)]

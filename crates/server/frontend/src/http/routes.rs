@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use http::{HeaderValue, Method, Request, StatusCode, header};
+use member_api::Frontend;
 use net::Incoming;
-use service::Frontend;
 
 use super::drain::drain;
 use super::gateway::{self, Gateway};

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use frontend::grpc::{Services, Settings};
 use frontend::http::{Endpoints, Filter};
 use frontend::{ClientHandler, MetricsHandler};
-use metrics::Metrics;
-use net::{Options, Threads};
-use service::{
+use member_api::{
     Auth, Caller, Cluster, DeferredRange, Downgrade, Gauges, Kv, Lease, Maintenance, Partial,
     RaftStatus, Requirement, Snapshot, State, Versions,
 };
+use metrics::Metrics;
+use net::{Options, Threads};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use watch::{Event, EventKind, History, HistoryChunk, HistoryError, Hub, Revision};
@@ -498,7 +498,7 @@ struct ChunkedImage(Vec<Bytes>);
 /// A chunk whose integrity check lasts until the client disconnects.
 pub const SLOW_CHUNK: &[u8] = b"slow to verify";
 
-impl service::Image for ChunkedImage {
+impl member_api::Image for ChunkedImage {
     fn read_at(&self, mut offset: u64, buf: &mut [u8]) -> std::io::Result<usize> {
         for chunk in &self.0 {
             match chunk.get(offset as usize..) {
@@ -524,7 +524,7 @@ impl service::Image for ChunkedImage {
     }
 }
 
-impl service::Inspect for Fake {}
+impl member_api::Inspect for Fake {}
 
 impl Downgrade for Fake {
     async fn downgrade(&self, _: pb::DowngradeRequest) -> Result<pb::DowngradeResponse, Error> {

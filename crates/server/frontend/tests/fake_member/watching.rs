@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use api::etcdserverpb as pb;
 use api::mvccpb;
+use member_api::State as _;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
-use service::State as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};

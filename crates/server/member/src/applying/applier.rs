@@ -13,7 +13,7 @@ use backend::Position;
 use bootstrap::StartError;
 use bytes::Bytes;
 use consensus::ApplyBatch;
-use metrics::op_name;
+use metrics::{op_name, slowlog};
 use threads::InlinePhase;
 use wal::snap::Snapshotter;
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bootstrap::StartError;
 use consensus::{Events, Leadership, LeadershipChange, ReadError, ReadOutcome};
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::Event;
 use crate::Member;

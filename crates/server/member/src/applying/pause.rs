@@ -10,6 +10,7 @@ use api::raftpb::Entry;
 use apply::{Fatal, Request};
 use backend::Position;
 use consensus::ApplyBatch;
+use metrics::slowlog;
 use threads::roles::Role;
 
 use crate::WakeBatch;

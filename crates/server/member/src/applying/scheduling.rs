@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::raftpb::{Entry, EntryType};
 use apply::Request;
 use consensus::ApplyBatch;
-use locks::StrictMutex;
+use primitives::StrictMutex;
 use threads::Inbox;
 use threads::roles::{MAX_INLINE_APPLY_ENTRIES, MAX_INLINE_BYTES, Role, Shortcuts, Work};
 

@@ -9,9 +9,9 @@ use bootstrap::DeferredScan;
 use bootstrap::StartError;
 use config::{Config, Feature};
 use lease::Lessor;
-use locks::{Mutex, RwLock};
 use membership::Membership;
 use metrics::Metrics;
+use primitives::{Mutex, RwLock};
 
 use crate::assembly::failed;
 use crate::extension::Extensions;

@@ -4,9 +4,9 @@
 use api::etcdserverpb as pb;
 use apply::{Op, Rules};
 use auth::{AuthInfo, AuthOp, LeaseKeys, is_empty_range};
+use member_api::Caller;
 use membership::Version;
 use pb::request_op::Request as RequestOp;
-use service::Caller;
 
 use crate::Member;
 

@@ -7,9 +7,9 @@
 
 use api::etcdserverpb as pb;
 use apply::Op;
+use member_api::{Caller, Kv as _, Partial};
 use pb::request_op::Request as RequestOp;
 use pb::response_op::Response as ResponseOp;
-use service::{Caller, Kv as _, Partial};
 
 use crate::Member;
 use crate::rpc::kv::txn_response;

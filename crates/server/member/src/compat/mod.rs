@@ -88,7 +88,7 @@ impl Baseline {
     }
 }
 
-/// Returns whether [`service::Requirement::Overview`] needs no login in `release`. Only
+/// Returns whether [`member_api::Requirement::Overview`] needs no login in `release`. Only
 /// `--act-as-release` decides this, never the cluster version.
 pub(crate) fn has_open_overview(release: Version) -> bool {
     release < Version::V3_5

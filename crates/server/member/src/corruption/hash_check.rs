@@ -10,15 +10,15 @@ use api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use apply::Op;
 use config::{Config, Feature};
 use go_compat::{GoDuration, Hex};
+use member_api::State as _;
 use mvcc::{CompactionHash, HashKv};
-use service::State as _;
-use transport::{ForwardError, HashKvError};
+use peer_transport::{ForwardError, HashKvError};
 
 use crate::peers::Peer;
 use crate::{Member, Network, Runtime};
 
 /// A peer's response. `Err(None)` means that the request itself failed.
-type HashResponse = Result<transport::HashKv, Option<HashKvError>>;
+type HashResponse = Result<peer_transport::HashKv, Option<HashKvError>>;
 
 /// Requests hashes from peers.
 pub(crate) struct HashClient<'a> {
@@ -99,7 +99,7 @@ impl HashClient<'_> {
     /// Returns whether a response proves that this member or the peer is corrupt. Logs any
     /// discrepancy.
     fn differs(&self, own: &HashKv, other: &Peer, response: &HashResponse) -> bool {
-        let warn = |message: &'static str, response: Option<&transport::HashKv>| {
+        let warn = |message: &'static str, response: Option<&peer_transport::HashKv>| {
             tracing::warn!(
                 "local-member-id" = %Hex(self.id),
                 "local-member-revision" = own.hash_revision,
@@ -384,7 +384,7 @@ async fn raise_corrupt(member: &Member, id: u64) {
 
 /// Returns whether a follower's response contradicts the leader's hashes from before and after the
 /// request.
-fn contradicts(before: &HashKv, after: &HashKv, id: u64, theirs: &transport::HashKv) -> bool {
+fn contradicts(before: &HashKv, after: &HashKv, id: u64, theirs: &peer_transport::HashKv) -> bool {
     let mut mismatch = false;
     if theirs.revision > after.current_revision {
         tracing::warn!(

@@ -16,8 +16,8 @@ pub(crate) mod records;
 
 use std::sync::Arc;
 
-use locks::Mutex;
 use metrics::Metrics;
+use primitives::Mutex;
 use tokio::sync::Notify;
 
 pub use self::condition::Condition;

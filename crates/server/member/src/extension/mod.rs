@@ -11,10 +11,10 @@ mod view;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use locks::Mutex;
-use service::ShutdownNotice;
-use transport::BoxFuture;
-use transport::routes::{self, Route, RouteRequest, RouteResponse};
+use member_api::ShutdownNotice;
+use peer_transport::BoxFuture;
+use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
+use primitives::Mutex;
 
 pub use self::host::Host;
 pub use self::peers::Peers;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use transport::routes::{RouteRequest, RouteResponse};
-use transport::{ClientError, Versions};
+use peer_transport::routes::{RouteRequest, RouteResponse};
+use peer_transport::{ClientError, Versions};
 
 use super::Peer;
 use crate::Member;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, alarm_request::AlarmAction};
 use bootstrap::{Marker, StartError};
 use bytes::Bytes;
+use member_api::{Caller, Cluster as _, Maintenance as _};
 use mvcc::CorruptRecord;
-use service::{Caller, Cluster as _, Maintenance as _};
 
 use super::Findings;
 use crate::corruption::{markers, records};

@@ -7,10 +7,10 @@ use std::time::Duration;
 use api::etcdserverpb::{AlarmMember, ResponseHeader};
 use api::stelepb::Watcher;
 use apply::{Digests, Fingerprints, Quota};
+use member_api::{Caller, ShutdownNotice, State as _};
 use membership::Membership;
 use metrics::Metrics;
 use mvcc::KeyRanges;
-use service::{Caller, ShutdownNotice, State as _};
 
 use super::Condition;
 use crate::{Intervals, Limits, Member, Runtime};
@@ -190,7 +190,7 @@ impl Inspector {
 
     /// Returns up to `limit` of the watchers that are furthest behind.
     pub async fn slow_watchers(&self, limit: usize) -> Result<Vec<Watcher>, api::Error> {
-        service::Inspect::slow_watchers(&*self.0, limit).await
+        member_api::Inspect::slow_watchers(&*self.0, limit).await
     }
 
     /// Runs a bounded piece of diagnostic work on a thread of its own.

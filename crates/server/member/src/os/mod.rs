@@ -14,9 +14,9 @@ use bootstrap::Boot;
 use bootstrap::StartError;
 use config::Config;
 use metrics::Metrics;
+use peer_transport::{Dialer, PeerRuntime};
 use process::MemoryBudget;
 use threads::roles::Shortcuts;
-use transport::{Dialer, PeerRuntime};
 
 use self::network::SocketNetwork;
 pub use self::runtime::OsRuntime;
@@ -35,7 +35,7 @@ pub struct ThreadedMember {
     /// The member, shared with its frontends.
     pub member: Arc<Member>,
     peers: PeerRuntime,
-    transport: transport::Transport,
+    transport: peer_transport::Transport,
     threads: Vec<JoinHandle<()>>,
     extensions: Vec<Arc<dyn Extension>>,
     /// Never used for sending: the thread of a worker exits when its sender is dropped.
@@ -72,7 +72,7 @@ impl Inputs<'_> {
         let (id, cluster_id) = (boot.member_id, boot.cluster_id);
         let urls = self.config.advertise_peer_urls.iter();
         let urls = urls.map(ToString::to_string).collect();
-        let mut config = transport::Config::new(id, cluster_id, boot.release(), urls);
+        let mut config = peer_transport::Config::new(id, cluster_id, boot.release(), urls);
         config.shortcuts = shortcuts;
         config.dial_timeout = self.config.dial_timeout();
         config.read_timeout = self.config.raft_read_timeout;
@@ -81,8 +81,12 @@ impl Inputs<'_> {
         let dialer = Arc::clone(self.dialer);
         SocketNetwork {
             cluster_id,
-            client: transport::PeerClient::new(runtime, Arc::clone(&dialer), config.dial_timeout),
-            transport: transport::Transport::new(runtime, config, dialer, observer),
+            client: peer_transport::PeerClient::new(
+                runtime,
+                Arc::clone(&dialer),
+                config.dial_timeout,
+            ),
+            transport: peer_transport::Transport::new(runtime, config, dialer, observer),
         }
     }
 }
@@ -178,7 +182,7 @@ impl ThreadedMember {
         started: Started,
         background: tokio::runtime::Runtime,
         peers: PeerRuntime,
-        transport: transport::Transport,
+        transport: peer_transport::Transport,
     ) -> Result<Self, StartError> {
         let signals = Arc::clone(&started.member.signals);
         let mut threaded = Self {
@@ -207,8 +211,8 @@ impl ThreadedMember {
     /// Starts serving peers on this listener.
     pub fn serve_peers(
         &self,
-        listener: transport::Listener,
-        acceptor: Arc<dyn transport::Acceptor>,
+        listener: peer_transport::Listener,
+        acceptor: Arc<dyn peer_transport::Acceptor>,
     ) -> io::Result<()> {
         let server = self.transport.server(self.member.peer_api());
         // The listener closes when the transport stops.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
-use transport::routes::{RouteRequest, RouteResponse};
-use transport::{
+use peer_transport::routes::{RouteRequest, RouteResponse};
+use peer_transport::{
     ForwardError, HashKv, HashKvError, LeaseError, PromoteError, SnapshotToSend, Versions,
 };
 
@@ -15,12 +15,12 @@ use crate::{Network, PeerFuture};
 /// A [`Network`] that speaks etcd's peer protocol.
 pub(crate) struct SocketNetwork {
     pub cluster_id: u64,
-    pub transport: transport::Transport,
-    pub client: transport::PeerClient,
+    pub transport: peer_transport::Transport,
+    pub client: peer_transport::PeerClient,
 }
 
 impl Network for SocketNetwork {
-    fn connect(&self, sink: Arc<dyn transport::Sink>) {
+    fn connect(&self, sink: Arc<dyn peer_transport::Sink>) {
         self.transport.connect(sink);
     }
 

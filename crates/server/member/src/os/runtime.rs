@@ -6,7 +6,7 @@
 use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use transport::BoxFuture;
+use peer_transport::BoxFuture;
 
 use crate::Runtime;
 use crate::tasks::large_range_pool;

@@ -49,8 +49,8 @@ mod tests {
     use std::time::Instant;
 
     use futures_util::FutureExt;
-    use locks::Mutex;
-    use transport::BoxFuture;
+    use peer_transport::BoxFuture;
+    use primitives::Mutex;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use apply::{Request, Response};
 use bytes::Bytes;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as Place;
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 use crate::propose::waiter::{Slot, Wait, WakeBatch};
 

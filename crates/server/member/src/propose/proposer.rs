@@ -11,8 +11,8 @@ use api::raftpb::ConfChange;
 use apply::{Op, Request};
 use auth::AuthInfo;
 use consensus::{Handoff, Node, Proposal};
-use locks::Mutex;
-use metrics::{Metrics, op_name};
+use metrics::{Metrics, op_name, slowlog};
+use primitives::Mutex;
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::propose::waiter::{Slot, Wait, WakeBatch};
 

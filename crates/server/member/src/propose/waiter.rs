@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::task::AtomicWaker;
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 /// Requests that callers have queued, and that are cheaper to submit together.
 pub trait Batch: std::fmt::Debug + Send + Sync {

@@ -7,7 +7,7 @@ use api::Error;
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login, PasswordCheck};
-use service::{Auth, Caller, Requirement};
+use member_api::{Auth, Caller, Requirement};
 use tokio::sync::oneshot;
 
 use crate::Member;

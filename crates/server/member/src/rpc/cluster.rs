@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use member_api::{Caller, Cluster, State as _};
 use membership::{Change, Reconfiguration};
-use service::{Caller, Cluster, State as _};
 
 use crate::Member;
 use crate::peer_api::promote_error;
@@ -80,17 +80,17 @@ impl Cluster for Member {
                         self.wait_for_promotion(id).await;
                         return Ok(());
                     }
-                    Err(transport::ForwardError::Remote(error)) => match error {
-                        transport::PromoteError::NotFound => {
+                    Err(peer_transport::ForwardError::Remote(error)) => match error {
+                        peer_transport::PromoteError::NotFound => {
                             return Err(api::Error::MemberNotFound);
                         }
-                        transport::PromoteError::NotLearner => {
+                        peer_transport::PromoteError::NotLearner => {
                             return Err(api::Error::MemberNotLearner);
                         }
-                        transport::PromoteError::NotReady => {
+                        peer_transport::PromoteError::NotReady => {
                             return Err(api::Error::LearnerNotReady);
                         }
-                        transport::PromoteError::Other(_) => {}
+                        peer_transport::PromoteError::Other(_) => {}
                     },
                     Err(error) => {
                         tracing::debug!(url, %error, "failed to have the leader promote a member");

@@ -3,9 +3,9 @@
 use api::etcdserverpb as pb;
 use api::membershippb::DowngradeInfoSetRequest;
 use apply::Op;
+use member_api::{Downgrade, State as _};
 use membership::{DowngradeError, Version};
 use pb::downgrade_request::DowngradeAction;
-use service::{Downgrade, State as _};
 
 use crate::Member;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use api::Error;
 use api::stelepb::{Usage, UsageRequest, UsageResponse, Watcher};
 use bytes::Bytes;
+use member_api::{Caller, Inspect, State as _};
 use mvcc::KeyRanges;
-use service::{Caller, Inspect, State as _};
 use tokio::sync::Semaphore;
 
 use crate::Member;

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
+use member_api::{Caller, DeferredRange, Kv, Partial};
+use metrics::slowlog;
 use pb::response_op::Response as ResponseOp;
 use prost::Message;
-use service::{Caller, DeferredRange, Kv, Partial};
 
 use crate::Member;
 use crate::compat::{self, gate};
@@ -93,7 +94,7 @@ impl Kv for Member {
         caller: &Caller,
         request: pb::TxnRequest,
     ) -> Result<Partial<pb::TxnResponse>, api::Error> {
-        let mut partial = if service::is_read_only(&request) {
+        let mut partial = if member_api::is_read_only(&request) {
             let started = self.runtime.now();
             let read = || self.read_only_txn(caller, &request);
             let mut result = Box::pin(read()).await;
@@ -431,7 +432,7 @@ fn count_pairs(
     range: &pb::RangeResponse,
     deferred: &mut std::slice::Iter<'_, DeferredRange>,
 ) -> usize {
-    let placeholder = range.kvs.last().filter(|kv| service::is_placeholder(kv));
+    let placeholder = range.kvs.last().filter(|kv| member_api::is_placeholder(kv));
     let rest = placeholder.and_then(|_| deferred.next());
     range.kvs.len() + rest.map_or(0, |rest| rest.pairs() - 1)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use lease::Renewal;
-use service::{Auth as _, Caller, Lease, Requirement, State as _};
+use member_api::{Auth as _, Caller, Lease, Requirement, State as _};
 
 use crate::Member;
 use crate::rpc::kv::expect_response;
@@ -241,7 +241,7 @@ impl Member {
             let forwarded = self.network.renew_lease(url, id, timeout);
             match self.unless_leader_changes(forwarded).await? {
                 Ok(ttl) => return Some(ttl),
-                Err(transport::ForwardError::Remote(transport::LeaseError::NotFound)) => {
+                Err(peer_transport::ForwardError::Remote(peer_transport::LeaseError::NotFound)) => {
                     return Some(0);
                 }
                 Err(error) => tracing::debug!(url, %error, "failed to renew a lease at the leader"),
@@ -301,7 +301,7 @@ impl Member {
             let forwarded = self.network.lease_time_to_live(url, request, timeout);
             match self.unless_leader_changes(forwarded).await? {
                 Ok(response) => return Some(response),
-                Err(transport::ForwardError::Remote(transport::LeaseError::NotFound)) => {
+                Err(peer_transport::ForwardError::Remote(peer_transport::LeaseError::NotFound)) => {
                     return Some(no_lease(request.id));
                 }
                 Err(error) => {

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
-use locks::Mutex;
-use service::{Maintenance, Snapshot, State as _};
+use member_api::{Maintenance, Snapshot, State as _};
+use primitives::Mutex;
 
 use crate::corruption::records::retry_after_repair;
 use crate::rpc::kv::expect_response;
@@ -151,7 +151,7 @@ impl Maintenance for Member {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        self.check_local_data(&service::Caller::Anonymous)?;
+        self.check_local_data(&member_api::Caller::Anonymous)?;
         // The image is verified while it is sent, and would fail with a record whose repair is in progress.
         retry_after_repair(self, || std::future::ready(Ok(()))).await?;
         let store = Arc::clone(&self.store);
@@ -220,7 +220,7 @@ struct ClientSnapshot {
     throttle_budget: backend::ThrottleBudget,
 }
 
-impl service::Image for ClientSnapshot {
+impl member_api::Image for ClientSnapshot {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.throttle.lock().on_progress(offset);
         self.image.bytes.read_at(offset, buf)

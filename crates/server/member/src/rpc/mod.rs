@@ -1,4 +1,4 @@
-//! Client API of the member: one module per service of crate `service`.
+//! Client API of the member: one module per service of crate `member-api`.
 
 pub(crate) mod auth;
 pub(crate) mod cluster;

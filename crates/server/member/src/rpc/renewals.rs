@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use lease::Renewal;
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 use crate::Member;
 use crate::propose::waiter::{Slot, WakeBatch};

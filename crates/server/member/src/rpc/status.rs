@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::Error;
 use api::etcdserverpb as pb;
-use service::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
+use member_api::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 use crate::Member;
 use crate::tasks::versions::storage_version_of;

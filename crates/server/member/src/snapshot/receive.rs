@@ -10,10 +10,10 @@ use backend::{Bucket, SnapshotImage, View};
 use bootstrap::{DataDir, Marker};
 use bytes::Bytes;
 use disk::Fs;
-use locks::Mutex;
 use membership::Membership;
 use mvcc::CorruptList;
-use transport::BoxError;
+use peer_transport::BoxError;
+use primitives::Mutex;
 use wal::snap::{DbReceiver, Snapshotter};
 
 use crate::corruption::markers;
@@ -47,7 +47,7 @@ impl SnapshotReceiver {
         &self,
         index: u64,
         settings: membership::Settings,
-    ) -> Result<Box<dyn transport::SnapshotFile>, BoxError> {
+    ) -> Result<Box<dyn peer_transport::SnapshotFile>, BoxError> {
         Ok(Box::new(Transfer {
             file: self.snapshotter.receive_db(index)?,
             receiver: self.clone(),
@@ -67,7 +67,7 @@ struct Transfer {
     context: Bytes,
 }
 
-impl transport::SnapshotFile for Transfer {
+impl peer_transport::SnapshotFile for Transfer {
     fn set_context(&mut self, context: Bytes) {
         self.context = context;
     }

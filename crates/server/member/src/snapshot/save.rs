@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::raftpb::{ConfState, Snapshot, SnapshotMetadata};
 use apply::{SnapshotPlan, StateMachine};
 use go_compat::Hex;
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 use crate::Member;
 

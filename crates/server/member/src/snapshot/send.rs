@@ -75,11 +75,13 @@ fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(
             "sending a snapshot with corrupt records, because the quorum needs its receiver"
         );
     }
-    member.network.send_snapshot(transport::SnapshotToSend {
-        message,
-        length: image.len(),
-        database: Box::new(ImageReader { image, offset: 0 }),
-    });
+    member
+        .network
+        .send_snapshot(peer_transport::SnapshotToSend {
+            message,
+            length: image.len(),
+            database: Box::new(ImageReader { image, offset: 0 }),
+        });
     Ok(())
 }
 

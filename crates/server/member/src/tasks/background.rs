@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apply::Op;
 use config::Config;
-use service::Cluster as _;
+use member_api::Cluster as _;
 use tokio::sync::Notify;
 
 use crate::Event;

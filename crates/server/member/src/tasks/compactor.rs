@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::etcdserverpb::CompactionRequest;
 use config::AutoCompaction;
 use go_compat::GoDuration;
-use service::{Kv as _, State as _};
+use member_api::{Kv as _, State as _};
 
 use crate::Member;
 

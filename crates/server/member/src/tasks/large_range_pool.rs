@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::oneshot;
 
 /// Size of the pool.

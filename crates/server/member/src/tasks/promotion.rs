@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use go_compat::Hex;
-use service::State as _;
+use member_api::State as _;
 
 use crate::Member;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use api::membershippb::ClusterVersionSetRequest;
 use apply::Op;
+use member_api::State as _;
 use membership::{StorageVersionError, Version, VersionDecision};
-use service::State as _;
 
 use crate::Member;
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use locks::Mutex;
 use metrics::Metrics;
+use primitives::Mutex;
 
 /// How long a cached response stays valid.
 const ENTRY_TTL: Duration = Duration::from_secs(1);

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use http::HeaderMap;
+use member_api::method::Method;
 use pb::watch_request::RequestUnion;
 use prost::Message;
-use service::method::Method;
 use tonic::Status;
 
 use super::decode;

@@ -12,11 +12,11 @@ use frontend::grpc::{ResponseBody, ResponseFuture};
 use frontend::http::reply::{self, Reply};
 use frontend::http::{self as endpoints, path};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
+use member_api::method::Method;
 use metrics::Metrics;
 use net::{Handler, Incoming};
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
-use service::method::Method;
 use tonic::Status;
 
 use super::service::Service;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
-use service::method::Method;
+use member_api::method::Method;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 

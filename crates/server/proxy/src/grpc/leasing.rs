@@ -19,12 +19,12 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use frontend::grpc::relay::CallInfo;
 use http::HeaderMap;
-use locks::Mutex;
+use member_api::method::Method;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
+use primitives::Mutex;
 use prost::Message as _;
-use service::method::Method;
 use tonic::{Code, Status};
 
 use super::cache::Span;

@@ -12,9 +12,9 @@ use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use http::HeaderMap;
-use locks::Mutex;
+use member_api::method::Method;
+use primitives::Mutex;
 use serde_json::json;
-use service::method::Method;
 use tokio::time::Instant;
 use tonic::Status;
 

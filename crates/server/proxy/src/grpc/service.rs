@@ -6,9 +6,9 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::Encoded;
 use frontend::grpc::relay::{CallInfo, Relay, Requests, Responses};
+use member_api::method::Method;
 use pb::request_op::Request;
 use prost::Message as _;
-use service::method::Method;
 use tonic::{Code, Status};
 
 use super::cache::{Cache, Span};

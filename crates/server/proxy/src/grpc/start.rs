@@ -8,9 +8,9 @@ use api::etcdserverpb as pb;
 use frontend::grpc::relay::RelayServer;
 use go_compat::Url;
 use http::HeaderMap;
+use member_api::method::Method;
 use metrics::Metrics;
 use net::{Listener, Security, Threads, Tls};
-use service::method::Method;
 use tls::{AutoTls, ClientOptions, ClientTls, Protocol, ServerOptions, ServerTls, TlsFiles};
 use tokio_util::sync::CancellationToken;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use client::Client;
-use locks::Mutex;
-use service::method::Method;
+use member_api::method::Method;
+use primitives::Mutex;
 use tokio::sync::watch;
 
 /// Streams that share a connection. The client's connection window is 32 stream windows, so even if all other streams

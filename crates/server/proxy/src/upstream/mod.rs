@@ -7,14 +7,14 @@ mod member;
 mod monitor;
 mod stream;
 
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Config, Event, Observer};
 use http::{HeaderMap, header};
-use service::method::{Info, Method};
+use member_api::method::{Info, Method};
 use tokio::sync::Notify;
 use tonic::Status;
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use client::{Client, Encoded, Messages, Requests};
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
+use member_api::method::Method;
 use prost::Message;
-use service::method::Method;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use http::{HeaderMap, HeaderValue};
-use locks::Mutex;
+use member_api::method::Method;
 use metrics::Metrics;
 use pb::watch_request::RequestUnion;
-use service::method::Method;
+use primitives::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;

@@ -9,8 +9,8 @@ use api::mvccpb::Event;
 use bytes::Bytes;
 use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
-use locks::Mutex;
 use metrics::Metrics;
+use primitives::Mutex;
 use tokio::runtime::Handle;
 use tonic::Status;
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::Notify;
 
 use super::batch::Batch;

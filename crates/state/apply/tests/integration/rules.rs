@@ -1,6 +1,6 @@
 //! Alarms, quota, leases, members, replay (docs/internals/apply.md).
 
-use locks::Mutex;
+use primitives::Mutex;
 use std::sync::Arc;
 
 use api::Error;

@@ -17,9 +17,9 @@ use auth::{AuthOp, AuthStore, AuthView, Cost, TokenConfig, TokenProvider};
 use backend::{Backend, Bucket, Position};
 use bytes::Bytes;
 use lease::Lessor;
-use locks::{Mutex, RwLock};
 use membership::{Change, Member, Membership, Settings, Version};
 use pb::request_op::Request as RequestOp;
+use primitives::{Mutex, RwLock};
 
 pub const LOCAL: u64 = 1;
 pub const NOW: Duration = Duration::from_secs(100);

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 
 use aws_lc_rs::hmac;
-use locks::{Condvar, Mutex};
+use primitives::{Condvar, Mutex};
 
 use super::cache::{Fingerprint, VerifiedCache};
 use super::hash::{self, Cost, HashError};

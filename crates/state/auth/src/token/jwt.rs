@@ -8,7 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use locks::RwLock;
+use primitives::RwLock;
 use serde_json::{Map, Value};
 
 use super::keys::Keys;

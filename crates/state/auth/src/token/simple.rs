@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use locks::{Mutex, RwLock};
+use primitives::{Mutex, RwLock};
 
 use crate::user_map::{BuildFnv, shard_index};
 
@@ -178,7 +178,7 @@ impl SimpleTokens {
         &self.shards[shard_index(token.as_bytes(), SHARDS)]
     }
 
-    fn sessions(&self) -> locks::MutexGuard<'_, HashMap<Arc<str>, Arc<Session>>> {
+    fn sessions(&self) -> primitives::MutexGuard<'_, HashMap<Arc<str>, Arc<Session>>> {
         self.sessions.lock()
     }
 }
@@ -210,7 +210,7 @@ fn make_room(shard: &mut Shard) {
     });
 }
 
-fn write(shard: &RwLock<Shard>) -> locks::RwLockWriteGuard<'_, Shard> {
+fn write(shard: &RwLock<Shard>) -> primitives::RwLockWriteGuard<'_, Shard> {
     shard.write()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::RawKv;
 use bytes::Bytes;
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::hub_state::HubState;
 use crate::{

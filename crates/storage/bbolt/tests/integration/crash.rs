@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bbolt::{Db, Error, Options};
 use disk::RealFs;
 use disk::testing::{Fault, OpKind, RecordingFs};
-use rng::Rng;
+use primitives::Rng;
 
 use crate::support::{Item, Model, assert_valid, content, open_on};
 

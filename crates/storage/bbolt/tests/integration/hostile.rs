@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use bbolt::{Db, Options};
 use disk::RealFs;
+use primitives::Rng;
 use proptest::prelude::*;
-use rng::Rng;
 
 use crate::exercise::use_file;
 

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rng::Rng;
+use primitives::Rng;
 
 use super::OpKind;
 

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 use super::faults::{Fault, Faults, OpKind};
 use super::image::{self, Base, NodeId, Op, Tree};

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::task::AtomicWaker;
-use locks::StrictMutex;
+use primitives::StrictMutex;
 
 /// The shared future.
 pub struct TaskCell<F: Future> {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use locks::Mutex;
+use primitives::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};

@@ -69,7 +69,10 @@ async fn restores_match_the_history(backup: &Backup, mut set_away: impl FnMut(bo
     let revisions = spans.flat_map(|span| {
         span["first_revision"].as_i64().unwrap()..=span["last_revision"].as_i64().unwrap()
     });
-    let (revisions, mut rng) = (revisions.collect::<Vec<i64>>(), rng::Rng::new(last as u64));
+    let (revisions, mut rng) = (
+        revisions.collect::<Vec<i64>>(),
+        primitives::Rng::new(last as u64),
+    );
     for revision in [
         rng.pick(&revisions),
         rng.pick(&revisions),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use disk::RealFs;
-use rng::Rng;
+use primitives::Rng;
 use serde_json::Value;
 use testkit::{Cluster, Etcdctl, Server, files, own, wait};
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
-use rng::Rng;
+use primitives::Rng;
 use testkit::checked::{CheckedLoad, Config};
 use testkit::grpc::{Clients, WatchStream, watch_key};
 use testkit::ports::Port;

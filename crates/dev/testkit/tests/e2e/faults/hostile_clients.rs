@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use rng::Rng;
+use primitives::Rng;
 use testkit::grpc::{Clients, WatchStream, watch_key, watch_prefix};
 use testkit::isolation_fixture::{IsolationFixture, scaled};
 use testkit::raw::call::{RawCall, UnfinishedCalls, gzip, message};

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use rng::Rng;
+use primitives::Rng;
 use testkit::isolation_fixture::{IsolationFixture, scaled};
 use testkit::raw::RawConnection;
 use testkit::{Server, own};

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rng::Rng;
+use primitives::Rng;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::load::{Ledger, Load, LoadConfig};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::SortTarget;
 use api::etcdserverpb::request_op::Request as Op;
-use rng::Rng;
+use primitives::Rng;
 use testkit::grpc::{Clients, Request, WatchLog, generate};
 use testkit::interop::{self, Version};
 use testkit::{Cluster, need, own, wait};

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use rng::Rng;
+use primitives::Rng;
 use serde_json::{Value, json};
 use testkit::inject::slow_disk;
 use testkit::{Server, need, own};

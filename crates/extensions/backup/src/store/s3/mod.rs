@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use locks::Mutex;
 use object_store::aws::AmazonS3;
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
+use primitives::Mutex;
 use tokio::runtime::Runtime;
 
 use self::client::Target;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use in_flight::InFlight;
+use member_api::method::Method;
 use prost::Message as _;
-use service::method::Method;
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 

@@ -20,9 +20,9 @@ use std::time::{Duration, Instant};
 
 use ::json_gateway::{Route, Schema};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
+use member_api::method::{Kind, Method as Rpc};
+use member_api::{Caller, Frontend, Requirement};
 use net::Incoming;
-use service::method::{Kind, Method as Rpc};
-use service::{Caller, Frontend, Requirement};
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
+use member_api::method::Method;
 use pb::watch_request::RequestUnion;
-use service::method::Method;
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Code, Status};
 

@@ -1,8 +1,8 @@
 //! A session's sources: responses from the private stream and from feeds, and moving watchers between them.
 
 use api::etcdserverpb as pb;
+use member_api::method::Method;
 use pb::watch_request::RequestUnion;
-use service::method::Method;
 use tonic::Status;
 
 use super::{Session, create_size};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
 use pb::watch_create_request::FilterType;
-use rng::Rng;
+use primitives::Rng;
 use testkit::grpc::{Clients, WatchStream, watch_key, watch_prefix};
 use testkit::proxy::{Kind, Proxy};
 use testkit::server::Server;

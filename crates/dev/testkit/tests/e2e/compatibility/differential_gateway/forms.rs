@@ -1,6 +1,6 @@
 //! Generated requests: input that every route rejects, JSON encoding variants, and random bodies.
 
-use rng::Rng;
+use primitives::Rng;
 
 use super::runner::Step;
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use api::etcdserverpb as pb;
 use pb::request_op::Request;
-use rng::Rng;
+use primitives::Rng;
 use testkit::grpc::{Clients, WatchStream};
 use testkit::interop::{self, Version};
 use testkit::{Server, need, own};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use pb::AlarmType::{Corrupt, Nospace};
 use pb::alarm_request::AlarmAction::{self, Activate, Deactivate};
 use pb::request_op::Request as RequestOp;
-use rng::Rng;
+use primitives::Rng;
 use testkit::grpc::Clients;
 use testkit::inject::links::Cut;
 use testkit::interop::Version;

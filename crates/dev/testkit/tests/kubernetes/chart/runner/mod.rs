@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
-use locks::Mutex;
+use primitives::Mutex;
 use rustix::fs::Mode;
 use tempfile::TempDir;
 use testkit::{Output, Server, cache, certs, etcdctl, own};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use go_compat::Hex;
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::Observer;
 

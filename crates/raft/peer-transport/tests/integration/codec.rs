@@ -2,12 +2,12 @@
 
 use api::raftpb::{ConfState, Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use bytes::{Bytes, BytesMut};
-use proptest::prelude::*;
-use prost::Message as _;
-use transport::codec::{
+use peer_transport::codec::{
     CodecError, Decoded, Frame, MAX_MESSAGE_BYTES, MessageDecoder, MsgAppDecoder, MsgAppEncoder,
     decode_message, encode_message, encode_message_heartbeat,
 };
+use proptest::prelude::*;
+use prost::Message as _;
 
 /// Decodes hex digits, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
@@ -275,7 +275,7 @@ fn rejects_oversized_lengths_without_allocating() {
 #[test]
 fn rejects_too_many_entries() {
     let mut bytes = hex("0803");
-    for _ in 0..=transport::codec::MAX_ENTRIES {
+    for _ in 0..=peer_transport::codec::MAX_ENTRIES {
         bytes.extend([0x3a, 0]);
     }
     assert_eq!(decode_message(&bytes), Err(CodecError::TooLong));

@@ -10,11 +10,11 @@ use auth::AuthResponse;
 use bytes::Bytes;
 use go_compat::GoDuration;
 use logging::{Level, Record};
-use metrics::Metrics;
+use member_api::method::Method;
 use prost::Message;
-use service::method::Method;
 
 use super::{Breakdown, RequestText};
+use crate::Metrics;
 
 /// Rate limit for each kind of line. Formatting a line costs more than serving a request.
 const MAX_LINES_PER_SECOND: u64 = 100;
@@ -184,7 +184,7 @@ pub fn response_size(response: &Response) -> Option<usize> {
     Some(match response {
         Response::Done => return None,
         Response::Partial(response, deferred) => {
-            let sizes = deferred.iter().map(service::DeferredRange::encoded_len);
+            let sizes = deferred.iter().map(member_api::DeferredRange::encoded_len);
             sizes.fold(response_size(response)?, usize::saturating_add)
         }
         Response::Range(range) => range.encoded_len(),

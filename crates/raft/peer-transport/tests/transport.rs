@@ -16,7 +16,7 @@ use api::etcdserverpb::LeaseTimeToLiveRequest;
 use api::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use bytes::Bytes;
 use consensus::StepError;
-use transport::{
+use peer_transport::{
     BoxError, BoxFuture, BoxIo, Config, Dialer, ForwardError, HashKvError, LeaseError, Listener,
     ListenerHandle, Observer, PeerApi, PeerClient, PeerRuntime, PeerUrl, PlainAcceptor,
     PlainDialer, PromoteError, Sink, SnapshotFile, SnapshotToSend, Transport,

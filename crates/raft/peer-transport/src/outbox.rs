@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 /// Maximum number of messages in a batch. Each batch is one flush and thus one HTTP chunk.
 const MAX_BATCH_MESSAGES: usize = 2048;

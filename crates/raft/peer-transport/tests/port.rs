@@ -10,12 +10,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use go_compat::Hex;
-use testkit::ports::Port;
-use testkit::{Server, Version, need};
-use transport::{
+use peer_transport::{
     Listener, ListenerHandle, NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer,
     Transport,
 };
+use testkit::ports::Port;
+use testkit::{Server, Version, need};
 
 use common::{MemberSink, State, TestApi, log_for_debugging, peer_config, wait_until};
 

@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, Connection, SendRequest};
 use hyper_util::rt::TokioIo;
-use locks::Mutex;
+use primitives::Mutex;
 use tokio::sync::mpsc;
 
 use super::ClientError;

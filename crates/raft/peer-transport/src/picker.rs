@@ -1,6 +1,6 @@
 //! Peer URL selection.
 
-use locks::Mutex;
+use primitives::Mutex;
 
 use crate::PeerUrl;
 

@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use api::raftpb::{Message, MessageType};
 use go_compat::Hex;
-use locks::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use primitives::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use threads::roles::{MAX_INLINE_BYTES, Work};
 
 use crate::client::HttpPool;

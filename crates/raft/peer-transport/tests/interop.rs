@@ -14,13 +14,13 @@ use std::time::Duration;
 use api::raftpb::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata};
 use bytes::Bytes;
 use go_compat::Hex;
-use testkit::grpc::Clients;
-use testkit::ports::Port;
-use testkit::{Server, Version, need};
-use transport::{
+use peer_transport::{
     HashKvError, LeaseError, Listener, NoObserver, PeerApi, PeerClient, PeerRuntime, PlainAcceptor,
     PlainDialer, SnapshotToSend, Transport,
 };
+use testkit::grpc::Clients;
+use testkit::ports::Port;
+use testkit::{Server, Version, need};
 
 use common::{
     InitialMember, Member, MemberSink, State, TestApi, log_for_debugging, peer_config, wait_until,
@@ -272,7 +272,9 @@ fn query_endpoints(plan: &Plan, go: &Server) {
     let future = runtime.block_on(client.hash_kv(&url, plan.cluster, 1 << 40, SECOND));
     assert_eq!(
         future,
-        Err(transport::ForwardError::Remote(HashKvError::FutureRevision))
+        Err(peer_transport::ForwardError::Remote(
+            HashKvError::FutureRevision
+        ))
     );
     assert!(
         runtime
@@ -296,11 +298,11 @@ fn query_endpoints(plan: &Plan, go: &Server) {
     assert_eq!((remaining.id, remaining.granted_ttl), (77, 600));
     let voter = runtime.block_on(client.promote(&url, plan.id("rust"), None, SECOND));
     assert!(
-        matches!(voter, Err(transport::ForwardError::Remote(_))),
+        matches!(voter, Err(peer_transport::ForwardError::Remote(_))),
         "{voter:?}"
     );
     let unknown = runtime.block_on(client.promote(&url, 5, None, SECOND));
-    assert_eq!(unknown, Err(transport::PromoteError::NotFound.into()));
+    assert_eq!(unknown, Err(peer_transport::PromoteError::NotFound.into()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use api::raftpb::Message;
-use locks::Mutex;
+use primitives::Mutex;
 
 /// The pipeline's queue and its worker count.
 #[derive(Debug)]

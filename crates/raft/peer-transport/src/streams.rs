@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
-use locks::{Mutex, MutexGuard};
+use primitives::{Mutex, MutexGuard};
 
 use crate::kind::StreamKind;
 use crate::outbox::{Outbox, Pushed};

@@ -24,12 +24,12 @@ use consensus::{
     StoreError, Wiring,
 };
 use membership::Version;
-use prost::Message as _;
-use transport::{
+use peer_transport::{
     BoxError, BoxFuture, Config, HashKv, HashKvError, LeaseError, Listener, ListenerHandle,
     NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, PromoteError, Sink, SnapshotFile,
     SnapshotToSend, Transport, Versions,
 };
+use prost::Message as _;
 
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 pub const CLUSTER: u64 = 0xc1;
