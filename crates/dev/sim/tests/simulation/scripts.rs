@@ -160,3 +160,12 @@ fn follower_on_a_thin_link_catches_up_after_its_own_election() {
         0 try-thin-link 4 150 0",
     );
 }
+
+/// Syncs take longer than the random part of the election timeout.
+#[test]
+fn four_survivors_with_slow_disks_do_not_keep_splitting_their_votes() {
+    assert_passes(
+        "seed 47700002 founders 5 broken nothing
+        0 try-slow-election 1 150 0",
+    );
+}

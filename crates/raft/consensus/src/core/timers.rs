@@ -8,7 +8,7 @@ use raft::StateRole;
 
 use super::Core;
 
-/// Maximum extension of a timer, in election timeouts.
+/// Maximum extension of a timer, in election timeouts, before the random factor of 1 to 2.
 const MAX_EXTENSION_TIMEOUTS: u64 = 4;
 
 /// The extension of the running timer, in ticks.
@@ -33,11 +33,21 @@ impl Core {
             let limit = MAX_EXTENSION_TIMEOUTS * u64::from(self.config.election_ticks);
             self.extension.granted = (self.extension.granted + syncs).min(limit);
         }
-        if self.extension.used < self.extension.granted && self.next_tick_gives_up() {
+        if self.extension.used < self.extension_ticks() && self.next_tick_gives_up() {
             self.extension.used += 1;
             let elapsed = &mut self.node.raft.election_elapsed;
             *elapsed = elapsed.saturating_sub(1);
         }
+    }
+
+    /// Returns the length of the extension. Members split the vote if they campaign within one sync
+    /// of each other, so during an election the extension gets the timeout's random factor too.
+    fn extension_ticks(&self) -> u64 {
+        if self.node.raft.leader_id != raft::INVALID_ID {
+            return self.extension.granted;
+        }
+        self.extension.granted * self.election_timeout.0 as u64
+            / u64::from(self.config.election_ticks)
     }
 
     /// Returns whether the next tick starts an election, deposes this leader or aborts its
