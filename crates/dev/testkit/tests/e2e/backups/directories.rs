@@ -203,7 +203,8 @@ fn the_logged_restore_works_with_relative_paths_certificates_and_other_files() {
 #[test]
 fn root_can_run_the_logged_restore_for_another_user() {
     testkit::need!(testkit::root::require());
-    let scratch = Backup::directory();
+    // `TMPDIR` may be closed to other users, or mounted without the right to execute.
+    let scratch = Backup::directory_in(tempfile::tempdir_in("/tmp").unwrap());
     fs::create_dir(scratch.path("backups")).unwrap();
     if chown(scratch.path("backups"), Some(NOBODY), None).is_err() {
         return skip::report(&Skip::new("needs root"));

@@ -28,7 +28,10 @@ struct Backup {
 
 impl Backup {
     fn directory() -> Self {
-        let home = TempDir::new().unwrap();
+        Self::directory_in(TempDir::new().unwrap())
+    }
+
+    fn directory_in(home: TempDir) -> Self {
         let url = format!("file://{}/backups", home.path().display());
         Self {
             url,
