@@ -118,9 +118,9 @@ impl Admission {
             .map_or(&joiner.peer_urls, |old| &old.peer_urls);
         self.call_back(urls, joiner).await?;
         if let Some(old) = &first.old {
-            let supported = self.reconfigure.check_learners().await;
-            supported.map_err(|error| format!("cannot add a learner: {error}"))?;
             self.observe_silence(old.id).await?;
+            let possible = self.reconfigure.check_replacement(old.id).await;
+            possible.map_err(|error| format!("cannot add a learner: {error}"))?;
             self.call_back(urls, joiner).await?;
             self.confirm_quorum().await?;
             if plan(&self.view.membership(), joiner)? != first {

@@ -7,12 +7,18 @@ use go_compat::Hex;
 use primitives::Mutex;
 
 use crate::Observer;
+use crate::kind::StreamKind;
 
 /// Minimum interval between log lines about dropped messages to one peer.
 const DROP_LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of streams between two fully connected members: one of each kind in each direction.
+const ALL_STREAMS: usize = 2 * StreamKind::ALL.len();
 
 /// Whether a peer is active, judging by the connections to and from it.
-pub(crate) struct Activity {
+///
+/// A peer whose streams are all open is always active. A `POST` can still fail then, for example
+/// one to the peer's previous address, and no new connection would follow to correct the state.
+pub struct Activity {
     id: u64,
     observer: Arc<dyn Observer>,
     state: Mutex<State>,
@@ -21,6 +27,7 @@ pub(crate) struct Activity {
 #[derive(Default)]
 struct State {
     since: Option<Instant>,
+    open_streams: usize,
     drop_logged: Option<Instant>,
 }
 
@@ -34,27 +41,48 @@ impl Activity {
         }
     }
 
+    /// Counts a new stream in either direction, and marks the peer as active.
+    pub fn stream_opened(&self, now: Instant) {
+        self.state.lock().open_streams += 1;
+        self.activate(now);
+    }
+
+    /// Counts the end of a stream. If it failed, [`Activity::deactivate`] must follow.
+    pub fn stream_closed(&self) {
+        let mut state = self.state.lock();
+        state.open_streams = state.open_streams.saturating_sub(1);
+    }
+
     /// Marks the peer as active, after a successful connection or message.
-    pub fn activate(&self) {
+    pub fn activate(&self, now: Instant) {
         let mut state = self.state.lock();
         if state.since.is_none() {
-            state.since = Some(Instant::now());
+            state.since = Some(now);
+            // Under the lock, so that the observer sees the changes in their order.
+            self.observer.active(self.id, true);
             drop(state);
             tracing::info!("peer-id" = %Hex(self.id), "peer became active");
-            self.observer.active(self.id, true);
         }
     }
 
-    /// Marks the peer as inactive, logging `failed to <action> <id> on <place> (<cause>)`.
+    /// Marks the peer as inactive unless all streams are open, logging
+    /// `failed to <action> <id> on <place> (<cause>)`.
     pub fn deactivate(&self, action: &str, place: &str, cause: &str) {
-        let id = Hex(self.id);
-        let error = format!("failed to {action} {id} on {place} ({cause})");
-        let was_active = self.state.lock().since.take().is_some();
-        if was_active {
-            tracing::warn!("peer-id" = %id, error, "peer became inactive (message send to peer failed)");
+        let mut state = self.state.lock();
+        let is_connected = state.open_streams >= ALL_STREAMS;
+        let has_changed = !is_connected && state.since.take().is_some();
+        if has_changed {
             self.observer.active(self.id, false);
+        }
+        drop(state);
+        let id = Hex(self.id);
+        let error = format_args!("failed to {action} {id} on {place} ({cause})");
+        if has_changed {
+            tracing::warn!("peer-id" = %id, error = error.to_string(), "peer became inactive (message send to peer failed)");
+        } else if is_connected {
+            tracing::debug!("peer-id" = %id, %error, "a request to a connected peer failed");
         } else {
-            tracing::debug!("peer-id" = %id, error, "peer deactivated again");
+            tracing::debug!("peer-id" = %id, %error, "peer deactivated again");
         }
     }
 
@@ -64,7 +92,7 @@ impl Activity {
     }
 
     /// Rate-limits log lines about dropped messages. Returns whether one may be logged now.
-    pub fn may_log_drop(&self) -> bool {
+    pub(crate) fn may_log_drop(&self) -> bool {
         let mut state = self.state.lock();
         let now = Instant::now();
         let due = state

@@ -48,9 +48,10 @@ mod transport;
 mod url;
 mod writer;
 
-/// Send queues and channel selection. These use neither connections nor a clock, so the simulator
-/// can drive them.
+/// Send queues, channel selection and peer activity. These use neither connections nor a clock, so
+/// the simulator can drive them.
 pub mod queues {
+    pub use crate::activity::Activity;
     pub use crate::kind::StreamKind;
     pub use crate::outbox::{Outbox, Pushed, Taken};
     pub use crate::picker::Picker;

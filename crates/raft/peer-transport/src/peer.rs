@@ -60,10 +60,11 @@ impl Peer {
         let config = &self.link.shared.config;
         let (capacity, bytes) = (config.stream_queue, config.stream_queue_bytes);
         let outbox = Arc::new(Outbox::new(capacity, bytes, Instant::now()));
+        // Counted before another thread can close it.
+        self.link.activity.stream_opened(Instant::now());
         let old = self.streams.attach(kind, Arc::clone(&outbox));
         let (from, to) = (config.id_hex(), Hex(self.link.id));
         tracing::info!(from = %from, to = %to, "stream-type" = %kind, "set message encoder");
-        self.link.activity.activate();
         if let Some(old) = old {
             self.close_outbox(kind, &old);
         }
@@ -84,6 +85,7 @@ impl Peer {
     /// Closes a stream from this side.
     fn close_outbox(&self, kind: StreamKind, outbox: &Outbox) {
         let Some(lost) = outbox.close() else { return };
+        self.link.activity.stream_closed();
         if lost > 0 {
             self.link.shared.report_unreachable(self.link.id);
         }
@@ -100,6 +102,7 @@ impl Peer {
         if !self.streams.close_failed(kind, outbox) {
             return;
         }
+        self.link.activity.stream_closed();
         tracing::warn!(
             "stream-writer-type" = %kind,
             "local-member-id" = %self.link.shared.config.id_hex(),

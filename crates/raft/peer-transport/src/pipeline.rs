@@ -1,7 +1,7 @@
 //! Pipeline: sends messages by individual `POST`s when no stream is available.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::raftpb::Message;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ pub(crate) async fn run_worker(link: Arc<Link>) {
         };
         match sent {
             Ok(bytes) => {
-                link.activity.activate();
+                link.activity.activate(Instant::now());
                 link.shared.observer.sent(link.id, bytes);
             }
             Err(error) => {

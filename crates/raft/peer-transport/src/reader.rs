@@ -166,7 +166,7 @@ async fn accept(peer: &Peer, response: Response<Incoming>) -> Result<Incoming, S
 async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
     let link = &peer.link;
     let (local, remote) = (link.shared.config.id_hex(), Hex(link.id));
-    link.activity.activate();
+    link.activity.stream_opened(Instant::now().into_std());
     tracing::info!(
         "stream-reader-type" = %kind,
         "local-member-id" = %local,
@@ -174,6 +174,7 @@ async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
         "established TCP streaming connection with remote peer"
     );
     let end = read_frames(peer, kind, body).await;
+    link.activity.stream_closed();
     let error = match &end {
         StreamEnd::Eof => "EOF".to_owned(),
         StreamEnd::Broken(error) => error.clone(),

@@ -72,7 +72,7 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
     observer.snapshot_sent(link.id, sent.is_ok(), start.elapsed());
     match sent {
         Ok(sent) => {
-            link.activity.activate();
+            link.activity.activate(Instant::now());
             observer.sent(link.id, sent);
             link.shared.report_snapshot(link.id, true);
             tracing::info!("snapshot-index" = index, "remote-peer-id" = %to, bytes, size, "sent database snapshot");

@@ -510,7 +510,22 @@ fn stopped_peer_becomes_inactive_and_active_after_restart() {
     );
 }
 
-/// Sets its flag when dropped.
+#[test]
+fn late_failure_at_an_old_address_leaves_a_connected_peer_active() {
+    let (a, b) = TestPeer::pair();
+    let (old_address, old_url) = listener();
+    a.transport.update_peer(b.id, &[old_url]);
+    // This type always travels in a `POST`.
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgSnap, 1)]);
+    drop(old_address);
+    wait_until("the request has failed", || {
+        a.recorded.snapshots.lock().unwrap().contains(&(0xb, false))
+    });
+    wait_until("it is active", || a.transport.active_since(0xb).is_some());
+    assert_eq!(*a.recorded.active.lock().unwrap(), HashSet::from([0xb]));
+}
+
 /// A database that sets a flag when it is dropped.
 struct Tracked<R>(R, Arc<AtomicBool>);
 

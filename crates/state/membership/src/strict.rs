@@ -9,6 +9,8 @@ pub enum Reconfiguration {
     AddVoter,
     /// Add a learner.
     AddLearner,
+    /// Add a learner once the member with this ID has been removed.
+    AddLearnerInPlaceOf(u64),
     /// Remove the member with this ID.
     Remove(u64),
     /// Promote the learner with this ID.
@@ -33,9 +35,13 @@ pub fn check_strict(
     change: Reconfiguration,
     link: &dyn Fn(u64) -> Link,
 ) -> Result<(), api::Error> {
-    let voters = membership.voters().count();
-    let stable = membership
-        .voters()
+    let counted = || {
+        membership
+            .voters()
+            .filter(|m| change != Reconfiguration::AddLearnerInPlaceOf(m.id))
+    };
+    let voters = counted().count();
+    let stable = counted()
         .filter(|m| m.id == membership.local_id() || link(m.id) == Link::Stable)
         .count();
     let started = |skip: Option<u64>| {
@@ -67,7 +73,9 @@ pub fn check_strict(
             }
             connected(voters <= 1 || stable >= quorum(voters + 1))
         }
-        Reconfiguration::AddLearner => connected(voters <= 1 || stable >= quorum(voters + 1)),
+        Reconfiguration::AddLearner | Reconfiguration::AddLearnerInPlaceOf(_) => {
+            connected(voters <= 1 || stable >= quorum(voters + 1))
+        }
         Reconfiguration::Remove(id) => {
             if membership.member(id).is_some_and(|m| m.is_learner) {
                 return Ok(());
@@ -149,6 +157,15 @@ mod tests {
             (3, 2, 3, AddVoter, STARTED),
             (3, 2, 3, AddLearner, Ok(())),
             (3, 3, 1, AddLearner, UNHEALTHY),
+            (3, 3, 2, Reconfiguration::AddLearnerInPlaceOf(3), Ok(())),
+            (3, 3, 2, Reconfiguration::AddLearnerInPlaceOf(2), UNHEALTHY),
+            (
+                3,
+                3,
+                2,
+                Reconfiguration::AddLearnerInPlaceOf(100),
+                UNHEALTHY,
+            ),
             (1, 1, 1, Remove(1), STARTED),
             (2, 2, 2, Remove(2), Ok(())),
             (2, 1, 1, Remove(2), Ok(())),

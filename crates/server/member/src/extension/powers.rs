@@ -77,9 +77,10 @@ impl LeaderTransfer {
 pub struct Reconfigure(pub(super) Arc<Member>);
 
 impl Reconfigure {
-    /// Fails if a member's release has no learners.
-    pub async fn check_learners(&self) -> Result<(), api::Error> {
-        crate::compat::gate::check_new_learner(&self.0).await
+    /// Fails if [`Reconfigure::add_learner`] would be rejected after the removal of member `old`.
+    pub async fn check_replacement(&self, old: u64) -> Result<(), api::Error> {
+        let addition = membership::Reconfiguration::AddLearnerInPlaceOf(old);
+        self.0.check_addition(addition).await
     }
 
     /// Adds a learner whose ID is already chosen.

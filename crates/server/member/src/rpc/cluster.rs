@@ -118,6 +118,19 @@ impl Cluster for Member {
 impl Member {
     /// Adds a member whose ID is already chosen.
     pub async fn add_member(&self, member: membership::Member) -> Result<(), api::Error> {
+        let as_learner = member.is_learner;
+        let addition = if as_learner {
+            Reconfiguration::AddLearner
+        } else {
+            Reconfiguration::AddVoter
+        };
+        self.check_addition(addition).await?;
+        self.propose_conf_change(&Change::Add { member, as_learner })
+            .await
+    }
+
+    /// Runs the checks that precede the proposal of a new member.
+    pub(crate) async fn check_addition(&self, addition: Reconfiguration) -> Result<(), api::Error> {
         // A new member needs a snapshot. This member cannot send one, and there is no other voter
         // that could.
         let is_only_voter = self.membership().is_last_voter(self.id);
@@ -125,17 +138,10 @@ impl Member {
         {
             return Err(api::Error::Corrupt);
         }
-        let as_learner = member.is_learner;
-        if as_learner {
+        if addition != Reconfiguration::AddVoter {
             crate::compat::gate::check_new_learner(self).await?;
         }
-        self.check_strict(if as_learner {
-            Reconfiguration::AddLearner
-        } else {
-            Reconfiguration::AddVoter
-        })?;
-        self.propose_conf_change(&Change::Add { member, as_learner })
-            .await
+        self.check_strict(addition)
     }
 
     /// Waits briefly until the peers have dropped this removed member, which they do once the removal is
