@@ -20,6 +20,8 @@ pub struct Config {
     pub election_ticks: u32,
     /// Whether to run a pre-vote before each election (`--pre-vote`).
     pub pre_vote: bool,
+    /// Whether to campaign as soon as the leader refuses connections (`--fast-failover`).
+    pub fast_failover: bool,
     /// Maximum size of the entries in one message, in bytes. At least one entry is always sent.
     pub max_size_per_message: u64,
     /// Maximum number of unacknowledged append messages per follower.
@@ -65,6 +67,7 @@ impl Config {
             tick: Duration::from_millis(100),
             election_ticks: 10,
             pre_vote: true,
+            fast_failover: true,
             max_size_per_message: 1 << 20,
             max_inflight_messages: 512,
             hold_proposals: Duration::from_secs(7),

@@ -218,6 +218,7 @@ impl Core {
             self.node.tick();
         }
         self.tick_catch_up();
+        self.update_stuck();
         self.transfer_if_stalled();
         self.update_retained();
         self.limit_inflight_bytes();

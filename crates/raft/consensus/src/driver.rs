@@ -365,6 +365,9 @@ impl Driver {
         if let Some(term) = out.first_commit_in_term {
             self.sinks.events.first_commit_in_term(term);
         }
+        if let Some(stuck) = out.stuck {
+            self.sinks.events.stuck_changed(stuck);
+        }
         if out.is_log_incomplete {
             self.sinks.events.log_incomplete();
         }

@@ -72,6 +72,8 @@ pub trait Events: Send + Sync {
     fn proposals_dropped(&self, _ids: &[u64]) {}
     /// The proposals with these IDs could not be appended in their [`Proposal::term`], and never will be.
     fn proposals_refused(&self, _ids: &[u64]) {}
+    /// [`Status::stuck`] has changed.
+    fn stuck_changed(&self, _stuck: bool) {}
     /// A heartbeat was sent late enough that the follower may have missed it.
     fn heartbeat_late(&self) {}
     /// A log write failed or a thread panicked, and the member must stop immediately. Only durable
@@ -420,6 +422,11 @@ impl Node {
     /// Returns the leader, or 0 if unknown.
     pub fn leader(&self) -> u64 {
         self.inner.shared.leader()
+    }
+
+    /// Returns [`Status::stuck`].
+    pub fn is_stuck(&self) -> bool {
+        self.inner.shared.is_stuck()
     }
 
     /// Returns the current term.

@@ -25,6 +25,8 @@ pub struct Status {
     pub transferee: u64,
     /// Whether the log has a conf change that is not known to be committed.
     pub has_uncommitted_change: bool,
+    /// See [`Core::is_stuck`].
+    pub stuck: bool,
     /// First index of the log.
     pub first_index: u64,
     /// Last index of the log.
@@ -43,6 +45,7 @@ pub(crate) struct SharedStatus {
     committed: AtomicU64,
     transferee: AtomicU64,
     has_uncommitted_change: AtomicBool,
+    stuck: AtomicBool,
     first_index: AtomicU64,
     last_index: AtomicU64,
     log_bytes: AtomicUsize,
@@ -86,6 +89,7 @@ impl SharedStatus {
         self.transferee.store(core.transferee(), Ordering::Release);
         self.has_uncommitted_change
             .store(core.has_uncommitted_change(), Ordering::Release);
+        self.stuck.store(core.is_stuck(), Ordering::Release);
         let (first, last) = core.log_range();
         self.first_index.store(first, Ordering::Relaxed);
         self.last_index.store(last, Ordering::Relaxed);
@@ -127,6 +131,10 @@ impl SharedStatus {
         self.applied.load(Ordering::SeqCst)
     }
 
+    pub fn is_stuck(&self) -> bool {
+        self.stuck.load(Ordering::Acquire)
+    }
+
     pub fn leader(&self) -> u64 {
         self.leader.load(Ordering::Acquire)
     }
@@ -152,6 +160,7 @@ impl SharedStatus {
             applied: self.applied(),
             transferee: self.transferee.load(Ordering::Acquire),
             has_uncommitted_change: self.has_uncommitted_change.load(Ordering::Acquire),
+            stuck: self.is_stuck(),
             first_index: self.first_index.load(Ordering::Relaxed),
             last_index: self.last_index.load(Ordering::Relaxed),
             log_bytes: self.log_bytes.load(Ordering::Relaxed),

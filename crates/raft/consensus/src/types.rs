@@ -188,6 +188,8 @@ pub struct Output {
     pub first_commit_in_term: Option<u64>,
     /// The member has just found that its log is incomplete, and has stopped voting.
     pub is_log_incomplete: bool,
+    /// The new value of [`crate::Core::is_stuck`], if it changed.
+    pub stuck: Option<bool>,
     /// IDs of dropped proposals.
     pub dropped: Vec<u64>,
     /// IDs of the proposals that could not be appended in their [`Proposal::term`].
@@ -205,6 +207,7 @@ impl Output {
             && self.leadership.is_none()
             && self.first_commit_in_term.is_none()
             && !self.is_log_incomplete
+            && self.stuck.is_none()
             && self.dropped.is_empty()
             && self.refused.is_empty()
     }

@@ -79,6 +79,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         auth_token_ttl: Duration::from_secs(s.unsigned(table::AUTH_TOKEN_TTL)),
         enable_pprof: s.flag(table::ENABLE_PPROF),
         enable_console: s.flag(table::ENABLE_CONSOLE),
+        fast_failover: s.flag(table::FAST_FAILOVER),
         thread_shortcuts: s.flag(table::THREAD_SHORTCUTS),
         enable_console_edit: s.flag(table::ENABLE_CONSOLE_EDIT),
         extensive_metrics: s.text(table::METRICS) == "extensive",

@@ -117,6 +117,8 @@ pub struct Config {
     pub enable_console: bool,
     /// `--enable-console-edit`.
     pub enable_console_edit: bool,
+    /// `--fast-failover`.
+    pub fast_failover: bool,
     /// `--thread-shortcuts`.
     pub thread_shortcuts: bool,
     /// Whether `--metrics` is `extensive`.

@@ -25,6 +25,8 @@ pub struct Limits {
     pub stop_serving_on_defrag: bool,
     /// `--integrity-report-only`.
     pub report_only: bool,
+    /// `--fast-failover`.
+    pub fast_failover: bool,
 }
 
 impl Limits {
@@ -39,6 +41,7 @@ impl Limits {
             warning_apply: config.warning_apply_duration,
             stop_serving_on_defrag: gates.is_enabled(Feature::StopGrpcServiceOnDefrag),
             report_only: config.integrity_report_only,
+            fast_failover: config.fast_failover,
         }
     }
 }
@@ -112,6 +115,7 @@ impl Settings {
             tick: config.heartbeat_interval,
             election_ticks: config.election_ticks() as u32,
             pre_vote: config.pre_vote,
+            fast_failover: config.fast_failover,
             hold_proposals: config.request_timeout(),
             read_timeout: config.request_timeout(),
             catchup_entries: config.catchup_entries(),

@@ -47,9 +47,27 @@ pub(super) struct Stall {
     transferred_at: u64,
     /// Ticks that must pass after that transfer.
     backoff: u64,
+    is_stuck: bool,
 }
 
 impl Core {
+    /// Returns whether this member's log or apply is stuck while a quorum makes progress.
+    pub fn is_stuck(&self) -> bool {
+        self.stall.is_stuck
+    }
+
+    pub(super) fn update_stuck(&mut self) {
+        let limit = 2 * u64::from(self.config.election_ticks);
+        let is_stuck = self.committable() < self.committed()
+            && self
+                .unpersisted
+                .front()
+                .is_some_and(|job| self.ticks - job.submitted_at >= limit);
+        if std::mem::replace(&mut self.stall.is_stuck, is_stuck) != is_stuck {
+            self.out.stuck = Some(is_stuck);
+        }
+    }
+
     /// Transfers leadership if the WAL or apply has stalled and a successor exists. Called on every
     /// tick.
     pub(super) fn transfer_if_stalled(&mut self) {

@@ -77,6 +77,12 @@ flags![
         "false",
         "Let users of the web console change the keys that their roles may write. Has no effect without --enable-console.",
     ),
+    FAST_FAILOVER = extension(
+        "fast-failover",
+        Kind::Bool,
+        "true",
+        "Elect a new leader as soon as the old one refuses connections, and turn away clients that retry on other members while this one cannot serve. Turning this off gives etcd's timeouts.",
+    ),
     INTEGRITY_REPORT_ONLY = extension(
         "integrity-report-only",
         Kind::Bool,

@@ -34,6 +34,7 @@ const EXCLUDED: &[&str] = &[
     "backup-url",
     "enable-console",
     "enable-console-edit",
+    "fast-failover",
     "integrity-report-only",
     "memory-budget-bytes",
     "ready-file",

@@ -471,6 +471,7 @@ const EXTENSIONS: &[&str] = &[
     "backup-url",
     "enable-console",
     "enable-console-edit",
+    "fast-failover",
     "integrity-report-only",
     "memory-budget-bytes",
     "ready-file",
