@@ -10,6 +10,7 @@
 mod catch_up;
 mod compaction;
 mod delivery;
+mod early_election;
 mod flow;
 mod inbound;
 mod invariants;
@@ -25,7 +26,9 @@ use raft::{ProgressState, RawNode, SnapshotStatus, StateRole, eraftpb};
 
 use self::catch_up::CatchUp;
 use self::compaction::Retention;
+use self::early_election::EarlyElection;
 use self::flow::Flow;
+pub use self::stall::ApplySurvey;
 use self::stall::{Replicated, Stall};
 use self::timers::Extension;
 use crate::proposals::Proposals;
@@ -81,6 +84,7 @@ pub struct Core {
     unpersisted: VecDeque<Unpersisted>,
     unpersisted_bytes: usize,
     stall: Stall,
+    early: EarlyElection,
     extension: Extension,
     /// A durable Ready that could not be acknowledged yet; see [`Core::removed_leader`].
     unacknowledged: Option<u64>,
@@ -162,6 +166,7 @@ impl Core {
             unpersisted: VecDeque::new(),
             unpersisted_bytes: 0,
             stall: Stall::default(),
+            early: EarlyElection::default(),
             extension: Extension::default(),
             unacknowledged: None,
             window: Window::new(
@@ -218,8 +223,7 @@ impl Core {
             self.node.tick();
         }
         self.tick_catch_up();
-        self.update_stuck();
-        self.transfer_if_stalled();
+        self.check_stalls();
         self.update_retained();
         self.limit_inflight_bytes();
         self.proposals.expire(self.ticks, &mut self.out.dropped);
@@ -266,6 +270,7 @@ impl Core {
         if id == self.node.raft.leader_id {
             self.unreachable_leader = id;
         }
+        self.observe_break(id);
         self.node.report_unreachable(id);
     }
 
@@ -594,6 +599,8 @@ impl Core {
     fn send(&mut self, messages: Vec<eraftpb::Message>) {
         for mut message in messages {
             self.mark_vote_request(&mut message);
+            self.mark_early_request(&mut message);
+            self.observe_sent(&message);
             if message.get_msg_type() == eraftpb::MessageType::MsgAppendResponse && !message.reject
             {
                 self.acknowledged_term = self.acknowledged_term.max(message.term);

@@ -212,6 +212,9 @@ impl Driver {
                 self.log_rejection(kind, from, &error);
             }
         }
+        for id in queue.down.drain(..) {
+            self.core.report_down(id);
+        }
         self.core.propose(queue.proposals.drain(..));
         if !queue.reads.is_empty() {
             self.core.read_index(&queue.reads);
@@ -265,6 +268,7 @@ impl Driver {
                 let result = self.core.adopt_configuration(index, &state);
                 let _ = reply.try_send(result.map_err(ConfChangeError::Invalid));
             }
+            Control::ApplySurveyed(survey) => self.core.apply_surveyed(&survey),
             Control::ResumeVoting => self.core.resume_voting(),
             Control::CompactTo(index) => self.core.compact_to(index),
             Control::Transfer(to) => self.core.transfer_leader(to),
@@ -367,6 +371,9 @@ impl Driver {
         }
         if let Some(stuck) = out.stuck {
             self.sinks.events.stuck_changed(stuck);
+        }
+        if out.wants_apply_survey {
+            self.sinks.events.apply_stalled();
         }
         if out.is_log_incomplete {
             self.sinks.events.log_incomplete();

@@ -6,7 +6,7 @@ use std::sync::mpsc::SyncSender;
 use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
 use tokio::sync::oneshot;
 
-use crate::{ConfChangeError, Handoff, LogRead, MemberProgress, Proposal};
+use crate::{ApplySurvey, ConfChangeError, Handoff, LogRead, MemberProgress, Proposal};
 
 pub(crate) type Inbox = threads::Inbox<Queue>;
 
@@ -29,6 +29,7 @@ pub(crate) enum Control {
         reply: SyncSender<Result<(), ConfChangeError>>,
     },
     ResumeVoting,
+    ApplySurveyed(ApplySurvey),
     CompactTo(u64),
     Transfer(u64),
     Campaign,
@@ -52,6 +53,8 @@ pub(crate) struct Queue {
     pub controls: Vec<Control>,
     /// Members reported as unreachable, without duplicates.
     pub unreachable: Vec<u64>,
+    /// Members reported as down, without duplicates.
+    pub down: Vec<u64>,
     /// Epoch and number of the latest durable job.
     pub persisted: Option<(u64, u64)>,
     /// Results of reads from the WAL. The core requests one per member at a time.
@@ -69,6 +72,7 @@ impl threads::Input for Queue {
             && self.reads.is_empty()
             && self.controls.is_empty()
             && self.unreachable.is_empty()
+            && self.down.is_empty()
             && self.persisted.is_none()
             && self.entries_read.is_empty()
             && !self.applied_changed

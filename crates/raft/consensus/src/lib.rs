@@ -39,7 +39,7 @@ mod types;
 mod window;
 
 pub use config::{Config, Position, Start};
-pub use core::Core;
+pub use core::{ApplySurvey, Core};
 pub use error::{ConfChangeError, Error, ProposalsRejected, StepError, Stopped, StoreError};
 pub use handoff::Handoff;
 pub use log_store::{LogStore, WalStore};

@@ -17,9 +17,9 @@ use crate::log_thread::LogThread;
 use crate::ready_loop::ReadyLoop;
 use crate::status::{SharedStatus, Status};
 use crate::{
-    ApplyBatch, ConfChangeError, Config, Core, Error, Handoff, Job, LeadershipChange, LogStore,
-    LogWriter, MemberProgress, Proposal, ProposalsRejected, ReadOutcome, Start, StepError, Steps,
-    Stopped,
+    ApplyBatch, ApplySurvey, ConfChangeError, Config, Core, Error, Handoff, Job, LeadershipChange,
+    LogStore, LogWriter, MemberProgress, Proposal, ProposalsRejected, ReadOutcome, Start,
+    StepError, Steps, Stopped,
 };
 
 /// Maximum number of queued control requests; never reached in normal operation.
@@ -74,6 +74,8 @@ pub trait Events: Send + Sync {
     fn proposals_refused(&self, _ids: &[u64]) {}
     /// [`Status::stuck`] has changed.
     fn stuck_changed(&self, _stuck: bool) {}
+    /// Apply has stalled, and [`Node::apply_surveyed`] should follow. Repeats while that lasts.
+    fn apply_stalled(&self) {}
     /// A heartbeat was sent late enough that the follower may have missed it.
     fn heartbeat_late(&self) {}
     /// A log write failed or a thread panicked, and the member must stop immediately. Only durable
@@ -411,6 +413,21 @@ impl Node {
                 queue.unreachable.push(id);
             }
         });
+    }
+
+    /// Reports that all streams of member `id` have closed, and that it refuses new connections.
+    pub fn report_down(&self, id: u64) {
+        // A stopped node does not campaign.
+        let _ = self.inner.inbox.push(|queue| {
+            if !queue.down.contains(&id) {
+                queue.down.push(id);
+            }
+        });
+    }
+
+    /// Reports which peers still apply, after [`Events::apply_stalled`].
+    pub fn apply_surveyed(&self, survey: ApplySurvey) -> Result<(), Stopped> {
+        self.control(Control::ApplySurveyed(survey))
     }
 
     /// Reports whether the snapshot requested by a `MsgSnap` reached `to`. Must be called for every

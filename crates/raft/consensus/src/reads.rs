@@ -101,7 +101,8 @@ impl Reads {
         self.is_queue_empty() && self.round.is_none()
     }
 
-    fn context(&mut self) -> u64 {
+    /// Returns an unused context.
+    pub fn context(&mut self) -> u64 {
         const LOW: u64 = (1 << 48) - 1;
         self.next_context = (self.next_context & !LOW) | (self.next_context.wrapping_add(1) & LOW);
         self.next_context

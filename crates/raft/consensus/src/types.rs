@@ -190,6 +190,9 @@ pub struct Output {
     pub is_log_incomplete: bool,
     /// The new value of [`crate::Core::is_stuck`], if it changed.
     pub stuck: Option<bool>,
+    /// Apply has stalled. The caller should ask the peers whether theirs has too, and report that
+    /// with [`crate::Core::apply_surveyed`].
+    pub wants_apply_survey: bool,
     /// IDs of dropped proposals.
     pub dropped: Vec<u64>,
     /// IDs of the proposals that could not be appended in their [`Proposal::term`].
@@ -208,6 +211,7 @@ impl Output {
             && self.first_commit_in_term.is_none()
             && !self.is_log_incomplete
             && self.stuck.is_none()
+            && !self.wants_apply_survey
             && self.dropped.is_empty()
             && self.refused.is_empty()
     }

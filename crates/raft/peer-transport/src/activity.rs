@@ -1,5 +1,6 @@
 //! Peer reachability tracking.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,6 +29,9 @@ pub struct Activity {
 struct State {
     since: Option<Instant>,
     open_streams: usize,
+    /// The URLs that have refused a connection since the last stream closed. `None` before the first
+    /// stream, and once the peer counts as down.
+    refused: Option<BTreeSet<String>>,
     drop_logged: Option<Instant>,
 }
 
@@ -51,6 +55,18 @@ impl Activity {
     pub fn stream_closed(&self) {
         let mut state = self.state.lock();
         state.open_streams = state.open_streams.saturating_sub(1);
+        state.refused = Some(BTreeSet::new());
+    }
+
+    /// Records that `url`, one of the peer's `url_count` distinct URLs, has refused a connection. Returns
+    /// whether that completes the evidence for [`crate::Sink::report_down`].
+    pub fn refused(&self, url: &str, url_count: usize) -> bool {
+        let mut state = self.state.lock();
+        let is_last = |urls: &mut BTreeSet<String>| {
+            urls.insert(url.to_owned());
+            urls.len() >= url_count
+        };
+        state.open_streams == 0 && state.refused.take_if(is_last).is_some()
     }
 
     /// Marks the peer as active, after a successful connection or message.
@@ -102,5 +118,23 @@ impl Activity {
             state.drop_logged = Some(now);
         }
         due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_is_down_once_when_all_streams_have_closed_and_all_urls_refuse() {
+        let activity = Activity::new(1, Arc::new(crate::NoObserver));
+        assert!(!activity.refused("a", 1), "it was never connected");
+        activity.stream_opened(Instant::now());
+        activity.stream_opened(Instant::now());
+        activity.stream_closed();
+        assert!(!activity.refused("a", 1), "a stream is still open");
+        activity.stream_closed();
+        let verdicts = ["a", "a", "b", "a", "b"].map(|url| activity.refused(url, 2));
+        assert_eq!(verdicts, [false, false, true, false, false]);
     }
 }

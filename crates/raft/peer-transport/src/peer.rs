@@ -86,7 +86,8 @@ impl Peer {
     fn close_outbox(&self, kind: StreamKind, outbox: &Outbox) {
         let Some(lost) = outbox.close() else { return };
         self.link.activity.stream_closed();
-        if lost > 0 {
+        // Appends that were already written may be lost too, and the leader counts such breaks.
+        if lost > 0 || kind == StreamKind::MsgApp {
             self.link.shared.report_unreachable(self.link.id);
         }
         tracing::warn!(

@@ -40,6 +40,11 @@ impl Picker {
         state.urls.get(state.picked).cloned()
     }
 
+    /// Returns the number of distinct URLs.
+    pub fn count(&self) -> usize {
+        self.state.lock().urls.chunk_by(PeerUrl::eq).count()
+    }
+
     /// Advances to the next URL, unless another caller has already moved on from `url`.
     pub fn unreachable(&self, url: &PeerUrl) {
         let mut state = self.state.lock();

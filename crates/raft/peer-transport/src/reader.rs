@@ -22,6 +22,10 @@ const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
 /// The first release that supports both streams.
 const FIRST_WITH_STREAMS: Version = Version::new(2, 1, 0);
 
+/// How many times sooner than usual a stream that has ended is redialled at first. A dying process
+/// closes its sockets one by one, so the first attempt may not be refused yet.
+const FIRST_REDIAL_SPEEDUP: u32 = 8;
+
 /// How a stream ended.
 #[derive(Debug)]
 enum StreamEnd {
@@ -42,12 +46,19 @@ pub(crate) async fn run(peer: Arc<Peer>, kind: StreamKind) {
         "started stream reader with remote peer"
     );
     let redial = link.shared.config.redial;
+    let mut interval = redial;
     loop {
-        let next = Instant::now() + redial;
-        tokio::select! {
-            () = attempt(&peer, kind) => {}
+        let began = Instant::now();
+        let next = began + interval;
+        let was_open = tokio::select! {
+            was_open = attempt(&peer, kind) => was_open,
             () = link.stop.cancelled() => break,
-        }
+        };
+        interval = if was_open && began.elapsed() >= redial {
+            redial / FIRST_REDIAL_SPEEDUP
+        } else {
+            redial.min(2 * interval)
+        };
         tokio::select! {
             () = sleep_until(next) => {}
             () = link.stop.cancelled() => break,
@@ -61,10 +72,10 @@ pub(crate) async fn run(peer: Arc<Peer>, kind: StreamKind) {
     );
 }
 
-/// Opens the stream and reads it to its end.
-async fn attempt(peer: &Peer, kind: StreamKind) {
+/// Opens the stream and reads it to its end. Returns whether it could be opened.
+async fn attempt(peer: &Peer, kind: StreamKind) -> bool {
     if peer.is_paused() {
-        return;
+        return false;
     }
     let link = &peer.link;
     let result = match link.picker.pick() {
@@ -74,15 +85,21 @@ async fn attempt(peer: &Peer, kind: StreamKind) {
             if result.is_err() {
                 link.picker.unreachable(&url);
             }
+            if matches!(&result, Err(SendError::Io(error)) if error.is_refused())
+                && link.activity.refused(url.as_str(), link.picker.count())
+            {
+                link.shared.report_down(link.id);
+            }
             result
         }
     };
-    let Err(error) = result else { return };
+    let Err(error) = result else { return true };
     link.activity
         .deactivate("dial", &kind.to_string(), &error.to_string());
     if error == SendError::Removed {
         link.shared.removed();
     }
+    false
 }
 
 /// Runs one connection. Returns an error only if the stream could not be opened.

@@ -65,6 +65,12 @@ impl TransportContext {
         }
     }
 
+    pub fn report_down(&self, id: u64) {
+        if let Some(sink) = self.sink.get() {
+            sink.report_down(id);
+        }
+    }
+
     pub fn report_snapshot(&self, id: u64, ok: bool) {
         if let Some(sink) = self.sink.get() {
             sink.report_snapshot(id, ok);

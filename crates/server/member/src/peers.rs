@@ -1,6 +1,7 @@
 //! Peer handling: incoming transport events, connection updates, version queries and leadership
 //! handover.
 
+use std::cmp::Reverse;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 
@@ -14,6 +15,7 @@ use primitives::{Mutex, RwLock};
 use crate::Event;
 use crate::Member;
 use crate::snapshot::receive::SnapshotReceiver;
+use crate::tasks::apply_survey;
 
 /// Another member.
 #[derive(Clone, Debug)]
@@ -82,6 +84,12 @@ impl peer_transport::Sink for PeerSink {
     fn report_unreachable(&self, id: u64) {
         if let Some(node) = self.node.get() {
             node.report_unreachable(id);
+        }
+    }
+
+    fn report_down(&self, id: u64) {
+        if let Some(node) = self.node.get() {
+            node.report_down(id);
         }
     }
 
@@ -180,7 +188,35 @@ impl Member {
         }
     }
 
-    /// Transfers leadership before a stop, to the voter that has been connected the longest.
+    /// Returns the connected voter with the longest log that still responds and applies. Ties go to
+    /// the one that has been connected the longest, which is etcd's only criterion.
+    async fn successor(&self) -> Option<u64> {
+        let (progress, peers) = (self.node.progress().ok()?, self.others());
+        let mut voters: Vec<_> = peers
+            .iter()
+            .filter_map(|peer| {
+                let voter = progress.iter().find(|it| it.id == peer.id && !it.learner)?;
+                Some((voter.matched, self.network.active_since(peer.id)?, peer))
+            })
+            .collect();
+        voters.sort_by_key(|(matched, since, _)| (Reverse(*matched), *since));
+        let &(longest, _, best) = voters.first()?;
+        for (_, _, peer) in voters {
+            if apply_survey::is_up_to_date(self, peer, self.limits.election_timeout / 2).await {
+                // A voter that receives no entries has none to apply either.
+                let progress = self.node.progress().ok()?;
+                if progress
+                    .iter()
+                    .any(|it| it.id == peer.id && it.matched >= longest)
+                {
+                    return Some(peer.id);
+                }
+            }
+        }
+        Some(best.id)
+    }
+
+    /// Transfers leadership before a stop, to an up-to-date voter.
     pub async fn hand_over_leadership(&self) {
         let id = Hex(self.id);
         let leader = self.node.leader();
@@ -192,9 +228,7 @@ impl Member {
             );
             return;
         }
-        let voters: Vec<u64> = self.membership().voters().map(|voter| voter.id).collect();
-        let others = || voters.iter().copied().filter(|voter| *voter != self.id);
-        if others().next().is_none() {
+        if self.membership().voters().all(|voter| voter.id == self.id) {
             tracing::info!(
                 "local-member-id" = %id,
                 "current-leader-member-id" = %id,
@@ -202,12 +236,9 @@ impl Member {
             );
             return;
         }
-        let longest = others()
-            .filter_map(|voter| Some((self.network.active_since(voter)?, voter)))
-            .min();
         let began = self.runtime.now();
-        let result = match longest {
-            Some((_, to)) => {
+        let result = match self.successor().await {
+            Some(to) => {
                 tracing::info!(
                     "local-member-id" = %id,
                     "current-leader-member-id" = %id,

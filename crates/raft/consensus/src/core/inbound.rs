@@ -20,6 +20,7 @@ impl Core {
         if !self.admit_while_catching_up(&message) {
             return Ok(());
         }
+        self.observe_received(&message);
         match message.get_msg_type() {
             Type::MsgPropose => {
                 self.handle_forwarded_proposal(message);
@@ -41,6 +42,12 @@ impl Core {
             }
             Type::MsgHeartbeatResponse if message.term == self.node.raft.term => {
                 self.step_heartbeat_response(message);
+                return Ok(());
+            }
+            Type::MsgRequestVote | Type::MsgRequestPreVote
+                if message.term > self.node.raft.term =>
+            {
+                self.step_vote_request(message);
                 return Ok(());
             }
             Type::MsgRequestVoteResponse | Type::MsgRequestPreVoteResponse

@@ -32,6 +32,7 @@ impl Core {
                 self.handle_ready();
                 busy = true;
             }
+            busy |= self.start_early_election();
             self.update_leadership();
             self.detect_first_commit();
             if !busy {

@@ -68,13 +68,22 @@ impl Core {
     }
 
     /// Replaces the election timeout that `raft` drew with one derived from the seed. A new one is
-    /// drawn when the role, term or leader changes.
+    /// drawn when the role, term or leader changes. A member that would be a bad leader lets the
+    /// others campaign first.
     pub(super) fn redraw_election_timeout(&mut self) {
         let raft = &self.node.raft;
         let key = (raft.state, raft.term, raft.leader_id);
         if key != self.election_timeout.1 {
             let ticks = u64::from(self.config.election_ticks);
-            self.election_timeout = ((ticks + self.rng.below(ticks)) as usize, key);
+            let is_reluctant = raft.state == StateRole::Follower
+                && raft.leader_id == raft::INVALID_ID
+                && self.is_unfit_to_lead();
+            let delay = if is_reluctant {
+                ticks - 1
+            } else {
+                self.rng.below(ticks)
+            };
+            self.election_timeout = ((ticks + delay) as usize, key);
         }
         self.node
             .raft

@@ -334,6 +334,7 @@ fn act(core: &mut Core, act: Action, jobs: &mut Vec<(u64, u64)>) {
         Action::Transfer(to) => core.transfer_leader(to),
         Action::Report(id, ok) => {
             core.report_unreachable(id);
+            core.report_down(id);
             core.report_snapshot(id, ok);
         }
         Action::Campaign => core.campaign(),

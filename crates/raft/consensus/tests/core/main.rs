@@ -1,10 +1,13 @@
 //! Tests of the core's individual rules. The letters refer to the list of adaptations in
 //! `docs/internals/consensus.md`.
 
+mod early_election;
+mod group;
 mod hostile;
 mod incomplete_log;
 mod lagging;
 mod slow_disks;
+mod stalls;
 
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Message, MessageType,

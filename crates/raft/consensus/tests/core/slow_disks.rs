@@ -1,13 +1,9 @@
-//! Timers and leadership transfers while syncs or apply are slow.
-
-use std::collections::VecDeque;
+//! Timers and leadership transfers while syncs are slow.
 
 use api::raftpb::{Message, MessageType};
-use consensus::{Config, Core, Persist, Role};
+use consensus::{Persist, Role};
 
-use crate::{
-    acknowledge, append, core, leader, leader_with, message, of_kind, persist, proposals, settle,
-};
+use crate::{acknowledge, append, core, leader, message, of_kind, persist, proposals, settle};
 
 /// Ticks per election timeout.
 const TIMEOUT: u64 = 10;
@@ -108,7 +104,7 @@ fn syncs_of_a_local_snapshot_cause_no_transfer() {
 #[test]
 fn leader_whose_disk_hangs_transfers_leadership_to_the_only_faster_follower() {
     let started = transfers([10_000, 10_000, 0], 6 * TIMEOUT);
-    assert_eq!(started, [(5 * TIMEOUT, 3)]);
+    assert_eq!(started, [(5 * TIMEOUT - 1, 3)]);
     assert_eq!(transfers([10_000; 3], 60 * TIMEOUT), []);
 }
 
@@ -187,43 +183,4 @@ fn partitioned_leader_under_writes_steps_down() {
         let tick = steps_down_at(sync_ticks, u64::MAX);
         assert!(tick.is_some_and(|tick| tick <= 6 * TIMEOUT), "{tick:?}");
     }
-}
-
-/// Ticks a leader of `term` that applies nothing. Returns the ticks until it transfers leadership.
-fn ticks_until_transfer(core: &mut Core, term: u64) -> Option<u64> {
-    let mut responses = VecDeque::new();
-    (0..300 * TIMEOUT).find(|_| {
-        for response in responses.drain(..) {
-            core.step(response).unwrap();
-        }
-        core.tick();
-        let out = core.poll();
-        persist(core, &out.persist);
-        let index = core.last_position().index;
-        responses.extend([2, 3].map(|id| Message {
-            index,
-            ..message(MessageType::MsgAppResp, id, term)
-        }));
-        !of_kind(&out, MessageType::MsgTimeoutNow).is_empty()
-    })
-}
-
-#[test]
-fn leader_whose_apply_stalls_transfers_leadership_rarely() {
-    let config = Config {
-        catchup_bytes: 200,
-        ..Config::new(1)
-    };
-    let mut core = leader_with(config, &[1, 2, 3], &[]);
-    core.propose(proposals(100));
-    let ticks = ticks_until_transfer(&mut core, 3).unwrap();
-    assert!((5 * TIMEOUT..6 * TIMEOUT).contains(&ticks), "{ticks}");
-
-    // The others have stalled too, and leadership returns.
-    core.step(message(MessageType::MsgTimeoutNow, 3, 5))
-        .unwrap();
-    let vote = core.poll().persist;
-    persist(&mut core, &vote);
-    core.step(message(MessageType::MsgVoteResp, 3, 6)).unwrap();
-    assert!(ticks_until_transfer(&mut core, 6).unwrap() > 250 * TIMEOUT);
 }

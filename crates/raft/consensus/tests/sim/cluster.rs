@@ -229,6 +229,10 @@ impl Cluster {
                     .and_then(|member| member.core.as_mut())
             {
                 core.report_unreachable(to);
+                // Safety must not depend on whether this is true.
+                if self.rng.one_in(4) {
+                    core.report_down(to);
+                }
             }
             return;
         }

@@ -33,6 +33,13 @@ pub enum ClientError {
     NoResponse,
 }
 
+impl ClientError {
+    /// Returns whether the peer's host has refused the connection.
+    pub(crate) fn is_refused(&self) -> bool {
+        matches!(self, Self::Io(text) if text.ends_with(": connect: connection refused"))
+    }
+}
+
 /// Why a request forwarded to the leader failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForwardError<E> {

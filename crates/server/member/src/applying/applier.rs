@@ -384,7 +384,11 @@ impl ApplyHost for MemberHost<'_> {
         let mut lessor = self.member.lessor();
         let status = self.member.node.status();
         if status.role == consensus::Role::Leader && status.term == term {
-            lessor.promote(term, self.member.now(), self.member.limits.election_timeout);
+            // An etcd leader that is cut off renews leases for up to two election timeouts. An
+            // ordinary election has waited for the first.
+            let timeouts = 1 + u32::from(status.is_election_early);
+            let extension = timeouts * self.member.limits.election_timeout;
+            lessor.promote(term, self.member.now(), extension);
         }
     }
 

@@ -73,6 +73,10 @@ impl Events for ConsensusHooks {
         self.signals.first_commit_in_term.notify_one();
     }
 
+    fn apply_stalled(&self) {
+        self.signals.apply_stalled.notify_one();
+    }
+
     fn log_incomplete(&self) {
         self.signals.log_incomplete.notify_one();
     }

@@ -36,6 +36,8 @@ pub struct Signals {
     pub snapshot_applied: Notify,
     /// A leader has revealed that the log is incomplete.
     pub log_incomplete: Notify,
+    /// Apply has stalled.
+    pub apply_stalled: Notify,
     /// The member is stopping.
     pub stop: Notify,
 }
@@ -72,6 +74,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(run_internal_proposals);
     crate::tasks::leases::start(member, config);
     member.spawn(Member::forward_renewals);
+    member.spawn(crate::tasks::apply_survey::run);
     member.spawn(sweep_tokens);
     member.spawn(sweep_store);
     crate::tasks::versions::start(member, config.downgrade_check_time);

@@ -1,5 +1,6 @@
 //! Work that runs outside the request path.
 
+pub(crate) mod apply_survey;
 pub(crate) mod background;
 pub(crate) mod compactor;
 pub(crate) mod large_range_pool;

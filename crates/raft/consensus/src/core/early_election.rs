@@ -1,0 +1,165 @@
+//! Early election: replaces a leader that refuses connections without waiting for the timeout.
+//!
+//! A voter ignores vote requests for an election timeout after hearing from its leader. Only its own
+//! evidence lifts that, so a leader is deposed only if a quorum has lost it.
+//!
+//! The leader may be alive behind a firewall. Reads are safe, because a quorum confirms each one.
+//! So are Stele's renewals, but an etcd leader renews leases until it steps down, and its successor
+//! must allow for that ([`Core::is_election_early`]). Early votes therefore go only to candidates
+//! that state in their request that they have the evidence too.
+//!
+//! All voters learn of a crash at the same moment, and would split the vote. Each therefore
+//! supports only the best candidate that it knows of. If that one fails, the usual timer takes over.
+
+use std::cmp::Reverse;
+
+use raft::StateRole;
+use raft::eraftpb::{self, MessageType as Type};
+
+use super::Core;
+
+/// Context of a vote request from a member whose leader refuses connections. etcd ignores it.
+const LEADER_DOWN: &[u8] = b"leader-down";
+
+#[derive(Debug, Default)]
+pub(super) struct EarlyElection {
+    /// A leader that was reported as down since the last poll.
+    reported: Option<u64>,
+    evidence: Option<Evidence>,
+    /// The best early pre-vote request, and the tick of its arrival. It can precede the evidence.
+    best: Option<(eraftpb::Message, u64)>,
+}
+
+/// This member has found its leader to be down.
+#[derive(Clone, Copy, Debug)]
+struct Evidence {
+    /// The leader's term.
+    term: u64,
+    /// The tick of the finding.
+    at: u64,
+    /// The tick until which this member would have ignored vote requests.
+    loyal_until: u64,
+}
+
+/// Orders candidates: the most up-to-date log is best, and then the lowest ID.
+type Rank = (u64, u64, Reverse<u64>);
+
+fn rank(request: &eraftpb::Message) -> Rank {
+    (request.log_term, request.index, Reverse(request.from))
+}
+
+fn is_vote_request(message: &eraftpb::Message) -> bool {
+    matches!(
+        message.get_msg_type(),
+        Type::MsgRequestPreVote | Type::MsgRequestVote
+    )
+}
+
+impl Core {
+    /// Reports that all streams of member `id` have closed, and that it refuses new connections.
+    /// Its last messages must have been stepped.
+    pub fn report_down(&mut self, id: u64) {
+        // The leader's last messages have cleared an earlier report.
+        self.report_unreachable(id);
+        if self.config.fast_failover && self.config.pre_vote && id == self.node.raft.leader_id {
+            self.early.reported = Some(id);
+        }
+    }
+
+    /// Returns whether this member has found its leader to be down within the last election timeout.
+    /// A new leader must then extend all leases by the timeout that it has not waited for.
+    pub fn is_election_early(&self) -> bool {
+        self.early
+            .evidence
+            .is_some_and(|it| self.ticks - it.at <= self.timeouts(1))
+    }
+
+    /// Acts on [`Self::report_down`], once no Ready is pending. Returns whether it did.
+    pub(super) fn start_early_election(&mut self) -> bool {
+        let raft = &self.node.raft;
+        if self.early.reported.take() != Some(raft.leader_id)
+            || raft.state != StateRole::Follower
+            || !raft.promotable()
+            || self.catch_up.is_some()
+            || !self.is_dispensable()
+        {
+            return false;
+        }
+        tracing::info!(
+            target: "raft",
+            leader = %format_args!("{:x}", raft.leader_id),
+            "the leader refuses connections; starting an election early"
+        );
+        let remaining = self
+            .timeouts(1)
+            .saturating_sub(raft.election_elapsed as u64);
+        self.early.evidence = Some(Evidence {
+            term: raft.term,
+            at: self.ticks,
+            loyal_until: self.ticks + remaining,
+        });
+        // The election timer keeps running, in case the other voters wait for theirs.
+        self.node.raft.leader_id = raft::INVALID_ID;
+        let best = self.best_request().cloned();
+        if self.may_campaign()
+            && !self.is_unfit_to_lead()
+            && best.as_ref().is_none_or(|it| rank(it) < self.own_rank())
+            && let Err(error) = self.node.campaign()
+        {
+            tracing::debug!(target: "raft", %error, "campaign refused");
+        }
+        if let Some(request) = best.filter(|_| self.node.raft.state == StateRole::Follower) {
+            self.step_raft(request);
+        }
+        self.redraw_election_timeout();
+        true
+    }
+
+    /// Marks an outgoing vote request of an early election.
+    pub(super) fn mark_early_request(&self, message: &mut eraftpb::Message) {
+        if is_vote_request(message) && message.context.is_empty() && self.is_election_early() {
+            message.context = LEADER_DOWN.into();
+        }
+    }
+
+    /// Steps a request for a vote or pre-vote in a later term, unless an early election rules it out.
+    pub(super) fn step_vote_request(&mut self, request: eraftpb::Message) {
+        let term = self.node.raft.term;
+        let evidence = self
+            .early
+            .evidence
+            .filter(|it| it.term == term && self.is_election_early());
+        if request.context.is_empty() && evidence.is_some_and(|it| self.ticks < it.loyal_until) {
+            return;
+        }
+        if request.context != LEADER_DOWN || request.get_msg_type() != Type::MsgRequestPreVote {
+            return self.step_raft(request);
+        }
+        if self
+            .best_request()
+            .is_some_and(|best| rank(best) > rank(&request))
+        {
+            return;
+        }
+        self.early.best = Some((request.clone(), self.ticks));
+        if evidence.is_some() && self.node.raft.state == StateRole::PreCandidate {
+            if self.own_rank() > rank(&request) {
+                return;
+            }
+            self.node.raft.become_follower(term, raft::INVALID_ID);
+        }
+        self.step_raft(request);
+    }
+
+    /// Returns the best early pre-vote request whose sender is probably still waiting.
+    fn best_request(&self) -> Option<&eraftpb::Message> {
+        let (request, at) = self.early.best.as_ref()?;
+        let is_recent = self.ticks - at <= self.timeouts(1) / 2;
+        (is_recent && request.term > self.node.raft.term).then_some(request)
+    }
+
+    fn own_rank(&self) -> Rank {
+        let last = self.last_position();
+        (last.term, last.index, Reverse(self.config.id))
+    }
+}

@@ -1,0 +1,105 @@
+//! Elections that start because the leader refuses connections.
+
+use api::raftpb::MessageType;
+use consensus::Config;
+
+use crate::group::{Group, TIMEOUT};
+
+/// Cuts off member 1. The members of each of `batches` notice that at the same moment.
+fn lose_leader(group: &mut Group, batches: &[&[u64]]) {
+    group.loses = |it| it.from == 1 || it.to == 1;
+    for batch in batches {
+        for id in *batch {
+            group.member(*id).core.report_down(1);
+        }
+        group.settle();
+    }
+}
+
+#[test]
+fn one_round_elects_a_leader_in_whatever_order_the_voters_notice() {
+    let orders: [(u64, &[&[u64]]); 7] = [
+        (3, &[&[2, 3]]),
+        (3, &[&[2], &[3]]),
+        (3, &[&[3], &[2]]),
+        (5, &[&[2, 3, 4, 5]]),
+        (5, &[&[2], &[3, 4, 5]]),
+        (5, &[&[4, 5], &[2, 3]]),
+        (5, &[&[5], &[3], &[2], &[4]]),
+    ];
+    for (count, order) in orders {
+        let mut group = Group::new(count);
+        lose_leader(&mut group, order);
+        assert_eq!(group.leader(), (2, 4), "{order:?}");
+        assert!(group.member(2).core.is_election_early());
+        group.run(TIMEOUT + 1);
+        assert!(!group.member(2).core.is_election_early());
+    }
+}
+
+#[test]
+fn longest_log_wins() {
+    let mut group = Group::new(3);
+    group.loses = |it| it.to == 2;
+    group.write(1);
+    lose_leader(&mut group, &[&[2, 3]]);
+    assert_eq!(group.leader(), (3, 4));
+}
+
+#[test]
+fn stuck_member_lets_another_one_win() {
+    let mut group = Group::new(3);
+    group.member(2).apply_hangs = true;
+    group.write(1);
+    group.run(3 * TIMEOUT);
+    lose_leader(&mut group, &[&[2, 3]]);
+    assert_eq!(group.leader(), (3, 4));
+}
+
+#[test]
+fn one_voter_cannot_depose_the_leader() {
+    let mut group = Group::new(3);
+    group.loses = |it| matches!((it.from, it.to), (1, 2) | (2, 1));
+    group.member(2).core.report_down(1);
+    group.run(5 * TIMEOUT);
+    assert_eq!(group.leader(), (1, 3));
+}
+
+/// Such a candidate would not extend the leases.
+#[test]
+fn candidate_without_evidence_gets_no_early_vote() {
+    let mut group = Group::new(3);
+    group.loses = |it| matches!((it.from, it.to), (1, 2) | (2, 1));
+    group.run(2 * TIMEOUT);
+    group.loses = |it| it.from == 1 || (it.from == 3 && it.r#type() == MessageType::MsgPreVote);
+    group.member(3).core.report_down(1);
+    for _ in 0..TIMEOUT {
+        group.member(2).core.campaign();
+        group.settle();
+        assert_eq!(group.member(2).core.leadership().term, 3);
+        group.member(3).core.tick();
+    }
+    group.member(2).core.campaign();
+    group.settle();
+    assert_eq!(group.leader(), (2, 4));
+}
+
+#[test]
+fn voters_wait_for_the_timeout_without_the_flag_or_pre_vote() {
+    let configs: [fn(u64) -> Config; 2] = [
+        |id| Config {
+            fast_failover: false,
+            ..Config::new(id)
+        },
+        |id| Config {
+            pre_vote: false,
+            ..Config::new(id)
+        },
+    ];
+    for config in configs {
+        let mut group = Group::with(3, config);
+        lose_leader(&mut group, &[&[2, 3]]);
+        group.run(TIMEOUT - 1);
+        assert_eq!(group.member(2).core.leadership().leader, 1);
+    }
+}

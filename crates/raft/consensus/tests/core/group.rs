@@ -1,0 +1,132 @@
+//! A cluster of cores with an instant network, whose disks and links a test can stall.
+
+use api::raftpb::Message;
+use consensus::{ApplySurvey, Config, Core, Persist, Role};
+
+use crate::{members, persist, proposals, start};
+
+/// Ticks per election timeout.
+pub const TIMEOUT: u64 = 10;
+
+pub struct Member {
+    pub core: Core,
+    pub wal_hangs: bool,
+    pub apply_hangs: bool,
+    pub is_defragmenting: bool,
+    unsynced: Vec<Persist>,
+    delivered: u64,
+}
+
+pub struct Group {
+    members: Vec<Member>,
+    /// Selects the messages that are lost.
+    pub loses: fn(&Message) -> bool,
+}
+
+impl Group {
+    /// Returns voters 1 to `count`, led by member 1 in term 3.
+    pub fn new(count: u64) -> Self {
+        Self::with(count, Config::new)
+    }
+
+    pub fn with(count: u64, config: fn(u64) -> Config) -> Self {
+        let voters: Vec<u64> = (1..=count).collect();
+        let member = |id| Member {
+            core: Core::new(config(id), start(members(&voters, &[])), 1).unwrap(),
+            wal_hangs: false,
+            apply_hangs: false,
+            is_defragmenting: false,
+            unsynced: Vec::new(),
+            delivered: 0,
+        };
+        let mut group = Self {
+            members: (1..=count).map(member).collect(),
+            loses: |_| false,
+        };
+        group.member(1).core.campaign();
+        group.run(2);
+        assert_eq!(group.leader(), (1, 3));
+        group
+    }
+
+    pub fn member(&mut self, id: u64) -> &mut Member {
+        &mut self.members[id as usize - 1]
+    }
+
+    fn ids(&self, filter: impl Fn(&Core) -> bool) -> Vec<u64> {
+        (1..)
+            .zip(&self.members)
+            .filter_map(|(id, it)| filter(&it.core).then_some(id))
+            .collect()
+    }
+
+    pub fn stuck(&self) -> Vec<u64> {
+        self.ids(Core::is_stuck)
+    }
+
+    /// Returns the leader with the highest term, and that term.
+    pub fn leader(&self) -> (u64, u64) {
+        let all = self.members.iter().map(|it| it.core.leadership());
+        let latest = all
+            .filter(|it| it.role == Role::Leader)
+            .max_by_key(|it| it.term);
+        latest.map_or((0, 0), |it| (it.leader, it.term))
+    }
+
+    /// Proposes one entry at member `id`.
+    pub fn write(&mut self, id: u64) {
+        self.member(id).core.propose(proposals(1));
+        self.settle();
+    }
+
+    pub fn run(&mut self, ticks: u64) {
+        for _ in 0..ticks {
+            for member in &mut self.members {
+                member.core.tick();
+            }
+            self.settle();
+        }
+    }
+
+    /// Does everything that needs no time.
+    pub fn settle(&mut self) {
+        while self.exchange() {}
+    }
+
+    /// Polls all members, and then delivers their messages. Returns whether any had output.
+    fn exchange(&mut self) -> bool {
+        let up_to_date = self.ids(|core| core.applied_index() == core.committed());
+        let (mut messages, mut is_busy) = (Vec::new(), false);
+        for member in &mut self.members {
+            if !member.wal_hangs {
+                persist(&mut member.core, &std::mem::take(&mut member.unsynced));
+            }
+            if !member.apply_hangs {
+                member.core.applied(member.delivered);
+            }
+            let out = member.core.poll();
+            is_busy |= !out.is_empty();
+            if out.wants_apply_survey {
+                member.core.apply_surveyed(&ApplySurvey {
+                    applied: member.core.applied_index(),
+                    up_to_date: up_to_date.clone(),
+                    is_defragmenting: member.is_defragmenting,
+                });
+            }
+            let last = out
+                .apply
+                .iter()
+                .flat_map(|batch| &batch.entries)
+                .next_back();
+            member.delivered = last.map_or(member.delivered, |entry| entry.index);
+            member.unsynced.extend(out.persist);
+            messages.extend(out.messages);
+        }
+        for message in messages {
+            if !(self.loses)(&message) {
+                self.member(message.to).core.step(message).unwrap();
+            }
+        }
+        is_busy
+    }
+}

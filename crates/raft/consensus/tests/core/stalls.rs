@@ -1,0 +1,153 @@
+//! When a member counts as stuck, and when a leader yields.
+
+use api::raftpb::{Message, MessageType};
+
+use crate::group::{Group, TIMEOUT};
+
+fn has_entries(message: &Message) -> bool {
+    message.r#type() == MessageType::MsgApp && !message.entries.is_empty()
+}
+
+/// Asserts that the leader stays and that no member gets stuck.
+fn assert_calm(group: &mut Group, timeouts: u64) {
+    let leader = group.leader();
+    for _ in 0..timeouts * TIMEOUT {
+        group.run(1);
+        assert_eq!((group.leader(), group.stuck()), (leader, vec![]));
+    }
+}
+
+#[test]
+fn follower_is_stuck_until_its_fault_ends() {
+    let faults: [fn(&mut Group); 5] = [
+        |group| {
+            group.member(3).wal_hangs = true;
+            group.write(1);
+        },
+        |group| {
+            group.member(3).apply_hangs = true;
+            group.write(1);
+        },
+        |group| {
+            group.loses = |it| it.from == 3;
+            group.write(1);
+        },
+        |group| {
+            group.loses = |it| it.from == 3;
+            group.member(3).core.read_index(&[1]);
+        },
+        |group| {
+            group.loses = |it| it.to == 3 && it.r#type() == MessageType::MsgApp;
+            group.write(3);
+        },
+    ];
+    for (number, fault) in faults.iter().enumerate() {
+        let mut group = Group::new(3);
+        fault(&mut group);
+        assert_calm(&mut group, 2);
+        group.run(TIMEOUT + 2);
+        for _ in 0..10 * TIMEOUT {
+            assert_eq!(group.stuck(), [3], "fault {number}");
+            group.run(1);
+        }
+        let member = group.member(3);
+        (member.wal_hangs, member.apply_hangs) = (false, false);
+        group.loses = |_| false;
+        group.run(TIMEOUT);
+        assert_calm(&mut group, 5);
+        assert_eq!(group.leader(), (1, 3));
+    }
+}
+
+#[test]
+fn stall_of_all_members_changes_nothing() {
+    for is_wal in [true, false] {
+        let mut group = Group::new(3);
+        for id in 1..=3 {
+            let member = group.member(id);
+            (member.wal_hangs, member.apply_hangs) = (is_wal, !is_wal);
+        }
+        (1..=3).for_each(|id| group.write(id));
+        assert_calm(&mut group, 60);
+    }
+}
+
+#[test]
+fn leader_whose_wal_stays_hung_after_a_shared_stall_yields() {
+    for (has_writes, timeouts) in [(true, 1), (false, 12)] {
+        let mut group = Group::new(3);
+        (1..=3).for_each(|id| group.member(id).wal_hangs = true);
+        group.write(1);
+        group.run(20 * TIMEOUT);
+        (2..=3).for_each(|id| group.member(id).wal_hangs = false);
+        if has_writes {
+            group.write(2);
+        }
+        group.run(timeouts * TIMEOUT + 2);
+        assert_eq!(group.leader(), (2, 4));
+        group.run(2 * TIMEOUT);
+        assert_eq!(group.stuck(), [1]);
+    }
+}
+
+#[test]
+fn leader_whose_apply_hangs_yields_to_a_member_that_applies() {
+    for (hung, timeouts) in [(1, 5), (2, 13)] {
+        let mut group = Group::new(3);
+        (1..=hung).for_each(|id| group.member(id).apply_hangs = true);
+        group.write(1);
+        group.run(timeouts * TIMEOUT);
+        assert_eq!(group.leader(), (1, 3));
+        group.run(1);
+        assert_eq!(group.leader(), (hung + 1, 4));
+    }
+}
+
+#[test]
+fn defragmentation_counts_as_a_hang_only_if_it_does_not_end() {
+    let mut group = Group::new(3);
+    let leader = group.member(1);
+    (leader.apply_hangs, leader.is_defragmenting) = (true, true);
+    group.write(1);
+    assert_calm(&mut group, 30);
+    group.run(5 * TIMEOUT);
+    assert_eq!(group.leader(), (2, 4));
+}
+
+fn break_streams(group: &mut Group, followers: &[u64]) {
+    for id in followers {
+        group.member(1).core.report_unreachable(*id);
+    }
+    group.run(1);
+}
+
+#[test]
+fn leader_steps_down_when_new_streams_deliver_no_entries_either() {
+    let mut group = Group::new(3);
+    group.loses = |it| it.from == 1 && has_entries(it);
+    group.write(1);
+    // So far, this could be a full link.
+    assert_calm(&mut group, 30);
+    break_streams(&mut group, &[2, 3]);
+    break_streams(&mut group, &[2, 3]);
+    assert_calm(&mut group, 5);
+    break_streams(&mut group, &[2]);
+    assert_calm(&mut group, 1);
+    break_streams(&mut group, &[3]);
+    assert_eq!(group.leader(), (2, 4));
+    assert_calm(&mut group, 10);
+}
+
+#[test]
+fn leader_stays_while_entries_arrive_between_the_breaks() {
+    let mut group = Group::new(3);
+    for _ in 0..4 {
+        group.loses = has_entries;
+        group.write(1);
+        assert_calm(&mut group, 5);
+        break_streams(&mut group, &[2, 3]);
+        group.loses = |_| false;
+        assert_calm(&mut group, 1);
+    }
+    assert_eq!(group.leader(), (1, 3));
+}
