@@ -86,9 +86,17 @@ impl<'a> Witnesses<'a> {
         } else if present > 0 && present == others {
             // One of two voters is no quorum, but nothing is lost.
             Some("all other voters respond")
+        } else if present == voters / 2 && others < voters && self.is_ahead_of(own) {
+            Some("a peer has more data, and this member completes its quorum")
         } else {
             None
         }
+    }
+
+    /// Returns whether forcing would discard entries of a running peer, for which `own` could vote.
+    fn is_ahead_of(&self, own: Survivor) -> bool {
+        let is_ahead = |view: &&View| !view.is_catching_up && view.applied > own.applied;
+        !own.is_catching_up && self.running.iter().any(is_ahead)
     }
 
     /// Returns the numbers of peers that can vote, of voters other than `own`, and of all voters.
@@ -192,6 +200,21 @@ mod tests {
             judge(survivor(2), &voter, false),
             Verdict::Wait(_)
         ));
+    }
+
+    #[test]
+    fn a_lagging_member_completes_the_quorum_of_a_newer_peer_instead_of_forcing() {
+        let newer = |voters| running(1, voters, |it| it.applied = 11);
+        assert!(matches!(verdict(3, &[newer(3)]), Verdict::Ignore(_)));
+        assert_eq!(verdict(4, &[newer(4)]), Verdict::Force);
+        let incomplete = Survivor {
+            is_catching_up: true,
+            ..survivor(2)
+        };
+        assert_eq!(
+            judge(incomplete, &[Some(newer(3)), None], true),
+            Verdict::Force
+        );
     }
 
     #[test]
