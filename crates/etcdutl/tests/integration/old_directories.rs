@@ -495,3 +495,19 @@ fn backup_starts_as_single_member_with_all_keys() {
         assert_eq!(tool.ok(&["member", "list"]).lines().count(), 1, "{name}");
     }
 }
+
+#[test]
+fn a_migrated_member_still_knows_that_it_may_not_vote() {
+    const MARKER: &str = "member/incomplete-log";
+    let unpacked = old::unpack("3.5.35-mixed");
+    let (dir, new) = (unpacked.member("m1"), unpacked.root().join("new"));
+    std::fs::write(dir.join(MARKER), "lost-volume\n").unwrap();
+    ok(&["migrate-v2", text(&dir), "--output", text(&new)]);
+    ok(&["migrate-v2", text(&dir)]);
+    for migrated in [dir, new] {
+        assert_eq!(
+            std::fs::read(migrated.join(MARKER)).unwrap(),
+            b"lost-volume\n"
+        );
+    }
+}

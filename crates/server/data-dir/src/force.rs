@@ -148,6 +148,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_discarded_tail_of_a_sole_voter_is_overwritten() {
+        let mut log = Recovered::default();
+        log.entries.push(Entry {
+            index: 1,
+            data: "uncommitted".into(),
+            ..Entry::default()
+        });
+        let forced = replace_uncommitted(&mut log, 0, &[]);
+        assert!(matches!(&forced[..], [entry] if entry.index == 1 && entry.data.is_empty()));
+    }
+
+    #[test]
     fn forced_entries_of_an_empty_log_have_a_term() {
         let mut empty = Recovered::default();
         let forced = replace_uncommitted(&mut empty, 0, &[Change::Promote(1)]);
