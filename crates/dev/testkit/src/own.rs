@@ -92,8 +92,10 @@ fn locate_in(target: &Path, name: &str, variable: &str, build_args: &[String]) -
         return path;
     }
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // `--workspace` selects the same features as the test build, so its artifacts are reused.
-    command.args(["build", "--quiet", "--workspace", "--bin", name]);
+    // `--workspace` and any test target select the features of the test build, so that its artifacts
+    // are reused. This target is one of the smallest.
+    command.args(["build", "--quiet", "--workspace", "--test=released_api"]);
+    command.args(["--bin", name]);
     command.args(build_args);
     if cache::profile() == "release" {
         command.arg("--release");
