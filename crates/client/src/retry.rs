@@ -132,7 +132,10 @@ impl Client {
                     status = self.stalled(&liveness), if repeat != Repeat::Unsafe => Err(status),
                 }
             };
-            if let Some(message) = with_deadline(deadline, exchange).await? {
+            let result = with_deadline(deadline, exchange).await;
+            if let Some(message) =
+                result.inspect_err(|status| liveness.record_failure(status, deadline))?
+            {
                 return Ok(message);
             }
             sent += 1;

@@ -133,6 +133,9 @@ impl<A: Message + Default> Messages<A> {
                 }
                 State::Over(error) => return error.take().map_or(Ok(None), Err),
             };
+            if let Err((status, _)) = &next {
+                self.member.liveness.record_failure(status, self.deadline);
+            }
             match next {
                 Ok(Some(message)) => {
                     self.retry = None;

@@ -256,6 +256,7 @@ impl Supervisor {
                 Event::Stop => return Ok(StopReason::Shutdown),
                 Event::Removed => {
                     server.log_removed();
+                    server.member().fail_requests_after_removal();
                     return Ok(StopReason::Removed);
                 }
                 Event::Fatal(error) => return Err(error),

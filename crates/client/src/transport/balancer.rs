@@ -32,7 +32,8 @@ const BACKOFF_JITTER: f64 = 0.2;
 /// Interval at which a request on a stalled member checks for another member.
 const FAILOVER_POLL: Duration = Duration::from_millis(100);
 
-/// How a connection is chosen. Either way, a suspect connection is the last resort.
+/// How a connection is chosen. Either way, a suspect connection is the last resort, and a member that
+/// has refused a call is passed over for one that has responded since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PickStrategy {
     RoundRobin,
@@ -169,11 +170,25 @@ impl Balancer {
             slots[cursor.wrapping_add(offset) % slots.len()].open_connection()
         });
         let is_trusted = |connection: &Connection| !connection.liveness.is_suspect();
-        match strategy {
-            PickStrategy::RoundRobin => open.clone().find(is_trusted).or_else(|| open.next()),
+        let picked = match strategy {
+            PickStrategy::RoundRobin => open
+                .clone()
+                .find(is_trusted)
+                .or_else(|| open.clone().next()),
             PickStrategy::LastActive => open
+                .clone()
                 .max_by_key(|connection| (is_trusted(connection), connection.liveness.last_read())),
-        }
+        }?;
+        let Some(refused) = picked.liveness.recent_refusal() else {
+            return Some(picked);
+        };
+        // During an election, the only member that refuses nothing may be the frozen leader.
+        let has_served_since = |other: &Connection| {
+            is_trusted(other)
+                && other.liveness.recent_refusal().is_none()
+                && other.liveness.last_read() > refused
+        };
+        open.find(has_served_since).or(Some(picked))
     }
 
     pub(crate) fn endpoint_count(&self) -> usize {

@@ -13,6 +13,7 @@ use primitives::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
+use crate::Status;
 use crate::options::Options;
 use crate::transport::body::RequestBody;
 use crate::transport::connection::Connection;
@@ -24,6 +25,8 @@ const IDLE_BEFORE_PROBE: Duration = Duration::from_secs(1);
 const PROBE_STEP: Duration = Duration::from_millis(250);
 /// Steps of `PROBE_STEP` without a response after which the member counts as stalled.
 const PROBE_STEPS: u32 = 4;
+/// How long calls avoid a member that could not serve one.
+const AVOIDANCE: Duration = Duration::from_secs(5);
 /// Any response proves liveness, including an error from a server without this service.
 const PROBE_METHOD: &str = "/grpc.health.v1.Health/Check";
 /// An empty gRPC message with its length prefix.
@@ -32,6 +35,8 @@ const PROBE_REQUEST: &[u8] = &[0; 5];
 /// Whether the member at the other end of one connection responds.
 pub(crate) struct Liveness {
     last_read: Mutex<Instant>,
+    /// When the member last responded that it cannot serve.
+    refused: Mutex<Option<Instant>>,
     /// An urgent request was sent and nothing has arrived since.
     is_urgent: AtomicBool,
     /// A response is overdue. The balancer prefers other connections until bytes arrive.
@@ -45,6 +50,7 @@ impl Liveness {
     pub(crate) fn new() -> Self {
         Self {
             last_read: Mutex::new(Instant::now()),
+            refused: Mutex::default(),
             is_urgent: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
             stalled: watch::Sender::new(false),
@@ -64,6 +70,21 @@ impl Liveness {
     /// Records a request that cannot wait for [`IDLE_BEFORE_PROBE`].
     pub(crate) fn expect_response(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
+    }
+
+    /// Records a call's failure, which may show that the member is cut off or stuck.
+    pub(crate) fn record_failure(&self, status: &Status, deadline: Option<Instant>) {
+        use api::Error::{NoLeader, Timeout, TimeoutConnLost};
+        let is_refusal =
+            status.code == api::Code::DeadlineExceeded && !crate::retry::has_passed(deadline);
+        if is_refusal || matches!(status.etcd(), Some(NoLeader | Timeout | TimeoutConnLost)) {
+            *self.refused.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Returns when the member last could not serve a call, if that was recent.
+    pub(crate) fn recent_refusal(&self) -> Option<Instant> {
+        self.refused.lock().filter(|at| at.elapsed() < AVOIDANCE)
     }
 
     pub(crate) fn last_read(&self) -> Instant {

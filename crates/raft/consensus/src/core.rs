@@ -94,6 +94,8 @@ pub struct Core {
     conf_changes: Proposals,
     /// The tick before which a follower forwards nothing; see [`Core::resumed`].
     forward_at: u64,
+    /// See [`Core::transfer_term`].
+    transfer_term: u64,
     reads: Reads,
     /// A leader that was reported as unreachable and has sent nothing since; 0 if none.
     unreachable_leader: u64,
@@ -183,6 +185,7 @@ impl Core {
                 config.ticks(config.read_timeout),
             ),
             forward_at: 0,
+            transfer_term: 0,
             unreachable_leader: 0,
             has_seen_leader: false,
             committed_term: 0,

@@ -4,24 +4,40 @@
 //! Timers cannot prove that: the caller's clock and Raft's ticks drift apart when the process is paused.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const UNCLAIMED: u64 = 0;
+const WITHDRAWN: u64 = u64::MAX;
 
 /// Decides between the caller, which may withdraw a proposal, and the Ready loop, which appends or
 /// forwards it. Clones refer to the same proposal.
 #[derive(Clone, Debug, Default)]
 pub struct Handoff {
-    /// Publishes no other data, so the atomicity of the swap is all that is needed.
-    is_claimed: Arc<AtomicBool>,
+    /// One of the constants, or the term in which the Ready loop took the proposal. Publishes no other
+    /// data, so the atomicity of the exchange is all that is needed.
+    state: Arc<AtomicU64>,
 }
 
 impl Handoff {
-    /// Returns true to the first caller only. If that is not the Ready loop, the proposal is
-    /// withdrawn and never enters a log.
+    /// Withdraws the proposal, so that it never enters a log. Returns false if it was claimed before.
     pub fn claim(&self) -> bool {
-        !self.is_claimed.swap(true, Ordering::Relaxed)
+        self.take(WITHDRAWN)
+    }
+
+    /// Claims the proposal to append or forward it in `term`. Returns false if it was claimed before.
+    pub(crate) fn take(&self, term: u64) -> bool {
+        let order = Ordering::Relaxed;
+        self.state
+            .compare_exchange(UNCLAIMED, term.max(1), order, order)
+            .is_ok()
+    }
+
+    /// Returns whether the proposal was appended or forwarded in `term`.
+    pub fn was_taken_in(&self, term: u64) -> bool {
+        self.state.load(Ordering::Relaxed) == term.max(1)
     }
 
     pub(crate) fn is_claimed(&self) -> bool {
-        self.is_claimed.load(Ordering::Relaxed)
+        self.state.load(Ordering::Relaxed) != UNCLAIMED
     }
 }

@@ -82,7 +82,7 @@ impl Proposals {
 
     /// Removes the entries for one message: at least one, and otherwise at most `max_bytes`. Returns
     /// those that were not withdrawn.
-    pub fn take(&mut self, max_bytes: u64) -> Vec<Entry> {
+    pub fn take(&mut self, max_bytes: u64, term: u64) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(self.queue.len().min(1024));
         let mut size = 0u64;
         while let Some(next) = self.queue.front() {
@@ -92,7 +92,7 @@ impl Proposals {
             }
             if let Some(next) = self.queue.pop_front() {
                 self.bytes -= entry_size(&next.entry);
-                if next.origin.is_none_or(|(_, handoff)| handoff.claim()) {
+                if next.origin.is_none_or(|(_, handoff)| handoff.take(term)) {
                     entries.push(next.entry);
                 }
             }
@@ -140,9 +140,9 @@ mod tests {
                 .push(Some((id, Handoff::default())), entry(84), 0)
                 .unwrap();
         }
-        assert_eq!(proposals.take(250).len(), 2);
-        assert_eq!(proposals.take(1).len(), 1);
-        assert_eq!(proposals.take(1000).len(), 2);
+        assert_eq!(proposals.take(250, 3).len(), 2);
+        assert_eq!(proposals.take(1, 3).len(), 1);
+        assert_eq!(proposals.take(1000, 3).len(), 2);
         assert!(proposals.is_empty());
         assert_eq!(proposals.bytes, 0);
     }
@@ -160,8 +160,12 @@ mod tests {
         proposals.expire(1, &mut Vec::new());
         assert_eq!(proposals.queue.len(), 2);
         assert!(handoffs[1].claim());
-        assert_eq!(proposals.take(1000), [entry(2)]);
+        assert_eq!(proposals.take(1000, 3), [entry(2)]);
         assert!(!handoffs[2].claim());
+        assert_eq!(
+            handoffs.map(|handoff| handoff.was_taken_in(3)),
+            [false, false, true]
+        );
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub struct Status {
     pub term: u64,
     /// The member voted for in this term; 0 if none.
     pub vote: u64,
+    /// The last term that is known to have begun with a leadership transfer; 0 if none.
+    pub transfer_term: u64,
     /// Highest entry known to be committed.
     pub committed: u64,
     /// Highest entry reported as applied.
@@ -44,6 +46,7 @@ pub(crate) struct SharedStatus {
     leader: AtomicU64,
     term: AtomicU64,
     vote: AtomicU64,
+    transfer_term: AtomicU64,
     committed: AtomicU64,
     transferee: AtomicU64,
     has_uncommitted_change: AtomicBool,
@@ -87,6 +90,8 @@ impl SharedStatus {
         self.is_election_early
             .store(core.is_election_early(), Ordering::Release);
         self.term.store(term, Ordering::Release);
+        self.transfer_term
+            .store(core.transfer_term(), Ordering::Relaxed);
         self.vote.store(core.vote(), Ordering::Relaxed);
         self.leader.store(leader, Ordering::Release);
         self.role.store(role as u8, Ordering::Release);
@@ -161,6 +166,7 @@ impl SharedStatus {
             leader: self.leader(),
             term: self.term(),
             vote: self.vote.load(Ordering::Relaxed),
+            transfer_term: self.transfer_term.load(Ordering::Relaxed),
             committed: self.committed.load(Ordering::Acquire),
             applied: self.applied(),
             transferee: self.transferee.load(Ordering::Acquire),

@@ -646,7 +646,8 @@ fn foreign_entry_with_id_of_pending_request_is_applied_as_logged() {
         let wait = member
             .proposer
             .pending
-            .register(id, proposed, Instant::now());
+            .register(id, proposed, Instant::now())
+            .0;
         let foreign = Proposal::new(0, foreign_put(id, "foreign").0);
         member.node.propose(vec![foreign]).unwrap();
         let update = membership::Change::Update {

@@ -35,6 +35,10 @@ struct Times {
     elected: Option<Instant>,
     /// Number of leader changes since startup. Losing the leader is not counted.
     changes: u64,
+    /// While there is no leader, the last one and when it was lost.
+    lost: Option<(consensus::Leadership, Instant)>,
+    /// A leader that this member followed, and that another has replaced without a loss of quorum.
+    replaced: Option<consensus::Leadership>,
 }
 
 impl Leadership {
@@ -45,6 +49,11 @@ impl Leadership {
     /// Returns the number of leader changes since startup.
     pub fn changes(&self) -> u64 {
         self.lock().changes
+    }
+
+    /// Returns, once, the leader that was replaced before `term`.
+    pub fn take_replaced_before(&self, term: u64) -> Option<consensus::Leadership> {
+        self.lock().replaced.take_if(|former| former.term < term)
     }
 
     /// Reports to the subscribers that the member has stopped.
@@ -58,16 +67,31 @@ impl Leadership {
 impl Member {
     /// Handles a change of leader, role or term.
     pub(crate) fn on_leadership_change(&self, change: &LeadershipChange) {
-        let now = self.runtime.now();
-        let mut times = self.leadership.lock();
-        if change.now.leader != change.before.leader {
-            times.changes += u64::from(change.now.leader != 0);
-            if change.now.leader == self.id {
-                times.elected = Some(now);
-            }
+        if change.new_leader() {
+            self.on_new_leader(change);
+        } else if change.now.leader != change.before.leader {
+            self.leadership.lock().lost = Some((change.before, self.runtime.now()));
+            self.proposer.route.lose();
         }
-        self.proposer.leader_changed.notify_waiters();
+        self.proposer.availability_changed.notify_waiters();
         self.leadership.current.send_replace(change.now);
+    }
+
+    fn on_new_leader(&self, change: &LeadershipChange) {
+        let (now, leader) = (self.runtime.now(), change.now.leader);
+        let mut times = self.leadership.lock();
+        times.changes += 1;
+        if leader == self.id {
+            times.elected = Some(now);
+        }
+        let (former, lost_at) = times.lost.take().unwrap_or((change.before, now));
+        let outage = now.saturating_duration_since(lost_at);
+        // A longer outage than one repeated election means that the quorum was lost.
+        let is_failover = outage <= 2 * self.limits.election_timeout
+            && ![0, self.id, leader].contains(&former.leader);
+        times.replaced = (is_failover && self.limits.fast_failover).then_some(former);
+        drop(times);
+        self.on_route_found(outage);
     }
 
     /// Subscribes to changes of leader, role and term.

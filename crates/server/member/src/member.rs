@@ -326,8 +326,25 @@ impl Member {
     pub(crate) fn begin_stop(&self) {
         self.serving.is_stopping.store(true, Ordering::Release);
         self.extensions.notify(Extension::stopping);
+        self.fail_requests();
+    }
+
+    /// Fails the requests of a removed member, which would delay its exit until they time out.
+    pub fn fail_requests_after_removal(self: &Arc<Self>) {
+        self.spawn(|member| async move {
+            // A peer's rejection can overtake the commit of the removal, whose client awaits a response.
+            member.runtime.sleep(member.intervals.leave / 4).await;
+            let _ = member
+                .wait_applied_committed(member.limits.request_timeout)
+                .await;
+            member.fail_requests();
+        });
+    }
+
+    fn fail_requests(&self) {
         self.proposer.pending.fail_all(&api::Error::Stopped);
         self.reads.fail_all(&api::Error::Stopped);
+        self.proposer.availability_changed.notify_waiters();
     }
 
     /// Stops Raft, the background tasks and the watchers. Appended entries are made durable.

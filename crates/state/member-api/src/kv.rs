@@ -14,6 +14,13 @@ pub fn is_read_only(txn: &pb::TxnRequest) -> bool {
     ops.all(|op| matches!(op.request, Some(pb::request_op::Request::RequestRange(_))))
 }
 
+/// Returns whether both branches of a transaction contain only serializable ranges, or nothing.
+pub fn is_serializable(txn: &pb::TxnRequest) -> bool {
+    use pb::request_op::Request::RequestRange;
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.all(|op| matches!(&op.request, Some(RequestRange(range)) if range.serializable))
+}
+
 /// The KV service.
 pub trait Kv: Sync {
     /// Reads keys. The read is linearizable unless the request is marked serializable.

@@ -25,12 +25,12 @@ pub use caller::{Caller, Requirement};
 pub use cluster::Cluster;
 pub use extensions::{ActivityRecorder, Backup, BackupFuture, FinishedRequest};
 pub use inspect::Inspect;
-pub use kv::{Kv, is_read_only};
+pub use kv::{Kv, is_read_only, is_serializable};
 pub use lease::Lease;
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
 pub use mvcc::{DeferredRange, is_placeholder};
 pub use partial::Partial;
-pub use state::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
+pub use state::{Entrant, Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 /// All client services of one member.
 pub trait Frontend:

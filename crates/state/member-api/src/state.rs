@@ -98,6 +98,20 @@ pub struct Gauges {
     pub pending_events: u64,
 }
 
+/// A call that needs a quorum, from a client that tries another member if it is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entrant {
+    /// A unary call with `client-api-version`. Clients that send this header retry as Go's does.
+    Retrying {
+        /// The time until the call's deadline, if it has one.
+        remaining: Option<Duration>,
+        /// Whether the method is Range.
+        is_range: bool,
+    },
+    /// A JSON call. Only a member that has had no leader since its start refuses it.
+    Json,
+}
+
 /// The member state that gRPC services and HTTP endpoints check and report.
 pub trait State {
     /// Returns a response header for the current state.
@@ -122,6 +136,23 @@ pub trait State {
 
     /// Waits until the member is ready. Fails on a timeout.
     fn wait_until_ready(&self) -> impl Future<Output = Result<(), Error>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// Returns whether clients should leave because this member's log or apply is stuck while a quorum
+    /// makes progress, or because its messages do not reach the leader.
+    fn is_stuck(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the member is ready, has a leader and is not stuck.
+    fn can_serve(&self) -> bool {
+        true
+    }
+
+    /// Briefly holds a call while the member cannot serve, and then refuses it with an error that its
+    /// client retries. Must precede every effect of the call.
+    fn hold_or_refuse(&self, _entrant: Entrant) -> impl Future<Output = Result<(), Error>> + Send {
         std::future::ready(Ok(()))
     }
 

@@ -186,6 +186,14 @@ impl Links {
         cuts.broken_connections
     }
 
+    /// Removes the cuts that name the member with this ID as the one that opens the connections.
+    pub fn heal_from(&self, id: u64) {
+        self.cuts
+            .lock()
+            .cut
+            .retain(|(from, _), _| *from != Some(id));
+    }
+
     /// Removes all cuts.
     pub fn heal(&self) {
         let mut cuts = self.cuts.lock();

@@ -21,6 +21,7 @@ impl Core {
             return Ok(());
         }
         self.observe_received(&message);
+        self.note_transfer(&message);
         match message.get_msg_type() {
             Type::MsgPropose => {
                 self.handle_forwarded_proposal(message);

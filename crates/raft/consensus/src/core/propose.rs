@@ -29,7 +29,7 @@ impl Core {
                 }
                 // A backlog does not count: decisions are small, and leases must expire under load.
                 Some(term) if term == self.node.raft.term && self.can_append() => {
-                    decisions.extend(handoff.claim().then_some(entry));
+                    decisions.extend(handoff.take(term).then_some(entry));
                 }
                 Some(_) => self.out.refused.push(id),
             }
@@ -65,6 +65,23 @@ impl Core {
         }
     }
 
+    /// Returns the last term that is known to have begun with a leadership transfer, or 0.
+    pub fn transfer_term(&self) -> u64 {
+        self.transfer_term
+    }
+
+    /// Records the leadership transfer that `message` reveals, if any.
+    pub(super) fn note_transfer(&mut self, message: &eraftpb::Message) {
+        let term = match message.get_msg_type() {
+            eraftpb::MessageType::MsgTimeoutNow => message.term.saturating_add(1),
+            eraftpb::MessageType::MsgRequestVote if message.context == raft::CAMPAIGN_TRANSFER => {
+                message.term
+            }
+            _ => return,
+        };
+        self.transfer_term = self.transfer_term.max(term);
+    }
+
     /// Returns whether this member is a leader that `raft` lets append entries.
     fn can_append(&self) -> bool {
         let raft = &self.node.raft;
@@ -96,12 +113,13 @@ impl Core {
 
     /// Steps the held proposals in batches, one append per batch.
     pub(super) fn flush_proposals(&mut self) {
+        let term = self.node.raft.term;
         while !self.conf_changes.is_empty() && self.can_propose_change() {
-            let one = self.conf_changes.take(0);
+            let one = self.conf_changes.take(0, term);
             self.propose_entries(one);
         }
         while !self.proposals.is_empty() && self.can_propose() {
-            let entries = self.proposals.take(self.config.max_size_per_message);
+            let entries = self.proposals.take(self.config.max_size_per_message, term);
             self.propose_entries(entries);
         }
     }

@@ -96,6 +96,12 @@ flags![
         "Memory for the value cache, the in-memory Raft log and other buffers, at least 64 MiB. The key index comes on top.\n\
          0 means a quarter of the cgroup's limit or of the machine's memory, up to 1 GiB.",
     ),
+    SERVE_WITHOUT_LEADER = extension(
+        "serve-without-leader",
+        Kind::Bool,
+        "true",
+        "Serve the status, snapshots and serializable reads if no leader is found at startup. If false, the member stays silent until it has one, as etcd does.",
+    ),
     READY_FILE = extension(
         "ready-file",
         Kind::Text,

@@ -37,6 +37,7 @@ const EXCLUDED: &[&str] = &[
     "fast-failover",
     "integrity-report-only",
     "memory-budget-bytes",
+    "serve-without-leader",
     "ready-file",
     "thread-shortcuts",
     "config-file",

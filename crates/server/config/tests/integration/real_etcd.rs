@@ -474,6 +474,7 @@ const EXTENSIONS: &[&str] = &[
     "fast-failover",
     "integrity-report-only",
     "memory-budget-bytes",
+    "serve-without-leader",
     "ready-file",
     "thread-shortcuts",
 ];

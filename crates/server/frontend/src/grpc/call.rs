@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
-use member_api::Caller;
 use member_api::method::{Kind, Method};
+use member_api::{Caller, Entrant};
 use net::{Incoming, Secured};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
@@ -27,6 +27,8 @@ pub struct CallHead {
     headers: HeaderMap,
     caller: Caller,
     requires_leader: bool,
+    /// Whether the call came through the JSON gateway.
+    is_json: bool,
     client_api_version: Result<Box<str>, Error>,
 }
 
@@ -63,6 +65,7 @@ impl CallHead {
             authority: None,
             caller: caller(&headers, common_name),
             requires_leader: leader.is_some_and(|value| value == "true"),
+            is_json: false,
             client_api_version: version,
             headers,
         }
@@ -101,18 +104,18 @@ impl Call {
         Ok(Self::from_parts(head, timeout, messages))
     }
 
-    /// Creates an in-process call. `headers` is its gRPC metadata.
+    /// Creates a call of the JSON gateway. `headers` is its gRPC metadata.
     pub fn local(
         method: Method,
         headers: HeaderMap,
         timeout: Option<Duration>,
         messages: Messages,
     ) -> Self {
-        Self::from_parts(
-            Arc::new(CallHead::from_headers(method, headers, None)),
-            timeout,
-            messages,
-        )
+        let head = CallHead {
+            is_json: true,
+            ..CallHead::from_headers(method, headers, None)
+        };
+        Self::from_parts(Arc::new(head), timeout, messages)
     }
 
     fn from_parts(head: Arc<CallHead>, timeout: Option<Duration>, mut messages: Messages) -> Self {
@@ -150,6 +153,21 @@ impl Call {
     /// Returns whether the call must fail if the member has no leader.
     pub fn requires_leader(&self) -> bool {
         self.head.requires_leader
+    }
+
+    /// Describes a call that began at `started`, if it may be refused early.
+    pub fn entrant(&self, started: Instant) -> Option<Entrant> {
+        if self.head.is_json {
+            return Some(Entrant::Json);
+        }
+        let retries = self.method.info().kind == Kind::Unary
+            && self.head.headers.contains_key("client-api-version");
+        retries.then(|| Entrant::Retrying {
+            remaining: self
+                .timeout
+                .map(|timeout| timeout.saturating_sub(started.elapsed())),
+            is_range: self.method == Method::Range,
+        })
     }
 
     /// Returns the caller's credentials, from the headers or the client certificate.

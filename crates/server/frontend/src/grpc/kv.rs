@@ -56,15 +56,15 @@ impl<F: Frontend> Services<F> {
     }
 
     async fn range_body(&self, call: &mut Call, tally: &Tally) -> Result<ResponseBody, Status> {
-        let request = self
-            .receive_with(call, tally, |range: &pb::RangeRequest| {
-                if range.serializable {
-                    Needs::LocalData
-                } else {
-                    Needs::Cluster
-                }
-            })
-            .await?;
+        let needs = |range: &pb::RangeRequest| {
+            if range.serializable {
+                Needs::LocalData
+            } else {
+                Needs::Cluster
+            }
+        };
+        let is_local = |range: &_| validate::range(range).is_err();
+        let request = self.receive_or_refuse(call, tally, needs, is_local).await?;
         validate::range(&request)?;
         let span = trace::range(tally, &request);
         let partial = self.member.begin_range(&call.caller(), request).await?;
@@ -78,7 +78,10 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<pb::PutResponse, Status> {
-        let request: pb::PutRequest = self.receive(call, tally).await?;
+        let is_local = |put: &_| validate::put(put).is_err();
+        let request = self
+            .receive_or_refuse(call, tally, |_| Needs::Cluster, is_local)
+            .await?;
         self.member.check_quota(apply::put_cost(&request))?;
         validate::put(&request)?;
         let span = trace::put(tally, &request);
@@ -92,7 +95,10 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<ResponseBody, Status> {
-        let request = self.receive(call, tally).await?;
+        let is_local = |delete: &_| validate::delete_range(delete).is_err();
+        let request = self
+            .receive_or_refuse(call, tally, |_| Needs::Cluster, is_local)
+            .await?;
         validate::delete_range(&request)?;
         let span = trace::delete_range(tally, &request);
         let result = self
@@ -106,7 +112,13 @@ impl<F: Frontend> Services<F> {
     }
 
     async fn txn_body(&self, call: &mut Call, tally: &Tally) -> Result<ResponseBody, Status> {
-        let request: pb::TxnRequest = self.receive(call, tally).await?;
+        let is_local = |txn: &_| {
+            member_api::is_serializable(txn)
+                || validate::txn(txn, self.settings.max_txn_ops).is_err()
+        };
+        let request = self
+            .receive_or_refuse(call, tally, |_| Needs::Cluster, is_local)
+            .await?;
         self.member.check_quota(apply::txn_cost(&request))?;
         validate::txn(&request, self.settings.max_txn_ops)?;
         let span = trace::txn(tally, &request);

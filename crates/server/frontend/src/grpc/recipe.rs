@@ -25,6 +25,8 @@ use super::validate;
 
 /// TTL of the lease that is granted to a caller without one. This lease is never renewed.
 const DEFAULT_LEASE_TTL_SECONDS: i64 = 60;
+/// Maximum number of attempts to delete a waiter's key while the auth revision keeps changing.
+const MAX_CLEANUP_ATTEMPTS: usize = 100;
 
 /// The key range `<name>/`.
 #[derive(Debug)]
@@ -213,7 +215,17 @@ impl<F: Frontend> Services<F> {
     pub(super) fn cleanup_guard(&self, caller: &Caller, key: &Bytes, created: i64) -> CleanupGuard {
         let (member, caller) = (Arc::clone(&self.member), caller.clone());
         let request = release(key, created);
-        CleanupGuard::new(async move { member.txn(&caller, request).await.map(drop) })
+        CleanupGuard::new(async move {
+            let caller = member.pin_identity(&caller).await;
+            for _ in 0..MAX_CLEANUP_ATTEMPTS {
+                match member.txn(&caller, request.clone()).await {
+                    // A change of users or roles came first, and no client is left to retry.
+                    Err(Error::AuthOldRevision) => {}
+                    result => return result.map(drop),
+                }
+            }
+            Err(Error::AuthOldRevision)
+        })
     }
 
     /// Reads a range, retrying after a leader change.
@@ -332,6 +344,7 @@ impl<F: Frontend> Services<F> {
 /// A drop guard that removes a waiter's key if the call is canceled or fails while it waits.
 ///
 /// The cleanup runs in a separate task, so that its proposal is not withdrawn when the caller leaves.
+/// It calls the member directly, and so is never refused early.
 pub(super) struct CleanupGuard(Option<Work>);
 
 type Work = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;

@@ -346,11 +346,27 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Like [`Self::receive`], but `needs` derives the requirements from the request.
-    pub(super) async fn receive_with<M: Message + Default + 'static>(
+    pub(super) fn receive_with<M: Message + Default + 'static>(
         &self,
         call: &mut Call,
         tally: &Tally,
         needs: impl FnOnce(&M) -> Needs,
+    ) -> impl Future<Output = Result<M, Status>> {
+        let is_local = matches!(
+            call.method,
+            Method::LeaseLeases | Method::MoveLeader | Method::BackupNow
+        );
+        self.receive_or_refuse(call, tally, needs, move |_| is_local)
+    }
+
+    /// Like [`Self::receive_with`]. `is_local` exempts a request from the early refusal if a ready member
+    /// responds to it without a quorum, for example because it is invalid.
+    pub(super) async fn receive_or_refuse<M: Message + Default + 'static>(
+        &self,
+        call: &mut Call,
+        tally: &Tally,
+        needs: impl FnOnce(&M) -> Needs,
+        is_local: impl FnOnce(&M) -> bool,
     ) -> Result<M, Status> {
         read_single(call, tally).await?;
         // Taken, so that the slow-request log does not decode what is too expensive to decode twice.
@@ -366,6 +382,13 @@ impl<F: Frontend> Services<F> {
         };
         let needs = needs(&request);
         self.admit(call, needs, "unary")?;
+        if needs == Needs::Cluster
+            && !self.member.can_serve()
+            && let Some(entrant) = call.entrant(tally.started())
+            && !(self.member.is_ready(false) && is_local(&request))
+        {
+            erase(self.member.hold_or_refuse(entrant)).await?;
+        }
         self.wait_until_ready(needs).await?;
         if matches!(call.method, Method::Put | Method::Txn) {
             call.turn = self.admission.admit(length + overhead).await;
@@ -391,7 +414,14 @@ impl<F: Frontend> Services<F> {
         self.metrics
             .server
             .count_client(kind, call.client_api_version()?);
-        if call.requires_leader() && !self.member.has_leader() {
+        // A stuck member can still forward renewals, which keeps the leases of a client without another endpoint.
+        let needs_progress = matches!(
+            call.method,
+            Method::Watch | Method::Observe | Method::RangeStream | Method::HealthCheck
+        );
+        if call.requires_leader()
+            && (!self.member.has_leader() || needs_progress && self.member.is_stuck())
+        {
             return Err(Error::NoLeader.into());
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Error;
-use member_api::Frontend;
+use member_api::{Entrant, Frontend};
 use tonic::Status;
 
 use super::body::ResponseBody;
@@ -23,11 +23,13 @@ pub(super) struct OpenStream<F> {
     needs: Needs,
     timeout: Option<Duration>,
     requires_leader: bool,
+    entrant: Option<Entrant>,
 }
 
 impl<F: Frontend> OpenStream<F> {
     pub fn new(services: Arc<Services<F>>, call: &Call, needs: Needs, tally: Arc<Tally>) -> Self {
         Self {
+            entrant: call.entrant(tally.started()),
             services,
             tally,
             needs,
@@ -74,12 +76,18 @@ impl<F: Frontend> OpenStream<F> {
             needs,
             timeout,
             requires_leader,
+            entrant,
         } = self;
         let leader = requires_leader.then(|| Arc::clone(&services));
         // Each wrapping future reserves twice the size of the inner one, so box it to keep them
         // small.
         let work = Box::pin(work);
         let work = async move {
+            if let Some(entrant) = entrant
+                && needs == Needs::Cluster
+            {
+                Box::pin(services.member.hold_or_refuse(entrant)).await?;
+            }
             services.wait_until_ready(needs).await?;
             if needs == Needs::Nothing {
                 return work.await;
@@ -99,7 +107,8 @@ impl<F: Frontend> OpenStream<F> {
 }
 
 /// Runs a stream's work. If the client requires a leader (`services` is set), the stream fails
-/// after three consecutive checks without one, an election timeout apart.
+/// after three consecutive checks without one, an election timeout apart, or at the first check that
+/// finds the member stuck.
 async fn run_while_leader_exists<F: Frontend>(
     services: Option<Arc<Services<F>>>,
     work: impl Future<Output = Result<(), Status>>,
@@ -117,6 +126,9 @@ async fn leader_lost<F: Frontend>(services: &Services<F>) {
     let mut misses = 0;
     while misses < MAX_LEADERLESS_CHECKS {
         tokio::time::sleep(services.settings.election_timeout).await;
+        if services.member.is_stuck() {
+            return;
+        }
         misses = if services.member.has_leader() {
             0
         } else {

@@ -22,6 +22,7 @@ use crate::applying::pause::Pause;
 use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
 use crate::extension::Extension;
+use crate::propose::orphans;
 use crate::propose::pending::{ApplyTiming, Completion, Waiter};
 use crate::snapshot::save::Snapshots;
 use crate::{Member, WakeBatch, snapshot::send as snapshot_sender};
@@ -378,6 +379,10 @@ impl ApplyHost for MemberHost<'_> {
     }
 
     fn begin_term(&mut self, term: u64) {
+        if let Some(former) = self.member.leadership.take_replaced_before(term) {
+            self.member
+                .spawn(|member| orphans::fail_after_grace(member, former));
+        }
         // Check the role under the lessor lock. A loss of leadership is published before the lessor
         // is demoted, so a demotion cannot slip in between the check and the promotion and be
         // undone.

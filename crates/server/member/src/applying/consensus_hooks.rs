@@ -63,6 +63,12 @@ impl Events for ConsensusHooks {
         }
     }
 
+    fn stuck_changed(&self, _stuck: bool) {
+        if let Some(member) = self.member.get() {
+            member.proposer.availability_changed.notify_waiters();
+        }
+    }
+
     fn heartbeat_late(&self) {
         if let Some(member) = self.member.get() {
             member.metrics.server.heartbeat_send_failures.inc();
@@ -99,6 +105,9 @@ impl consensus::ReadSink for ReadIndexHook {
         let Some(member) = self.0.member.get() else {
             return;
         };
+        if outcome.result.is_ok() {
+            member.on_route_confirmed();
+        }
         for number in outcome.ids {
             let now = member.runtime.now();
             let next = match outcome.result {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use apply::{Request, Response};
 use bytes::Bytes;
+use consensus::Handoff;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as Place;
 use primitives::{Mutex, MutexGuard};
@@ -72,6 +73,7 @@ struct Shard {
 #[derive(Debug)]
 struct Entry {
     proposed: Proposed,
+    handoff: Handoff,
     slot: Arc<Slot<Completion>>,
 }
 
@@ -129,8 +131,14 @@ impl Pending {
         self.shards[id as usize % SHARD_COUNT].lock()
     }
 
-    /// Registers a proposal before it is submitted.
-    pub fn register(&self, id: u64, proposed: Proposed, now: Instant) -> Wait<Completion> {
+    /// Registers a proposal before it is submitted with the returned hand-off.
+    pub fn register(
+        &self,
+        id: u64,
+        proposed: Proposed,
+        now: Instant,
+    ) -> (Wait<Completion>, Handoff) {
+        let handoff = Handoff::default();
         let (slot, wait) = Slot::new();
         let mut shard = self.shard(id);
         if let Some(error) = &shard.closed {
@@ -138,7 +146,7 @@ impl Pending {
                 Completion::unapplied(error.clone()),
                 &mut WakeBatch::default(),
             );
-            return wait;
+            return (wait, handoff);
         }
         while let Some(&(_, oldest)) = shard.started.front() {
             if shard.requests.contains_key(&oldest) {
@@ -147,8 +155,13 @@ impl Pending {
             shard.started.pop_front();
         }
         shard.started.push_back((now, id));
-        shard.requests.insert(id, Entry { proposed, slot });
-        wait
+        let entry = Entry {
+            proposed,
+            handoff: handoff.clone(),
+            slot,
+        };
+        shard.requests.insert(id, entry);
+        (wait, handoff)
     }
 
     /// Removes and returns the decoded request and the waiter, if this member proposed the entry.
@@ -230,6 +243,23 @@ impl Pending {
         }
     }
 
+    /// Fails the requests that were appended or forwarded in `term`.
+    pub fn fail_taken_in(&self, term: u64, error: &api::Error) {
+        let mut wakes = WakeBatch::default();
+        for shard in &self.shards {
+            let shard = &mut *shard.lock();
+            // The order of the map would differ between two runs of a simulation.
+            for (_, id) in &shard.started {
+                if let Place::Occupied(entry) = shard.requests.entry(*id)
+                    && entry.get().handoff.was_taken_in(term)
+                {
+                    let failed = Completion::unapplied(error.clone());
+                    entry.remove().slot.complete(failed, &mut wakes);
+                }
+            }
+        }
+    }
+
     /// Fails all current and future requests with `error`, when the member stops.
     pub fn fail_all(&self, error: &api::Error) {
         let mut wakes = WakeBatch::default();
@@ -290,8 +320,8 @@ mod tests {
         block_on(async {
             let (pending, begin) = (Pending::default(), Instant::now());
             let (old, young) = (begin, begin + Duration::from_secs(6));
-            let slow = pending.register(1, proposed(1, "a"), old);
-            let _fast = pending.register(17, proposed(17, "b"), young);
+            let (slow, _) = pending.register(1, proposed(1, "a"), old);
+            let (_fast, _) = pending.register(17, proposed(17, "b"), young);
             let limit = Duration::from_secs(7);
             pending.expire(begin + limit, limit, |started| {
                 assert_eq!(started, old);
@@ -308,7 +338,7 @@ mod tests {
     fn foreign_entry_with_same_id_does_not_complete_waiter() {
         block_on(async {
             let pending = Pending::default();
-            let wait = pending.register(5, proposed(5, "mine"), Instant::now());
+            let (wait, _) = pending.register(5, proposed(5, "mine"), Instant::now());
             assert!(pending.take_request(5, &put(5, "else").0).is_none());
             assert!(pending.take_request(5, &put(5, "longer").0).is_none());
             let change = membership::Change::Remove(3).encode(5);
@@ -324,7 +354,8 @@ mod tests {
             assert!(wait.await.outcome.is_ok());
 
             // A request does not match a pending conf change either.
-            let wait = pending.register(6, Proposed::ConfChange(change.clone()), Instant::now());
+            let (wait, _) =
+                pending.register(6, Proposed::ConfChange(change.clone()), Instant::now());
             assert!(pending.take_request(6, &put(6, "mine").0).is_none());
             assert!(pending.take_request(6, &change).is_none());
             assert!(pending.take_conf_change_waiter(6, &change).is_some());
@@ -336,9 +367,9 @@ mod tests {
     fn proposals_fail_after_stop() {
         block_on(async {
             let pending = Pending::default();
-            let before = pending.register(1, proposed(1, "a"), Instant::now());
+            let (before, _) = pending.register(1, proposed(1, "a"), Instant::now());
             pending.fail_all(&api::Error::Stopped);
-            let after = pending.register(2, proposed(2, "a"), Instant::now());
+            let (after, _) = pending.register(2, proposed(2, "a"), Instant::now());
             for wait in [before, after] {
                 assert!(matches!(wait.await.outcome, Err(api::Error::Stopped)));
             }

@@ -19,6 +19,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::compat::Baseline;
 use crate::propose::overload;
 use crate::propose::pending::{ApplyTiming, Completion, Outcome, Proposed};
+use crate::propose::route::Route;
 use crate::propose::waiter::Wait;
 use crate::{Environment, IdGenerator, Limits, Pending, Runtime};
 
@@ -41,8 +42,9 @@ pub(crate) struct Proposer {
     /// The oldest release that must be able to apply the proposals.
     pub(crate) baseline: Baseline,
     pub(crate) runtime: Arc<dyn Runtime>,
-    /// Wakes the requests that wait for a leader.
-    pub leader_changed: Notify,
+    /// Wakes the requests that wait for a leader, or for the member to be able to serve.
+    pub availability_changed: Notify,
+    pub route: Route,
     node: Node,
     limits: Limits,
     metrics: Arc<Metrics>,
@@ -98,7 +100,8 @@ impl Proposer {
             ids,
             pending: Pending::default(),
             baseline,
-            leader_changed: Notify::new(),
+            availability_changed: Notify::new(),
+            route: Route::default(),
             node: node.clone(),
             limits,
             runtime: Arc::clone(&env.runtime),
@@ -143,7 +146,7 @@ impl Proposer {
         }
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
-        let wait = self.pending.register(id, proposed, started);
+        let (wait, handoff) = self.pending.register(id, proposed, started);
         let submit = |handoff| {
             self.submit(Proposal {
                 id,
@@ -154,12 +157,13 @@ impl Proposer {
         };
         let synced = self.metrics.disk.total_sync_time();
         let completion = if term.is_some() {
-            if let Err(error) = submit(Handoff::default()) {
+            if let Err(error) = submit(handoff) {
                 self.pending.reject(id, error);
             }
             wait.await
         } else {
-            self.submit_and_wait(id, data.len(), wait, submit).await
+            self.submit_and_wait(id, data.len(), wait, handoff, submit)
+                .await
         };
         if let Some(applied) = completion.applied {
             self.record_latency(began, started, synced, applied);
@@ -171,14 +175,15 @@ impl Proposer {
     /// Proposes a conf change and waits until it is applied locally.
     pub async fn propose_conf_change(&self, change: &ConfChange) -> Outcome {
         let proposed = Proposed::ConfChange(change.encode_to_vec().into());
-        let wait = self
+        let (wait, handoff) = self
             .pending
             .register(change.id, proposed, self.runtime.now());
         let submit = |handoff| {
             let queued = self.node.propose_conf_change(change.clone(), handoff);
             queued.map_err(|_| Error::Stopped)
         };
-        let completion = self.submit_and_wait(change.id, change.encoded_len(), wait, submit);
+        let completion =
+            self.submit_and_wait(change.id, change.encoded_len(), wait, handoff, submit);
         completion.await.outcome
     }
 
@@ -189,14 +194,15 @@ impl Proposer {
         id: u64,
         bytes: usize,
         mut wait: Wait<Completion>,
+        handoff: Handoff,
         submit: impl Fn(Handoff) -> Result<(), Error>,
     ) -> Completion {
         let withdrawal = Withdrawal {
             pending: &self.pending,
             id,
-            handoff: Handoff::default(),
+            handoff,
         };
-        let lacked_leader = self.node.leader() == 0;
+        let lacked_leader = !self.has_route();
         let mut completion = 'completed: {
             // The rare waits are boxed, because they would enlarge the future of every request.
             if lacked_leader
@@ -221,7 +227,23 @@ impl Proposer {
         completion
     }
 
-    /// Waits until a leader is known. Returns the completion of a request that fails first. If there
+    /// Returns whether there is a leader to which proposals may be sent.
+    pub fn has_route(&self) -> bool {
+        self.node.leader() != 0 && !self.route.is_untested()
+    }
+
+    /// Waits for a condition that [`Self::availability_changed`] signals.
+    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
+        loop {
+            let changed = self.availability_changed.notified();
+            if condition() {
+                return self.runtime.sleep(CANCELLATION_DELAY).await;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits for a route to a leader. Returns the completion of a request that fails first. If there
     /// is no memory for the wait, the bounded queue of the node holds the proposal instead.
     async fn wait_for_leader(
         &self,
@@ -230,15 +252,7 @@ impl Proposer {
     ) -> Option<Completion> {
         let _charge = overload::charge_delay(bytes)?;
         let began = self.runtime.now();
-        let elected = async {
-            loop {
-                let changed = self.leader_changed.notified();
-                if self.node.leader() != 0 {
-                    return self.runtime.sleep(CANCELLATION_DELAY).await;
-                }
-                changed.await;
-            }
-        };
+        let elected = self.wait_until(|| self.has_route());
         tokio::select! {
             biased;
             failed = wait => Some(failed),

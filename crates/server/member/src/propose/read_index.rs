@@ -67,6 +67,11 @@ impl PendingReads {
         self.state.lock().begin_round(now)
     }
 
+    /// Returns whether no round is in flight.
+    pub fn is_idle(&self) -> bool {
+        self.state.lock().round.is_none()
+    }
+
     /// Returns a wait for `index` to be applied, or `None` if it already is. Starts no round.
     pub fn wait_applied(&self, index: u64, applied: impl Fn() -> u64) -> Option<Wait<ReadOutcome>> {
         if applied() >= index {

@@ -362,7 +362,7 @@ impl Member {
         request: &pb::TxnRequest,
     ) -> Result<Partial<pb::TxnResponse>, api::Error> {
         let began = self.runtime.now();
-        self.wait_until_readable(caller, is_serializable(request))
+        self.wait_until_readable(caller, member_api::is_serializable(request))
             .await?;
         let readable_at = self.runtime.now();
         let info = self.identify(caller).await?;
@@ -446,11 +446,6 @@ fn size(partial: &Partial<impl Message>) -> usize {
         .iter()
         .map(|range| range.encoded_len() - PLACEHOLDER_BYTES);
     partial.response.encoded_len() + deferred.sum::<usize>()
-}
-
-/// Returns whether all ranges of a transaction are serializable, which includes having none.
-fn is_serializable(txn: &pb::TxnRequest) -> bool {
-    ranges(txn).all(|range| range.is_some_and(|range| range.serializable))
 }
 
 fn ranges(txn: &pb::TxnRequest) -> impl Iterator<Item = Option<&pb::RangeRequest>> {

@@ -121,7 +121,11 @@ impl Member {
         let timeout = self.limits.election_timeout;
         let requests = batch.ids.chunks(MAX_BATCH_RENEWALS);
         let requests = requests.map(|ids| self.network.renew_leases(&urls, ids, timeout));
-        let responses = self.runtime.timeout(timeout, try_join_all(requests)).await;
+        let responses = self.runtime.timeout(timeout, try_join_all(requests));
+        // The callers send their renewals to the next leader.
+        let Some(responses) = self.unless_leader_changes(responses).await else {
+            return;
+        };
         if let Some(Ok(ttls)) = responses {
             batch.complete(&ttls.concat());
         } else {

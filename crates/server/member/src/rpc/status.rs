@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::Error;
 use api::etcdserverpb as pb;
-use member_api::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
+use member_api::{Entrant, Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 use crate::Member;
 use crate::tasks::versions::storage_version_of;
@@ -24,7 +24,8 @@ impl State for Member {
     }
 
     fn reaches_leader(&self) -> bool {
-        self.is_leader() || self.network.active_since(self.node.leader()).is_some()
+        self.is_leader()
+            || self.proposer.has_route() && self.network.active_since(self.node.leader()).is_some()
     }
 
     fn is_leader(&self) -> bool {
@@ -48,6 +49,18 @@ impl State for Member {
             _ if self.node.leader() == 0 => Err(Error::NoLeader),
             _ => Err(Error::Timeout),
         }
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.limits.fast_failover && self.node.is_stuck()
+    }
+
+    fn can_serve(&self) -> bool {
+        self.serving.is_published() && self.proposer.has_route() && !self.is_stuck()
+    }
+
+    fn hold_or_refuse(&self, entrant: Entrant) -> impl Future<Output = Result<(), Error>> + Send {
+        self.hold_entrant(entrant)
     }
 
     fn is_rebuilding(&self) -> bool {

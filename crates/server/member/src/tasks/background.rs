@@ -14,8 +14,8 @@ use crate::corruption::{hash_check, incomplete_log};
 
 /// How often pending requests are checked for timeouts.
 const TIMEOUT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of request timeouts without any applied entry after which waiting reads fail. The
-/// installation of a snapshot can take more than one.
+/// Number of request timeouts without any applied entry after which waiting reads fail, unless the
+/// member is known to be stuck. The installation of a snapshot can take more than one.
 const MAX_STALLED_TIMEOUTS: u32 = 4;
 /// How often expired tokens are removed.
 const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,11 +79,13 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(sweep_store);
     crate::tasks::versions::start(member, config.downgrade_check_time);
     let auto_join = config.auto_join;
-    member.spawn(|member| async move {
-        if crate::serving::lacks_leader(&member, auto_join).await {
-            member.notify(Event::Leaderless);
-        }
-    });
+    if config.serve_without_leader {
+        member.spawn(|member| async move {
+            if crate::serving::lacks_leader(&member, auto_join).await {
+                member.notify(Event::Leaderless);
+            }
+        });
+    }
     let config = config.clone();
     // One task begins and ends all recoveries, so that the end of one cannot cancel the next.
     member.spawn(|member| async move {
@@ -95,6 +97,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
         if is_published && update_peer_urls(&member, &config).await {
             incomplete_log::finish_catching_up(&member).await;
             member.serving.publish();
+            member.proposer.availability_changed.notify_waiters();
             // `etcdutl migrate` may have taken the database back to an earlier release.
             member.signals.cluster_version.notify_one();
             member.notify(Event::Published);
@@ -143,7 +146,12 @@ async fn expire_requests(member: Arc<Member>) {
             member.record_slow_read();
         }
         member.read_rounds.start(start);
-        let stall = MAX_STALLED_TIMEOUTS * limit;
+        member.retest_route();
+        let stall = if member.node.is_stuck() {
+            limit
+        } else {
+            MAX_STALLED_TIMEOUTS * limit
+        };
         member.reads.expire_stalled(now, stall, member.applied());
     }
 }

@@ -1,9 +1,10 @@
 //! One member: its responsiveness and its pool of connections for streams.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use client::Client;
+use client::{Client, Encoded};
 use member_api::method::Method;
 use primitives::Mutex;
 use tokio::sync::watch;
@@ -18,6 +19,8 @@ pub(super) struct Member {
     /// Sends the probes.
     client: Client,
     responsive: watch::Sender<bool>,
+    /// Number of consecutive probes that it has failed while another member has passed.
+    failed_probes: AtomicU32,
     /// Each stream holds a reference to its connection, so the reference count is the load. Methods do not mix: a
     /// connection that fails under a flood of watch events must not abort a snapshot.
     pool: Mutex<Vec<(Method, Arc<Client>)>>,
@@ -28,6 +31,7 @@ impl Member {
         Ok(Self {
             endpoint: endpoint.to_owned(),
             client: cluster.at(endpoint)?,
+            failed_probes: AtomicU32::new(0),
             responsive: watch::Sender::new(true),
             pool: Mutex::default(),
         })
@@ -53,10 +57,29 @@ impl Member {
         Ok(connection)
     }
 
-    /// Returns when the member has responded to a health check. An error response counts, too.
-    pub async fn probe(&self) {
+    /// Returns when the member has responded to a health check. A member without a leader, or a stuck one,
+    /// fails it with `no leader`.
+    pub async fn probe(&self) -> Result<(), client::Error> {
         let path = super::path(Method::HealthCheck);
-        let _ = self.client.relay(path, Bytes::new()).await;
+        // As a unary call, it would be retried after that error.
+        let (requests, mut responses) = self.client.with_leader().relay_both(path).await?.split();
+        // The response side reports a failure.
+        let _ = requests.send(&Encoded(Bytes::new())).await;
+        drop(requests);
+        while responses.message().await?.is_some() {}
+        Ok(())
+    }
+
+    /// Records whether a probe has found the member cut off. Returns how many in a row have.
+    pub fn count_probe(&self, is_cut_off: bool) -> u32 {
+        let before = self.failed_probes.load(Ordering::Relaxed);
+        let count = if is_cut_off {
+            before.saturating_add(1)
+        } else {
+            0
+        };
+        self.failed_probes.store(count, Ordering::Relaxed);
+        count
     }
 
     pub fn is_responsive(&self) -> bool {

@@ -8,6 +8,7 @@ mod monitor;
 mod stream;
 
 use primitives::{Mutex, MutexGuard};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -36,8 +37,10 @@ pub(crate) struct Upstream {
     /// Balances unary calls over the responsive members.
     client: Client,
     members: Mutex<Vec<Arc<Member>>>,
-    /// Signaled when a member is taken out of rotation.
+    /// Signaled when a frozen member is taken out of rotation.
     member_lost: Notify,
+    /// Whether one of several members has passed the last probe.
+    has_serving_member: AtomicBool,
 }
 
 impl Upstream {
@@ -51,6 +54,7 @@ impl Upstream {
             client: client.map_err(|error| error.to_string())?,
             members: Mutex::default(),
             member_lost: Notify::new(),
+            has_serving_member: AtomicBool::new(false),
         });
         let endpoints = upstream.client.endpoints();
         let members = upstream.set_members(&endpoints);

@@ -1,6 +1,7 @@
 //! Background tasks that maintain the list of members: liveness probes and endpoint sync.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -11,26 +12,38 @@ use super::Upstream;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Consecutive `no leader` responses that take a member out of rotation while another has a leader. They
+/// outlast the time for which an isolated leader still reports itself.
+const MAX_LEADERLESS_PROBES: u32 = 3;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Upstream {
-    /// Takes frozen members out of rotation. Their connections stay open, so only a probe can detect them.
+    /// Takes frozen, cut-off and stuck members out of rotation. Their connections stay open, so only a probe can detect them.
     pub(super) async fn probe_members(self: Arc<Self>) {
         loop {
             sleep(PROBE_INTERVAL).await;
             let members = self.members().clone();
             if members.len() < 2 {
+                self.has_serving_member.store(false, Ordering::Relaxed);
                 continue;
             }
             let probes = members.iter().map(|m| timeout(PROBE_TIMEOUT, m.probe()));
             let results = join_all(probes).await;
             // If no member responds, moving streams gains nothing, and the fault may be the proxy's own.
             let all_failed = results.iter().all(Result::is_err);
+            let any_serves = results.iter().any(|result| matches!(result, Ok(Ok(()))));
+            self.has_serving_member.store(any_serves, Ordering::Relaxed);
             let mut lost = false;
             for (member, result) in members.iter().zip(results) {
-                let (endpoint, responsive) = (&member.endpoint, result.is_ok() || all_failed);
+                let lacks_leader =
+                    matches!(&result, Ok(Err(error)) if error.is(&api::Error::NoLeader));
+                let is_cut_off =
+                    member.count_probe(lacks_leader && any_serves) >= MAX_LEADERLESS_PROBES;
+                let responsive = result.is_ok() && !is_cut_off || all_failed;
+                let endpoint = &member.endpoint;
                 match (member.set_responsive(responsive), responsive) {
                     (true, true) => tracing::info!(endpoint, "member is back in rotation"),
+                    (true, false) if is_cut_off => tracing::warn!(endpoint, "member cannot serve"),
                     (true, false) => {
                         tracing::warn!(endpoint, "member is unresponsive");
                         lost = true;

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -108,8 +109,15 @@ impl MemberStream {
             return self.target.upstream.member_count() > 1;
         }
         match status.code() {
-            // A client that requires a leader must see this error.
-            Code::Unavailable => status.message() != api::Error::NoLeader.text(),
+            // A client that requires a leader must see this error, unless another member has one.
+            Code::Unavailable => {
+                status.message() != api::Error::NoLeader.text()
+                    || self
+                        .target
+                        .upstream
+                        .has_serving_member
+                        .load(Ordering::Relaxed)
+            }
             Code::Cancelled | Code::Internal => true,
             // etcd ends streams with this while it shuts down.
             Code::Unknown => status.message() == "context canceled",

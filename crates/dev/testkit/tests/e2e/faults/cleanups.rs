@@ -1,11 +1,12 @@
 //! Cleanups that must happen despite a graceful stop or another failure.
 
 use std::path::Path;
+use std::time::Duration;
 
-use api::{v3electionpb, v3lockpb};
-use testkit::{Server, own, wait};
+use api::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use testkit::{Cluster, Server, own, wait};
 
-use super::corruption::{clients, eventually, put, value};
+use super::corruption::{clients, eventually, metric, put, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn graceful_stop_leaves_no_waiter_of_an_election_or_a_lock() {
@@ -39,6 +40,91 @@ async fn graceful_stop_leaves_no_waiter_of_an_election_or_a_lock() {
     for (key, exists) in [("e/1", true), ("e/2", false), ("e/3", false)] {
         assert_eq!(value(&server, key).await.is_some(), exists, "{key}");
     }
+}
+
+/// Takes a lock, and returns the task of a second caller that waits for it with the key `l/2`.
+async fn wait_for_lock(client: &client::Client) -> tokio::task::JoinHandle<bool> {
+    for id in 1..=2 {
+        client
+            .lease_grant(pb::LeaseGrantRequest { id, ttl: 600 })
+            .await
+            .unwrap();
+    }
+    let lock = |lease| v3lockpb::LockRequest {
+        name: "l".into(),
+        lease,
+    };
+    client.lock(lock(1)).await.unwrap();
+    let waiter = client.clone();
+    let waiter = tokio::spawn(async move { waiter.lock(lock(2)).await.is_ok() });
+    until_waiters(client, 1).await;
+    waiter
+}
+
+async fn until_waiters(client: &client::Client, count: i64) {
+    let range = pb::RangeRequest {
+        key: "l/2".into(),
+        ..Default::default()
+    };
+    eventually(async || {
+        let found = client.range(range.clone()).await.map(|range| range.count);
+        (found == Ok(count)).then_some(()).ok_or(found)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_member_exits_without_waiting_for_the_cleanup_of_its_waiters() {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--strict-reconfig-check=false"]);
+    // The cleanup would time out after 105 s.
+    cluster.servers[0].stop();
+    cluster.servers[0].add_arg("--election-timeout=50000");
+    cluster.servers[0].restart().unwrap();
+    cluster.move_leader(1).await;
+    let client = client::Client::builder([cluster.servers[0].url()])
+        .build()
+        .await
+        .unwrap();
+    let waiter = wait_for_lock(&client).await;
+    let id = cluster.member_id(0).await;
+    let mut admin = clients(&cluster.servers[1]).cluster;
+    admin
+        .member_remove(pb::MemberRemoveRequest { id })
+        .await
+        .unwrap();
+    assert!(
+        cluster.servers[0]
+            .wait_exit(Duration::from_secs(30))
+            .is_some()
+    );
+    assert!(!waiter.await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cleanup_of_a_waiter_survives_an_auth_change() {
+    let server = Server::builder(own::etcd())
+        .syncs()
+        .arg("--bcrypt-cost=4")
+        .start()
+        .unwrap();
+    let etcdctl = server.etcdctl(own::etcdctl());
+    etcdctl.ok(&["--command-timeout=60s", "user", "add", "root:secret"]);
+    etcdctl.ok(&["--command-timeout=60s", "auth", "enable"]);
+    let builder = client::Client::builder([server.url()]).credentials("root", "secret");
+    let client = builder.build().await.unwrap();
+    let waiter = wait_for_lock(&client).await;
+    let until_pending = async |count| {
+        let pending = || metric(&server, "etcd_server_proposals_pending");
+        eventually(async || (pending() >= count).then_some(()).ok_or(count)).await;
+    };
+    server.syncs().delay(".wal", Duration::from_secs(5));
+    let (admin, role) = (client.clone(), pb::AuthRoleAddRequest { name: "r".into() });
+    tokio::spawn(async move { admin.role_add(role).await });
+    until_pending(1).await;
+    waiter.abort();
+    until_pending(2).await;
+    server.syncs().clear();
+    until_waiters(&client, 0).await;
 }
 
 fn count(dir: &Path, extension: &str) -> usize {

@@ -1,11 +1,12 @@
 //! Writes that were refused or abandoned while they waited for a leader never apply.
 
-use std::io::Write as _;
-use std::net::TcpStream;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use testkit::{Cluster, Server, wait};
+use testkit::inject::links::Cut;
+use testkit::{Cluster, Server, own, wait};
 use tonic::Code;
 
 use super::{clients, cluster, eventually, metric, put, until, until_leaderless, value};
@@ -107,24 +108,34 @@ async fn writes_whose_clients_have_left_are_withdrawn() {
 /// The client closes so soon that it could be a half-close.
 #[tokio::test(flavor = "multi_thread")]
 async fn json_put_that_is_held_for_a_dead_leader_is_withdrawn() {
-    let mut cluster = cluster(2, &[]);
+    let mut cluster = Cluster::start_linked(&vec![own::etcd(); 3], &[]).await;
+    // The member must still know its leader when the put arrives.
+    cluster.servers[0].stop();
+    cluster.servers[0].add_arg("--election-timeout=50000");
+    cluster.servers[0].restart().unwrap();
     cluster.move_leader(1).await;
-    put(&mut clients(&cluster.servers[0]), "k", "v").await;
-    cluster.servers[1].kill();
     let server = &cluster.servers[0];
+    put(&mut clients(server), "k", "v").await;
+    let id = cluster.member_id(0).await;
+    let failures = || metric(server, "etcd_network_peer_sent_failures_total");
+    cluster.links().isolate(0, id, Cut::Reset);
     until("no peer", async || {
         metric(server, "etcd_network_active_peers") == 0
     })
     .await;
-    // The loss of this read's message makes the member hold its writes.
-    let _ = tokio::time::timeout(Duration::from_millis(100), clients(server).revision()).await;
-    let json = send_json_put(server);
-    until("the put waits", async || pending(server) > 0).await;
-    drop(json);
-    until_leaderless(server).await;
-    wait::until(Duration::from_secs(2), || {
-        (pending(server) == 0).then_some(())
-    });
-    recover(&mut cluster).await;
-    assert_eq!(value(&cluster.servers[0], "json").await, None);
+    // The loss of this read's messages makes the member hold its writes.
+    let (before, mut reader) = (failures(), clients(server));
+    tokio::spawn(async move { reader.revision().await });
+    until("lost messages", async || failures() > before + 1).await;
+
+    let mut json = send_json_put(server);
+    json.shutdown(Shutdown::Write).unwrap();
+    // Shorter than the 10 s after which any half-closed call ends.
+    json.set_read_timeout(Some(Duration::from_secs(7))).unwrap();
+    let closed = json.read(&mut [0]);
+    assert_ne!(super::status(server).await.leader, 0);
+    cluster.links().heal();
+    put(&mut clients(server), "later", "v").await;
+    assert_eq!(value(server, "json").await, None);
+    assert_eq!(closed.unwrap(), 0);
 }
