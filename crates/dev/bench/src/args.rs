@@ -62,13 +62,15 @@ pub struct Args {
     /// Number of keys with small values in the scale section.
     #[arg(long, default_value_t = 20_000_000)]
     pub small_keys: usize,
-    /// Number of clusters that run at once in the degraded section; a third as many for link faults.
+    /// Number of clusters that run at once in the degraded section; a third as many for link faults,
+    /// and half as many for failovers.
     #[arg(long, default_value_t = 18)]
     pub jobs: usize,
     /// Keep the members' logs of the degraded section in this directory.
     #[arg(long)]
     pub keep_logs: Option<PathBuf>,
-    /// Do not measure etcd in the kubernetes, idle, memory, fairness, growth and scale sections.
+    /// Do not measure etcd in the kubernetes, idle, memory, fairness, growth and scale sections, and in
+    /// failovers.
     #[arg(long)]
     pub ours_only: bool,
     /// Sections to run. `scale` needs about 60 GB of disk space and runs only on request.
@@ -108,8 +110,8 @@ pub enum Section {
     Cluster,
     /// Open loop while a follower stops, restarts and catches up.
     Follower,
-    /// Availability under slow disks, thin links and a throttled CPU. It is not among the default
-    /// sections.
+    /// Availability under slow disks, thin links, a throttled CPU and one failing member. It is not
+    /// among the default sections.
     Degraded,
     /// Time and memory of `etcdutl backup restore`. It is not among the default sections.
     Restore,
@@ -171,6 +173,11 @@ impl Args {
     /// Returns how long a fault of the degraded section lasts.
     pub fn fault_time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds.unwrap_or(30.0))
+    }
+
+    /// Returns how long a member fails in a failover: twice the TTL of the leases.
+    pub fn failover_time(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds.unwrap_or(20.0))
     }
 
     /// Returns how long servers idle before their memory is measured. Go runs a garbage collection

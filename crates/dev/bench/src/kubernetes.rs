@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use testkit::certs::Ca;
-use testkit::inject::slow_disk;
 use testkit::{Builder, Cluster};
 
 use crate::args::Args;
@@ -163,7 +162,7 @@ fn measure(
             Cluster::start_secure_with(&paths, &flags, Builder::secure_clients)
         }
         Variant::SlowSyncs => {
-            Cluster::start_with(&paths, &flags, |member| slow_disk::wrap(member, SYNC_DELAY))
+            Cluster::start_with(&paths, &flags, |member| member.slow_syncs(SYNC_DELAY))
         }
     };
     let outcome = kubeload::run(&cluster.servers, args.tail_time(), &load)?;

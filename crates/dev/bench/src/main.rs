@@ -18,7 +18,8 @@
 //! * `security`: closed loops with authentication and TLS;
 //! * `cluster`: closed loops on three members: Stele, etcd, and mixed with either as the leader;
 //! * `follower`: puts in an open loop while a follower stops, restarts and catches up;
-//! * `degraded`: availability of three members on slow disks, thin links and little CPU;
+//! * `degraded`: availability of three members on slow disks, thin links and little CPU, and with
+//!   one failing member;
 //! * `restore`: time and memory of a restore from a continuous backup;
 //! * `tools`: run time of `etcdctl` and `etcdutl`;
 //! * `growth`: the cost of every request and background job at two sizes;
@@ -133,7 +134,7 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Security => security::run(args, &binaries)?,
             Section::Cluster => cluster::run(args, &binaries)?,
             Section::Follower => follower::run(args, &binaries)?,
-            Section::Degraded => degraded::run(args, &binaries),
+            Section::Degraded => degraded::run(args, &binaries)?,
             Section::Restore => restore::run(args, &binaries)?,
             Section::Tools => tools::run(args, &binaries)?,
         };

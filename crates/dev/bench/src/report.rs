@@ -53,7 +53,7 @@ pub struct Table {
     pub failures: Vec<String>,
     /// Workloads in which Stele is behind the baseline, and why. Only the degraded section judges.
     pub behind: Vec<(String, String)>,
-    /// The promises that Stele broke. Only the memory section checks any.
+    /// The promises that Stele broke. Only the memory section and the failovers check any.
     pub violations: Vec<String>,
 }
 

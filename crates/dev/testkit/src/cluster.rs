@@ -109,13 +109,25 @@ impl Cluster {
     /// # Panics
     /// If a member fails to start.
     pub async fn start_linked<P: AsRef<Path>>(binaries: &[P], args: &[&str]) -> Self {
+        Self::start_linked_with(binaries, args, |builder| builder).await
+    }
+
+    /// Like [`Cluster::start_linked`], but `customize` adjusts the builder of each member.
+    ///
+    /// # Panics
+    /// If a member fails to start.
+    pub async fn start_linked_with<P: AsRef<Path>>(
+        binaries: &[P],
+        args: &[&str],
+        customize: fn(Builder) -> Builder,
+    ) -> Self {
         let ports = ports(binaries.len());
         let targets: Vec<u16> = ports.iter().map(|(_, peer)| peer.number()).collect();
         let links = Links::start(&targets).await;
         // The proxies run on this runtime and starting members dial through them, so waiting must
         // not block it.
         tokio::task::block_in_place(|| {
-            Self::bootstrap(binaries, args, ports, false, Some(links), |builder| builder)
+            Self::bootstrap(binaries, args, ports, false, Some(links), customize)
         })
     }
 

@@ -83,7 +83,8 @@ pub struct Builder {
     secure_clients: bool,
     secure_peers: bool,
     failpoints: bool,
-    syncs: bool,
+    /// The initial delay of syncs, if sync faults are enabled.
+    sync_delay: Option<Duration>,
 }
 
 /// Returns the URL scheme with or without TLS.
@@ -105,7 +106,7 @@ impl Builder {
             secure_clients: false,
             secure_peers: false,
             failpoints: false,
-            syncs: false,
+            sync_delay: None,
         }
     }
 
@@ -138,10 +139,14 @@ impl Builder {
         self
     }
 
-    /// Enables sync fault injection; see [`Server::syncs`]. It has no effect on etcd, whose system
-    /// calls bypass libc.
-    pub fn syncs(mut self) -> Self {
-        self.syncs = true;
+    /// Enables sync fault injection; see [`Server::syncs`].
+    pub fn syncs(self) -> Self {
+        self.slow_syncs(Duration::ZERO)
+    }
+
+    /// Like [`Builder::syncs`], and starts with [`SyncFaults::delay_all`].
+    pub fn slow_syncs(mut self, delay: Duration) -> Self {
+        self.sync_delay = Some(delay);
         self
     }
 
@@ -217,6 +222,9 @@ impl Builder {
             log_start: 0,
             config: Arc::new(self),
         };
+        if let Some(delay) = server.config.sync_delay {
+            server.syncs().delay_all(delay);
+        }
         server.launch();
         server
     }
@@ -540,8 +548,11 @@ impl Server {
             self.config.wrapper.iter().map(Into::into).collect();
         words.push(self.config.binary.clone().into());
         crate::signals::reset_for_children();
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]);
+        let mut command = match self.config.sync_delay {
+            Some(_) => self.syncs().launcher(),
+            None => Command::new(words.remove(0)),
+        };
+        command.args(words);
         for (name, _) in std::env::vars_os() {
             // `just faults` runs the tests with and without shortcuts.
             if name.to_string_lossy().starts_with("ETCD") && name != "ETCD_THREAD_SHORTCUTS" {
@@ -562,9 +573,6 @@ impl Server {
             ));
         if let Some(control) = &self.control {
             command.env("GOFAIL_HTTP", format!("127.0.0.1:{}", control.number()));
-        }
-        if self.config.syncs {
-            command.envs(self.syncs().environment());
         }
         if !self.config.uses_discovery {
             command.arg(format!("--initial-cluster=m1={peers}://{PEER_ADDRESS}"));

@@ -8,7 +8,6 @@ use api::etcdserverpb::{MemberAddRequest, MemberListRequest, StatusRequest};
 use rustix::process::Signal;
 use testkit::grpc::Clients;
 use testkit::inject::links::Links;
-use testkit::inject::slow_disk;
 use testkit::ports::Port;
 use testkit::{Builder, Server};
 use tokio::time::sleep;
@@ -87,7 +86,10 @@ impl Members {
             .map(|(i, url)| format!("m{i}={url}"))
             .collect();
         let state = if index < INITIAL { "new" } else { "existing" };
-        let builder = slow_disk::wrap(self.builder.clone(), sync_delay)
+        let builder = self
+            .builder
+            .clone()
+            .slow_syncs(sync_delay)
             .arg(format!("--name=m{index}"))
             .arg(format!("--initial-cluster={}", cluster.join(",")))
             .arg(format!("--initial-cluster-state={state}"))
@@ -141,7 +143,7 @@ impl Members {
         }
         match (self.fault, &self.links) {
             (Fault::Syncs(delay, on), _) => {
-                self.for_each(on.roles, |server| slow_disk::set_delay(server, delay));
+                self.for_each(on.roles, |server| server.syncs().delay_all(delay));
             }
             (Fault::PeerLinks(shape) | Fault::ClientLinks(shape), Some(links)) => {
                 links.set_shape(shape);

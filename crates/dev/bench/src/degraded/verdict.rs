@@ -1,6 +1,6 @@
 //! The metrics of the degraded section, and the rule that decides whether Stele is behind etcd.
 
-use crate::report::{BASE, Column, OURS, Table};
+use crate::report::{BASE, Column, Table};
 
 /// A column, and how to compare it.
 pub struct Metric {
@@ -11,7 +11,8 @@ pub struct Metric {
     tolerance: f64,
 }
 
-const fn metric(
+/// Creates a metric.
+pub const fn metric(
     name: &'static str,
     digits: usize,
     higher_is_better: bool,
@@ -37,24 +38,24 @@ pub const METRICS: [Metric; 8] = [
     metric("catch-up s", 1, false, 1.0),
 ];
 
-/// Returns why Stele is behind in a cell; empty if it is not.
+/// Returns why `subject` is behind in a cell; empty if it is not.
 ///
 /// Its median must be worse than the baseline's by more than the range of the baseline's runs plus
 /// the tolerance. Its own range is no excuse: that would hide a failure in two runs of three.
-pub fn reasons(table: &Table, cell: &str) -> Vec<String> {
+pub fn reasons(table: &Table, metrics: &[Metric], cell: &str, subject: &str) -> Vec<String> {
     let mut reasons = Vec::new();
     let completed = |subject: &str| {
         let runs = table.runs.iter();
         runs.filter(|run| run.workload == cell && run.subject == subject)
             .count()
     };
-    let (ours, base) = (completed(OURS), completed(BASE));
+    let (ours, base) = (completed(subject), completed(BASE));
     if ours < base {
         reasons.push(format!("{ours} runs completed, against {base}"));
     }
-    for (column, metric) in METRICS.iter().enumerate() {
+    for (column, metric) in metrics.iter().enumerate() {
         let median = |subject| table.median(cell, subject, column);
-        let (Some(ours), Some(base)) = (median(OURS), median(BASE)) else {
+        let (Some(ours), Some(base)) = (median(subject), median(BASE)) else {
             continue;
         };
         let runs = table.values(cell, BASE, column);
@@ -78,6 +79,7 @@ pub fn reasons(table: &Table, cell: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::OURS;
 
     /// Returns the reasons for runs that have values in one column only.
     fn judge(name: &str, ours: &[f64], base: &[f64]) -> Vec<String> {
@@ -89,7 +91,7 @@ mod tests {
                 table.add("cell", subject, round, Ok(row.to_vec()));
             }
         }
-        reasons(&table, "cell")
+        reasons(&table, &METRICS, "cell", OURS)
     }
 
     #[test]

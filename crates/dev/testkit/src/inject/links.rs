@@ -21,7 +21,7 @@ use primitives::{Mutex, MutexGuard, Rng};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -34,6 +34,8 @@ pub enum Cut {
     Stall,
     /// Breaks existing connections and closes new ones immediately.
     Reset,
+    /// Stalls each direction of a connection at its first full packet, as a wrong MTU does.
+    LargePackets,
 }
 
 /// Delays and connection failures on all links. The default has neither.
@@ -65,8 +67,8 @@ enum Receiver {
     CallersOf(usize),
 }
 
-/// How often a connection checks whether it is cut or healed.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The largest chunk that passes [`Cut::LargePackets`].
+const MAX_SMALL_PACKET_BYTES: usize = 1400;
 
 /// Limit on the bytes read to identify the dialing member.
 const MAX_HEAD_BYTES: usize = 8 << 10;
@@ -83,6 +85,8 @@ const RECEIVE_BUFFER_BYTES: usize = 192 << 10;
 struct Faults {
     /// Keyed by the dialing member's ID (`None` for any) and the target member's index.
     cut: HashMap<(Option<u64>, usize), Cut>,
+    /// Wakes the connections when the cuts change.
+    changed: watch::Sender<()>,
     impairment: Impairment,
     shape: Shape,
     /// Member indexes by ID.
@@ -99,12 +103,14 @@ struct Faults {
 pub struct Links {
     ports: Vec<Port>,
     cuts: Arc<Mutex<Faults>>,
-    tasks: Vec<JoinHandle<()>>,
+    targets: Vec<u16>,
+    /// The listeners, by member index.
+    tasks: Mutex<HashMap<usize, JoinHandle<()>>>,
 }
 
 impl Drop for Links {
     fn drop(&mut self) {
-        for task in &self.tasks {
+        for task in self.tasks.lock().values() {
             task.abort();
         }
     }
@@ -118,6 +124,7 @@ impl Links {
     pub async fn start(targets: &[u16]) -> Self {
         let cuts = Arc::new(Mutex::new(Faults {
             cut: HashMap::new(),
+            changed: watch::Sender::new(()),
             impairment: Impairment::default(),
             shape: Shape::default(),
             members: HashMap::new(),
@@ -125,20 +132,37 @@ impl Links {
             broken_connections: 0,
             rng: Rng::new(u64::from(std::process::id())),
         }));
-        let (mut ports, mut tasks) = (Vec::new(), Vec::new());
-        for (index, target) in targets.iter().copied().enumerate() {
-            let port = Port::reserve();
-            let listener = TcpListener::bind(("127.0.0.1", port.number())).await;
-            let listener = listener.expect("a reserved port can be listened on");
-            ports.push(port);
-            tasks.push(tokio::spawn(listen(
-                listener,
-                index,
-                target,
-                Arc::clone(&cuts),
-            )));
+        let links = Self {
+            ports: targets.iter().map(|_| Port::reserve()).collect(),
+            cuts,
+            targets: targets.to_vec(),
+            tasks: Mutex::default(),
+        };
+        for index in 0..targets.len() {
+            links.open_port(index).await;
         }
-        Self { ports, cuts, tasks }
+        links
+    }
+
+    /// Refuses new connections to the member at `index`. Otherwise its proxy accepts them even while
+    /// the member is down.
+    pub async fn close_port(&self, index: usize) {
+        let task = self.tasks.lock().remove(&index);
+        if let Some(task) = task {
+            task.abort();
+            let _ = task.await;
+        }
+    }
+
+    /// Reverses [`Links::close_port`].
+    ///
+    /// # Panics
+    /// If the port is open.
+    pub async fn open_port(&self, index: usize) {
+        let listener = TcpListener::bind(("127.0.0.1", self.port(index))).await;
+        let listener = listener.expect("a reserved port can be listened on");
+        let proxy = listen(listener, index, self.targets[index], Arc::clone(&self.cuts));
+        self.tasks.lock().insert(index, tokio::spawn(proxy));
     }
 
     /// Returns the proxy port of the member at `index`.
@@ -151,6 +175,7 @@ impl Links {
     pub fn cut(&self, from: Option<u64>, to: usize, kind: Cut) {
         let mut cuts = self.cuts.lock();
         cuts.cut.insert((from, to), kind);
+        cuts.changed.send_replace(());
     }
 
     /// Cuts off the member with this index and ID from all others.
@@ -198,6 +223,7 @@ impl Links {
     pub fn heal(&self) {
         let mut cuts = self.cuts.lock();
         cuts.cut.clear();
+        cuts.changed.send_replace(());
     }
 }
 
@@ -269,13 +295,15 @@ impl Link {
         dialer.map_or(Receiver::CallersOf(self.to), Receiver::Member)
     }
 
-    /// Waits while the link is stalled; fails if it is reset.
-    async fn wait_until_open(&self) -> io::Result<()> {
+    /// Waits while the link holds back a chunk of this size; fails if it is reset.
+    async fn wait_until_open(&self, bytes: usize) -> io::Result<()> {
+        let mut changes = self.cuts().changed.subscribe();
         loop {
             match self.cut() {
                 None => return Ok(()),
+                Some(Cut::LargePackets) if bytes <= MAX_SMALL_PACKET_BYTES => return Ok(()),
                 Some(Cut::Reset) => return Err(io::ErrorKind::ConnectionReset.into()),
-                Some(Cut::Stall) => tokio::time::sleep(POLL_INTERVAL).await,
+                Some(_) => changes.changed().await.map_err(io::Error::other)?,
             }
         }
     }
@@ -303,7 +331,7 @@ async fn serve(mut stream: TcpStream, target: u16, mut link: Link) -> io::Result
         }
     }
     link.from = sender(&head);
-    link.wait_until_open().await?;
+    link.wait_until_open(head.len()).await?;
     let mut upstream = TcpStream::connect(("127.0.0.1", target)).await?;
     for socket in [&stream, &upstream] {
         socket.set_nodelay(true)?;
@@ -378,21 +406,22 @@ async fn write_chunks(
 ) -> io::Result<()> {
     while let Some(Chunk { bytes, due }) = chunks.recv().await {
         wait_until(due).await;
-        link.wait_until_open().await?;
+        link.wait_until_open(bytes.len()).await?;
         if link.cuts().should_break() {
             to.write_all(&bytes[..bytes.len() / 2]).await?;
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         to.write_all(&bytes).await?;
     }
-    link.wait_until_open().await?;
+    link.wait_until_open(0).await?;
     to.shutdown().await
 }
 
 /// Returns an error as soon as the link has a [`Cut::Reset`].
 async fn wait_for_reset(link: &Link) -> io::Result<()> {
+    let mut changes = link.cuts().changed.subscribe();
     while link.cut() != Some(Cut::Reset) {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        changes.changed().await.map_err(io::Error::other)?;
     }
     Err(io::ErrorKind::ConnectionReset.into())
 }

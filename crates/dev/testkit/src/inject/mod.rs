@@ -3,7 +3,5 @@
 pub mod damage;
 pub mod failpoints;
 pub mod links;
-mod shim;
-pub mod slow_disk;
 pub mod syncs;
 pub mod tmpfs;

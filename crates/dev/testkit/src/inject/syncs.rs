@@ -1,15 +1,17 @@
-//! Sync fault injection: a preloaded library delays or fails the server's syncs.
+//! Sync fault injection for any server binary: a launcher delays, hangs or fails its syncs.
 //!
-//! It works with the normal server binary, and needs only the C compiler that the workspace already
-//! requires.
+//! etcd's system calls bypass libc, so the launcher intercepts them with a seccomp filter, which
+//! leaves other calls at full speed. The server keeps the launcher's PID.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use super::shim;
+use crate::cache;
 
-/// Controls the syncs of a server that was started with [`crate::Builder::syncs`].
+/// Controls the syncs of a server that was started with [`crate::Builder::syncs`]. Each fault replaces
+/// the previous one, and applies to the files whose path contains `part`.
 #[derive(Clone, Debug)]
 pub struct SyncFaults {
     control: PathBuf,
@@ -23,42 +25,100 @@ impl SyncFaults {
         }
     }
 
-    /// Returns the environment variables that preload and configure the library.
-    pub(crate) fn environment(&self) -> [(&'static str, PathBuf); 2] {
-        [
-            ("LD_PRELOAD", library()),
-            ("STELE_SYNCS", self.control.clone()),
-        ]
+    /// Returns a command that runs its arguments under the launcher.
+    pub(crate) fn launcher(&self) -> Command {
+        static PATH: OnceLock<PathBuf> = OnceLock::new();
+        let mut command = Command::new(PATH.get_or_init(compile));
+        command.arg(&self.control);
+        command
     }
 
-    /// Adds `time` to every later sync of a file whose path contains `part`.
-    ///
-    /// # Panics
-    /// If the control file cannot be written.
+    /// Adds `time` to every later sync.
     pub fn delay(&self, part: &str, time: Duration) {
-        shim::write_control(&self.control, &format!("sleep {} {part}", time.as_millis()));
+        self.set(&format!("sleep {} {part}", time.as_micros()));
     }
 
-    /// Fails every later sync of a file whose path contains `part`.
-    ///
-    /// # Panics
-    /// If the control file cannot be written.
+    /// Adds `time` to every later `fsync` and `fdatasync` of any file, as a slow disk does.
+    pub fn delay_all(&self, time: Duration) {
+        self.delay("", time);
+    }
+
+    /// Blocks every later sync until the fault is cleared or replaced.
+    pub fn hang(&self, part: &str) {
+        self.set(&format!("hang 0 {part}"));
+    }
+
+    /// Fails every later sync.
     pub fn fail(&self, part: &str) {
-        shim::write_control(&self.control, &format!("fail 0 {part}"));
+        self.set(&format!("fail 0 {part}"));
     }
 
     /// Restores normal syncs.
-    ///
-    /// # Panics
-    /// If the control file cannot be written.
     pub fn clear(&self) {
-        shim::write_control(&self.control, "");
+        self.set("");
+    }
+
+    /// Replaces the control file atomically, because the launcher may read it at any time.
+    fn set(&self, fault: &str) {
+        let new = self.control.with_extension("new");
+        std::fs::write(&new, fault)
+            .and_then(|()| std::fs::rename(&new, &self.control))
+            .expect("the server's directory is writable");
     }
 }
 
-/// Returns the path of the library, which is compiled once per test process.
-fn library() -> PathBuf {
-    static PATH: OnceLock<PathBuf> = OnceLock::new();
-    let compile = || shim::compile("syncs", &["-shared", "-fPIC"]);
-    PATH.get_or_init(compile).clone()
+/// Compiles the launcher, and returns its path.
+fn compile() -> PathBuf {
+    let dir = cache::dir("syncs");
+    let source = cache::workspace().join("crates/dev/testkit/src/inject/syncs.c");
+    let (path, temp) = (
+        dir.join("launcher"),
+        dir.join(std::process::id().to_string()),
+    );
+    let output = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
+        .args(["-pthread", "-O1", "-Wall", "-Werror", "-o"])
+        .args([&temp, &source])
+        .output()
+        .expect("there is a C compiler");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
+    // Other processes may be compiling it concurrently.
+    std::fs::rename(temp, &path).expect("the target directory is writable");
+    path
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn faults_apply_to_both_kinds_of_sync_and_only_to_the_named_file() {
+        let (dir, delay) = (tempfile::tempdir().unwrap(), Duration::from_millis(300));
+        let faults = SyncFaults::new(dir.path());
+        for conversion in ["conv=fsync", "conv=fdatasync"] {
+            let mut sync = faults.launcher();
+            sync.args([
+                "dd",
+                "status=none",
+                "if=/dev/null",
+                "of=one-file",
+                conversion,
+            ])
+            .current_dir(&dir);
+            faults.fail("one-file");
+            assert!(!sync.output().unwrap().status.success());
+            faults.fail("another-file");
+            assert!(sync.status().unwrap().success());
+            faults.delay_all(delay);
+            let start = Instant::now();
+            assert!(sync.status().unwrap().success() && start.elapsed() >= delay);
+            faults.hang("one-file");
+            let mut hung = sync.spawn().unwrap();
+            let exit = crate::wait::until(delay, || hung.try_wait().unwrap());
+            faults.clear();
+            assert!(hung.wait().unwrap().success() && exit.is_none());
+        }
+    }
 }

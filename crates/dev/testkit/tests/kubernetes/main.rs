@@ -9,6 +9,7 @@
 mod control_plane;
 
 mod chart;
+mod failover;
 mod kubeadm;
 mod objects;
 mod split;

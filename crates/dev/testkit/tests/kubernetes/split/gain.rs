@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use primitives::Rng;
 use serde_json::{Value, json};
-use testkit::inject::slow_disk;
 use testkit::{Server, need, own};
 
 use super::{CONFIG_MAPS, Clusters, EVENTS, LEASES, event, metric, named};
@@ -48,7 +47,7 @@ type Figures = Vec<(&'static str, f64)>;
 fn print_figures() {
     let tools = need!(Tools::install());
     let start = || {
-        let builder = slow_disk::wrap(Server::builder(own::etcd()), Duration::ZERO);
+        let builder = Server::builder(own::etcd()).syncs();
         builder.start().unwrap()
     };
     let single = start();
@@ -76,7 +75,7 @@ fn print_figures() {
     let mut seed = 0;
     for delay in SYNC_DELAYS_MS {
         for server in setups.iter().flat_map(|(_, servers)| servers) {
-            slow_disk::set_delay(server, Duration::from_millis(delay));
+            server.syncs().delay_all(Duration::from_millis(delay));
         }
         let repeat = |_| {
             seed += 1;
