@@ -32,37 +32,13 @@ pub struct Transfer {
 }
 
 impl World {
-    /// Maintains a member's streams, and updates which peers it considers active.
-    pub fn connect(&mut self, member: usize) {
-        let runs = (0..self.hosts.len()).map(|other| self.is_awake(other));
-        let runs: Vec<bool> = runs.collect();
-        self.network.maintain_streams(self.now, member, &runs);
-        self.schedule_network_events();
-        for other in (0..self.hosts.len()).filter(|other| *other != member) {
-            let is_reachable = runs[other] && self.network.passes(self.now, other, member);
-            let Some(process) = &self.hosts[member].process else {
-                return;
-            };
-            let (id, mut active) = (self.hosts[other].id, process.peers.active.lock());
-            if !is_reachable {
-                active.remove(&id);
-                continue;
-            }
-            active.entry(id).or_insert_with(|| process.now());
-            // A member with nothing to send learns of its removal only when a peer rejects its connection.
-            let peer = self.hosts[other].process.as_ref();
-            if peer.is_some_and(|peer| peer.sink().is_removed(process.member.id)) {
-                process.sink().removed();
-            }
-        }
-    }
-
     /// Passes a process's outgoing item to the network.
     pub fn dispatch(&mut self, from: usize, outgoing: Outgoing) {
         match outgoing {
             Outgoing::Message(message) => self.send(from, message),
             Outgoing::Snapshot(snapshot) => self.send_database(from, snapshot),
             Outgoing::Request(request) => match self.host_at(&request.url) {
+                Some(to) if self.network.is_rejected(self.now, from, to) => drop(request),
                 Some(to) if self.hosts[to].misdirected_until <= self.now => {
                     self.transmit(from, to, Event::Request { from, to, request });
                 }
@@ -138,6 +114,7 @@ impl World {
     }
 
     pub fn schedule_network_events(&mut self) {
+        self.deliver_notices();
         for (time, event) in self.network.take_events() {
             self.schedule(time, event);
         }
@@ -226,6 +203,10 @@ impl World {
         let is_withheld = self.withhold_database(from, to);
         let is_lost = !is_read
             || is_withheld
+            || self.network.is_rejected(self.now, from, to)
+            || self
+                .network
+                .is_too_large(self.now, (from, to), database.len())
             || !self.network.passes(self.now, from, to)
             || !self.network.is_steady && self.rng.below(5) == 0;
         if self.now < self.ahead_until {

@@ -105,7 +105,7 @@ impl World {
     /// Stops all faults, and starts the members that are down.
     pub fn heal(&mut self) {
         self.network.heal();
-        self.clients.impatient_percent = None;
+        (self.clients.impatient_percent, self.clients.deadline) = (None, None);
         for member in 0..self.hosts.len() {
             let host = &mut self.hosts[member];
             (host.loses_power, host.is_held_down) = (false, false);

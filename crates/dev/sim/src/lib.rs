@@ -36,6 +36,7 @@
 // Test code may use the real clock, which limits the duration of long runs.
 #![allow(clippy::disallowed_methods)]
 
+mod activity;
 mod backups;
 pub mod cached;
 pub mod clients;

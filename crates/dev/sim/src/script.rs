@@ -192,9 +192,19 @@ pub enum Action {
     TryWipe,
     /// Trial: the member exceeds its quota in a cluster with `--auto-defrag`.
     TryNoSpace,
+    /// For `a` milliseconds, a firewall rejects connections to the current leader, which keeps running.
+    /// If `b` is 1, it also blocks those from the leader; if 2, only between it and the member.
+    Firewall,
+    /// For `a` milliseconds, loses the large packets from the member, or to it if `b` is 1.
+    LargePackets,
+    /// Trial: fault number `a` of `trials/failover.rs` strikes a follower, or the leader if `b` is odd.
+    /// If `b` is 2 or 3, it first strikes all members, and heals on the others.
+    TryFailover,
+    /// Trial: a member with `--auto-join` is wiped while `--strict-reconfig-check` forbids additions.
+    TryBlockedRejoin,
 }
 
-const ACTION_NAMES: [(Action, &str); 63] = [
+const ACTION_NAMES: [(Action, &str); 67] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -258,6 +268,10 @@ const ACTION_NAMES: [(Action, &str); 63] = [
     (Action::TryStalledApply, "try-stalled-apply"),
     (Action::TryWipe, "try-wipe"),
     (Action::TryNoSpace, "try-no-space"),
+    (Action::Firewall, "firewall"),
+    (Action::LargePackets, "large-packets"),
+    (Action::TryFailover, "try-failover"),
+    (Action::TryBlockedRejoin, "try-blocked-rejoin"),
 ];
 
 impl Action {
@@ -282,7 +296,9 @@ impl Action {
 
     /// Returns whether this is a trial.
     pub fn is_trial(self) -> bool {
-        Self::TRIALS.contains(&self) || Self::AUTO_JOIN_TRIALS.contains(&self)
+        Self::TRIALS.contains(&self)
+            || Self::AUTO_JOIN_TRIALS.contains(&self)
+            || matches!(self, Self::TryFailover | Self::TryBlockedRejoin)
     }
 
     /// Returns the action with this name in scripts.

@@ -100,6 +100,8 @@ impl World {
             }
             Action::Cut => self.cut(member, other, now + b * MS),
             Action::Isolate => self.isolate(member, later),
+            Action::Firewall => self.wall_off_leader(later, b > 0, (b == 2).then_some(member)),
+            Action::LargePackets => self.network.lose_large_packets(member, b == 1, later),
             Action::Noise => self.network.disturb(a, now + b * MS),
             _ => self.operate(member, other, step),
         }
@@ -139,7 +141,22 @@ impl World {
         self.isolate(member, reconnected);
     }
 
-    fn cut(&mut self, from: usize, to: usize, until: u64) {
+    /// Puts a rejecting firewall between the leader and one member, or all.
+    fn wall_off_leader(&mut self, until: u64, is_two_way: bool, only: Option<usize>) {
+        let Some(leader) = self.leader() else {
+            return;
+        };
+        for other in (0..self.hosts.len()).filter(|other| only.is_none_or(|only| only == *other)) {
+            self.network.reject(self.now, other, leader, until);
+            if is_two_way {
+                self.network.reject(self.now, leader, other, until);
+            }
+        }
+        self.schedule_network_events();
+    }
+
+    /// Cuts one direction of a link.
+    pub fn cut(&mut self, from: usize, to: usize, until: u64) {
         self.network.cut(self.now, from, to, until);
         self.schedule_network_events();
     }

@@ -101,6 +101,8 @@ pub struct Report {
     pub starts: usize,
     /// Number of database snapshots sent.
     pub transfers: usize,
+    /// Number of times that closed streams and refused connections made a peer count as down.
+    pub peers_down: usize,
     /// Number of elections won.
     pub elections: usize,
     /// Number of members that shut down because their data is corrupt.
@@ -374,6 +376,16 @@ impl World {
         }
         if !self.trials.is_empty() {
             flags.add(&format!("--snapshot-catchup-entries={CATCHUP_ENTRIES}"));
+        }
+        if self
+            .trials
+            .iter()
+            .any(|it| matches!(it.action, Action::TryFailover | Action::TryBlockedRejoin))
+        {
+            // Their requirements hold for the default flags.
+            flags.add("--strict-reconfig-check=true");
+            flags.add("--pre-vote=true");
+            flags.add("--election-timeout=100");
         }
         if self.deployment.is_some() {
             return self.start_waiting(member, flags);

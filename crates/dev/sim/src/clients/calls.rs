@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::{Code, Error};
 use futures_util::future::{AbortHandle, Abortable};
 use member::Member;
-use member_api::State as _;
+use member_api::{Entrant, State as _};
 use testkit::checked::history::{Op, Request};
 
 use super::promises::{WriteId, is_refusal};
@@ -30,15 +30,28 @@ const BACKOFF: u64 = 3 * MS;
 #[derive(Debug)]
 pub(crate) struct Call {
     request: Request,
+    pub(super) began: u64,
+    /// Whether it carries `client-api-version`, which allows an early refusal.
+    has_version: bool,
     /// When the deadline passes or the caller cancels. The server drops the call in both cases.
     ends_at: Option<u64>,
     retries_left: usize,
 }
 
+impl Call {
+    /// Describes the call to a member, if that may refuse it early.
+    fn entrant(&self, now: u64) -> Option<Entrant> {
+        (self.has_version && !is_local(&self.request)).then(|| Entrant::Retrying {
+            remaining: self.ends_at.map(|end| Duration::from_micros(end - now)),
+            is_range: !self.request.is_write(),
+        })
+    }
+}
+
 /// An attempt that a member is working on.
 #[derive(Debug)]
 pub(super) struct Attempt {
-    call: Call,
+    pub call: Call,
     member: usize,
     write: Option<WriteId>,
     abort: AbortHandle,
@@ -71,7 +84,11 @@ async fn serve(
     request: &Request,
     index: usize,
     number: usize,
+    entrant: Option<Entrant>,
 ) -> Result<Outcome, Error> {
+    if let Some(entrant) = entrant {
+        member.hold_or_refuse(entrant).await?;
+    }
     requests::admit(member, is_local(request)).await?;
     let is_quarantined = member.is_quarantined();
     let (revision, body) = requests::send(member, request, number).await?;
@@ -88,10 +105,15 @@ impl World {
         let percent = self.clients.impatient_percent;
         let patience = match percent {
             Some(percent) if self.rng.chance(percent) => Some(self.draw_patience()),
-            _ => None,
+            _ => self.clients.deadline,
         };
+        // The other calls keep exercising the long wait for a leader.
+        let has_version = self.clients.deadline.is_some()
+            || percent.is_some() && self.clients.history.ops.len().is_multiple_of(2);
         let call = Call {
             request,
+            began: self.now,
+            has_version,
             ends_at: patience.map(|patience| self.now + patience),
             retries_left: percent.map_or(0, |_| MAX_RETRIES),
         };
@@ -132,8 +154,12 @@ impl World {
             response: None,
         });
         let (request, (abort, registration)) = (call.request.clone(), AbortHandle::new_pair());
+        let entrant = call.entrant(self.now);
         process.request(|member| async move {
-            let served = Abortable::new(serve(&member, &request, index, number), registration);
+            let served = Abortable::new(
+                serve(&member, &request, index, number, entrant),
+                registration,
+            );
             let result = served.await.ok()?;
             Some(result.unwrap_or_else(|error| Outcome::Failed(index, error)))
         });

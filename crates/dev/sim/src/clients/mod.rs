@@ -62,6 +62,10 @@ pub struct CallCounts {
 pub struct Clients {
     /// All requests and responses.
     pub history: History,
+    /// If set, all KV calls have this deadline, in microseconds, and accept early refusals.
+    pub deadline: Option<u64>,
+    /// The times at which the successful KV calls began.
+    pub served_calls: Vec<u64>,
     /// The latest mod revision of each key that any client has seen.
     modified: BTreeMap<String, i64>,
     /// The highest revision that any client has seen.
@@ -86,7 +90,8 @@ impl Clients {
     }
 
     fn record_response(&mut self, index: usize, response: Response) {
-        self.attempts.remove(&index);
+        let attempt = self.attempts.remove(&index);
+        self.served_calls.extend(attempt.map(|it| it.call.began));
         self.revision = self.revision.max(response.revision);
         let op = &mut self.history.ops[index];
         for (key, _) in op.request.writes() {

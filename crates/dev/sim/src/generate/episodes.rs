@@ -5,6 +5,7 @@ use primitives::Rng;
 
 use super::{FIRST_FAULT_MILLIS, RUN_MILLIS, fault, request};
 use crate::clients::BURST_TTL_MILLIS;
+use crate::network::MAX_SMALL_PACKET_BYTES;
 use crate::script::{Action, Step};
 
 /// Interval between two scans for expired leases.
@@ -72,6 +73,55 @@ pub(super) fn lost_quorum(rng: &mut Rng, time: u64, members: usize) -> Vec<Step>
     if length > arrivals {
         let pause = length - arrivals - rng.below(DETECTION_MILLIS);
         steps.push(Step::new(lost + arrivals, Action::Pause, member, pause, 0));
+    }
+    steps
+}
+
+/// Returns a firewall around the leader, with many calls and the last renewals of leases while two
+/// members may believe that they lead.
+pub(super) fn firewall(rng: &mut Rng, members: usize) -> Vec<Step> {
+    let (time, member) = (fault_time(rng), rng.below(members));
+    let (length, kind) = (rng.pick(&[40, 150, 400, 1500]), rng.pick(&[0, 1, 1, 1, 2]));
+    let mut steps = vec![Step::new(time, Action::Firewall, member, length, kind)];
+    for _ in 0..30 {
+        let time = time + rng.below(DETECTION_MILLIS);
+        steps.push(Step {
+            time,
+            ..request(rng, members)
+        });
+    }
+    for _ in 0..10 {
+        let granted = time - rng.below(DETECTION_MILLIS);
+        steps.push(Step::new(
+            granted,
+            Action::Lease,
+            member,
+            1,
+            DETECTION_MILLIS,
+        ));
+    }
+    steps
+}
+
+/// Returns a period in which a member loses large packets, and writes that need them.
+pub(super) fn lost_large_packets(rng: &mut Rng, members: usize) -> Vec<Step> {
+    let (time, length) = (fault_time(rng), rng.pick(&[300, 1200, 5000]));
+    let mut steps = vec![Step::new(
+        time,
+        Action::LargePackets,
+        rng.below(members),
+        length,
+        rng.below(2),
+    )];
+    for key in 0..4 {
+        let (time, bytes) = (time + rng.below(length / 2), MAX_SMALL_PACKET_BYTES as u64);
+        steps.push(Step::new(
+            time,
+            Action::LargePut,
+            rng.below(members),
+            key,
+            bytes,
+        ));
     }
     steps
 }

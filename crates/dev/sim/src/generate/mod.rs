@@ -5,6 +5,7 @@ mod episodes;
 use primitives::Rng;
 
 use crate::script::{Action, InjectedBug, Script, Step};
+use crate::trials::FAULT_COUNT;
 
 /// Duration of the client load, in milliseconds.
 const RUN_MILLIS: usize = 6000;
@@ -35,6 +36,7 @@ pub fn focused_on(action: Action, seed: u64) -> Script {
         | Action::StaleAddress => with_auto_join(seed),
         Action::LoseQuorum | Action::LeaseBurst | Action::GoClients => with_lost_quorums(seed),
         Action::CopyVolume | Action::OldVolume => with_old_volumes(seed),
+        Action::Firewall | Action::LargePackets => with_gray_failures(action, seed),
         Action::Wipe => with_wipes(seed),
         Action::LargePut => with_large_values(seed),
         _ if action.is_trial() => trial(action, seed),
@@ -108,6 +110,34 @@ pub fn mishaps(seed: u64) -> Script {
     let faults = [Action::LoseQuorum, Action::OldVolume];
     let kinds = [&Action::AUTO_JOIN_TRIALS[..], &faults, &faults].concat();
     focused_on(Rng::new(seed ^ 0x0015_4a95).pick(&kinds), seed)
+}
+
+/// Returns a script for `seed` with rejecting firewalls, lost large packets or one failing member.
+pub fn failovers(seed: u64) -> Script {
+    let kinds = [Action::Firewall, Action::LargePackets, Action::TryFailover];
+    focused_on(Rng::new(seed ^ 0xfa11_07e4).pick(&kinds), seed)
+}
+
+/// Returns a script with firewalls around live leaders or with lost large packets, among other faults.
+fn with_gray_failures(action: Action, seed: u64) -> Script {
+    use Action::{Cut, Kill, Noise, Pause, SlowApply, SlowDisk, SlowLog, Stop, Suspend, Transfer};
+    let mut rng = Rng::new(seed ^ 0x064a_7fa1);
+    let members = rng.pick(&[3, 3, 3, 5]);
+    let other = rng.pick(&[
+        Cut, Kill, Noise, Pause, SlowApply, SlowDisk, SlowLog, Stop, Suspend, Transfer,
+    ]);
+    let mut script = build(seed, &mut rng, members, &[]);
+    for _ in 0..rng.below(10_usize) {
+        script.steps.push(fault(&mut rng, other, members));
+    }
+    for _ in 0..rng.between(2, 5) {
+        script.steps.extend(match action {
+            Action::Firewall => episodes::firewall(&mut rng, members),
+            _ => episodes::lost_large_packets(&mut rng, members),
+        });
+    }
+    script.steps.sort_by_key(|step| step.time);
+    script
 }
 
 /// Returns a script in which the quorum is lost several times, while leases are due and calls wait.
@@ -241,6 +271,7 @@ fn trial(action: Action, seed: u64) -> Script {
         Action::TrySlowDisks => (sync_millis, [0, 3, 1, 3, 2, 3][(seed % 6) as usize]),
         Action::TrySlowElection | Action::TrySlowPartition => (sync_millis, 0),
         Action::TryThinLink => (rng.pick(&[150, 250, 400]), 0),
+        Action::TryFailover => (seed % FAULT_COUNT, seed / FAULT_COUNT % 4),
         Action::TryStalledApply => (0, seed % 3),
         Action::TryWipe => {
             if seed % 4 == 2 {
@@ -265,8 +296,9 @@ fn trial(action: Action, seed: u64) -> Script {
         b,
     };
     let lacks_flag = action == Action::TryOldVolume && seed % 3 == 1;
-    let mode =
-        (Action::AUTO_JOIN_TRIALS.contains(&action) && !lacks_flag).then(|| auto_join_step(1));
+    let mode = (Action::AUTO_JOIN_TRIALS.contains(&action) && !lacks_flag
+        || action == Action::TryBlockedRejoin)
+        .then(|| auto_join_step(1));
     Script {
         seed,
         initial_members,

@@ -1,17 +1,12 @@
 //! Transport events: stream writes, stream failures and `POST` requests.
 
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
-use peer_transport::codec::StreamDecoder;
 use peer_transport::queues::{StreamKind, Taken};
 use prost::Message as _;
 
-use super::{MAX_MEMBERS, Network, Packet, is_proposal};
+use super::{MAX_MEMBERS, Network, Notice, Packet, is_proposal};
 use crate::world::Event;
-
-/// A stream is dropped if it accepts nothing for this long while messages are waiting.
-const STALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A scheduled action of a member's transport.
 #[derive(Clone, Copy, Debug)]
@@ -94,68 +89,6 @@ impl Network {
         }
     }
 
-    /// Drops a member's stalled outgoing streams, and dials its missing incoming ones. `runs` says
-    /// which processes are running.
-    pub fn maintain_streams(&mut self, now: u64, member: usize, runs: &[bool]) {
-        let instant = self.instant(now);
-        for other in (0..self.ids.len()).filter(|other| *other != member) {
-            for kind in StreamKind::ALL {
-                let mine = &self.links[member * MAX_MEMBERS + other];
-                if let Some(outbox) = mine.streams.stuck(kind, STALL_TIMEOUT, instant)
-                    && mine.streams.close_failed(kind, &outbox)
-                {
-                    self.break_stream(now, (member, other), kind, false);
-                    self.report_unreachable(now, member, other);
-                }
-                if runs[other] && self.links[other * MAX_MEMBERS + member].lacks(kind, now) {
-                    self.dial(now, member, other, kind);
-                }
-            }
-        }
-    }
-
-    /// Opens a stream from `writer` to `reader`, if the network allows it.
-    fn dial(&mut self, now: u64, reader: usize, writer: usize, kind: StreamKind) {
-        let is_connected = self.reaches(now, reader, writer);
-        if !is_connected || !self.passes(now, writer, reader) {
-            return;
-        }
-        self.number += 1;
-        let (number, instant) = (self.number, self.instant(now));
-        let decoder = StreamDecoder::new(kind, self.ids[writer], self.ids[reader]);
-        self.readers.insert(number, decoder);
-        let link = &mut self.links[writer * MAX_MEMBERS + reader];
-        if link.open(kind, number, instant) {
-            self.report_unreachable(now, writer, reader);
-        }
-    }
-
-    /// Returns whether a connection to the current address succeeds. On failure, the picker moves
-    /// to the other address.
-    fn reaches(&mut self, now: u64, from: usize, to: usize) -> bool {
-        let address = self.current_address(from, to);
-        let reached = self.closed[to][address] <= now && self.passes(now, from, to);
-        if !reached {
-            self.mark_address_unreachable(from, to, address);
-        }
-        reached
-    }
-
-    /// Returns the index of the address that `from` uses to reach `to`.
-    fn current_address(&self, from: usize, to: usize) -> usize {
-        let url = self.links[from * MAX_MEMBERS + to].picker.pick();
-        let addresses = super::addresses(to);
-        let address =
-            url.and_then(|url| addresses.iter().position(|address| address == url.as_str()));
-        address.expect("an address of the member")
-    }
-
-    fn mark_address_unreachable(&self, from: usize, to: usize, address: usize) {
-        let url = peer_transport::PeerUrl::parse(&super::addresses(to)[address]);
-        let url = url.expect("an address of the member");
-        self.links[from * MAX_MEMBERS + to].picker.unreachable(&url);
-    }
-
     /// Schedules a write on a stream, unless one is already scheduled.
     pub(super) fn schedule_write(
         &mut self,
@@ -204,9 +137,11 @@ impl Network {
         let bytes = connection.encode(&messages, |message| twice && is_proposal(message));
         // On a thin link, the stream accepts nothing more until these bytes are sent.
         let sending = self.occupy(now, (from, to), bytes.len()).unwrap_or(0);
-        if let Some(connection) = self.links[from * MAX_MEMBERS + to].connection(kind, number)
-            && connection.broken_at.is_none()
-        {
+        let stalls = self.is_too_large(now, (from, to), bytes.len());
+        let connection = self.links[from * MAX_MEMBERS + to].connection(kind, number);
+        let connection = connection.expect("it has just encoded the bytes");
+        connection.is_stalled |= stalls;
+        if connection.broken_at.is_none() && !connection.is_stalled {
             connection.last_arrival = connection.last_arrival.max(arrival + sending) + 1;
             let parcel = Packet {
                 from,
@@ -248,9 +183,10 @@ impl Network {
         kind: StreamKind,
         is_gone: bool,
     ) {
+        let is_reset = is_gone && self.is_steady || self.is_rejected(now, from, to);
         let [sender, receiver] = [0; 2].map(|_| {
             let max_delay = self.rng.pick(&[200, 200, 5_000, 100_000, 500_000]);
-            now + self.rng.below(max_delay) as u64
+            now + self.rng.below(if is_reset { 200_u64 } else { max_delay })
         });
         let link = &mut self.links[from * MAX_MEMBERS + to];
         let Some(connection) = &mut link.connections[kind as usize] else {
@@ -274,7 +210,7 @@ impl Network {
         self.schedule(sender, event);
     }
 
-    fn close_stream(
+    pub(super) fn close_stream(
         &mut self,
         now: u64,
         (from, to): (usize, usize),
@@ -285,8 +221,12 @@ impl Network {
         let Some(connection) = link.connection(kind, number) else {
             return;
         };
-        let outbox = std::sync::Arc::clone(&connection.outbox);
+        let (outbox, id) = (
+            std::sync::Arc::clone(&connection.outbox),
+            connection.reader_id,
+        );
         if link.streams.close_failed(kind, &outbox) {
+            self.notices.push((from, id, Notice::Lost));
             self.report_unreachable(now, from, to);
         }
     }
@@ -300,7 +240,10 @@ impl Network {
             return;
         };
         let address = self.current_address(from, to);
-        let ok = self.closed[to][address] <= now && self.passes(now, from, to);
+        let ok = self.closed[to][address] <= now
+            && self.passes(now, from, to)
+            && !self.is_rejected(now, from, to)
+            && !self.is_too_large(now, (from, to), message.encoded_len());
         let mut response_at = now + self.delay(now);
         if ok {
             let twice = if is_proposal(&message) {
@@ -346,6 +289,8 @@ impl Network {
         if self.links[from * MAX_MEMBERS + to].incarnation != incarnation {
             return;
         }
+        let notice = if ok { Notice::Posted } else { Notice::Failed };
+        self.notices.push((from, self.ids[to], notice));
         if !ok {
             self.mark_address_unreachable(from, to, address);
             self.report_unreachable(now, from, to);

@@ -27,6 +27,16 @@ pub(super) struct Link {
     pub picker: Picker,
     /// The open streams, indexed by [`StreamKind`].
     pub connections: [Option<Connection>; 2],
+    /// The streams in the other direction that the sender believes to be open.
+    pub incoming: [Option<Incoming>; 2],
+}
+
+/// The reading end of a stream.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Incoming {
+    pub writer_id: u64,
+    /// When a link heartbeat could last have arrived.
+    pub heard_at: u64,
 }
 
 /// A stream that the receiver has opened.
@@ -34,6 +44,9 @@ pub(super) struct Link {
 pub(super) struct Connection {
     /// A unique connection number.
     pub number: u64,
+    pub reader_id: u64,
+    /// Whether a lost packet holds back all later data, which neither end notices.
+    pub is_stalled: bool,
     pub outbox: Arc<Outbox>,
     /// The messages that the outbox has accepted but not yet handed out.
     pub accepted: VecDeque<Message>,
@@ -55,24 +68,33 @@ impl Link {
             posts: Posts::new(MAX_QUEUED_POSTS, MAX_CONCURRENT_POSTS),
             picker: Picker::new(addresses),
             connections: [None, None],
+            incoming: [None, None],
         }
     }
 
-    /// Attaches a new stream. Returns whether messages queued for the previous one were lost.
-    pub fn open(&mut self, kind: StreamKind, number: u64, now: Instant) -> bool {
+    /// Attaches a new stream. If that closes the previous one, returns its reader's ID and the number
+    /// of messages lost.
+    pub fn open(
+        &mut self,
+        kind: StreamKind,
+        number: u64,
+        reader_id: u64,
+        now: Instant,
+    ) -> Option<(u64, usize)> {
         let outbox = Arc::new(Outbox::new(MAX_OUTBOX_MESSAGES, MAX_OUTBOX_BYTES, now));
-        let old = self.streams.attach(kind, Arc::clone(&outbox));
-        self.connections[kind as usize] = Some(Connection {
+        self.streams.attach(kind, Arc::clone(&outbox));
+        let old = self.connections[kind as usize].replace(Connection {
             number,
+            reader_id,
+            is_stalled: false,
             outbox,
             accepted: VecDeque::new(),
             encoder: StreamEncoder::new(kind),
             last_arrival: 0,
             is_writing: false,
             broken_at: None,
-        });
-        let lost = old.and_then(|old| old.close());
-        lost.is_some_and(|lost| lost > 0)
+        })?;
+        Some((old.reader_id, old.outbox.close()?))
     }
 
     /// Returns the connection with this number, unless it has been replaced.

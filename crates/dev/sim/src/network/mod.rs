@@ -4,6 +4,7 @@
 //! drop them. Connections carry them in the real wire encoding. A stream delivers in order until it
 //! breaks. Without a stream, each message travels in its own `POST` request.
 
+mod dialing;
 mod events;
 mod link;
 
@@ -15,6 +16,7 @@ use peer_transport::codec::{StreamDecoder, decode_message};
 use peer_transport::queues::{Posted, Sent, StreamKind};
 use primitives::Rng;
 
+pub(crate) use dialing::Notice;
 pub use events::TransportEvent;
 use link::Link;
 
@@ -41,6 +43,12 @@ pub struct Network {
     readers: BTreeMap<u64, StreamDecoder>,
     /// For each link, the time until which it is cut.
     cuts: Vec<u64>,
+    /// For each link, the time until which a firewall refuses its sender's connections.
+    rejected: Vec<u64>,
+    /// For each link, the time until which its large packets are lost.
+    small_mtu: Vec<u64>,
+    /// What a member's transport has yet to learn about the peer with an ID.
+    pub(crate) notices: Vec<(usize, u64, Notice)>,
     /// For each member and address, the time until which the address is unreachable.
     closed: Vec<[u64; 2]>,
     /// One in this many messages is lost; 0 for none.
@@ -68,6 +76,8 @@ pub struct Network {
 
 /// Maximum number of members in a run.
 pub(crate) const MAX_MEMBERS: usize = 16;
+/// The largest write that passes while large packets are lost.
+pub(crate) const MAX_SMALL_PACKET_BYTES: usize = 1400;
 
 /// Returns a member's two peer URLs, one of which may be unreachable.
 fn addresses(member: usize) -> [String; 2] {
@@ -83,6 +93,9 @@ impl Network {
             links: (0..MAX_MEMBERS * MAX_MEMBERS).map(link).collect(),
             readers: BTreeMap::new(),
             cuts: vec![0; MAX_MEMBERS * MAX_MEMBERS],
+            rejected: vec![0; MAX_MEMBERS * MAX_MEMBERS],
+            small_mtu: vec![0; MAX_MEMBERS * MAX_MEMBERS],
+            notices: Vec::new(),
             closed: vec![[0; 2]; MAX_MEMBERS],
             loss: 0,
             loss_until: 0,
@@ -156,6 +169,37 @@ impl Network {
         }
     }
 
+    /// Resets all streams between two members, and refuses the connections of `from` until `until`.
+    pub fn reject(&mut self, now: u64, from: usize, to: usize, until: u64) {
+        self.rejected[from * MAX_MEMBERS + to] = until;
+        for kind in StreamKind::ALL {
+            self.break_stream(now, (from, to), kind, true);
+            self.break_stream(now, (to, from), kind, true);
+        }
+    }
+
+    /// Returns whether a firewall refuses the connections that `from` opens to `to`.
+    pub fn is_rejected(&self, now: u64, from: usize, to: usize) -> bool {
+        now < self.rejected[from * MAX_MEMBERS + to]
+    }
+
+    /// Loses the large packets that a member receives, or else those that it sends, until `until`.
+    pub fn lose_large_packets(&mut self, member: usize, is_inbound: bool, until: u64) {
+        for peer in 0..MAX_MEMBERS {
+            let (from, to) = if is_inbound {
+                (peer, member)
+            } else {
+                (member, peer)
+            };
+            self.small_mtu[from * MAX_MEMBERS + to] = until;
+        }
+    }
+
+    /// Returns whether a write of this size stalls its connection.
+    pub fn is_too_large(&self, now: u64, (from, to): (usize, usize), bytes: usize) -> bool {
+        bytes > MAX_SMALL_PACKET_BYTES && now < self.small_mtu[from * MAX_MEMBERS + to]
+    }
+
     /// Loses one in `loss` messages until `until`, and makes one address of a random member
     /// unreachable.
     pub fn disturb(&mut self, loss: u64, until: u64) {
@@ -184,6 +228,8 @@ impl Network {
         self.loss = 0;
         self.is_healed = true;
         self.cuts.fill(0);
+        self.rejected.fill(0);
+        self.small_mtu.fill(0);
         self.bandwidths.fill((0, 0));
         self.closed.fill([0; 2]);
     }

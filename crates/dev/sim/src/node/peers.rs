@@ -10,6 +10,7 @@ use api::raftpb::Message;
 use auto_defrag::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
 use auto_join::Announcement;
 use member::{Network, PeerFuture, Runtime};
+use peer_transport::queues::Activity;
 use peer_transport::routes::{self, RouteRequest, RouteResponse};
 use peer_transport::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, PeerApi, PromoteError,
@@ -58,8 +59,8 @@ pub enum Outgoing {
 pub struct Peers {
     runtime: Arc<dyn Runtime>,
     pub outbox: Mutex<Vec<Outgoing>>,
-    /// Since when each peer has been reachable.
-    pub active: Mutex<BTreeMap<u64, Instant>>,
+    /// The state of the connections to each peer, by ID.
+    pub activity: Mutex<BTreeMap<u64, Activity>>,
     /// The receiver of incoming messages.
     pub sink: Mutex<Option<Arc<dyn Sink>>>,
     /// Injected bug: the space reports that this process receives show no claim.
@@ -71,7 +72,7 @@ impl Peers {
         Self {
             runtime,
             outbox: Mutex::default(),
-            active: Mutex::default(),
+            activity: Mutex::default(),
             sink: Mutex::default(),
             hides_claims,
         }
@@ -161,11 +162,15 @@ impl Network for Peers {
     fn retain_peers(&self, _: &dyn Fn(u64) -> bool) {}
 
     fn active_since(&self, id: u64) -> Option<Instant> {
-        self.active.lock().get(&id).copied()
+        self.activity.lock().get(&id)?.since()
     }
 
     fn active_peers(&self) -> usize {
-        self.active.lock().len()
+        self.activity
+            .lock()
+            .values()
+            .filter_map(Activity::since)
+            .count()
     }
 
     fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> PeerFuture<'a, Versions> {

@@ -134,6 +134,7 @@ pub(super) fn config(start: &StartParams<'_>) -> Result<Config, StartError> {
             1000 + start.incarnation
         ),
         format!("--integrity-report-only={}", start.is_etcd),
+        format!("--fast-failover={}", !start.is_etcd),
         "--heartbeat-interval=10".to_owned(),
         "--max-snapshots=2".to_owned(),
         "--memory-budget-bytes=1073741824".to_owned(),

@@ -39,6 +39,32 @@ impl World {
         Ok(())
     }
 
+    /// The leader has a quorum but cannot dial its followers, so it could not add a replacement for a
+    /// wiped member. It keeps the old ID until it can.
+    pub(super) fn try_blocked_rejoin(&mut self, roles: &Roles) -> Result<(), String> {
+        let (wiped, load) = (roles.followers[0], Load::light());
+        let (old_id, mut meter) = (self.hosts[wiped].id, Meter::start(self));
+        meter.drive(self, &load, 10 * ELECTION);
+        for follower in &roles.followers[1..] {
+            self.network
+                .reject(self.now, roles.leader, *follower, super::UNTIL_HEALED);
+        }
+        self.lose_volume(wiped, 0, false);
+        self.start(wiped);
+        meter.drive(self, &load, MAX_REJOIN_TIME);
+        let members = self.oracle.conf_state();
+        if members.voters.len() + members.learners.len() < roles.all().len() {
+            return Err(format!("wiped member {wiped} was removed but not added"));
+        }
+        self.network.heal();
+        let is_replaced =
+            |world: &World, _: &Meter| world.hosts[wiped].id != old_id && world.is_deployed();
+        if !meter.drive_until(self, &load, MAX_RECOVERY_TIME, is_replaced) {
+            return Err(format!("wiped member {wiped} is no voter yet"));
+        }
+        Ok(())
+    }
+
     /// A member has replaced itself after a failed mount, and gets its real volume back. It becomes a
     /// voter without help, even if it `starts_first`, when no peer can tell it of its removal.
     pub(super) fn try_returned_volume(

@@ -50,7 +50,7 @@ pub(super) struct Meter {
     /// Index of the first operation in the client history.
     first: usize,
     /// Includes the requests for which no member was available.
-    sent: usize,
+    pub sent: usize,
     term: u64,
 }
 

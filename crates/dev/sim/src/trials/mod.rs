@@ -7,6 +7,7 @@
 mod apply;
 mod auto_join;
 mod disks;
+mod failover;
 mod forcing;
 mod link;
 mod load;
@@ -15,6 +16,7 @@ mod volume;
 
 use member_api::State as _;
 
+pub(crate) use self::failover::FAULT_COUNT;
 use crate::script::{Action, Step};
 use crate::world::{MS, World};
 
@@ -82,11 +84,13 @@ impl World {
             Action::TryStalledApply => self.try_stalled_cluster(roles),
             Action::TryWipe if b == 1 => self.try_wipe_without_quorum(roles, a),
             Action::TryWipe => self.try_wipe(roles, a),
+            Action::TryBlockedRejoin => self.try_blocked_rejoin(roles),
             Action::TryRejoin => self.try_rejoin(roles, b == 1),
             Action::TryOldVolume => self.try_old_volume(roles, b == 1),
             Action::TryReturnedVolume => self.try_returned_volume(roles, b == 1),
             Action::TryForcing => self.try_forcing(roles, b == 1),
             Action::TryNoSpace => self.try_no_space(roles, step.member % self.initial_members),
+            Action::TryFailover => self.try_failover(roles, a, b),
             action => Err(format!("{action:?} is not a trial")),
         }
     }
@@ -103,7 +107,7 @@ impl World {
     }
 
     /// Returns the member that leads the highest term.
-    fn leader(&self) -> Option<usize> {
+    pub fn leader(&self) -> Option<usize> {
         let running = self.running();
         let leaders = running.filter(|(_, process)| process.member.is_leader());
         let newest = leaders.max_by_key(|(_, process)| process.member.node().term());

@@ -232,6 +232,28 @@ fn stalled_apply_neither_stops_the_cluster_nor_keeps_changing_the_leader() {
 }
 
 #[test]
+fn one_failing_member_fails_no_call_and_loses_no_lease() {
+    let reports = pass(Action::TryFailover, 36);
+    assert!(reports.iter().any(|report| report.calls.refused > 0));
+}
+
+#[test]
+fn reads_and_leases_stay_safe_beside_a_live_leader_behind_a_firewall() {
+    let reports = pass(Action::Firewall, 12);
+    assert!(reports.iter().any(|report| report.peers_down > 0));
+}
+
+#[test]
+fn clusters_survive_lost_large_packets_among_other_faults() {
+    pass(Action::LargePackets, 6);
+}
+
+#[test]
+fn a_wiped_member_keeps_its_id_while_it_could_not_be_added_again() {
+    pass(Action::TryBlockedRejoin, 2);
+}
+
+#[test]
 fn wiped_members_rejoin_and_lose_no_write() {
     pass(Action::TryWipe, 14);
     let reports = pass(Action::Wipe, 10);
@@ -279,6 +301,8 @@ fn the_same_seed_gives_the_same_run() {
         Action::SlowDisk,
         Action::ThinLink,
         Action::LoseQuorum,
+        Action::Firewall,
+        Action::TryFailover,
     ];
     let degraded = degraded.map(|action| (1, generate::focused_on(action, 1)));
     let scripts: Vec<(u64, Script)> = scripts.chain(damaged).chain(degraded).collect();

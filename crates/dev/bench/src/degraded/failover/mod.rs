@@ -4,6 +4,7 @@ mod cells;
 mod run;
 
 use primitives::Mutex;
+use testkit::inject::links::Cut;
 use testkit::interop;
 
 use self::cells::{Cell, Fault, SUBJECTS};
@@ -28,8 +29,9 @@ const METRICS: [Metric; 6] = [
     metric("new terms", 0, false, 1.0),
 ];
 const GAP_COLUMN: usize = 0;
+const LATE_COLUMN: usize = 1;
 /// The columns that must be 0 in every run of three Stele members.
-const ZERO_COLUMNS: [usize; 3] = [1, 2, 3];
+const ZERO_COLUMNS: [usize; 3] = [LATE_COLUMN, 2, 3];
 
 const NOTE: &str = "etcd's Go client sends 20 puts and 10 reads a second to three endpoints, with deadlines of 5 s, \
     and renews six leases of 10 s. *Gap*: the longest time without an acknowledged put. *Late failures*: of requests \
@@ -85,7 +87,13 @@ fn missed_goals(table: &Table, cell: &Cell) -> Vec<String> {
     for column in ZERO_COLUMNS {
         let values = table.values(name, OURS, column).into_iter();
         let worst = values.map(|(_, value)| value).fold(0.0, f64::max);
-        if worst > 0.0 {
+        // A member that loses only large packets seems healthy again after each redial.
+        let is_expected = column == LATE_COLUMN
+            && matches!(
+                cell.fault,
+                Fault::CannotSend(Cut::LargePackets) | Fault::CannotReceive(Cut::LargePackets)
+            );
+        if worst > 0.0 && !is_expected {
             missed.push(format!(
                 "{name}: up to {worst} {}",
                 METRICS[column].column.name
