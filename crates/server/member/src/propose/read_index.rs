@@ -36,6 +36,8 @@ pub struct PendingReads {
 struct State {
     /// Readers for the next round.
     next: Waiters,
+    /// Whether the next round is due even without readers.
+    is_requested: bool,
     /// The round in flight: its number, start time and readers.
     round: Option<(u64, Instant, Waiters)>,
     /// Readers whose index is known but not applied yet.
@@ -60,6 +62,12 @@ impl PendingReads {
             None => state.next.push((slot, awaits)),
         }
         wait
+    }
+
+    /// Like [`Self::join`] without a reader, so that a thread without a runtime may call it.
+    pub fn request_round(&self) {
+        let mut state = self.state.lock();
+        state.is_requested = state.closed.is_none();
     }
 
     /// Begins a round for the readers that have joined, unless one is in flight.
@@ -218,9 +226,10 @@ impl PendingReads {
 
 impl State {
     fn begin_round(&mut self, now: Instant) -> StartRound {
-        if self.round.is_some() || self.next.is_empty() {
+        if self.round.is_some() || (self.next.is_empty() && !self.is_requested) {
             return None;
         }
+        self.is_requested = false;
         self.rounds += 1;
         self.round = Some((self.rounds, now, std::mem::take(&mut self.next)));
         Some(self.rounds)

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::Member;
-use crate::propose::read_index::Awaits;
 
 /// What is known about the route to the leader.
 #[derive(Debug, Default)]
@@ -61,7 +60,7 @@ impl Member {
     }
 
     fn test_route(&self) {
-        drop(self.reads.join(Awaits::Confirmation));
+        self.reads.request_round();
         self.read_rounds
             .start(self.reads.begin_round(self.runtime.now()));
     }
