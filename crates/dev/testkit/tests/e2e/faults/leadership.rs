@@ -142,7 +142,10 @@ async fn lost_write(clients: &Clients) -> tonic::Status {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_lost_with_its_leader_is_blamed_on_the_leader() {
     let binaries = [own::etcd(), own::etcd(), own::etcd()];
-    let mut cluster = Cluster::start(&binaries, &[]);
+    // With fast failover, every follower blames the leader. etcd ignores the variable.
+    let mut cluster = Cluster::start_with(&binaries, &[], |builder| {
+        builder.env("ETCD_FAST_FAILOVER", "false")
+    });
     let old = cluster.leader().await;
     let others = [(old + 1) % 3, (old + 2) % 3];
     let clients = others.map(|at| Clients::new(&cluster.servers[at].url()));
