@@ -117,7 +117,7 @@ async fn cleanup_of_a_waiter_survives_an_auth_change() {
         let pending = || metric(&server, "etcd_server_proposals_pending");
         eventually(async || (pending() >= count).then_some(()).ok_or(count)).await;
     };
-    server.syncs().delay(".wal", Duration::from_secs(5));
+    server.syncs().hang(".wal");
     let (admin, role) = (client.clone(), pb::AuthRoleAddRequest { name: "r".into() });
     tokio::spawn(async move { admin.role_add(role).await });
     until_pending(1).await;

@@ -160,7 +160,7 @@ async fn follower_with_a_hung_disk_refuses_calls_and_ends_reads_and_streams() {
         .await
         .unwrap();
     assert!(plain.expect().await.created);
-    server.syncs().delay(".wal", Duration::from_secs(15));
+    server.syncs().hang(".wal");
     put(&mut clients(&cluster.servers[1]), "k", "new").await;
 
     let mut reader = clients(server);
