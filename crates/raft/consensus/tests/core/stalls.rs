@@ -59,6 +59,19 @@ fn follower_is_stuck_until_its_fault_ends() {
     }
 }
 
+/// Entries that do not get through can block the stream of the heartbeats too.
+#[test]
+fn follower_that_lacks_entries_stays_stuck_when_it_loses_its_leader() {
+    let mut group = Group::new(3);
+    group.loses = |it| it.to == 3 && has_entries(it);
+    group.write(3);
+    group.run(3 * TIMEOUT);
+    group.loses = |it| it.to == 3;
+    group.run(3 * TIMEOUT);
+    assert_eq!(group.member(3).core.leadership().leader, 0);
+    assert_eq!(group.stuck(), [3]);
+}
+
 #[test]
 fn stall_of_all_members_changes_nothing() {
     for is_wal in [true, false] {

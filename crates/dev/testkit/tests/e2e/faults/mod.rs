@@ -18,5 +18,6 @@ mod new_watchers;
 mod refusals;
 mod request_ids;
 mod sigkill;
+mod succession;
 mod upstream_bugs;
 mod watch_memory;

@@ -136,7 +136,8 @@ impl Core {
         let persisted = raft.raft_log.persisted;
         let follows = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID;
         let is_behind = persisted < self.committed()
-            || (follows && (persisted < self.stall.own.leader_commit || self.vote_unsynced()));
+            || (raft.state != StateRole::Leader && persisted < self.stall.own.leader_commit)
+            || (follows && self.vote_unsynced());
         self.stall.own.log.tick(is_behind.then_some(persisted));
         self.stall.own.log.ticks >= self.timeouts(LOG_TIMEOUTS)
     }

@@ -1,0 +1,68 @@
+//! Who leads next, and how soon, after the leader has crashed, hung or stopped.
+
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use testkit::grpc::Clients;
+use testkit::{Builder, Cluster, own, wait};
+
+/// The election timeout of the tests in which it must not expire.
+const ELECTION_SECONDS: i64 = 10;
+
+fn start_with_long_timeout() -> Cluster {
+    let timeout = format!("--election-timeout={ELECTION_SECONDS}000");
+    Cluster::start_with(&vec![own::etcd(); 3], &[&timeout], Builder::syncs)
+}
+
+/// Stops the apply of member `hung`: an auth change waits for the database.
+async fn hang_apply(cluster: &Cluster, hung: usize) {
+    cluster.servers[hung].syncs().hang("/member/snap/db");
+    let mut clients = Clients::new(&cluster.servers[(hung + 1) % 3].url());
+    let request = pb::AuthRoleAddRequest {
+        name: format!("role{hung}"),
+    };
+    clients.auth.role_add(request).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_leader_is_replaced_early_and_leases_get_the_saved_time() {
+    let mut cluster = start_with_long_timeout();
+    let old = cluster.leader().await;
+    let mut clients = Clients::new(&cluster.servers[(old + 1) % 3].url());
+    clients.grant(1, 600).await.unwrap();
+    cluster.servers[old].kill();
+    let began = Instant::now();
+    cluster.leader().await;
+    let (ttl, _, _) = clients.time_to_live(1).await.unwrap();
+    let took = began.elapsed();
+    assert!(took.as_secs() + 2 < ELECTION_SECONDS as u64, "{took:?}");
+    assert!(ttl > 600 + ELECTION_SECONDS, "{ttl}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_whose_database_hangs_yields_without_load() {
+    let cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
+    let old = cluster.leader().await;
+    hang_apply(&cluster, old).await;
+    let began = Instant::now();
+    while cluster.leader().await == old {
+        assert!(began.elapsed() < wait::TIMEOUT, "it still leads");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    cluster.servers[old].wait_for_log("this member is stuck");
+    cluster.servers[old].syncs().clear();
+    cluster.servers[old].wait_for_log("this member is no longer stuck");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopping_leader_passes_over_a_voter_that_does_not_apply() {
+    let mut cluster = start_with_long_timeout();
+    let old = cluster.leader().await;
+    let (healthy, hung) = ((old + 1) % 3, (old + 2) % 3);
+    // The other voter has then been connected for longer.
+    cluster.servers[healthy].kill();
+    cluster.servers[healthy].restart().unwrap();
+    hang_apply(&cluster, hung).await;
+    cluster.servers[old].stop();
+    assert_eq!(cluster.leader().await, healthy);
+}
