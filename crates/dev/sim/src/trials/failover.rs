@@ -113,7 +113,7 @@ impl World {
             Fault::HungLog => self.hosts[member].log_until = until,
             Fault::HungApply => self.hosts[member].apply_until = until,
             Fault::LargePackets { is_inbound } => {
-                self.network.lose_large_packets(member, is_inbound, until)
+                self.network.lose_large_packets(member, is_inbound, until);
             }
             Fault::Firewall => peers.for_each(|peer| {
                 self.network.reject(now, peer, member, until);
