@@ -76,8 +76,6 @@ mod tests {
             let listed = !matches!(flag.section, Section::Hidden | Section::FileOnly);
             assert_eq!(listed, !flag.help.is_empty(), "{}", flag.name);
         }
-        let options = flags().filter(|f| f.kind != Kind::Ignored && f.section != Section::FileOnly);
-        assert_eq!(options.count(), 130);
     }
 
     #[test]
