@@ -181,8 +181,8 @@ impl Start {
 
     /// Returns the state of a restarting member: the WAL from `recovered.snapshot` on, and the
     /// database's membership at its consistent index. As in etcd, all committed entries after the
-    /// snapshot are handed to the apply thread again, which skips those it has already applied. The
-    /// log starts later if the data of applied entries was discarded to save memory.
+    /// snapshot are handed to the apply thread again, which skips those it has already applied.
+    /// Applied entries whose data was discarded to save memory are read back only for followers.
     pub fn recovered(
         recovered: wal::Recovered,
         conf_state: ConfState,
@@ -192,18 +192,16 @@ impl Start {
             index: recovered.snapshot.index,
             term: recovered.snapshot.term,
         };
-        let mut start = Self {
+        Self {
             conf_state,
             conf_index: consistent_index,
             hard_state: recovered.hard_state,
             snapshot,
             entries: recovered.entries,
             evicted_to: recovered.discarded_to,
-            applied: snapshot.index,
+            applied: (recovered.discarded_to.min(consistent_index)).max(snapshot.index),
             ..Self::default()
-        };
-        start.skip_to(recovered.discarded_to.min(consistent_index));
-        start
+        }
     }
 
     /// Drops the entries up to `index`, which the database must contain. A follower that needs them

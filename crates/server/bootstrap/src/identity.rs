@@ -19,6 +19,10 @@ use super::members::{self, Sources};
 use super::{Marker, compat};
 use crate::StartError;
 
+/// Size of the committed entries that a restart keeps in memory. A running member keeps as many once
+/// it has applied them, and reads the others back from the WAL.
+const MAX_REPLAY_BYTES: usize = 4 << 20;
+
 /// A member's IDs, its WAL, and the initial state for consensus.
 pub(super) struct Identity {
     pub member_id: u64,
@@ -72,7 +76,7 @@ impl Files<'_> {
     fn wal_options(&self, backend: &Backend) -> wal::Options {
         let log = &self.bootstrap.log;
         wal::Options {
-            max_replay_bytes: log.max_replay_bytes.min(self.memory.raft_log()),
+            max_replay_bytes: log.max_replay_bytes.min(MAX_REPLAY_BYTES),
             is_always_needed: |entry| {
                 membership::is_read_at_startup(entry) || compat::alarms::request_of(entry).is_some()
             },
@@ -172,8 +176,9 @@ impl Files<'_> {
             .map_err(|e| fatal(&e))?;
         let index = backend.position().map_or(0, |p| p.index);
         let snapshot_at = self.check_v2_content(&recovered, &database, backend)?;
-        // A snapshot keeps the next start from reading the discarded entries again.
-        let snapshot_at = snapshot_at.or((recovered.discarded_to > 0).then_some(index));
+        // A snapshot keeps the next start from reading a long log again.
+        let is_long = recovered.discarded_bytes > self.memory.raft_log();
+        let snapshot_at = snapshot_at.or(is_long.then_some(index));
         let oldest_release = self
             .bootstrap
             .oldest_release(backend, &database, &recovered)?;

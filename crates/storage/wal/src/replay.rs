@@ -34,6 +34,8 @@ pub struct Recovered {
     /// Entries up to this index may lack their data, because of [`Options::max_replay_bytes`]. They
     /// are committed, and [`crate::Wal::read`] returns them. 0 if all entries are complete.
     pub discarded_to: u64,
+    /// The size of the data that they lack.
+    pub discarded_bytes: usize,
     /// The snapshot at which replay started.
     pub snapshot: WalSnapshot,
 }
@@ -264,7 +266,9 @@ impl Replay {
                 return;
             }
             if !(bound.is_always_needed)(entry) {
-                self.bytes -= std::mem::take(&mut entry.data).len();
+                let bytes = std::mem::take(&mut entry.data).len();
+                self.bytes -= bytes;
+                self.recovered.discarded_bytes += bytes;
                 self.recovered.discarded_to = self.recovered.discarded_to.max(entry.index);
             }
             self.examined += 1;

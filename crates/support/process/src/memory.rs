@@ -57,7 +57,7 @@ impl MemoryBudget {
         self.share(12)
     }
 
-    /// Returns the maximum size of the committed Raft entries in memory, also at a restart.
+    /// Returns the maximum size of the committed Raft entries in memory.
     pub fn raft_log(self) -> usize {
         self.share(8)
     }
