@@ -25,7 +25,7 @@ use super::validate;
 
 /// TTL of the lease that is granted to a caller without one. This lease is never renewed.
 const DEFAULT_LEASE_TTL_SECONDS: i64 = 60;
-/// Maximum number of attempts to delete a waiter's key while the auth revision keeps changing.
+/// Maximum number of attempts to delete a waiter's key while the auth revision or the leader keeps changing.
 const MAX_CLEANUP_ATTEMPTS: usize = 100;
 
 /// The key range `<name>/`.
@@ -217,14 +217,19 @@ impl<F: Frontend> Services<F> {
         let request = release(key, created);
         CleanupGuard::new(async move {
             let caller = member.pin_identity(&caller).await;
+            let mut result = Ok(());
             for _ in 0..MAX_CLEANUP_ATTEMPTS {
-                match member.txn(&caller, request.clone()).await {
-                    // A change of users or roles came first, and no client is left to retry.
-                    Err(Error::AuthOldRevision) => {}
-                    result => return result.map(drop),
+                result = member.txn(&caller, request.clone()).await.map(drop);
+                // No client is left to retry after an auth change or a failover. The comparison
+                // makes a second deletion harmless.
+                if !matches!(
+                    result,
+                    Err(Error::AuthOldRevision | Error::TimeoutLeaderFail)
+                ) {
+                    break;
                 }
             }
-            Err(Error::AuthOldRevision)
+            result
         })
     }
 

@@ -161,3 +161,30 @@ async fn failed_snapshot_purge_does_not_stop_the_wal_purge() {
     let is_purged = || (count(&member.join("wal"), "wal") == 1).then_some(());
     assert!(wait::until(wait::TIMEOUT, is_purged).is_some());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn graceful_stop_during_a_failover_leaves_no_waiter() {
+    // The longer timeout gives the cleanup time for the election on a busy machine.
+    let flags = ["--election-timeout=2000"];
+    let mut cluster = tokio::task::block_in_place(|| Cluster::start(&vec![own::etcd(); 3], &flags));
+    let leader = cluster.leader().await;
+    let (stopping, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let connect =
+        |index: usize| client::Client::builder([cluster.servers[index].endpoint()]).build();
+    let (client, observer) = (
+        connect(stopping).await.unwrap(),
+        connect(other).await.unwrap(),
+    );
+    let waiter = wait_for_lock(&client).await;
+    cluster.servers[leader].pause();
+    cluster.servers[stopping].signal(rustix::process::Signal::TERM);
+    // The cleanup goes to the leader, and is lost with it.
+    cluster.servers[stopping].wait_for_log("closing etcd server");
+    cluster.servers[leader].kill();
+    assert!(!waiter.await.unwrap());
+    tokio::task::block_in_place(|| {
+        cluster.servers[stopping].wait_exit(wait::TIMEOUT).unwrap();
+        cluster.servers[stopping].restart().unwrap();
+    });
+    until_waiters(&observer, 0).await;
+}
