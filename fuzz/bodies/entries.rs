@@ -26,10 +26,10 @@ pub fn run(input: &[u8]) {
             return;
         }
     }
-    let before = host.store.hash_kv(0).unwrap();
+    let before = host.store.hashes().hash_kv(0).unwrap();
     drop(host);
     let again = Host::open(dir.path(), 0);
-    assert_eq!(again.store.hash_kv(0).unwrap(), before);
+    assert_eq!(again.store.hashes().hash_kv(0).unwrap(), before);
 }
 
 /// Applies one entry and returns whether the member would keep running.

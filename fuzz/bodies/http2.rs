@@ -3,7 +3,6 @@
 //! that the client opened.
 
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -153,12 +152,12 @@ struct EchoBody(Option<Bytes>, bool);
 
 impl http_body::Body for EchoBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = http2::Aborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, http2::Aborted>>> {
         if let Some(bytes) = self.0.take() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }

@@ -296,7 +296,10 @@ mod tests {
                 interrupt: &Interrupt::default(),
             };
             for revision in -1..=member.store.current_revision() + 1 {
-                let expected = store.hash_kv(revision).map_err(|error| error.to_string());
+                let expected = store
+                    .hashes()
+                    .hash_kv(revision)
+                    .map_err(|error| error.to_string());
                 // The small limit forces several passes.
                 for max_keys in [MAX_KEYS_PER_PASS, 9] {
                     let got = records.hash(revision, max_keys);

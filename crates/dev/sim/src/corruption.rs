@@ -231,7 +231,7 @@ impl World {
         let Some(leader) = host.process.as_ref().filter(|_| is_able) else {
             return false;
         };
-        if !leader.member.is_leader() || !leader.member.store().has_corrupt_records() {
+        if !leader.member.is_leader() || !leader.member.store().corruption().exists() {
             return false;
         }
         let (voters, first) = (
@@ -270,7 +270,7 @@ impl World {
         let (subject, is_damaged) = (&process.member, host.damage.has_happened());
         let has_cause =
             is_damaged || host.is_diverged || host.has_hit_faults() || host.disk.killed();
-        if !has_cause && (subject.is_quarantined() || subject.store().has_corrupt_records()) {
+        if !has_cause && (subject.is_quarantined() || subject.store().corruption().exists()) {
             let errors = subject.status().errors;
             self.oracle.report_violation(format!(
                 "member {member} reports intact data as corrupt: {errors:?}"
@@ -311,6 +311,7 @@ impl World {
         let has = |(_, peer): (usize, &crate::node::Process)| {
             peer.member
                 .store()
+                .corruption()
                 .intact_record(&record.position, checksum)
                 .is_some()
         };
@@ -320,7 +321,7 @@ impl World {
     fn unrepaired(&self, member: usize) -> Vec<CorruptRecord> {
         let process = self.hosts[member].process.as_ref();
         process
-            .map(|process| process.member.store().unrepaired_records())
+            .map(|process| process.member.store().corruption().unrepaired())
             .unwrap_or_default()
     }
 

@@ -101,7 +101,7 @@ impl World {
             return;
         };
         // This fails only after a disk fault.
-        let Ok(image) = process.member.store().backend().snapshot() else {
+        let Ok(image) = process.member.backend().snapshot() else {
             return;
         };
         let (oracle, metrics) = (Arc::clone(&self.oracle), Arc::clone(&host.metrics));

@@ -195,7 +195,7 @@ impl World {
             let Some(process) = &self.hosts[at].process else {
                 continue;
             };
-            let hash = match process.member.store().hash_kv(0) {
+            let hash = match process.member.store().hashes().hash_kv(0) {
                 Ok(hash) => (hash.hash, hash.compact_revision, hash.hash_revision),
                 Err(error) => {
                     self.oracle
@@ -203,7 +203,7 @@ impl World {
                     return;
                 }
             };
-            let database = process.member.store().backend().hash().ok();
+            let database = process.member.backend().hash().ok();
             let members = process.member.membership().conf_state();
             // Applying a conf change that Raft has already seen only returns its configuration.
             let raft = process

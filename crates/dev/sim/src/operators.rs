@@ -80,7 +80,7 @@ impl World {
                 self.remove(member, id);
             }
             Action::Defragment => self.call(member, async |member| {
-                drop(member.store().backend().defrag());
+                drop(member.backend().defrag());
             }),
             Action::Downgrade => self.send_downgrade(member, true),
             Action::CallOff => self.send_downgrade(member, false),

@@ -211,7 +211,7 @@ impl World {
                     return self.reconnect_watcher(number);
                 }
                 let truncated =
-                    store.has_corrupt_records() && truncate_at_missing_prev_kv(&mut response);
+                    store.corruption().exists() && truncate_at_missing_prev_kv(&mut response);
                 if !(truncated && response.events.is_empty())
                     && let Err(error) = watcher.record_response(at, self.now, &response)
                 {

@@ -90,7 +90,7 @@ impl World {
                 None => {}
             },
             Work::Commit => {
-                let committed = process.member.store().backend().flush();
+                let committed = process.member.backend().flush();
                 let host = &mut self.hosts[member];
                 if committed.is_ok() {
                     host.record_stored_members();
@@ -282,7 +282,7 @@ impl World {
             process.is_none_or(|process| {
                 let voters = process.member.membership().conf_state().voters;
                 // A last voter that crashes before the removal is durable restarts with two voters.
-                let may_forget = process.member.store().backend().pending_bytes() > 0;
+                let may_forget = process.member.backend().pending_bytes() > 0;
                 voters.contains(&id) || voters.len() == 1 && may_forget
             })
         });

@@ -97,7 +97,7 @@ impl AutoDefrag {
     /// pages, and might fill the disk.
     async fn wait_for_readers(&self) -> Result<(), Obstacle> {
         for _ in 0..READER_CHECKS {
-            if !self.storage.backend.has_long_readers() {
+            if !self.storage.file.has_long_readers() {
                 return Ok(());
             }
             self.member.runtime.sleep(READER_CHECK_INTERVAL).await;
@@ -125,11 +125,11 @@ impl AutoDefrag {
     }
 
     fn log_start(&self) {
-        let (size, peak) = (self.storage.backend.size(), self.needed_bytes());
+        let (size, peak) = (self.storage.file.size(), self.needed_bytes());
         tracing::info!(
             "current-db-size-bytes" = size,
             "current-db-size" = human_bytes(size),
-            "current-db-size-in-use" = human_bytes(self.storage.backend.size_in_use()),
+            "current-db-size-in-use" = human_bytes(self.storage.file.size_in_use()),
             "peak-db-size-in-use" = human_bytes(peak),
             "nospace-alarm" = self.member.has_no_space(),
             "starting automatic defragmentation"
@@ -138,7 +138,7 @@ impl AutoDefrag {
 
     fn record_success(&self, compactions: u64) {
         self.member.metrics.own.auto_defrags.inc();
-        let size = self.storage.backend.size();
+        let size = self.storage.file.size();
         tracing::info!(
             "current-db-size-bytes" = size,
             "current-db-size" = human_bytes(size),
@@ -192,7 +192,7 @@ impl AutoDefrag {
     /// The member keeps serving even with `StopGRPCServiceOnDefrag`: no operator is watching, and
     /// the copy blocks no request.
     fn rewrite(&self, abort: &OnceLock<String>) -> Result<(), String> {
-        let length = self.storage.backend.size_in_use();
+        let length = self.storage.file.size_in_use();
         self.defragmenter.check_disk(length)?;
         let continues = || {
             if let Err(reason) = self.defragmenter.check_disk(0) {

@@ -80,9 +80,9 @@ pub(super) async fn run(defrag: Arc<AutoDefrag>) {
 impl AutoDefrag {
     fn sample_space(&self) -> Sample {
         // During NOSPACE, no commit may come that would do this.
-        self.storage.backend.reclaim();
+        self.storage.file.reclaim();
         let at = self.member.runtime.now();
-        let (interval, in_use) = (self.policy.interval, self.storage.backend.size_in_use());
+        let (interval, in_use) = (self.policy.interval, self.storage.file.size_in_use());
         self.state().peaks.tick(at, interval, in_use);
         Sample {
             at,
@@ -122,7 +122,7 @@ impl AutoDefrag {
             "time-left" = %GoDuration(warning.time_left),
             "growth-per-minute" = human_bytes(warning.bytes_per_minute),
             "growing-prefix" = %String::from_utf8_lossy(&warning.prefix),
-            "current-db-size-in-use" = human_bytes(self.storage.backend.size_in_use()),
+            "current-db-size-in-use" = human_bytes(self.storage.file.size_in_use()),
             "quota-size" = human_bytes(self.storage.quota.bytes() as u64),
             "database will reach its quota soon at the present growth"
         );
@@ -141,7 +141,10 @@ fn growing_prefix(store: &mvcc::Store, since: i64, lasting_growth: Option<u64>) 
     for from in (first..=last).step_by(stride.max(1) as usize) {
         let (revisions, bytes) = HISTORY_READ_LIMITS;
         // A compaction may overtake the reads, which only makes the sample smaller.
-        let Ok(batch) = store.events_since(from, revisions.min(stride as usize), bytes) else {
+        let Ok(batch) = store
+            .history()
+            .events_since(from, revisions.min(stride as usize), bytes)
+        else {
             continue;
         };
         let scale = stride as f64 / (batch.next - from).max(1) as f64;

@@ -103,7 +103,7 @@ impl AutoDefrag {
         alarms: AlarmControl,
     ) -> Self {
         let state = State {
-            peaks: Peaks::new(storage.backend.size()),
+            peaks: Peaks::new(storage.file.size()),
             turn: Turn::Idle,
             backoff_until: None,
             last_rewrite: None,
@@ -128,7 +128,7 @@ impl AutoDefrag {
     /// Returns the highest use of the database over the last few compactions.
     fn needed_bytes(&self) -> u64 {
         let peaks = &mut self.state().peaks;
-        peaks.observe(self.storage.backend.take_peak_in_use());
+        peaks.observe(self.storage.file.take_peak_in_use());
         peaks.highest()
     }
 
@@ -140,8 +140,8 @@ impl AutoDefrag {
             id: self.member.id,
             // Read this first: a compaction that has finished is then reflected in `is_due`.
             compacted: self.storage.store.finished_compaction(),
-            size: self.storage.backend.size(),
-            in_use: self.storage.backend.size_in_use(),
+            size: self.storage.file.size(),
+            in_use: self.storage.file.size_in_use(),
             quota: self.storage.quota.bytes(),
             applied: self.member.applied(),
             is_corrupt: self.member.is_corrupt(),
@@ -171,7 +171,7 @@ impl AutoDefrag {
         if !self.policy.is_enabled || self.member.is_corrupt() {
             return false;
         }
-        let (size, needed) = (self.storage.backend.size(), self.needed_bytes());
+        let (size, needed) = (self.storage.file.size(), self.needed_bytes());
         let state = self.state();
         if state.backoff_until.is_some_and(|until| now < until) {
             return false;
@@ -180,7 +180,7 @@ impl AutoDefrag {
         let quota = self.storage.quota.bytes();
         let clears_alarm = self.member.has_no_space()
             && !is_safely_below(size, quota)
-            && is_safely_below(self.storage.backend.size_in_use(), quota);
+            && is_safely_below(self.storage.file.size_in_use(), quota);
         // A second rewrite gains nothing unless a compaction has freed pages, or the file has grown.
         let is_unchanged = state.last_rewrite.is_some_and(|(compactions, rewritten)| {
             compactions == state.peaks.compactions()
@@ -212,15 +212,15 @@ impl Extension for AutoDefrag {
     }
 
     fn compacted(&self) {
-        let (peaks, backend) = (&mut self.state().peaks, &self.storage.backend);
-        peaks.observe(backend.take_peak_in_use());
-        peaks.on_compaction(backend.size_in_use());
+        let (peaks, file) = (&mut self.state().peaks, &self.storage.file);
+        peaks.observe(file.take_peak_in_use());
+        peaks.on_compaction(file.size_in_use());
     }
 
     fn defragmented(&self) {
         // A peak above the new size would hide the growth from here on.
-        self.storage.backend.take_peak_in_use();
-        self.state().peaks.forget(self.storage.backend.size());
+        self.storage.file.take_peak_in_use();
+        self.state().peaks.forget(self.storage.file.size());
     }
 
     fn database_replaced(&self) {

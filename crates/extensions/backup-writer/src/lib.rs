@@ -189,10 +189,14 @@ impl Backups {
             Box::new(move || monotonic.since(epoch)),
         );
         let (waker, flag) = (Arc::clone(&wake), Arc::clone(&is_urgent));
-        let journal = Arc::new(Journal::new(clocks, move || {
-            flag.store(true, Ordering::Release);
-            waker.notify_one();
-        }));
+        let journal = Arc::new(Journal::new(
+            clocks,
+            Arc::clone(storage.store.pins()),
+            move || {
+                flag.store(true, Ordering::Release);
+                waker.notify_one();
+            },
+        ));
         journal.restart(&storage.store);
         let shared = Shared {
             ids: Ids::new(&env.seed),

@@ -20,8 +20,6 @@ const MAX_COPY_PAUSE: Duration = Duration::from_millis(250);
 const FAILURES_BEFORE_HANDOVER: u32 = 3;
 /// Minimum time between two warnings while backups keep failing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-/// Without a quota, pinned views are limited as if the database could grow by this many bytes.
-const ROOM_WITHOUT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// The state of the writing task. Times are on the clock of [`MemberView::now`].
 struct Driver {
@@ -314,14 +312,10 @@ impl Driver {
     }
 }
 
-/// Releases the pinned views that have been held for too long, or endanger the quota.
+/// Releases the views that have been held for too long.
 pub(super) fn limit_pins(backups: &Backups) {
-    let (member, storage) = (&backups.member, &backups.storage);
-    let in_use = storage.backend.size_in_use();
-    let quota = u64::try_from(storage.quota.bytes()).unwrap_or(in_use + ROOM_WITHOUT_QUOTA_BYTES);
-    let released = backups
-        .journal
-        .release_pins(member.now(), backups.settings.hold, in_use, quota);
+    let member = &backups.member;
+    let released = (backups.journal).expire_holds(member.space(), backups.settings.hold);
     if !released.is_empty() {
         // The last view of a replaced file unmaps it. If no thread starts, that happens here.
         let _ = member

@@ -19,7 +19,7 @@ pub(super) async fn run(integrity: Arc<Integrity>) {
     let member = &integrity.member;
     while !member.is_stopping() {
         let found = integrity.powers.repair.review_requested();
-        if integrity.storage.store.has_corrupt_records() {
+        if integrity.storage.store.corruption().exists() {
             member
                 .runtime
                 .timeout(member.intervals.recovery, found)
@@ -35,7 +35,7 @@ impl Integrity {
     async fn repair_all(&self) {
         let records = self.powers.repair.review().await;
         if !records.is_empty() && !self.member.limits.report_only {
-            let timeout = if self.storage.store.is_repair_pending() {
+            let timeout = if self.storage.store.corruption().is_repair_pending() {
                 self.member.intervals.repair
             } else {
                 Duration::ZERO
@@ -47,9 +47,9 @@ impl Integrity {
             // Removes the repaired records from the marker file.
             self.powers.repair.review().await;
         }
-        let before = self.storage.store.unrepaired_records();
+        let before = self.storage.store.corruption().unrepaired();
         self.powers.repair.give_up(&records);
-        let unrepaired = self.storage.store.unrepaired_records();
+        let unrepaired = self.storage.store.corruption().unrepaired();
         self.member
             .metrics
             .own
@@ -77,7 +77,7 @@ impl Integrity {
         while let Some(responded) = fetches.next().await {
             if !records
                 .iter()
-                .any(|record| self.storage.store.is_corrupt(record))
+                .any(|record| self.storage.store.corruption().contains(record))
             {
                 return true;
             }
@@ -100,7 +100,7 @@ impl Integrity {
         }
         for record in records
             .iter()
-            .filter(|record| self.storage.store.is_corrupt(record))
+            .filter(|record| self.storage.store.corruption().contains(record))
         {
             let Some(expected) = &record.expected else {
                 continue;

@@ -114,7 +114,7 @@ impl Integrity {
             );
         };
         let store = Arc::clone(&self.storage.store);
-        let read = move || store.intact_record(&position, checksum);
+        let read = move || store.corruption().intact_record(&position, checksum);
         match self.member.runtime.blocking("record", read).await {
             Ok(Some(record)) => routes::protobuf(record),
             _ => routes::respond(StatusCode::NOT_FOUND, "no record with this checksum"),

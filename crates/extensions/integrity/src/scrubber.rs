@@ -45,7 +45,10 @@ impl Worker for Scrubber {
     fn step(&mut self) {
         let (member, store) = (&self.member, &self.storage.store);
         self.pause = self.settings.scrub_step;
-        match store.scrub(&mut self.position, &|| !member.is_stopping()) {
+        match store
+            .verifier()
+            .scrub(&mut self.position, &|| !member.is_stopping())
+        {
             Ok(false) => return,
             Ok(true) => {
                 let now = member.runtime.unix_time().as_secs();

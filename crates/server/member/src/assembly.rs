@@ -64,7 +64,7 @@ pub struct Environment {
 }
 
 /// Starts the watch hub of a store and makes it the store's event sink.
-pub type StartHub<'a> = &'a mut dyn FnMut(&Arc<mvcc::Store>) -> io::Result<watch::Hub>;
+pub type StartHub<'a> = &'a mut dyn FnMut(&mvcc::Maintenance) -> io::Result<watch::Hub>;
 
 /// A member whose state is in memory and whose peers can connect, but which does not take part in
 /// Raft yet.
@@ -226,7 +226,7 @@ impl<'a> Loaded<'a> {
             self.markers,
             &log.start,
             report_only,
-            &state.store,
+            &state.maintenance,
             &serving,
             &env.metrics,
         );
@@ -248,7 +248,7 @@ impl<'a> Loaded<'a> {
             quota: state.quota,
             disk_reserve_bytes: settings.disk_reserve_bytes,
             defrags: Mutex::new(0),
-            backend: state.store.backend(),
+            backend: Arc::clone(&state.backend),
             files: log.files.clone(),
             metrics: Arc::clone(&env.metrics),
             extensions: Arc::clone(&state.extensions),
@@ -273,8 +273,9 @@ impl<'a> Loaded<'a> {
                 Baseline::new(baseline, log.oldest_release, release),
             ),
             node,
-            backend: state.store.backend(),
+            backend: Arc::clone(&state.backend),
             store: state.store,
+            maintenance: state.maintenance,
             lessor: state.lessor,
             membership: state.membership,
             alarms: state.alarms,

@@ -54,6 +54,7 @@ pub struct Member {
     // The replicated state, which only the applier writes.
     pub(crate) applied: AtomicU64,
     pub(crate) store: Arc<mvcc::Store>,
+    pub(crate) maintenance: mvcc::Maintenance,
     pub(crate) backend: Arc<backend::Backend>,
     pub(crate) hub: Arc<watch::Hub>,
     pub(crate) lessor: Arc<Mutex<Lessor>>,
@@ -91,6 +92,11 @@ impl Member {
     /// Returns the time since the member started, which is the clock for leases.
     pub(crate) fn now(&self) -> Duration {
         self.runtime.since(self.epoch)
+    }
+
+    /// Returns the database.
+    pub fn backend(&self) -> &Arc<backend::Backend> {
+        &self.backend
     }
 
     /// Returns the key-value store.
@@ -269,7 +275,7 @@ impl Member {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        self.proposer.admit(op, self.applied())
+        self.proposer.check_backlog(op, self.applied())
     }
 
     /// Waits until everything that was committed when the call began is applied locally.
@@ -358,7 +364,7 @@ impl Member {
 
     /// Closes the database after [`Member::stop`], once the apply thread has finished. Blocks.
     pub fn close(&self) -> Result<(), backend::Error> {
-        if self.store.has_corrupt_records() {
+        if self.store.corruption().exists() {
             // The repair task may not have persisted the latest finding.
             records::review(self);
         }

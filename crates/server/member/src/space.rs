@@ -1,21 +1,17 @@
-//! Disk space and the quota: defragmentation, and limits on the views that slow responses pin.
+//! Disk space and the quota: defragmentation, and the release of pinned views.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use apply::Quota;
 use backend::Backend;
 use go_compat::human_bytes;
 use metrics::Metrics;
-use mvcc::PinnedView;
 use primitives::Mutex;
 
 use crate::Member;
 use crate::extension::{Extension, Extensions};
 use crate::files::Files;
-
-/// Time for which the client of a view may read nothing of its response.
-const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// The room that the database has, and the rewrites of its file.
 pub(crate) struct Space {
@@ -74,43 +70,33 @@ impl Space {
             _ => Ok(()),
         }
     }
+}
 
-    /// Returns whether the disk is nearly full, or the database has used nine tenths of its quota.
-    pub fn is_short(&self) -> bool {
-        let is_near = |quota: u64| self.backend.size_in_use() >= quota - quota / 10;
-        u64::try_from(self.quota.bytes()).is_ok_and(is_near) || self.check_disk(0).is_err()
+impl Member {
+    /// Returns the space of the database as the store judges it.
+    pub(crate) fn space_now(&self) -> mvcc::Space {
+        mvcc::Space {
+            now: self.now(),
+            in_use: self.backend.size_in_use(),
+            // A negative quota is unlimited.
+            quota: u64::try_from(self.space.quota.bytes()).ok(),
+            has_alarm: self.alarms.no_space(),
+            is_disk_short: self.space.check_disk(0).is_err(),
+        }
     }
 }
 
-/// Ends the responses whose view is idle, or threatens the quota or the disk: while a view is pinned,
-/// no freed page is reused and a defragmented file stays on the disk. Must be called once per
-/// `interval`.
-pub(crate) fn release_harmful_views(member: &Member, interval: Duration) {
-    let (mut is_disk_short, mut reason) = (None, "");
-    let ranges = member.store.release_views(|view| {
-        reason = if interval.saturating_mul(view.idle_checks) >= MAX_IDLE_TIME {
-            "the client does not read"
-        } else if threatens_quota(member, view) {
-            "the database is approaching its quota"
-        } else if *is_disk_short.get_or_insert_with(|| member.space.check_disk(0).is_err()) {
-            "the disk is nearly full"
-        } else {
-            return false;
-        };
-        true
-    });
-    if ranges > 0 {
+/// Releases the views of responses and backups that cost too much space: while a view is pinned, no
+/// freed page is reused and a defragmented file stays on the disk.
+pub(crate) fn release_harmful_views(member: &Member) {
+    let released = member.maintenance.release_views(|| member.space_now());
+    if let Some((_, reason)) = released.first() {
         tracing::warn!(
-            ranges,
+            ranges = released.len(),
             reason,
             "abandoned slow responses at a compacted revision"
         );
+        // The last view of a replaced file unmaps it. If no thread starts, that happens here.
+        let _ = (member.runtime).spawn_blocking("release-views", Box::new(move || drop(released)));
     }
-}
-
-/// Returns whether the database has used half of the room that it had when the view was pinned.
-fn threatens_quota(member: &Member, view: PinnedView) -> bool {
-    let is_exceeded = |quota| member.backend.size_in_use() >= view.size_in_use.midpoint(quota);
-    // A negative quota is unlimited.
-    member.alarms.no_space() || u64::try_from(member.space.quota.bytes()).is_ok_and(is_exceeded)
 }

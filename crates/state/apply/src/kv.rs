@@ -5,6 +5,8 @@ use lease::Lessor;
 use mvcc::{Deferral, RangeOptions};
 use primitives::{Mutex, MutexGuard};
 
+use crate::Partial;
+
 /// Maximum number of changes that become visible under the lessor's lock, together with their lease
 /// attachments. Frontend and peer threads wait for that lock to renew leases, so a larger
 /// transaction does not hold it meanwhile.
@@ -42,13 +44,15 @@ pub fn range_options(request: &pb::RangeRequest) -> mvcc::RangeOptions {
 }
 
 /// Converts the store's result to a client response, with the header revision set.
-pub fn range_response(result: mvcc::RangeResult) -> pb::RangeResponse {
-    pb::RangeResponse {
+pub fn range_response(result: mvcc::RangeResult) -> Partial<pb::RangeResponse> {
+    let response = pb::RangeResponse {
         header: header(result.revision),
         kvs: result.kvs,
         more: result.more,
         count: result.count,
-    }
+    };
+    let rest = result.rest.into();
+    Partial { response, rest }
 }
 
 /// Returns a header that carries only a revision, as used for operations inside a transaction.
@@ -107,15 +111,15 @@ pub(crate) fn put(
     txn: &mut mvcc::WriteTxn<'_>,
     put: pb::PutRequest,
     deferral: Option<&mut Deferral>,
-) -> Result<pb::PutResponse, api::Error> {
-    let mut previous = None;
+) -> Result<Partial<pb::PutResponse>, api::Error> {
+    let mut previous = Partial::from(Vec::new());
     let (mut value, mut lease) = (put.value, put.lease);
     if put.ignore_value || put.ignore_lease {
         let Some(kv) = current(txn, &put.key)? else {
-            return Ok(pb::PutResponse {
+            return Ok(previous.map(|_| pb::PutResponse {
                 header: header(txn.revision()),
                 prev_kv: None,
-            });
+            }));
         };
         if put.ignore_value {
             value = kv.value();
@@ -123,15 +127,15 @@ pub(crate) fn put(
         if put.ignore_lease {
             lease = kv.lease();
         }
-        previous = Some(kv).filter(|_| put.prev_kv && deferral.is_some());
+        (previous.response).extend(Some(kv).filter(|_| put.prev_kv && deferral.is_some()));
     } else if put.prev_kv {
-        previous = previous_pairs(txn, &put.key, b"", deferral)?.pop();
+        previous = previous_pairs(txn, &put.key, b"", deferral)?;
     }
     txn.put(&put.key, &value, lease);
-    Ok(pb::PutResponse {
+    Ok(previous.map(|mut pairs| pb::PutResponse {
         header: header(txn.revision()),
-        prev_kv: previous,
-    })
+        prev_kv: pairs.pop(),
+    }))
 }
 
 /// Returns the pairs that a write is about to replace, for its response.
@@ -140,7 +144,7 @@ fn previous_pairs(
     key: &[u8],
     end: &[u8],
     deferral: Option<&mut Deferral>,
-) -> Result<Vec<api::RawKv>, api::Error> {
+) -> Result<Partial<Vec<api::RawKv>>, api::Error> {
     let options = RangeOptions {
         // The read counts in the metrics even if its pairs are not needed.
         count_only: deferral.is_none(),
@@ -150,7 +154,7 @@ fn previous_pairs(
         Some(deferral) => txn.range_deferring(key, end, &options, deferral),
         None => txn.range(key, end, &options),
     };
-    Ok(read.map_err(store_error)?.kvs)
+    Ok(range_response(read.map_err(store_error)?).map(|range| range.kvs))
 }
 
 /// Deletes a range.
@@ -158,18 +162,18 @@ pub(crate) fn delete_range(
     txn: &mut mvcc::WriteTxn<'_>,
     request: &pb::DeleteRangeRequest,
     deferral: Option<&mut Deferral>,
-) -> Result<pb::DeleteRangeResponse, api::Error> {
+) -> Result<Partial<pb::DeleteRangeResponse>, api::Error> {
     let (key, end) = (&request.key, &request.range_end);
-    let mut prev_kvs = Vec::new();
+    let mut previous = Partial::from(Vec::new());
     if request.prev_kv {
-        prev_kvs = previous_pairs(txn, key, end, deferral)?;
+        previous = previous_pairs(txn, key, end, deferral)?;
     }
-    let count = txn.delete_range(key, end).len() as i64;
-    Ok(pb::DeleteRangeResponse {
+    let deleted = txn.delete_range(key, end).len() as i64;
+    Ok(previous.map(|prev_kvs| pb::DeleteRangeResponse {
         header: header(txn.revision()),
-        deleted: count,
+        deleted,
         prev_kvs,
-    })
+    }))
 }
 
 /// Finishes a transaction, then updates the lease attachments of its keys. In this order, a

@@ -14,6 +14,7 @@ mod host;
 mod invalid_utf8;
 mod kv;
 mod machine;
+mod partial;
 mod quota;
 mod request;
 mod rules;
@@ -26,6 +27,7 @@ pub use fingerprints::{Fingerprint, Fingerprints};
 pub use host::ApplyHost;
 pub use kv::{is_rebuilding, range_options, range_response, store_error};
 pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachine, StateMachineParts};
+pub use partial::{Partial, Rest};
 pub use quota::{Quota, put_cost, txn_cost};
 pub use request::{DecodeError, Op, Request, encode};
 pub use rules::Rules;
@@ -55,24 +57,27 @@ pub enum Response {
     Auth(auth::AuthResponse),
     /// The request has no response payload (attributes, versions, checkpoints).
     Done,
-    /// A response whose placeholders stand, in order, for these ranges.
-    Partial(Box<Self>, Vec<mvcc::DeferredRange>),
+    /// A response that lacks these pairs.
+    Partial(Box<Self>, Rest),
 }
 
 impl Response {
-    /// Returns the response with its placeholders, and the ranges that they stand for.
-    pub fn into_parts(self) -> (Self, Vec<mvcc::DeferredRange>) {
+    /// Separates the response from its deferred pairs.
+    pub fn into_partial(self) -> Partial<Self> {
         match self {
-            Self::Partial(response, deferred) => (*response, deferred),
-            response => (response, Vec::new()),
+            Self::Partial(response, rest) => Partial {
+                response: *response,
+                rest,
+            },
+            response => response.into(),
         }
     }
 
-    /// Attaches the ranges that were deferred while the response was built.
-    fn with_deferred(self, deferral: Option<mvcc::Deferral>) -> Self {
-        match deferral.map(mvcc::Deferral::into_ranges) {
-            Some(deferred) if !deferred.is_empty() => Self::Partial(Box::new(self), deferred),
-            _ => self,
+    /// The reverse of [`Self::into_partial`].
+    fn from_partial(Partial { response, rest }: Partial<Self>) -> Self {
+        match rest {
+            Rest::None => response,
+            rest => Self::Partial(Box::new(response), rest),
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::alarm::{AlarmView, Alarms};
 use crate::digests::{DigestRecorder, Digests};
 use crate::quota::Quota;
 use crate::request::{Op, Request};
-use crate::{Fingerprints, Response, Rules, kv, txn};
+use crate::{Fingerprints, Partial, Response, Rules, kv, txn};
 
 /// The components of a [`StateMachine`].
 pub struct StateMachineParts {
@@ -403,14 +403,15 @@ impl StateMachine {
         now: Duration,
     ) -> Result<Response, api::Error> {
         let mut deferral = has_waiter.then(Deferral::default);
-        let response = match op {
+        match op {
             Op::Put(request) => self.put(request, has_waiter).map(Response::Put),
             Op::DeleteRange(request) => self
                 .delete_range(&request, deferral.as_mut())
-                .map(Response::DeleteRange),
+                .map(|it| Response::from_partial(it.map(Response::DeleteRange))),
             Op::Txn(mut request) => {
                 self.rules.rewrite_compares(&mut request);
-                self.txn(request, deferral.as_mut()).map(Response::Txn)
+                self.txn(request, deferral.as_mut())
+                    .map(|it| Response::from_partial(it.map(Response::Txn)))
             }
             Op::Range(request) => {
                 if !has_waiter {
@@ -422,7 +423,7 @@ impl StateMachine {
                     &request.range_end,
                     &kv::range_options(&request),
                 )
-                .map(|result| Response::Range(kv::range_response(result)))
+                .map(|result| Response::Range(kv::range_response(result).response))
                 .map_err(kv::store_error)
             }
             Op::Compaction(request) => self.compact(&request).map(Response::Compaction),
@@ -439,8 +440,7 @@ impl StateMachine {
             | Op::DowngradeVersionTest
             | Op::Auth(_)
             | Op::Skipped { .. } => Ok(Response::Done),
-        };
-        Ok(response?.with_deferred(deferral))
+        }
     }
 
     fn put(
@@ -451,7 +451,7 @@ impl StateMachine {
         let mut txn = self.kv.begin(&mut self.db);
         kv::check_put(&txn, &self.lessor, &request)?;
         let mut one_pair = has_waiter.then(Deferral::never);
-        let response = kv::put(&mut txn, request, one_pair.as_mut())?;
+        let response = kv::put(&mut txn, request, one_pair.as_mut())?.response;
         kv::finish(txn, &self.lessor);
         Ok(response)
     }
@@ -460,7 +460,7 @@ impl StateMachine {
         &mut self,
         request: &pb::DeleteRangeRequest,
         deferral: Option<&mut Deferral>,
-    ) -> Result<pb::DeleteRangeResponse, api::Error> {
+    ) -> Result<Partial<pb::DeleteRangeResponse>, api::Error> {
         let mut txn = self.kv.begin(&mut self.db);
         let response = kv::delete_range(&mut txn, request, deferral)?;
         kv::finish(txn, &self.lessor);
@@ -471,7 +471,7 @@ impl StateMachine {
         &mut self,
         request: pb::TxnRequest,
         deferral: Option<&mut Deferral>,
-    ) -> Result<pb::TxnResponse, api::Error> {
+    ) -> Result<Partial<pb::TxnResponse>, api::Error> {
         let compacted = self.kv.store().compact_revision();
         let mut txn = self.kv.begin(&mut self.db);
         let response = txn::apply(&mut txn, &self.lessor, request, deferral, compacted)?;

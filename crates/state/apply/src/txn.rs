@@ -5,13 +5,13 @@ use std::cmp::Ordering;
 use api::RawKv;
 use api::etcdserverpb as pb;
 use lease::Lessor;
-use mvcc::{Deferral, DeferredRange, KeyMeta, RangeOptions, RangeResult};
+use mvcc::{Deferral, KeyMeta, RangeOptions, RangeResult};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as RequestOp;
 use pb::response_op::Response as ResponseOp;
 use primitives::Mutex;
 
-use crate::kv;
+use crate::{Partial, kv};
 
 /// The result of the compares of each transaction on the chosen path, in pre-order.
 type Path = Vec<bool>;
@@ -27,31 +27,29 @@ pub(crate) fn apply(
     request: pb::TxnRequest,
     deferral: Option<&mut Deferral>,
     compacted: i64,
-) -> Result<pb::TxnResponse, api::Error> {
+) -> Result<Partial<pb::TxnResponse>, api::Error> {
     let mut path = Path::new();
     choose_path(txn, &request, &mut path)?;
     check(txn, lessor, &request, &mut path.iter(), compacted)?;
-    let mut response = execute(txn, request, &mut path.iter(), deferral)?;
-    response.header = kv::header(txn.revision());
-    Ok(response)
+    let mut partial = execute(txn, request, &mut path.iter(), deferral)?;
+    partial.response.header = kv::header(txn.revision());
+    Ok(partial)
 }
 
-/// Executes a read-only transaction at a single revision of the store. Also returns the ranges that
-/// the placeholders in the response stand for.
+/// Executes a read-only transaction at a single revision of the store.
 pub fn read_only(
     store: &mvcc::Store,
     request: &pb::TxnRequest,
-) -> Result<(pb::TxnResponse, Vec<DeferredRange>), api::Error> {
+) -> Result<Partial<pb::TxnResponse>, api::Error> {
     loop {
         let reader = AtRevision {
             store,
             revision: store.current_revision(),
         };
-        let mut deferral = Deferral::default();
-        match read_at(&reader, request, &mut deferral) {
+        match read_at(&reader, request, &mut Deferral::default()) {
             // A concurrent compaction removed the transaction's revision, so retry.
             Err(api::Error::Compacted) if store.compact_revision() > reader.revision => {}
-            other => return Ok((other?, deferral.into_ranges())),
+            other => return other,
         }
     }
 }
@@ -60,7 +58,7 @@ fn read_at(
     reader: &AtRevision<'_>,
     request: &pb::TxnRequest,
     deferral: &mut Deferral,
-) -> Result<pb::TxnResponse, api::Error> {
+) -> Result<Partial<pb::TxnResponse>, api::Error> {
     let succeeded = all_hold(reader, &request.compare)?;
     let ops = if succeeded {
         &request.success
@@ -80,27 +78,38 @@ fn read_at(
             reader.store.compact_revision(),
         )?;
     }
-    let mut responses = Vec::with_capacity(ops.len());
+    let mut whole = empty_response(succeeded, ops.len());
+    whole.response.header = kv::header(reader.revision);
     for range in ranges() {
         let mut options = kv::range_options(range);
         if options.revision <= 0 {
             options.revision = reader.revision;
         }
-        let mut response = reader
+        let mut read = reader
             .store
             .range_deferring(&range.key, &range.range_end, &options, deferral)
             .map(kv::range_response)
             .map_err(kv::store_error)?;
-        response.header = kv::header(reader.revision);
-        responses.push(pb::ResponseOp {
-            response: Some(ResponseOp::ResponseRange(response)),
-        });
+        read.response.header = kv::header(reader.revision);
+        push(&mut whole, read.map(ResponseOp::ResponseRange));
     }
-    Ok(pb::TxnResponse {
-        header: kv::header(reader.revision),
+    Ok(whole)
+}
+
+/// Returns a transaction's response with room for its `operations`.
+fn empty_response(succeeded: bool, operations: usize) -> Partial<pb::TxnResponse> {
+    Partial::from(pb::TxnResponse {
+        header: None,
         succeeded,
-        responses,
+        responses: Vec::with_capacity(operations),
     })
+}
+
+/// Appends the response of an operation.
+fn push(whole: &mut Partial<pb::TxnResponse>, operation: Partial<ResponseOp>) {
+    let (responses, response) = (&mut whole.response.responses, Some(operation.response));
+    whole.rest.insert(responses.len(), operation.rest);
+    responses.push(pb::ResponseOp { response });
 }
 
 /// The state that compares read: that before a write transaction, or the store at a fixed revision.
@@ -328,53 +337,48 @@ fn execute(
     request: pb::TxnRequest,
     path: &mut std::slice::Iter<'_, bool>,
     mut deferral: Option<&mut Deferral>,
-) -> Result<pb::TxnResponse, api::Error> {
+) -> Result<Partial<pb::TxnResponse>, api::Error> {
     let succeeded = next_branch(path);
     let ops = if succeeded {
         request.success
     } else {
         request.failure
     };
-    let mut responses = Vec::with_capacity(ops.len());
+    let mut whole = empty_response(succeeded, ops.len());
     for op in ops {
+        let deferral = deferral.as_deref_mut();
         let response = match op.request {
             Some(RequestOp::RequestRange(range)) => {
-                ResponseOp::ResponseRange(execute_range(txn, &range, deferral.as_deref_mut())?)
+                execute_range(txn, &range, deferral)?.map(ResponseOp::ResponseRange)
             }
             Some(RequestOp::RequestPut(put)) => {
-                ResponseOp::ResponsePut(kv::put(txn, put, deferral.as_deref_mut())?)
+                kv::put(txn, put, deferral)?.map(ResponseOp::ResponsePut)
             }
-            Some(RequestOp::RequestDeleteRange(delete)) => ResponseOp::ResponseDeleteRange(
-                kv::delete_range(txn, &delete, deferral.as_deref_mut())?,
-            ),
+            Some(RequestOp::RequestDeleteRange(delete)) => {
+                kv::delete_range(txn, &delete, deferral)?.map(ResponseOp::ResponseDeleteRange)
+            }
             Some(RequestOp::RequestTxn(nested)) => {
-                let mut nested_response = execute(txn, nested, path, deferral.as_deref_mut())?;
-                nested_response.header = Some(pb::ResponseHeader::default());
-                ResponseOp::ResponseTxn(nested_response)
+                let mut nested = execute(txn, nested, path, deferral)?;
+                nested.response.header = Some(pb::ResponseHeader::default());
+                nested.map(ResponseOp::ResponseTxn)
             }
             None => continue,
         };
-        responses.push(pb::ResponseOp {
-            response: Some(response),
-        });
+        push(&mut whole, response);
     }
-    Ok(pb::TxnResponse {
-        header: None,
-        succeeded,
-        responses,
-    })
+    Ok(whole)
 }
 
 fn execute_range(
     txn: &mvcc::WriteTxn<'_>,
     range: &pb::RangeRequest,
     deferral: Option<&mut Deferral>,
-) -> Result<pb::RangeResponse, api::Error> {
+) -> Result<Partial<pb::RangeResponse>, api::Error> {
     let Some(deferral) = deferral else {
-        return Ok(pb::RangeResponse {
+        return Ok(Partial::from(pb::RangeResponse {
             header: kv::header(txn.revision()),
             ..Default::default()
-        });
+        }));
     };
     txn.range_deferring(
         &range.key,

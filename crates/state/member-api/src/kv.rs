@@ -37,10 +37,9 @@ pub trait Kv: Sync {
         request: pb::RangeRequest,
     ) -> impl Future<Output = Result<pb::RangeResponse, Error>> + Send {
         async move {
-            let partial = self.begin_range(caller, request).await?;
-            partial
-                .complete(self, |range, lists| fill_list(&mut range.kvs, lists))
-                .await
+            let Partial { mut response, rest } = self.begin_range(caller, request).await?;
+            fill_list(self, &mut response.kvs, &rest).await?;
+            Ok(response)
         }
     }
 
@@ -65,10 +64,9 @@ pub trait Kv: Sync {
         request: pb::DeleteRangeRequest,
     ) -> impl Future<Output = Result<pb::DeleteRangeResponse, Error>> + Send {
         async move {
-            let partial = self.begin_delete_range(caller, request).await?;
-            partial
-                .complete(self, |delete, lists| fill_list(&mut delete.prev_kvs, lists))
-                .await
+            let Partial { mut response, rest } = self.begin_delete_range(caller, request).await?;
+            fill_list(self, &mut response.prev_kvs, &rest).await?;
+            Ok(response)
         }
     }
 
@@ -86,8 +84,9 @@ pub trait Kv: Sync {
         request: pb::TxnRequest,
     ) -> impl Future<Output = Result<pb::TxnResponse, Error>> + Send {
         async move {
-            let partial = self.begin_txn(caller, request).await?;
-            partial.complete(self, fill_txn).await
+            let Partial { mut response, rest } = self.begin_txn(caller, request).await?;
+            fill_txn(self, &mut response, &rest).await?;
+            Ok(response)
         }
     }
 

@@ -20,6 +20,7 @@ pub mod method;
 mod partial;
 mod state;
 
+pub use apply::{Partial, Rest};
 pub use auth::Auth;
 pub use caller::{Caller, Requirement};
 pub use cluster::Cluster;
@@ -28,8 +29,7 @@ pub use inspect::Inspect;
 pub use kv::{Kv, is_read_only, is_serializable};
 pub use lease::Lease;
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
-pub use mvcc::{DeferredRange, is_placeholder};
-pub use partial::Partial;
+pub use mvcc::DeferredRange;
 pub use state::{Entrant, Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 /// All client services of one member.

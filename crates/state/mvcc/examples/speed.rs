@@ -137,7 +137,7 @@ fn main() {
     let store = open(dir.path());
     read(&store, keys, "from the file");
     let start = Instant::now();
-    store.restored.store.hash_kv(0).unwrap();
+    store.restored.store.hashes().hash_kv(0).unwrap();
     println!("HashKV                      {:>10.1?}", start.elapsed());
     let start = Instant::now();
     store.backend.defrag().unwrap();

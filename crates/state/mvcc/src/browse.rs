@@ -142,13 +142,17 @@ fn key_child(entry: &Entry) -> Child {
     }
 }
 
-impl Store {
+/// Reads the keys of a store as a hierarchy, from the index alone.
+#[derive(Clone, Copy, Debug)]
+pub struct Browser<'s>(pub(crate) &'s Store);
+
+impl Browser<'_> {
     /// Lists up to `limit` children of `prefix`, starting at key `from`. Only keys in `visible`
     /// count. Each child costs a few lookups, however many keys it has.
     ///
     /// Children whose keys are all deleted but not yet compacted are included.
-    pub fn children(&self, visible: &KeyRanges, prefix: &[u8], from: &[u8], limit: usize) -> Page {
-        let (tree, end) = (self.read_rebuilt().tree.clone(), prefix_end(prefix));
+    pub fn children(self, visible: &KeyRanges, prefix: &[u8], from: &[u8], limit: usize) -> Page {
+        let (tree, end) = (self.0.read_rebuilt().tree.clone(), prefix_end(prefix));
         let all = Span {
             start: prefix,
             end: end.as_deref(),
@@ -187,7 +191,7 @@ impl Store {
     /// starting at key `from`. The search stops early, with [`Page::next`], after a bounded amount
     /// of work.
     pub fn search(
-        &self,
+        self,
         visible: &KeyRanges,
         prefix: &[u8],
         text: &[u8],
@@ -199,7 +203,7 @@ impl Store {
             start: prefix,
             end: end.as_deref(),
         };
-        let tree = || self.read_rebuilt().tree.clone();
+        let tree = || self.0.read_rebuilt().tree.clone();
         let mut page = Page {
             total: visible.usage(&tree(), all),
             ..Page::default()
@@ -238,8 +242,8 @@ impl Store {
 
     /// Returns up to `limit` changes of `key` before revision `before`, newest first. The oldest
     /// may precede the compacted revision; its value is readable at that revision.
-    pub fn key_history(&self, key: &[u8], before: i64, limit: usize) -> Vec<Change> {
-        let state = self.read_rebuilt();
+    pub fn key_history(self, key: &[u8], before: i64, limit: usize) -> Vec<Change> {
+        let state = self.0.read_rebuilt();
         let (entry, last, compacted) =
             (state.tree.get(key).cloned(), state.current, state.compacted);
         drop(state);

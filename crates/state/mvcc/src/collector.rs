@@ -3,14 +3,12 @@
 
 use std::ops::ControlFlow;
 
-use api::RawKv;
-
 use crate::deferred::{Extent, Source};
 use crate::index::KeyMeta;
 use crate::rows::{self, Row};
 use crate::span::Span;
 use crate::state::ValueSource;
-use crate::{Deferral, Error, RangeOptions, Revision, Store, deferral, record};
+use crate::{Deferral, DeferredRange, Error, RangeOptions, RangeResult, Revision, Store, record};
 
 /// What a range read selects. Repeating it gives the same rows until `at` is compacted.
 #[derive(Clone, Copy)]
@@ -24,6 +22,7 @@ pub(crate) struct Query<'q> {
 
 /// Receives the live keys of a query in key order.
 pub(crate) struct Collector<'c> {
+    store: &'c Store,
     query: Query<'c>,
     deferral: &'c mut Deferral,
     rows: Vec<Row>,
@@ -34,8 +33,9 @@ pub(crate) struct Collector<'c> {
 }
 
 impl<'c> Collector<'c> {
-    pub fn new(query: Query<'c>, deferral: &'c mut Deferral) -> Self {
+    pub fn new(store: &'c Store, query: Query<'c>, deferral: &'c mut Deferral) -> Self {
         Self {
+            store,
             query,
             deferral,
             rows: Vec::new(),
@@ -78,7 +78,8 @@ impl<'c> Collector<'c> {
             } else {
                 meta.size as usize
             };
-            if self.first_deferred.is_none() && self.deferral.admit(size) {
+            let pool = &self.store.config.responses;
+            if self.first_deferred.is_none() && self.deferral.try_spend(size, pool) {
                 self.rows.push(row());
                 return ControlFlow::Continue(());
             }
@@ -97,54 +98,50 @@ impl<'c> Collector<'c> {
     /// They were collected up to [`RangeOptions::read_limit`]. With a sort target other than the key
     /// but no sort order, the result therefore comes from the first keys, not from the lowest
     /// targets of the whole range.
-    fn sort(&mut self, store: &Store, values: &ValueSource) -> Result<(), Error> {
+    fn sort(&mut self, values: &ValueSource) -> Result<(), Error> {
         let Query { epoch, options, .. } = self.query;
-        rows::sort(store, epoch, values, &mut self.rows, options)?;
+        rows::sort(self.store, epoch, values, &mut self.rows, options)?;
         self.more = self.rows.len() > options.max_pairs();
         self.rows.truncate(options.max_pairs());
         Ok(())
     }
 
     /// Returns all rows of a read that is not in key order, without loading them.
-    pub fn into_sorted(mut self, store: &Store, values: &ValueSource) -> Result<Vec<Row>, Error> {
-        self.sort(store, values)?;
+    pub fn into_sorted(mut self, values: &ValueSource) -> Result<Vec<Row>, Error> {
+        self.sort(values)?;
         Ok(self.rows)
     }
 
-    /// Returns the pairs and the `more` flag, or `None` if the read must be repeated without
-    /// deferral. The caller must keep the query's revision from being compacted meanwhile.
-    pub fn finish(
-        mut self,
-        store: &Store,
-        values: &ValueSource,
-    ) -> Result<Option<(Vec<RawKv>, bool)>, Error> {
+    /// Returns the result without its revision and count, or `None` if the read must be repeated
+    /// without deferral. The caller must keep the query's revision from being compacted meanwhile.
+    pub fn finish(mut self, values: &ValueSource) -> Result<Option<RangeResult>, Error> {
+        let (store, query) = (self.store, self.query);
         let mut source = self.first_deferred.take().map(Source::Scan);
-        if !self.query.options.is_ascending() {
-            self.sort(store, values)?;
-            let admitted = self
-                .rows
-                .iter()
-                .take_while(|row| self.deferral.admit(row.size()));
-            let admitted = admitted.count();
-            let rest = &self.rows[admitted..];
-            for row in rest {
-                self.deferred.add(row.size());
-            }
-            source = (!rest.is_empty()).then(|| Source::sorted(self.query, admitted, rest));
-            self.rows.truncate(admitted);
+        if !query.options.is_ascending() {
+            self.sort(values)?;
+            let pool = &store.config.responses;
+            let fits = |row: &&Row| self.deferral.try_spend(row.size(), pool);
+            let first = self.rows.iter().take_while(fits).count();
+            let rest = &self.rows[first..];
+            self.deferred = Extent::of(rest);
+            source = (!rest.is_empty()).then(|| Source::sorted(query.options, first, rest, pool));
+            self.rows.truncate(first);
             self.rows.shrink_to_fit();
         }
         // A response announces its length, and cannot report an error cleanly once it has begun.
-        if source.is_some() && (self.deferred.has_unknown_size || store.has_corrupt_records()) {
+        if source.is_some() && (self.deferred.has_unknown_size || store.corruption().exists()) {
             return Ok(None);
         }
-        store.load(self.query.epoch, values, &mut self.rows)?;
-        let mut kvs = rows::into_pairs(self.rows)?;
-        if let Some(source) = source {
-            let ranges = &mut self.deferral.ranges;
-            ranges.push(store.defer(self.query, source, self.deferred, ranges.first()));
-            kvs.push(deferral::placeholder());
-        }
-        Ok(Some((kvs, self.more)))
+        store.load(query.epoch, values, &mut self.rows)?;
+        let defer = |source| {
+            let reads = self.deferral.reads.get_or_insert_default().clone();
+            DeferredRange::new(store, query, source, self.deferred, reads)
+        };
+        Ok(Some(RangeResult {
+            kvs: rows::into_pairs(self.rows)?,
+            rest: source.map(defer),
+            more: self.more,
+            ..RangeResult::default()
+        }))
     }
 }

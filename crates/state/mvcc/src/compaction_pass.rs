@@ -50,8 +50,7 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         "reads below it must already fail"
     );
     store.pins.wait_below(job.revision);
-    store.keep_retained(job.previous..=job.revision - 1);
-    store.detach_below(job.revision);
+    store.pins.protect_below(store, job.revision);
     tracing::info!(revision = job.revision, "compact tree index");
     let began = now();
     let keep = compact_index(store, job.revision);
@@ -82,7 +81,7 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
     }
     if job.keep_hash {
         let (revision, compact_revision) = (job.revision, job.previous);
-        store.hashes.push(CompactionHash {
+        store.recent_hashes.push(CompactionHash {
             hash,
             revision,
             compact_revision,

@@ -1,14 +1,14 @@
 //! Registry of corrupt records, and their repair.
 //!
 //! The index holds the checksum of every record. A read that finds a record changed or missing registers it as a suspect.
-//! [`Store::review_corrupt_records`] confirms suspects against the index and drops records that are intact again or
-//! compacted. [`Store::repair`] writes back a copy that matches the index's checksum.
+//! [`Corruption::review`] confirms suspects against the index and drops records that are intact again or
+//! compacted. [`Maintenance::repair`](crate::Maintenance::repair) writes back a copy that matches the index's checksum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use backend::{Bucket, Op, View};
+use backend::{Bucket, View};
 use bytes::Bytes;
 use primitives::{Mutex, MutexGuard};
 
@@ -111,7 +111,7 @@ pub(crate) struct Registry {
     /// Whether any slot is not yet overdue. Read for every watch response with `prev_kv`.
     pending: AtomicBool,
     changes: AtomicU64,
-    listener: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    pub listener: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Registry {
@@ -144,34 +144,50 @@ impl Registry {
             true
         });
     }
-}
 
-impl Store {
-    /// Sets the listener that is called when a read finds a new corrupt record. The caller becomes
-    /// responsible for repairs. Only the first call has an effect.
-    pub fn on_corruption(&self, listener: impl Fn() + Send + Sync + 'static) {
-        let _ = self.corrupt.listener.set(Box::new(listener));
+    /// Records that the first attempt to repair these records has failed.
+    pub fn mark_overdue(&self, records: &[CorruptRecord]) {
+        self.update(|slots| {
+            let mut changed = false;
+            for record in records {
+                if let Some(slot) = slots.get_mut(&record.position) {
+                    changed |= !std::mem::replace(&mut slot.overdue, true);
+                }
+            }
+            changed
+        });
     }
 
+    /// Removes a repaired record, and returns whether it was registered.
+    pub fn remove(&self, record: &CorruptRecord) -> bool {
+        self.update(|slots| slots.remove(&record.position).is_some())
+    }
+}
+
+/// Reads and reviews the list of the corrupt records of a store.
+#[derive(Clone, Copy, Debug)]
+pub struct Corruption<'s>(pub(crate) &'s Store);
+
+impl Corruption<'_> {
     /// Returns whether any record is known or suspected to be corrupt.
-    pub fn has_corrupt_records(&self) -> bool {
-        !self.corrupt.lock().is_empty()
+    pub fn exists(self) -> bool {
+        !self.0.corrupt.lock().is_empty()
     }
 
     /// Returns whether this record is still registered as corrupt.
-    pub fn is_corrupt(&self, record: &CorruptRecord) -> bool {
-        self.corrupt.lock().contains_key(&record.position)
+    pub fn contains(self, record: &CorruptRecord) -> bool {
+        self.0.corrupt.lock().contains_key(&record.position)
     }
 
     /// Returns whether the first attempt to repair some record is still in progress, so that a read
     /// is worth retrying.
-    pub fn is_repair_pending(&self) -> bool {
-        self.corrupt.pending.load(Ordering::Acquire) && self.corrupt.listener.get().is_some()
+    pub fn is_repair_pending(self) -> bool {
+        self.0.corrupt.pending.load(Ordering::Acquire) && self.0.corrupt.listener.get().is_some()
     }
 
     /// Runs `read`. Returns `None` if it needs a record whose repair is pending; the caller should retry shortly.
     pub fn unless_repairing<T>(
-        &self,
+        self,
         read: impl Fn() -> Result<T, Error>,
     ) -> Option<Result<T, Error>> {
         match read() {
@@ -183,38 +199,25 @@ impl Store {
     }
 
     /// Returns a counter that increases whenever the set of corrupt records or their state changes.
-    pub fn corruption_changes(&self) -> u64 {
-        self.corrupt.changes.load(Ordering::Acquire)
+    pub fn changes(self) -> u64 {
+        self.0.corrupt.changes.load(Ordering::Acquire)
     }
 
     /// Returns the corrupt records whose first repair attempt has failed.
-    pub fn unrepaired_records(&self) -> Vec<CorruptRecord> {
-        let slots = self.corrupt.lock();
+    pub fn unrepaired(self) -> Vec<CorruptRecord> {
+        let slots = self.0.corrupt.lock();
         let overdue = slots.values().filter(|slot| slot.overdue);
         overdue.filter_map(|slot| slot.confirmed.clone()).collect()
     }
 
-    /// Ends the first repair attempt for these records: reads that need one of them fail without waiting from now on.
-    pub fn mark_unrepaired(&self, records: &[CorruptRecord]) {
-        self.corrupt.update(|slots| {
-            let mut changed = false;
-            for record in records {
-                if let Some(slot) = slots.get_mut(&record.position) {
-                    changed |= !std::mem::replace(&mut slot.overdue, true);
-                }
-            }
-            changed
-        });
-    }
-
     /// Registers the record at `position` as a suspect, unless the database of `epoch` has been
     /// replaced. The caller must not hold the index lock.
-    pub(crate) fn suspect(&self, epoch: u64, position: &[u8]) {
-        let state = self.read();
+    pub(crate) fn suspect(self, epoch: u64, position: &[u8]) {
+        let state = self.0.read();
         if state.epoch != epoch || state.frozen.is_some() {
             return;
         }
-        let added = self.corrupt.update(|slots| {
+        let added = self.0.corrupt.update(|slots| {
             let add = slots.len() < MAX_CORRUPT_RECORDS && !slots.contains_key(position);
             if add {
                 slots.insert(Bytes::copy_from_slice(position), Slot::default());
@@ -222,7 +225,7 @@ impl Store {
             add
         });
         drop(state);
-        if added && let Some(listener) = self.corrupt.listener.get() {
+        if added && let Some(listener) = self.0.corrupt.listener.get() {
             listener();
         }
     }
@@ -230,10 +233,10 @@ impl Store {
     /// Confirms suspects, drops records that are intact or compacted, and returns the rest. Walks
     /// the whole index if there is a new suspect. Fails with [`Error::Closed`] while the database
     /// is being replaced.
-    pub fn review_corrupt_records(&self) -> Result<CorruptList, Error> {
-        let epoch = self.read().epoch;
+    pub fn review(self) -> Result<CorruptList, Error> {
+        let epoch = self.0.read().epoch;
         let (mut records, mut suspects) = (Vec::new(), BTreeSet::new());
-        for (position, slot) in &*self.corrupt.lock() {
+        for (position, slot) in &*self.0.corrupt.lock() {
             match &slot.confirmed {
                 Some(record) => records.push(record.clone()),
                 None => drop(suspects.insert(position.clone())),
@@ -241,12 +244,12 @@ impl Store {
         }
         records.extend(self.identify(epoch, &suspects)?);
         records.sort_by(|a, b| a.position.cmp(&b.position));
-        let view = self.backend().view().with_checked_reads();
+        let view = self.0.backend().view().with_checked_reads();
         // Treat a record on an unreadable page as missing.
         let read = |record: &CorruptRecord| view.get(Bucket::Key, &record.position).ok().flatten();
         let stored: Vec<Option<Bytes>> = records.iter().map(read).collect();
 
-        let state = self.read();
+        let state = self.0.read();
         if state.epoch != epoch || state.frozen.is_some() {
             return Err(Error::Closed);
         }
@@ -273,8 +276,8 @@ impl Store {
         Ok(list)
     }
 
-    fn confirm(&self, corrupt: &[CorruptRecord], dropped: &[Bytes]) {
-        self.corrupt.update(|slots| {
+    fn confirm(self, corrupt: &[CorruptRecord], dropped: &[Bytes]) {
+        self.0.corrupt.update(|slots| {
             for record in corrupt {
                 if let Some(slot) = slots.get_mut(&record.position)
                     && slot.confirmed.replace(record.clone()).is_none()
@@ -291,14 +294,10 @@ impl Store {
     }
 
     /// Looks up what belongs at each position. A corrupt record cannot be trusted to name its key, so this walks the index.
-    fn identify(
-        &self,
-        epoch: u64,
-        suspects: &BTreeSet<Bytes>,
-    ) -> Result<Vec<CorruptRecord>, Error> {
+    fn identify(self, epoch: u64, suspects: &BTreeSet<Bytes>) -> Result<Vec<CorruptRecord>, Error> {
         let mut found = BTreeMap::new();
         if !suspects.is_empty() {
-            self.each_entry(epoch, &mut |entry| {
+            self.0.each_entry(epoch, &mut |entry| {
                 for (stamp, tombstone) in entry.changes() {
                     let position = stamp.revision().key(tombstone);
                     if let Some(position) = suspects.get(position.as_ref()) {
@@ -316,42 +315,19 @@ impl Store {
 
     /// Returns the record at `position` if it has this checksum. Used to serve another member's
     /// repair.
-    pub fn intact_record(&self, position: &[u8], checksum: u32) -> Option<Bytes> {
-        let view = self.backend().view().with_checked_reads();
+    pub fn intact_record(self, position: &[u8], checksum: u32) -> Option<Bytes> {
+        let view = self.0.backend().view().with_checked_reads();
         let stored = view.get(Bucket::Key, position).ok()??;
         (crc32c::crc32c(&stored) == checksum).then_some(stored)
     }
 
     /// Returns an intact copy of a corrupt record from the value cache, if there is one.
-    pub fn cached_copy(&self, record: &CorruptRecord) -> Option<Bytes> {
-        let state = self.read();
+    pub fn cached_copy(self, record: &CorruptRecord) -> Option<Bytes> {
+        let state = self.0.read();
         let entry = state.tree.get(&record.expected.as_ref()?.key)?;
         let copy = entry.cached()?.encoded().clone();
         drop(state);
         record.matches(&copy).then_some(copy)
-    }
-
-    /// Replaces a corrupt record by `copy` and waits until that is durable. Returns false and changes nothing if the copy
-    /// does not match the index's checksum, or if the record is repaired or compacted already.
-    pub fn repair(&self, record: &CorruptRecord, copy: Bytes) -> Result<bool, Error> {
-        if !record.matches(&copy) || !self.is_corrupt(record) {
-            return Ok(false);
-        }
-        // A compaction removes a change from the index before it deletes the record. Under the index lock, this write
-        // therefore either precedes the deletion or does not happen.
-        let state = self.read();
-        if state.frozen.is_some() || !is_indexed(&state.tree, record) {
-            return Ok(false);
-        }
-        let written = state.backend.background(vec![Op::Put {
-            bucket: Bucket::Key,
-            key: record.position.clone(),
-            value: copy,
-        }]);
-        drop(state);
-        written.wait()?;
-        let remove = |slots: &mut Slots| slots.remove(&record.position).is_some();
-        Ok(self.corrupt.update(remove))
     }
 }
 
@@ -368,7 +344,7 @@ fn expected(entry: &Entry, revision: Revision, checksum: u32) -> Expected {
 }
 
 /// Returns whether the index still expects this record.
-fn is_indexed(index: &crate::index::Tree, record: &CorruptRecord) -> bool {
+pub(crate) fn is_indexed(index: &crate::index::Tree, record: &CorruptRecord) -> bool {
     let (Some(expected), Ok((revision, tombstone))) =
         (&record.expected, Revision::parse(&record.position))
     else {

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use api::KeyRange;
 use primitives::Mutex;
 
 use crate::index::{Entry, Leaves, Tree};
@@ -185,7 +184,8 @@ impl Orders {
 }
 
 /// The ranges that are being read by create revision.
-pub(crate) type CreateOrders = Mutex<Orders>;
+#[derive(Debug, Default)]
+pub(crate) struct CreateOrders(Mutex<Orders>);
 
 /// Returns the number of keys that a read needs, if their create revisions alone decide which.
 fn keys_needed(shortlist: Shortlist<'_>) -> Option<(&RangeOptions, usize)> {
@@ -199,20 +199,18 @@ fn keys_needed(shortlist: Shortlist<'_>) -> Option<(&RangeOptions, usize)> {
     is_served.then_some((options, len))
 }
 
-impl Store {
+impl CreateOrders {
     /// Returns whether a read will find its keys by their create revisions, without a scan.
-    pub fn has_create_order(&self, key: &[u8], end: &[u8], options: &RangeOptions) -> bool {
-        let Some(span) = Span::of(KeyRange::new(key, end)) else {
-            return false;
-        };
+    pub fn serves(&self, span: Span<'_>, options: &RangeOptions) -> bool {
         keys_needed(Shortlist::new(options, || 0)).is_some()
-            && self.orders.lock().by_range.contains_key(&bounds(span))
+            && self.0.lock().by_range.contains_key(&bounds(span))
     }
 
     /// Returns the few leaves that contain the shortlist of a read, or `None` if the span must be
     /// scanned. `index` must have been cloned at `epoch`, while revision `at` was readable.
-    pub(crate) fn leaves_by_create(
+    pub fn leaves(
         &self,
+        store: &Store,
         index: &Tree,
         epoch: u64,
         span: Span<'_>,
@@ -226,8 +224,8 @@ impl Store {
         let select =
             |order: &Order| Some(index.leaves_of(order.select(at, options, len)?.into_iter()));
         // A compaction removes the changes that an update would need.
-        let (range, compacted) = (bounds(span), self.compact_revision());
-        let mut orders = self.orders.lock();
+        let (range, compacted) = (bounds(span), store.compact_revision());
+        let mut orders = self.0.lock();
         let mut cached = orders.take(&range);
         let is_usable = |order: &mut Order| {
             order.epoch == epoch && order.at >= compacted && order.update(index, span, at)
@@ -243,7 +241,7 @@ impl Store {
         drop((orders, cached, stale));
         let order = Order::build(index, epoch, span, at, room)?;
         let leaves = select(&order);
-        let left_over = self.orders.lock().put(range, order);
+        let left_over = self.0.lock().put(range, order);
         drop(left_over);
         leaves
     }

@@ -1,27 +1,13 @@
 //! The allowance that decides which pairs of a response are read at once, and which are deferred.
 
-use api::RawKv;
-use bytes::Bytes;
 use in_flight::InFlight;
 
-use crate::DeferredRange;
+use crate::pins::Reads;
 
 /// Size of the pairs that one response reads at once.
 const ALLOWANCE_BYTES: usize = 128 << 10;
 /// The allowance while the memory for responses is exhausted.
 const MIN_ALLOWANCE_BYTES: usize = 8 << 10;
-
-/// The contents of a placeholder. Only the address matters, which no record can have.
-static PLACEHOLDER: [u8; 1] = [0];
-
-pub(crate) fn placeholder() -> RawKv {
-    RawKv::from_encoded(Bytes::from_static(&PLACEHOLDER))
-}
-
-/// Returns whether a pair of a result stands for a [`DeferredRange`].
-pub fn is_placeholder(kv: &RawKv) -> bool {
-    std::ptr::eq(kv.encoded().as_ptr(), PLACEHOLDER.as_ptr())
-}
 
 /// What happens to the pairs beyond the allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +17,7 @@ enum Excess {
     Drop,
 }
 
-/// The allowance that all reads of one response share, and the ranges that exceeded it.
+/// The allowance that all reads of one response share.
 #[derive(Debug)]
 pub struct Deferral {
     excess: Excess,
@@ -39,7 +25,8 @@ pub struct Deferral {
     used: usize,
     /// Looked up only if the response is not small.
     is_memory_short: Option<bool>,
-    pub(crate) ranges: Vec<DeferredRange>,
+    /// Created for the first deferred range.
+    pub(crate) reads: Option<Reads>,
 }
 
 impl Default for Deferral {
@@ -55,7 +42,7 @@ impl Deferral {
             allowance,
             used: 0,
             is_memory_short: None,
-            ranges: Vec::new(),
+            reads: None,
         }
     }
 
@@ -74,23 +61,17 @@ impl Deferral {
         Self::new(Excess::Drop, ALLOWANCE_BYTES)
     }
 
-    /// Returns the deferred ranges, in the order of the reads that have left a placeholder.
-    pub fn into_ranges(self) -> Vec<DeferredRange> {
-        self.ranges
-    }
-
     pub(crate) fn is_page(&self) -> bool {
         self.excess == Excess::Drop
     }
 
     /// Returns whether a pair of `size` bytes is read at once, and counts it if so.
-    pub(crate) fn admit(&mut self, size: usize) -> bool {
+    pub(crate) fn try_spend(&mut self, size: usize, pool: &InFlight) -> bool {
         let total = self.used.saturating_add(size);
-        let is_short = || InFlight::responses().is_full();
         let fits = (total <= self.allowance || self.used == 0)
             && (self.excess != Excess::Defer
                 || total <= MIN_ALLOWANCE_BYTES
-                || !*self.is_memory_short.get_or_insert_with(is_short));
+                || !*self.is_memory_short.get_or_insert_with(|| pool.is_full()));
         if fits {
             self.used = total;
         }

@@ -1,23 +1,22 @@
 //! Deferred ranges: the pairs of a large response, which are read while it is being sent.
 //!
-//! A deferred range is normally just a position in the index, and pins nothing. Before a compaction
-//! or a snapshot removes its revision, it is *detached*: its remaining records are listed, and it
-//! gets a view of the database that still has them.
+//! A deferred range is normally just a position in the index. Before a compaction or a snapshot
+//! removes its revision, it is *detached*: its remaining records are listed, and its [`Hold`] gets a
+//! view of the database that still has them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use api::RawKv;
-use backend::View;
+use api::chunks::field_len;
 use in_flight::{Charge, InFlight, Reservation};
 use primitives::Mutex;
-use prost::encoding::encoded_len_varint;
 
 use crate::collector::{Collector, Query};
-use crate::index::{KeyMeta, Stamp};
+use crate::index::Location;
+use crate::pins::{Hold, Reads};
 use crate::rows::{self, Row};
 use crate::span::Span;
-use crate::state::ValueSource;
 use crate::{Deferral, Error, RangeOptions, Revision, Store};
 
 /// A batch ends with the pair that reaches this size.
@@ -27,8 +26,8 @@ const SMALL_BATCH_BYTES: usize = 8 << 10;
 /// Maximum number of index leaves that one batch examines.
 const BATCH_LEAVES: usize = 16;
 
-fn batch_bytes() -> usize {
-    if InFlight::responses().is_full() {
+fn batch_bytes(pool: &InFlight) -> usize {
+    if pool.is_full() {
         SMALL_BATCH_BYTES
     } else {
         BATCH_BYTES
@@ -44,9 +43,17 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
+    pub fn of(rows: &[Row]) -> Self {
+        let mut extent = Self::default();
+        for row in rows {
+            extent.add(row.size());
+        }
+        extent
+    }
+
     pub fn add(&mut self, size: usize) {
         self.pairs += 1;
-        self.bytes += 1 + encoded_len_varint(size as u64) + size;
+        self.bytes += field_len(size);
         self.has_unknown_size |= size == 0;
     }
 
@@ -55,7 +62,7 @@ impl Extent {
         if options.keys_only {
             self.pairs * size_of::<RawKv>() + self.bytes
         } else {
-            self.pairs * size_of::<Stamp>()
+            self.pairs * size_of::<Location>()
         }
     }
 }
@@ -64,7 +71,7 @@ impl Extent {
 #[derive(Debug)]
 pub(crate) struct List {
     /// The records to load, unless the read is `keys_only`.
-    records: Vec<Stamp>,
+    records: Vec<Location>,
     /// The pairs of a `keys_only` read.
     pairs: Vec<RawKv>,
     /// The number of items that have been read.
@@ -73,19 +80,14 @@ pub(crate) struct List {
 }
 
 impl List {
-    /// Creates an empty list with room for `extent`. It is charged unless its memory is reserved.
-    fn new(extent: Extent, options: &RangeOptions, is_reserved: bool) -> Self {
-        let capacity = |is_used| if is_used { extent.pairs } else { 0 };
-        let bytes = if is_reserved {
-            0
-        } else {
-            extent.list_bytes(options)
-        };
+    /// Creates an empty list with room for `pairs`.
+    fn new(pairs: usize, options: &RangeOptions, charge: Charge) -> Self {
+        let capacity = |is_used| if is_used { pairs } else { 0 };
         Self {
             records: Vec::with_capacity(capacity(!options.keys_only)),
             pairs: Vec::with_capacity(capacity(options.keys_only)),
             position: 0,
-            _charge: InFlight::responses().charge(bytes),
+            _charge: charge,
         }
     }
 
@@ -94,39 +96,24 @@ impl List {
             self.pairs
                 .extend(rows.iter().filter_map(|row| row.kv.clone()));
         } else {
-            let stamp =
-                |row: &Row| Stamp::new(row.meta.modified, row.meta.checksum).with_size(row.size());
-            self.records.extend(rows.iter().map(stamp));
+            self.records.extend(rows.iter().map(Row::location));
         }
     }
 
     /// Returns the rows of the next batch. Their metadata suffices only for loading them.
-    fn batch(&self) -> Vec<Row> {
-        let row = |stamp: Stamp, kv| {
-            let meta = KeyMeta {
-                modified: stamp.revision(),
-                create: 0,
-                version: 0,
-                checksum: stamp.checksum,
-                size: stamp.size() as u32,
-            };
-            Row {
-                meta,
-                kv,
-                is_hot: false,
-            }
-        };
-        let none = Stamp::new(Revision::default(), 0);
+    fn batch(&self, max_bytes: usize) -> Vec<Row> {
         let records = self.records.iter().skip(self.position);
-        let pairs = self.pairs.iter().skip(self.position);
-        let rows = records.map(|stamp| row(*stamp, None));
-        let rows = rows.chain(pairs.map(|kv| row(none, Some(kv.clone()))));
-        let (mut bytes, max_bytes) = (0, batch_bytes());
+        let pairs = self.pairs.iter().skip(self.position).map(|kv| Row {
+            kv: Some(kv.clone()),
+            ..Row::at(Location::default())
+        });
+        let mut bytes = 0;
         let fits = |row: &Row| {
             let before = bytes;
             bytes += row.size();
             before < max_bytes
         };
+        let rows = records.copied().map(Row::at).chain(pairs);
         rows.take_while(fits).collect()
     }
 }
@@ -149,81 +136,76 @@ pub(crate) enum Source {
 impl Source {
     /// Returns the source for `rest`, the rows of a sorted result after the first `skip`. Listing
     /// them is postponed if memory is short.
-    pub fn sorted(query: Query<'_>, skip: usize, rest: &[Row]) -> Self {
-        let mut extent = Extent::default();
-        for row in rest {
-            extent.add(row.size());
-        }
-        let (pool, bytes) = (
-            InFlight::responses().usage(),
-            extent.list_bytes(query.options),
-        );
-        if bytes > SMALL_BATCH_BYTES && pool.used + bytes > pool.limit / 2 {
+    pub fn sorted(options: &RangeOptions, skip: usize, rest: &[Row], pool: &InFlight) -> Self {
+        let (usage, bytes) = (pool.usage(), Extent::of(rest).list_bytes(options));
+        if bytes > SMALL_BATCH_BYTES && usage.used + bytes > usage.limit / 2 {
             return Self::Unsorted { skip };
         }
-        let mut list = List::new(extent, query.options, false);
-        list.extend(rest, query.options);
+        let mut list = List::new(rest.len(), options, pool.charge(bytes));
+        list.extend(rest, options);
         Self::Listed(list)
     }
-}
-
-/// What the caller of [`Store::release_views`] knows about the view of a detached range.
-#[derive(Clone, Copy, Debug)]
-pub struct PinnedView {
-    /// The number of consecutive calls before which nothing of the response was read.
-    pub idle_checks: u32,
-    /// The bytes of the database that were in use when the view was pinned.
-    pub size_in_use: u64,
-}
-
-#[derive(Debug)]
-struct Detached {
-    view: View,
-    status: PinnedView,
-    /// [`Range::batches`] at the last check.
-    batches: u64,
 }
 
 #[derive(Debug, Default)]
 struct Cursor {
     source: Source,
     left: Extent,
-    detached: Option<Detached>,
+    /// `None` once the range needs no further record.
+    hold: Option<Hold>,
     reservation: Option<Reservation>,
 }
 
 #[derive(Debug)]
-struct Range {
+pub(crate) struct Range {
     start: Box<[u8]>,
     end: Option<Box<[u8]>>,
     at: Revision,
     epoch: u64,
     options: RangeOptions,
     extent: Extent,
-    /// The number of batches read from all ranges of the response.
-    batches: Arc<AtomicU64>,
+    reads: Reads,
     /// Locked for a whole batch. A compaction detaches the range first, so a batch needs no pin.
     cursor: Mutex<Cursor>,
 }
 
-impl Range {
-    fn query<'q>(&'q self, start: &'q [u8]) -> Query<'q> {
-        let end = self.end.as_deref();
-        Query {
-            span: Span { start, end },
-            at: self.at,
-            epoch: self.epoch,
-            options: &self.options,
-        }
-    }
-}
-
-/// The pairs that a [placeholder](crate::is_placeholder) stands for. [`Store::read_deferred`]
-/// returns them in batches. Clones share the position.
+/// The last pairs of a result, which have not been read yet. Clones share the position.
 #[derive(Clone, Debug)]
 pub struct DeferredRange(Arc<Range>);
 
+impl PartialEq for DeferredRange {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
 impl DeferredRange {
+    /// Defers the rest of a read, whose revision the caller still keeps from being compacted.
+    pub(crate) fn new(
+        store: &Store,
+        query: Query<'_>,
+        source: Source,
+        extent: Extent,
+        reads: Reads,
+    ) -> Self {
+        let range = Arc::new(Range {
+            start: query.span.start.into(),
+            end: query.span.end.map(Into::into),
+            at: query.at,
+            epoch: query.epoch,
+            options: *query.options,
+            extent,
+            reads: Arc::clone(&reads),
+            cursor: Mutex::default(),
+        });
+        let (oldest, holder) = (query.at.last_complete(), Arc::downgrade(&range));
+        let mut cursor = range.cursor.lock();
+        (cursor.source, cursor.left) = (source, extent);
+        cursor.hold = Some(store.pins.hold(oldest, query.epoch, reads, holder));
+        drop(cursor);
+        Self(range)
+    }
+
     /// Returns the number of pairs, which is never 0.
     pub fn pairs(&self) -> usize {
         self.0.extent.pairs
@@ -241,95 +223,44 @@ impl DeferredRange {
     }
 
     /// Waits for the memory that the next batch needs to sort the range, if it does.
-    pub async fn reserve(&self) {
-        let needs_room = |cursor: &Cursor| {
-            matches!(cursor.source, Source::Unsorted { .. }) && cursor.reservation.is_none()
-        };
+    pub async fn reserve(&self, store: &Store) {
         // A compaction that holds the lock lists the range itself.
-        if self
-            .0
-            .cursor
-            .try_lock()
-            .is_some_and(|cursor| needs_room(&cursor))
-        {
+        let without_room = || {
+            self.0.cursor.try_lock().filter(|cursor| {
+                matches!(cursor.source, Source::Unsorted { .. }) && cursor.reservation.is_none()
+            })
+        };
+        if without_room().is_some() {
             let bytes = self.0.extent.list_bytes(&self.0.options);
-            let reservation = InFlight::responses().reserve(bytes).await;
-            if let Some(mut cursor) = self.0.cursor.try_lock()
-                && needs_room(&cursor)
-            {
+            let reservation = store.config.responses.reserve(bytes).await;
+            if let Some(mut cursor) = without_room() {
                 cursor.reservation = Some(reservation);
             }
         }
     }
-}
 
-/// The deferred ranges of a store.
-#[derive(Debug, Default)]
-pub(crate) struct Registry {
-    attached: Mutex<Vec<Weak<Range>>>,
-    detached: Mutex<Vec<Weak<Range>>>,
-}
-
-/// Adds a range. Those that were dropped are removed whenever the vector would have to grow.
-fn register(ranges: &Mutex<Vec<Weak<Range>>>, range: &Arc<Range>) {
-    let mut ranges = ranges.lock();
-    if ranges.len() == ranges.capacity() {
-        ranges.retain(|range| range.strong_count() > 0);
-        let len = ranges.len();
-        ranges.reserve(len);
-    }
-    ranges.push(Arc::downgrade(range));
-}
-
-impl Store {
-    /// Registers the rest of a read, whose revision the caller still keeps from being compacted.
-    /// `sibling` is another range of the same response.
-    pub(crate) fn defer(
-        &self,
-        query: Query<'_>,
-        source: Source,
-        extent: Extent,
-        sibling: Option<&DeferredRange>,
-    ) -> DeferredRange {
-        let range = Arc::new(Range {
-            start: query.span.start.into(),
-            end: query.span.end.map(Into::into),
-            at: query.at,
-            epoch: query.epoch,
-            options: *query.options,
-            extent,
-            batches: sibling.map_or_else(Arc::default, |sibling| Arc::clone(&sibling.0.batches)),
-            cursor: Mutex::new(Cursor {
-                source,
-                left: extent,
-                ..Cursor::default()
-            }),
-        });
-        register(&self.deferred.attached, &range);
-        DeferredRange(range)
-    }
-
-    /// Returns the next pairs of a deferred range; none if a filter rejects all keys of this step.
-    /// After an error the position is unchanged.
+    /// Returns the next pairs; none if a filter rejects all keys of this step. After an error the
+    /// position is unchanged.
     ///
     /// Fails with [`Error::Closed`] if the range is complete or was abandoned.
-    pub fn read_deferred(&self, range: &DeferredRange) -> Result<Vec<RawKv>, Error> {
-        let range = &*range.0;
+    pub fn read(&self, store: &Store) -> Result<Vec<RawKv>, Error> {
+        let range = &*self.0;
         let cursor = &mut *range.cursor.lock();
-        range.batches.fetch_add(1, Ordering::Relaxed);
+        range.reads.fetch_add(1, Ordering::Relaxed);
         if matches!(cursor.source, Source::Unsorted { .. }) {
-            self.list(range, cursor)?;
+            range.list(store, cursor)?;
         }
         let (mut rows, next) = match &cursor.source {
-            Source::Scan(start) => self.scan_batch(range.query(start), cursor.left.pairs)?,
-            Source::Listed(list) => (list.batch(), None),
+            Source::Scan(start) => range.scan_batch(store, start, cursor.left.pairs)?,
+            Source::Listed(list) => (list.batch(batch_bytes(&store.config.responses)), None),
             Source::Unsorted { .. } | Source::Closed => return Err(Error::Closed),
         };
-        self.load_batch(range, cursor, &mut rows)?;
-        let mut read = Extent::default();
-        for row in &rows {
-            read.add(row.size());
+        if rows.iter().any(|row| row.kv.is_none()) {
+            let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
+            let loaded = hold.load(store, &mut rows)?;
+            store.offer_to_cache(&rows, loaded);
         }
+        let read = Extent::of(&rows);
         let pairs = cursor.left.pairs.checked_sub(read.pairs);
         match pairs.zip(cursor.left.bytes.checked_sub(read.bytes)) {
             Some((0, 0)) => *cursor = Cursor::default(),
@@ -344,25 +275,40 @@ impl Store {
         }
         rows::into_pairs(rows)
     }
+}
 
-    /// Returns up to `max` rows from the start of the query's span, and the key to continue at.
+impl Range {
+    fn query<'q>(&'q self, start: &'q [u8]) -> Query<'q> {
+        let end = self.end.as_deref();
+        Query {
+            span: Span { start, end },
+            at: self.at,
+            epoch: self.epoch,
+            options: &self.options,
+        }
+    }
+
+    /// Returns up to `max` rows from `start` on, and the key to continue at.
     #[allow(clippy::type_complexity)]
     fn scan_batch(
         &self,
-        query: Query<'_>,
+        store: &Store,
+        start: &[u8],
         max: usize,
     ) -> Result<(Vec<Row>, Option<Box<[u8]>>), Error> {
-        let index = self.index(query.epoch).ok_or(Error::Closed)?;
-        let leaves = index.leaves_at(query.span, query.at.last_complete(), BATCH_LEAVES);
+        let span = self.query(start).span;
+        let index = store.index(self.epoch).ok_or(Error::Closed)?;
+        let leaves = index.leaves_at(span, self.at.last_complete(), BATCH_LEAVES);
         drop(index);
-        let (mut rows, mut bytes, max_bytes) = (Vec::new(), 0, batch_bytes());
-        for entry in leaves.entries(query.span) {
+        let (mut rows, mut bytes, max_bytes) =
+            (Vec::new(), 0, batch_bytes(&store.config.responses));
+        for entry in leaves.entries(span) {
             if rows.len() == max || bytes >= max_bytes {
                 return Ok((rows, Some(entry.key().into())));
             }
-            let meta = entry.after(query.at);
-            if let Some(meta) = meta.filter(|meta| rows::passes(meta, query.options)) {
-                let row = Row::new(entry, meta, query.options.keys_only);
+            let meta = entry.after(self.at);
+            if let Some(meta) = meta.filter(|meta| rows::passes(meta, &self.options)) {
+                let row = Row::new(entry, meta, self.options.keys_only);
                 bytes += row.size();
                 rows.push(row);
             }
@@ -370,44 +316,37 @@ impl Store {
         Ok((rows, leaves.next))
     }
 
-    fn load_batch(&self, range: &Range, cursor: &Cursor, rows: &mut [Row]) -> Result<(), Error> {
-        if rows.iter().all(|row| row.kv.is_some()) {
-            return Ok(());
-        }
-        if let Some(detached) = &cursor.detached {
-            let values = ValueSource::Frozen(detached.view.clone());
-            return rows::load(self, range.epoch, &values, rows).map(drop);
-        }
-        let values = self.values(range.epoch).ok_or(Error::Closed)?;
-        let loaded = self.load(range.epoch, &values, rows);
-        self.unless_replaced(loaded, &values, range.epoch)?
-            .ok_or(Error::Closed)
-    }
-
-    /// Makes a range independent of the index.
-    fn list(&self, range: &Range, cursor: &mut Cursor) -> Result<(), Error> {
-        let new_list = || List::new(cursor.left, &range.options, cursor.reservation.is_some());
+    /// Makes the range independent of the index.
+    fn list(&self, store: &Store, cursor: &mut Cursor) -> Result<(), Error> {
+        let new_list = || {
+            let bytes = match cursor.reservation {
+                Some(_) => 0,
+                None => cursor.left.list_bytes(&self.options),
+            };
+            let charge = store.config.responses.charge(bytes);
+            List::new(cursor.left.pairs, &self.options, charge)
+        };
         let list = match &cursor.source {
             Source::Scan(start) => {
                 let (mut list, mut next, mut left) =
                     (new_list(), Some(start.clone()), cursor.left.pairs);
                 while let Some(start) = next.take().filter(|_| left > 0) {
                     let rows;
-                    (rows, next) = self.scan_batch(range.query(&start), left)?;
-                    list.extend(&rows, &range.options);
+                    (rows, next) = self.scan_batch(store, &start, left)?;
+                    list.extend(&rows, &self.options);
                     left -= rows.len();
                 }
                 list
             }
             Source::Unsorted { skip } => {
-                let values = self.values(range.epoch).ok_or(Error::Closed)?;
+                let values = store.values(self.epoch).ok_or(Error::Closed)?;
                 let mut deferral = Deferral::never();
-                let mut collector = Collector::new(range.query(&range.start), &mut deferral);
-                collector.expect(skip + range.extent.pairs);
-                self.scan(&mut collector, None).ok_or(Error::Closed)?;
-                let rows = collector.into_sorted(self, &values)?;
+                let mut collector = Collector::new(store, self.query(&self.start), &mut deferral);
+                collector.expect(skip + self.extent.pairs);
+                store.scan(&mut collector, None).ok_or(Error::Closed)?;
+                let rows = collector.into_sorted(&values)?;
                 let mut list = new_list();
-                list.extend(rows.get(*skip..).unwrap_or_default(), &range.options);
+                list.extend(rows.get(*skip..).unwrap_or_default(), &self.options);
                 list
             }
             Source::Listed(_) | Source::Closed => return Ok(()),
@@ -416,80 +355,15 @@ impl Store {
         Ok(())
     }
 
-    /// Detaches the ranges that need a revision below `revision`, and abandons those for whose lists
-    /// there is no memory. No read below `revision` may be in progress.
-    pub(crate) fn detach_below(&self, revision: i64) {
-        let mut ranges = Vec::new();
-        self.deferred
-            .attached
-            .lock()
-            .retain(|range| match range.upgrade() {
-                Some(range) if range.at.last_complete() < revision => {
-                    ranges.push(range);
-                    false
-                }
-                range => range.is_some(),
-            });
-        if ranges.is_empty() {
-            return;
+    /// Lists the remaining records, or abandons the range if there is no memory for that.
+    pub fn detach(&self, store: &Store) {
+        let cursor = &mut *self.cursor.lock();
+        let has_room =
+            matches!(cursor.source, Source::Listed(_)) || !store.config.responses.is_overdrawn();
+        if !has_room || self.list(store, cursor).is_err() {
+            *cursor = Cursor::default();
+        } else if self.options.keys_only {
+            cursor.hold = None;
         }
-        let state = self.read();
-        let (values, epoch) = (state.values(), state.epoch);
-        drop(state);
-        let status = PinnedView {
-            idle_checks: 0,
-            size_in_use: self.backend().size_in_use(),
-        };
-        // Such a view does not count as a long read, so it postpones no defragmentation.
-        let view = values.view_until(Revision::end_of(revision));
-        for range in ranges {
-            let cursor = &mut *range.cursor.lock();
-            let has_room =
-                matches!(cursor.source, Source::Listed(_)) || !InFlight::responses().is_overdrawn();
-            if range.epoch != epoch || !has_room || self.list(&range, cursor).is_err() {
-                *cursor = Cursor::default();
-            } else if cursor.left.pairs > 0 && !range.options.keys_only {
-                cursor.detached = Some(Detached {
-                    view: view.clone(),
-                    status,
-                    batches: range.batches.load(Ordering::Relaxed),
-                });
-                register(&self.deferred.detached, &range);
-            }
-        }
-    }
-
-    /// Abandons the detached ranges for whose view `must_release` returns true, and returns their
-    /// number. Meant to be called from a timer.
-    pub fn release_views(&self, mut must_release: impl FnMut(PinnedView) -> bool) -> usize {
-        let ranges: Vec<_> = self
-            .deferred
-            .detached
-            .lock()
-            .iter()
-            .filter_map(Weak::upgrade)
-            .collect();
-        let mut released = 0;
-        for range in ranges {
-            // A range that is being read is checked the next time.
-            let Some(mut cursor) = range.cursor.try_lock() else {
-                continue;
-            };
-            let Some(detached) = &mut cursor.detached else {
-                continue;
-            };
-            let batches = range.batches.load(Ordering::Relaxed);
-            let is_idle = std::mem::replace(&mut detached.batches, batches) == batches;
-            detached.status.idle_checks = if is_idle {
-                detached.status.idle_checks.saturating_add(1)
-            } else {
-                0
-            };
-            if must_release(detached.status) {
-                *cursor = Cursor::default();
-                released += 1;
-            }
-        }
-        released
     }
 }

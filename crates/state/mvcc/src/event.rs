@@ -26,7 +26,7 @@ pub struct Event {
     /// Whether this put created the key.
     pub create: bool,
     /// The previous pair, if it was in memory. `None` does not imply that there was none: unless
-    /// `create` is set, call [`crate::Store::kv_at`] with the previous revision.
+    /// `create` is set, call [`crate::Store::locate`] with the previous revision.
     pub prev: Option<RawKv>,
     /// The sub-revision: the index of this change within its transaction.
     pub sub: i64,
@@ -37,7 +37,7 @@ pub trait EventSink: Send + Sync {
     /// Receives the events of a transaction. Called on the apply thread, in revision order, just
     /// before the revision becomes visible to readers, so that a progress notification cannot
     /// overtake its events.
-    fn publish(&self, revision: i64, events: Arc<[Event]>);
+    fn on_events(&self, revision: i64, events: Arc<[Event]>);
     /// Reports that revisions below `revision` can no longer be read.
     fn compacted(&self, revision: i64);
     /// Returns whether [`Event::prev`] is worth a read of the database.

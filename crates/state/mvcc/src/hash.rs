@@ -6,8 +6,6 @@ use std::ops::ControlFlow;
 use backend::{Bucket, View};
 use primitives::Mutex;
 
-use crate::read::MAX_STEP_LEAVES;
-use crate::span::Span;
 use crate::{Error, Revision, Store};
 
 /// The hash starts with the name of the bucket.
@@ -15,7 +13,7 @@ const SEED: &[u8] = b"key";
 /// Number of recent compaction hashes to keep.
 const MAX_COMPACTION_HASHES: usize = 10;
 
-/// The result of [`Store::hash_kv`].
+/// The result of [`Hashes::hash_kv`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
     /// CRC-32C over all records up to `hash_revision` that survive a compaction at
@@ -42,9 +40,9 @@ pub struct CompactionHash {
 
 /// The most recent compaction hashes.
 #[derive(Debug, Default)]
-pub(crate) struct Hashes(Mutex<VecDeque<CompactionHash>>);
+pub(crate) struct RecentHashes(Mutex<VecDeque<CompactionHash>>);
 
-impl Hashes {
+impl RecentHashes {
     pub fn push(&self, hash: CompactionHash) {
         tracing::info!(
             hash = hash.hash,
@@ -118,7 +116,7 @@ impl<'k> KeepCursor<'k> {
     }
 }
 
-/// Hashes the records of the `key` bucket, which must be added in order.
+/// RecentHashes the records of the `key` bucket, which must be added in order.
 pub(crate) struct Hasher<'k> {
     crc: u32,
     compacted: i64,
@@ -161,19 +159,28 @@ impl<'k> Hasher<'k> {
     }
 }
 
-impl Store {
+/// Computes the hashes that members compare.
+#[derive(Clone, Copy, Debug)]
+pub struct Hashes<'s>(pub(crate) &'s Store);
+
+impl Hashes<'_> {
+    /// Returns the hashes of up to ten recent compactions, oldest first.
+    pub fn of_compactions(self) -> Vec<CompactionHash> {
+        self.0.recent_hashes.all()
+    }
+
     /// Returns the hash of the store at `revision`, or at the current revision for 0. Members with
     /// the same data have the same hash. This reads the whole bucket. As in etcd, a negative
     /// revision gives the hash of an empty store.
     ///
     /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the revision cannot be read.
-    pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
+    pub fn hash_kv(self, revision: i64) -> Result<HashKv, Error> {
         let stored = if revision > 0 {
-            self.hashes.at(revision)
+            self.0.recent_hashes.at(revision)
         } else {
             None
         };
-        let state = self.read();
+        let state = self.0.read();
         if let Some(CompactionHash {
             hash,
             revision,
@@ -197,23 +204,23 @@ impl Store {
             });
         }
         drop(state);
-        self.until_consistent(|| self.try_hash(revision))
+        self.0.until_consistent(|| self.try_hash(revision))
     }
 
     /// Returns `None` if the database was replaced during the read.
-    fn try_hash(&self, revision: i64) -> Result<Option<HashKv>, Error> {
-        let state = self.read();
+    fn try_hash(self, revision: i64) -> Result<Option<HashKv>, Error> {
+        let state = self.0.read();
         let at = state.resolve(revision)?;
         let (compacted, current, epoch) = (state.compacted, state.current, state.epoch);
         let values = state.values();
         // The first pin keeps later compactions from deleting records until the view is taken. The
         // second keeps compactions above `at` from changing the index until the keep set is built.
-        let records = self.pins.pin(compacted.min(at));
-        let index = self.pins.pin(at);
+        let records = self.0.pins.pin(compacted.min(at));
+        let index = self.0.pins.pin(at);
         drop(state);
         let view = values.view();
         drop(records);
-        if self.is_replaced(&values, epoch) {
+        if self.0.is_replaced(&values, epoch) {
             return Ok(None);
         }
         let keep = match self.keep_at(at, compacted, epoch) {
@@ -232,11 +239,11 @@ impl Store {
 
     /// Returns the changes that a compaction at `at` would keep for the hash, limited to those at
     /// or below `compacted`.
-    fn keep_at(&self, at: i64, compacted: i64, epoch: u64) -> Result<KeepSet, Error> {
+    fn keep_at(self, at: i64, compacted: i64, epoch: u64) -> Result<KeepSet, Error> {
         let mut keep = Vec::new();
         let mut any = false;
         if compacted > 0 {
-            self.each_entry(epoch, &mut |entry| {
+            self.0.each_entry(epoch, &mut |entry| {
                 if let Some(kept) = entry.kept_for_hash(at) {
                     any = true;
                     keep.extend(Some(kept).filter(|kept| kept.main <= compacted));
@@ -244,31 +251,6 @@ impl Store {
             })?;
         }
         Ok(KeepSet::new(keep, any))
-    }
-
-    /// Visits all index entries, a chunk of leaves at a time. Fails if the database is replaced
-    /// meanwhile.
-    pub(crate) fn each_entry(
-        &self,
-        epoch: u64,
-        visit: &mut dyn FnMut(&crate::index::Entry),
-    ) -> Result<(), Error> {
-        let mut next = Some(Box::default());
-        while let Some(start) = next.take() {
-            let span = Span {
-                start: &start,
-                end: None,
-            };
-            let index = self.index(epoch).ok_or(Error::Closed)?;
-            let leaves = index.leaves(span, MAX_STEP_LEAVES);
-            drop(index);
-            let _ = leaves.visit(span, &mut |entry| {
-                visit(entry);
-                ControlFlow::Continue(())
-            });
-            next = leaves.next;
-        }
-        Ok(())
     }
 }
 

@@ -81,29 +81,34 @@ fn event(revision: Revision, tombstone: bool, value: &[u8]) -> Result<Event, Err
     })
 }
 
-impl Store {
+/// Reads the past events of a store.
+#[derive(Clone, Copy, Debug)]
+pub struct History<'s>(pub(crate) &'s Store);
+
+impl History<'_> {
     /// Returns the events from revision `from` on, in complete transactions. It stops after
     /// `max_revisions` transactions or once `max_bytes` of records have been read, but returns at
     /// least one transaction if there is any.
     ///
     /// Fails with [`Error::Compacted`] if `from` is below the compacted revision.
     pub fn events_since(
-        &self,
+        self,
         from: i64,
         max_revisions: usize,
         max_bytes: usize,
     ) -> Result<EventBatch, Error> {
-        self.until_consistent(|| self.try_events(from, max_revisions, max_bytes))
+        self.0
+            .until_consistent(|| self.try_events(from, max_revisions, max_bytes))
     }
 
     /// Returns `None` if the database was replaced during the read.
     fn try_events(
-        &self,
+        self,
         from: i64,
         max_revisions: usize,
         max_bytes: usize,
     ) -> Result<Option<EventBatch>, Error> {
-        let state = self.read();
+        let state = self.0.read();
         let (current, values, epoch) = (state.current, state.values(), state.epoch);
         let from = from.max(1);
         if state.is_rebuilding {
@@ -119,7 +124,7 @@ impl Store {
                 current,
             }));
         }
-        let pin = self.pins.pin(from);
+        let pin = self.0.pins.pin(from);
         drop(state);
         let batch = EventBatch {
             transactions: Vec::new(),
@@ -145,7 +150,7 @@ impl Store {
                 })
         })?;
         drop(pin);
-        if self.is_replaced(&values, epoch) {
+        if self.0.is_replaced(&values, epoch) {
             return Ok(None);
         }
         collector.close();
@@ -154,7 +159,7 @@ impl Store {
             return Ok(None);
         };
         if let Some(position) = malformed {
-            self.suspect(epoch, &position);
+            self.0.corruption().suspect(epoch, &position);
             // The record may belong to the last transaction that was read.
             let last = Revision::new(collector.open_revision, 0);
             corrupt = corrupt.or(Some(last));
@@ -175,12 +180,7 @@ impl Store {
     /// Returns the first one that must not be served, or the outer `None` if the database was
     /// replaced meanwhile.
     #[allow(clippy::option_option)] // the outer `Option` is the retry signal of `try_events`
-    fn verify(
-        &self,
-        batch: &EventBatch,
-        checksums: &[u32],
-        epoch: u64,
-    ) -> Option<Option<Revision>> {
+    fn verify(self, batch: &EventBatch, checksums: &[u32], epoch: u64) -> Option<Option<Revision>> {
         let events = batch.transactions.iter().flat_map(|(main, events)| {
             let revision = |event: &Event| Revision::new(*main, event.sub);
             events.iter().map(move |event| (revision(event), event))
@@ -188,7 +188,7 @@ impl Store {
         let events: Vec<_> = events.zip(checksums).collect();
         let mut corrupt = Vec::new();
         for chunk in events.chunks(CHECKSUMS_PER_LOCK) {
-            let state = self.read();
+            let state = self.0.read();
             if state.epoch != epoch {
                 return None;
             }
@@ -205,9 +205,11 @@ impl Store {
             }
         }
         for (revision, tombstone) in &corrupt {
-            self.suspect(epoch, revision.key(*tombstone).as_ref());
+            self.0
+                .corruption()
+                .suspect(epoch, revision.key(*tombstone).as_ref());
         }
-        let first = corrupt.first().filter(|_| !self.config.serve_corrupt);
+        let first = corrupt.first().filter(|_| !self.0.config.serve_corrupt);
         Some(first.map(|(revision, _)| *revision))
     }
 }

@@ -81,16 +81,20 @@ pub struct Image {
     epoch: u64,
 }
 
-impl Store {
+/// Reads the raw records of a store, and compares them with its index.
+#[derive(Clone, Copy, Debug)]
+pub struct Verifier<'s>(pub(crate) &'s Store);
+
+impl Verifier<'_> {
     /// Returns an unverified image of the current database.
-    pub fn image(&self) -> Result<Image, Error> {
-        let epoch = self.read().epoch;
-        let bytes = self.backend().snapshot()?;
+    pub fn image(self) -> Result<Image, Error> {
+        let epoch = self.0.read().epoch;
+        let bytes = self.0.backend().snapshot()?;
         Ok(Image { bytes, epoch })
     }
 
-    /// Returns an image of the current database that has passed [`Store::check_image`].
-    pub fn verified_image(&self) -> Result<SnapshotImage, Error> {
+    /// Returns an image of the current database that has passed [`Verifier::check_image`].
+    pub fn verified_image(self) -> Result<SnapshotImage, Error> {
         let image = self.image()?;
         self.check_image(&image, &|_| true)?;
         Ok(image.bytes)
@@ -102,22 +106,26 @@ impl Store {
     /// Fails with [`Error::CorruptRecord`] if the list might not match the image, because records were
     /// found, repaired or compacted meanwhile, or because there are too many.
     pub fn image_with_corrupt_records(
-        &self,
+        self,
         prepare: impl FnOnce(&mut CorruptList),
     ) -> Result<(SnapshotImage, CorruptList), Error> {
-        let changes = self.corruption_changes();
-        let mut list = self.review_corrupt_records()?;
+        let changes = self.0.corruption().changes();
+        let mut list = self.0.corruption().review()?;
         prepare(&mut list);
         let image = self.image()?;
         // A compaction deletes records without updating the registry. The receiver would index a
         // listed record that the image no longer has.
-        self.review_corrupt_records()?;
-        if let Some(gone) = list.records.iter().find(|record| !self.is_corrupt(record)) {
+        self.0.corruption().review()?;
+        if let Some(gone) = list
+            .records
+            .iter()
+            .find(|record| !self.0.corruption().contains(record))
+        {
             return Err(Error::CorruptRecord(gone.revision().unwrap_or_default()));
         }
         let checked = self.check_image(&image, &|_| true);
         let is_complete =
-            self.corruption_changes() == changes && list.records.len() < MAX_CORRUPT_RECORDS;
+            self.0.corruption().changes() == changes && list.records.len() < MAX_CORRUPT_RECORDS;
         match checked {
             Err(Error::CorruptRecord(_)) if is_complete => {}
             checked => checked?,
@@ -132,7 +140,7 @@ impl Store {
     /// the store's database has been replaced, or if `should_continue`, which is called with the
     /// length of each record, returns `false`.
     pub fn check_image(
-        &self,
+        self,
         image: &Image,
         should_continue: ShouldContinue<'_>,
     ) -> Result<(), Error> {
@@ -141,7 +149,7 @@ impl Store {
             return Ok(());
         }
         match self.compare(&content, image.epoch, should_continue)? {
-            Some(revision) if !self.config.serve_corrupt => Err(Error::CorruptRecord(revision)),
+            Some(revision) if !self.0.config.serve_corrupt => Err(Error::CorruptRecord(revision)),
             _ => Ok(()),
         }
     }
@@ -149,7 +157,7 @@ impl Store {
     /// Returns whether the image has exactly the records that are in the index. This is the common
     /// case, and comparing digests detects it without blocking other users of the index.
     fn matches_index(
-        &self,
+        self,
         image: &View,
         epoch: u64,
         should_continue: ShouldContinue<'_>,
@@ -167,7 +175,7 @@ impl Store {
             Ok(ControlFlow::Continue(()))
         })?;
         let mut indexed = 0_u64;
-        self.each_entry(epoch, &mut |entry| {
+        self.0.each_entry(epoch, &mut |entry| {
             indexed = indexed.wrapping_add(entry.digest_until(last));
         })?;
         Ok(is_readable && scanned == indexed)
@@ -176,7 +184,7 @@ impl Store {
     /// Compares the records of an image with the index one by one, which tolerates those that a compaction has yet to delete.
     /// Registers every corrupt record and returns the first.
     pub(crate) fn compare(
-        &self,
+        self,
         image: &View,
         epoch: u64,
         should_continue: ShouldContinue<'_>,
@@ -188,7 +196,8 @@ impl Store {
         })?;
         self.verify_queued(&mut scan, epoch)?;
         let mut indexed = 0;
-        self.each_entry(epoch, &mut |entry| indexed += entry.len_until(scan.last))?;
+        self.0
+            .each_entry(epoch, &mut |entry| indexed += entry.len_until(scan.last))?;
         if scan.matched >= indexed {
             return Ok(scan.corrupt);
         }
@@ -198,19 +207,19 @@ impl Store {
 
     /// Looks up every indexed change up to `last` in the image, registers those without an intact record, and returns one.
     fn find_missing(
-        &self,
+        self,
         image: &View,
         epoch: u64,
         last: Revision,
     ) -> Result<Option<Revision>, Error> {
         let mut missing = None;
-        self.each_entry(epoch, &mut |entry| {
+        self.0.each_entry(epoch, &mut |entry| {
             for (change, tombstone) in entry.changes() {
                 let position = change.revision().key(tombstone);
                 let stored = || image.get(Bucket::Key, position.as_ref()).ok().flatten();
                 let is_intact = |stored: bytes::Bytes| crc32c::crc32c(&stored) == change.checksum;
                 if change.revision() <= last && !stored().is_some_and(is_intact) {
-                    self.suspect(epoch, position.as_ref());
+                    self.0.corruption().suspect(epoch, position.as_ref());
                     missing = Some(change.revision());
                 }
             }
@@ -220,7 +229,7 @@ impl Store {
 
     /// Queues a record for verification. Records are compared with the index in batches.
     pub(crate) fn queue_record<'v>(
-        &self,
+        self,
         scan: &mut ScanState<'v>,
         epoch: u64,
         position: &[u8],
@@ -229,7 +238,7 @@ impl Store {
         let (Ok((revision, tombstone)), Ok(parsed)) =
             (Revision::parse(position), record::parse(value))
         else {
-            self.suspect(epoch, position);
+            self.0.corruption().suspect(epoch, position);
             let revision = Revision::parse(position).map_or(scan.last, |(revision, _)| revision);
             scan.corrupt = scan.corrupt.or(Some(revision));
             return Ok(());
@@ -249,8 +258,8 @@ impl Store {
 
     /// Compares the queued records with the index. Fails with [`Error::Closed`] if the database has
     /// been replaced.
-    pub(crate) fn verify_queued(&self, scan: &mut ScanState<'_>, epoch: u64) -> Result<(), Error> {
-        let state = self.read();
+    pub(crate) fn verify_queued(self, scan: &mut ScanState<'_>, epoch: u64) -> Result<(), Error> {
+        let state = self.0.read();
         if state.epoch != epoch || state.frozen.is_some() {
             return Err(Error::Closed);
         }
@@ -265,7 +274,9 @@ impl Store {
         }
         drop(state);
         for record in corrupt {
-            self.suspect(epoch, record.revision.key(record.tombstone).as_ref());
+            self.0
+                .corruption()
+                .suspect(epoch, record.revision.key(record.tombstone).as_ref());
             scan.corrupt = scan.corrupt.or(Some(record.revision));
         }
         Ok(())

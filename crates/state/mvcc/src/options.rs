@@ -114,12 +114,14 @@ impl RangeOptions {
 }
 
 /// The result of a range read.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct RangeResult {
     /// The store revision at the time of the read, regardless of the requested revision.
     pub revision: i64,
-    /// The pairs. If some were deferred, a [placeholder](crate::is_placeholder) for them comes last.
+    /// The pairs that were read at once.
     pub kvs: Vec<RawKv>,
+    /// The pairs after those, if they were deferred.
+    pub rest: Option<crate::DeferredRange>,
     /// The number of keys in the range at the requested revision, before the limit and the filters.
     pub count: i64,
     /// Whether the limit truncated the result.

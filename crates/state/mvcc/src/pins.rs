@@ -1,23 +1,204 @@
-//! Revision pins, which keep compaction from removing data that a read still needs.
+//! The registry of readers that a compaction or a snapshot must not overtake.
+//!
+//! A short read takes a [`Pin`], and a compaction waits for it. A response that is read while it is
+//! sent takes a [`Hold`], which never delays anything. Before its records are removed, a hold gets a
+//! view of the database that still has them. Backups register their views here too.
+//!
+//! A view keeps freed pages from being reused, so [`Space::objects_to`] limits all of them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use api::RawKv;
+use backend::View;
 use primitives::{Condvar, Mutex};
 
-/// The revisions that are being read outside the index lock.
-///
-/// A compaction waits until all pins below its revision are released. No new ones can appear there,
-/// because such reads are rejected as soon as the compaction is applied.
+use crate::deferred::Range;
+use crate::index::Location;
+use crate::rows::{self, Row};
+use crate::state::ValueSource;
+use crate::{Error, Revision, Store};
+
+/// Time for which a view may go unread while writers need the space.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
+/// The room that a database without a quota is taken to have.
+const ROOM_WITHOUT_QUOTA_BYTES: u64 = 2 << 30;
+
+/// The space of the database at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Space {
+    /// The time on a monotonic clock.
+    pub now: Duration,
+    /// The size of the database without its reusable pages, in bytes.
+    pub in_use: u64,
+    /// The quota in bytes, if there is one.
+    pub quota: Option<u64>,
+    /// Whether the NOSPACE alarm is active.
+    pub has_alarm: bool,
+    /// Whether the disk has less than its reserve free.
+    pub is_disk_short: bool,
+}
+
+impl Space {
+    /// Returns whether less than a tenth of the quota is left.
+    pub fn is_nearly_full(self) -> bool {
+        self.quota
+            .is_some_and(|quota| self.in_use > quota - quota / 10)
+    }
+
+    /// Returns whether half of the room that was left at `before` bytes is used. During the alarm
+    /// that costs no client a write, and the operator is compacting to make room.
+    pub fn has_halved_room(self, before: u64) -> bool {
+        let left = |quota: u64| quota.saturating_sub(before);
+        let room = self.quota.map_or(ROOM_WITHOUT_QUOTA_BYTES, left);
+        !self.has_alarm && self.in_use.saturating_sub(before) > room / 2
+    }
+
+    /// Returns why a view must be released, if it must.
+    fn objects_to(self, pinned: &Pinned) -> Option<&'static str> {
+        let is_short = self.has_alarm || self.is_disk_short || self.is_nearly_full();
+        let idle = pinned
+            .idle_since
+            .map(|(_, since)| self.now.saturating_sub(since));
+        if self.has_halved_room(pinned.in_use) {
+            Some("the database is approaching its quota")
+        } else if self.is_disk_short && self.in_use > pinned.in_use {
+            Some("the disk is nearly full")
+        } else if is_short && idle >= Some(MAX_IDLE_TIME) {
+            Some("the client does not read")
+        } else {
+            None
+        }
+    }
+}
+
+/// The number of reads from all holds of one response.
+pub(crate) type Reads = Arc<AtomicU64>;
+
+#[derive(Debug)]
+struct Pinned {
+    view: View,
+    /// The bytes of the database that were in use when the view was pinned.
+    in_use: u64,
+    /// The number of reads at the last check, and when a check first saw that number.
+    idle_since: Option<(u64, Duration)>,
+}
+
+/// The source of a hold's records.
+#[derive(Debug)]
+enum Holding {
+    Live,
+    Pinned(Pinned),
+    Released,
+}
+
+impl Holding {
+    const fn pinned(view: View, in_use: u64) -> Self {
+        Self::Pinned(Pinned {
+            view,
+            in_use,
+            idle_since: None,
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Slot {
+    /// The oldest revision that the holder reads.
+    oldest: i64,
+    /// The epoch of the index that describes the records.
+    epoch: u64,
+    reads: Reads,
+    /// The holder, if it also needs the index.
+    range: Weak<Range>,
+    /// Locked during a read, so that a compaction cannot begin in the middle of one.
+    holding: Mutex<Holding>,
+}
+
+/// Keeps the records of some revisions readable until it is dropped, or until space runs short.
+#[derive(Debug)]
+pub struct Hold(Arc<Slot>);
+
+impl Hold {
+    /// Reads a pair that was [located](Store::locate) after this hold was taken.
+    ///
+    /// Fails with [`Error::Closed`] if the hold was released.
+    pub fn read(&self, store: &Store, location: Location) -> Result<RawKv, Error> {
+        self.0.reads.fetch_add(1, Ordering::Relaxed);
+        let mut rows = [Row::at(location)];
+        match self.load(store, &mut rows) {
+            // A repair does not reach a pinned view.
+            Err(_) if self.view().is_some() => Err(Error::Closed),
+            Err(error) => Err(error),
+            Ok(_) => rows[0].kv.take().ok_or(Error::Closed),
+        }
+    }
+
+    /// Returns the pinned view, if there is one.
+    pub fn view(&self) -> Option<View> {
+        self.0.reads.fetch_add(1, Ordering::Relaxed);
+        match &*self.0.holding.lock() {
+            Holding::Pinned(pinned) => Some(pinned.view.clone()),
+            Holding::Live | Holding::Released => None,
+        }
+    }
+
+    /// Returns whether the hold has lost its view.
+    pub fn is_released(&self) -> bool {
+        matches!(*self.0.holding.lock(), Holding::Released)
+    }
+
+    /// Like [`rows::load`].
+    pub(crate) fn load(&self, store: &Store, rows: &mut [Row]) -> Result<Vec<usize>, Error> {
+        let (holding, epoch) = (self.0.holding.lock(), self.0.epoch);
+        let values = match &*holding {
+            Holding::Live => store.values(epoch).ok_or(Error::Closed)?,
+            Holding::Pinned(pinned) => ValueSource::Frozen(pinned.view.clone()),
+            Holding::Released => return Err(Error::Closed),
+        };
+        let loaded = rows::load(store, epoch, &values, rows);
+        let loaded = store.unless_replaced(loaded, &values, epoch)?;
+        loaded.ok_or(Error::Closed)
+    }
+}
+
+/// A list of holds. Those that were dropped are removed whenever it would have to grow.
 #[derive(Debug, Default)]
-pub(crate) struct Pins {
+struct Slots(Mutex<Vec<Weak<Slot>>>);
+
+impl Slots {
+    fn push(&self, slot: &Arc<Slot>) {
+        let mut slots = self.0.lock();
+        if slots.len() == slots.capacity() {
+            slots.retain(|slot| slot.strong_count() > 0);
+            let len = slots.len();
+            slots.reserve(len);
+        }
+        slots.push(Arc::downgrade(slot));
+    }
+
+    fn all(&self) -> Vec<Arc<Slot>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+/// The pins and holds of a store.
+#[derive(Debug, Default)]
+pub struct Pins {
+    /// The revisions that are being read outside the index lock.
     revisions: Mutex<BTreeMap<i64, usize>>,
-    released: Condvar,
+    unpinned: Condvar,
+    holds: Slots,
+    /// The holds that have got a view.
+    views: Slots,
 }
 
 impl Pins {
     /// Pins a revision. The caller must still hold the index lock (read or write) under which it
     /// found `revision` readable.
-    pub fn pin(&self, revision: i64) -> Pin<'_> {
+    pub(crate) fn pin(&self, revision: i64) -> Pin<'_> {
         *self.revisions.lock().entry(revision).or_default() += 1;
         Pin {
             pins: self,
@@ -25,21 +206,89 @@ impl Pins {
         }
     }
 
-    /// Blocks until no revision below `revision` is pinned.
-    pub fn wait_below(&self, revision: i64) {
+    /// Blocks until no revision below `revision` is pinned. No new pin can appear there, because
+    /// such reads are rejected as soon as the compaction is applied.
+    pub(crate) fn wait_below(&self, revision: i64) {
         let mut revisions = self.revisions.lock();
-        while revisions
-            .keys()
-            .next()
-            .is_some_and(|lowest| *lowest < revision)
-        {
+        while revisions.range(..revision).next().is_some() {
             threads::roles::assert_may_block();
-            revisions = self.released.wait(revisions);
+            revisions = self.unpinned.wait(revisions);
         }
+    }
+
+    /// Holds the revisions from `oldest` on, as far as they are not compacted yet.
+    pub(crate) fn hold(&self, oldest: i64, epoch: u64, reads: Reads, range: Weak<Range>) -> Hold {
+        let slot = Arc::new(Slot {
+            oldest,
+            epoch,
+            reads,
+            range,
+            holding: Mutex::new(Holding::Live),
+        });
+        self.holds.push(&slot);
+        Hold(slot)
+    }
+
+    /// Registers a view that was taken while `in_use` bytes of the database were in use.
+    pub fn hold_view(&self, view: View, in_use: u64) -> Hold {
+        let hold = self.hold(i64::MAX, 0, Reads::default(), Weak::new());
+        *hold.0.holding.lock() = Holding::pinned(view, in_use);
+        self.views.push(&hold.0);
+        hold
+    }
+
+    /// Gives a view to the holds that need a revision below `revision`, and makes their ranges
+    /// independent of the index. No read below `revision` may be in progress.
+    pub(crate) fn protect_below(&self, store: &Store, revision: i64) {
+        let mut slots = self.holds.all();
+        slots.retain(|slot| slot.oldest < revision);
+        if slots.is_empty() {
+            return;
+        }
+        let state = store.read();
+        let (values, epoch, backend) = (state.values(), state.epoch, Arc::clone(&state.backend));
+        drop(state);
+        // Such a view does not count as a long read, so it postpones no defragmentation.
+        let view = values.view_until(Revision::end_of(i64::MAX));
+        for slot in slots {
+            let mut holding = slot.holding.lock();
+            if !matches!(*holding, Holding::Live) || slot.epoch != epoch {
+                continue;
+            }
+            *holding = Holding::pinned(view.clone(), backend.size_in_use());
+            drop(holding);
+            self.views.push(&slot);
+            if let Some(range) = slot.range.upgrade() {
+                range.detach(store);
+            }
+        }
+    }
+
+    /// Takes their views from the holds that `space` objects to, and returns them with the reasons.
+    /// `space` is called only if there is a view.
+    pub(crate) fn release(&self, space: impl FnOnce() -> Space) -> Vec<(View, &'static str)> {
+        let slots = self.views.all();
+        let Some(space) = (!slots.is_empty()).then(space) else {
+            return Vec::new();
+        };
+        let release = |slot: &Arc<Slot>| {
+            // A hold that is being read is checked the next time.
+            let mut holding = slot.holding.try_lock()?;
+            let Holding::Pinned(pinned) = &mut *holding else {
+                return None;
+            };
+            let reads = slot.reads.load(Ordering::Relaxed);
+            let unchanged = pinned.idle_since.filter(|(seen, _)| *seen == reads);
+            pinned.idle_since = unchanged.or(Some((reads, space.now)));
+            let released = (pinned.view.clone(), space.objects_to(pinned)?);
+            *holding = Holding::Released;
+            Some(released)
+        };
+        slots.iter().filter_map(release).collect()
     }
 }
 
-/// Keeps one revision readable.
+/// Keeps one revision readable, and a compaction waiting.
 #[derive(Debug)]
 pub(crate) struct Pin<'p> {
     pins: &'p Pins,
@@ -54,7 +303,7 @@ impl Drop for Pin<'_> {
             *count -= 1;
             if *count == 0 {
                 revisions.remove(&self.revision);
-                self.pins.released.notify_all();
+                self.pins.unpinned.notify_all();
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::{Deferral, Error, RangeOptions, RangeResult, Revision, Store};
 /// Number of index leaves that a read takes in its first step. Each further step doubles it.
 const FIRST_STEP_LEAVES: usize = 2;
 /// Maximum number of index leaves per step. Taking one costs less than a microsecond.
-pub(crate) const MAX_STEP_LEAVES: usize = 512;
+const MAX_STEP_LEAVES: usize = 512;
 /// Number of values offered to the cache per lock acquisition.
 const CACHE_FILLS_PER_LOCK: usize = 16;
 
@@ -67,6 +67,11 @@ impl Store {
         span.map_or(1, |span| self.read().tree.usage(span).records)
     }
 
+    /// Returns whether a read will find its keys by their create revisions, without a scan.
+    pub fn has_create_order(&self, key: &[u8], end: &[u8], options: &RangeOptions) -> bool {
+        Span::of(KeyRange::new(key, end)).is_some_and(|span| self.orders.serves(span, options))
+    }
+
     /// Returns `None` if the database was replaced during the read, or if its pairs cannot be
     /// deferred.
     fn try_range(
@@ -102,7 +107,7 @@ impl Store {
         let Some(&(entry, meta)) = found.as_ref().filter(|(_, meta)| is_wanted(meta)) else {
             return Ok(Some(result));
         };
-        if options.keys_only || !deferral.admit(meta.size as usize) {
+        if options.keys_only || !deferral.try_spend(meta.size as usize, &self.config.responses) {
             drop(state);
             return with_span(KeyRange::new(key, b""), |span| {
                 self.try_span(span, options, deferral)
@@ -152,11 +157,14 @@ impl Store {
             start: start.as_deref().unwrap_or(span.start),
             end: span.end,
         };
-        let few = self.leaves_by_create(&index, epoch, span, at, Shortlist::new(options, || 0));
+        let few = self
+            .orders
+            .leaves(self, &index, epoch, span, at, Shortlist::new(options, || 0));
         let leaves = few.unwrap_or_else(|| index.leaves_at(span, at, FIRST_STEP_LEAVES));
         drop(index);
         let at = Revision::end_of(at);
         let mut collector = Collector::new(
+            self,
             Query {
                 span,
                 at,
@@ -169,14 +177,13 @@ impl Store {
         if self.scan(&mut collector, Some(leaves)).is_none() {
             return Ok(None);
         }
-        let result = collector.finish(self, &values);
+        let result = collector.finish(&values);
         drop(pin);
         let pairs = self.unless_replaced(result, &values, epoch)?.flatten();
-        Ok(pairs.map(|(kvs, more)| RangeResult {
+        Ok(pairs.map(|pairs| RangeResult {
             revision,
-            kvs,
             count,
-            more,
+            ..pairs
         }))
     }
 
@@ -250,20 +257,25 @@ impl Store {
         !values.is_frozen() && (state.epoch != epoch || state.frozen.is_some())
     }
 
-    /// Loads the uncached values from the backend and offers them to the cache. A scan that reads
-    /// each value once therefore leaves the cache as it is, unless that is nearly empty. So do reads
-    /// while responses need the memory.
+    /// Loads the uncached values from the backend and offers them to the cache.
     pub(crate) fn load(
         &self,
         epoch: u64,
         values: &ValueSource,
         rows: &mut [Row],
     ) -> Result<(), Error> {
-        let mut loaded = rows::load(self, epoch, values, rows)?;
+        let loaded = rows::load(self, epoch, values, rows)?;
+        self.offer_to_cache(rows, loaded);
+        Ok(())
+    }
+
+    /// Caches those of the `loaded` rows that are worth it. A scan that reads each value once leaves
+    /// the cache as it is, unless that is nearly empty. So do reads while responses need the memory.
+    pub(crate) fn offer_to_cache(&self, rows: &[Row], mut loaded: Vec<usize>) {
         // Take the write lock only if there is something to cache. Large ranges run on low-priority
         // threads, and one that is preempted while holding it would block every write.
-        if loaded.is_empty() || in_flight::InFlight::responses().is_busy() {
-            return Ok(());
+        if loaded.is_empty() || self.config.responses.is_busy() {
+            return;
         }
         let state = self.read();
         loaded.retain(|i| state.cache.wants(rows[*i].is_hot));
@@ -275,11 +287,10 @@ impl Store {
             };
             for row in chunk.iter().map(|i| &rows[*i]) {
                 if let Some(kv) = row.kv.as_ref().filter(|_| state.cache.wants(row.is_hot)) {
-                    state.admit(kv.key_slice(), row.meta.modified, kv);
+                    state.cache_value(kv.key_slice(), row.meta.modified, kv);
                 }
             }
         }
-        Ok(())
     }
 
     /// Counts the keys of a span at a revision that the caller has pinned or that cannot be compacted meanwhile.
@@ -308,7 +319,7 @@ impl Store {
             let state = self.read();
             let (index, epoch) = (state.tree.clone(), state.epoch);
             drop(state);
-            let by_create = || self.leaves_by_create(&index, epoch, span, at, shortlist);
+            let by_create = || self.orders.leaves(self, &index, epoch, span, at, shortlist);
             let few = (max == FIRST_STEP_LEAVES).then(by_create).flatten();
             let leaves = few.unwrap_or_else(|| index.leaves_at(span, at, max));
             drop(index);
@@ -325,6 +336,31 @@ impl Store {
             next = leaves.next;
         }
         ControlFlow::Continue(())
+    }
+
+    /// Visits all index entries, a chunk of leaves at a time. Fails if the database is replaced
+    /// meanwhile.
+    pub(crate) fn each_entry(
+        &self,
+        epoch: u64,
+        visit: &mut dyn FnMut(&crate::index::Entry),
+    ) -> Result<(), Error> {
+        let mut next = Some(Box::default());
+        while let Some(start) = next.take() {
+            let span = Span {
+                start: &start,
+                end: None,
+            };
+            let index = self.index(epoch).ok_or(Error::Closed)?;
+            let leaves = index.leaves(span, MAX_STEP_LEAVES);
+            drop(index);
+            let _ = leaves.visit(span, &mut |entry| {
+                visit(entry);
+                ControlFlow::Continue(())
+            });
+            next = leaves.next;
+        }
+        Ok(())
     }
 
     /// Returns the row of one key at a revision. For use by the apply thread.

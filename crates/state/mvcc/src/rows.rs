@@ -3,7 +3,7 @@
 use api::RawKv;
 use backend::Bucket;
 
-use crate::index::{Entry, KeyMeta};
+use crate::index::{Entry, KeyMeta, Location};
 use crate::record;
 use crate::state::{self, ValueSource};
 use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
@@ -41,6 +41,26 @@ impl Row {
             None
         };
         Self { meta, kv, is_hot }
+    }
+
+    /// Returns the row of a record. Its metadata suffices only for loading it.
+    pub fn at(Location(stamp): Location) -> Self {
+        let meta = KeyMeta {
+            modified: stamp.revision(),
+            create: 0,
+            version: 0,
+            checksum: stamp.checksum,
+            size: stamp.size() as u32,
+        };
+        Self {
+            meta,
+            kv: None,
+            is_hot: false,
+        }
+    }
+
+    pub fn location(&self) -> Location {
+        Location(Location::of(self.meta).0.with_size(self.size()))
     }
 
     /// Returns the length of the pair, loaded or not; 0 if it is unknown.
@@ -106,7 +126,9 @@ fn is_usable(store: &Store, epoch: u64, meta: KeyMeta, stored: Option<&[u8]>) ->
     if stored.is_some_and(|stored| crc32c::crc32c(stored) == meta.checksum) {
         return true;
     }
-    store.suspect(epoch, meta.modified.key(false).as_ref());
+    store
+        .corruption()
+        .suspect(epoch, meta.modified.key(false).as_ref());
     store.config.serve_corrupt && stored.is_some_and(|stored| record::parse(stored).is_ok())
 }
 

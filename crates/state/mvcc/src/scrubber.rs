@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use backend::View;
 
 use crate::image::{MAX_MAPPED_BYTES, ScanState, each_record};
-use crate::{Error, Revision, Store};
+use crate::{Error, Revision, Verifier};
 
 /// Maximum number of records verified per step.
 const MAX_RECORDS_PER_STEP: usize = 128;
@@ -71,7 +71,7 @@ impl Scrubber {
     }
 }
 
-impl Store {
+impl Verifier<'_> {
     /// Verifies the next few records. Returns `true` when a pass over all records is complete.
     ///
     /// A step takes about a millisecond. The last step also walks the index, and a step that finds
@@ -81,12 +81,12 @@ impl Store {
     /// Fails with [`Error::CorruptRecord`] if a record is corrupt or missing; the next step
     /// continues after it.
     pub fn scrub(
-        &self,
+        self,
         scrubber: &mut Scrubber,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<bool, Error> {
-        let finished = self.compaction.finished();
-        let state = self.read();
+        let finished = self.0.compaction.finished();
+        let state = self.0.read();
         if state.frozen.is_some() {
             // The database is being replaced.
             return Ok(false);
@@ -115,7 +115,7 @@ impl Store {
     /// Runs one step. `finished` is the last compaction that had deleted all its records before
     /// `view` was taken.
     fn scrub_step(
-        &self,
+        self,
         view: &View,
         scrubber: &mut Scrubber,
         finished: i64,
@@ -144,7 +144,7 @@ impl Store {
             return Err(Error::CorruptRecord(revision));
         }
         let is_complete = pass.next.is_empty() && !pass.is_partial;
-        let is_inconsistent = (scan.has_unknown && finished == self.compact_revision())
+        let is_inconsistent = (scan.has_unknown && finished == self.0.compact_revision())
             || (is_complete && self.may_lack_records(pass, finished)?);
         if is_inconsistent && !pass.is_conclusive {
             pass.is_conclusive = true;
@@ -156,12 +156,12 @@ impl Store {
 
     /// Returns whether the pass saw fewer records than the index has, or a compaction has
     /// invalidated the count.
-    fn may_lack_records(&self, pass: &Pass, finished: i64) -> Result<bool, Error> {
+    fn may_lack_records(self, pass: &Pass, finished: i64) -> Result<bool, Error> {
         let mut indexed = 0;
-        self.each_entry(pass.epoch, &mut |entry| {
+        self.0.each_entry(pass.epoch, &mut |entry| {
             indexed += entry.len_until(pass.last);
         })?;
-        let is_unchanged = [finished, self.compact_revision()] == [pass.compacted; 2];
+        let is_unchanged = [finished, self.0.compact_revision()] == [pass.compacted; 2];
         Ok(!is_unchanged || pass.matched < indexed)
     }
 }

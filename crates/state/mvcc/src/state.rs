@@ -102,7 +102,7 @@ impl Cache {
 
     /// Returns whether a value may be cached. Eviction is done in small steps and can lag, so
     /// nothing is cached while the budget is exceeded by more than a sixteenth.
-    pub fn admits(&self, value: &RawKv) -> bool {
+    pub fn has_room_for(&self, value: &RawKv) -> bool {
         cost(value) <= self.budget / 4 && self.bytes.saturating_sub(self.budget) <= self.budget / 16
     }
 }
@@ -227,8 +227,8 @@ impl State {
     }
 
     /// Caches a value read from the backend, if it is still the key's latest.
-    pub fn admit(&mut self, key: &[u8], modified: Revision, value: &RawKv) {
-        if !self.cache.admits(value) {
+    pub fn cache_value(&mut self, key: &[u8], modified: Revision, value: &RawKv) {
+        if !self.cache.has_room_for(value) {
             return;
         }
         let Some(entry) = self.tree.get_mut(key) else {

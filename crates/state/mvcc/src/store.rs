@@ -1,28 +1,30 @@
 //! The read side of the store.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
-use api::RawKv;
-use backend::Backend;
+use backend::{Backend, Position, View};
+use in_flight::InFlight;
 use primitives::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::compaction::Compaction;
 use crate::corrupt::Registry;
 use crate::count_cache::CountCache;
 use crate::create_order::CreateOrders;
-use crate::hash::{CompactionHash, Hashes};
-use crate::index::KeyMeta;
-use crate::pins::Pins;
-use crate::retention::Retentions;
+use crate::hash::RecentHashes;
 use crate::state::State;
-use crate::{CorruptList, Error, EventSink, Observer};
+use crate::{
+    Browser, CorruptList, Corruption, Deferral, Error, EventSink, Hashes, History, Hold, KeyMeta,
+    Location, Observer, Pins, RangeOptions, Verifier,
+};
 
 /// Store configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The value cache budget in bytes. Uncached values are read from the backend on demand.
     pub value_cache_bytes: usize,
+    /// The memory for responses in flight. Reads defer more and cache less while it is short.
+    pub responses: InFlight,
     /// Records that a compaction examines per batch (`--compaction-batch-limit`). If neither this
     /// nor `compaction_sleep` is set, only deleted records count.
     pub compaction_batch_limit: Option<usize>,
@@ -40,6 +42,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             value_cache_bytes: 256 << 20,
+            responses: InFlight::new(256 << 20),
             compaction_batch_limit: None,
             compaction_sleep: None,
             observer: None,
@@ -64,6 +67,8 @@ pub struct Stats {
 
 /// All revisions of all keys since the last compaction, readable from any thread.
 ///
+/// A store only reads. [`Writer`](crate::Writer) and [`Maintenance`](crate::Maintenance) change it.
+///
 /// The index lock is held only for bounded steps and never during I/O. A read that needs several
 /// steps or uncached values pins its revision, so that it sees one consistent state.
 pub struct Store {
@@ -72,15 +77,13 @@ pub struct Store {
     /// A lock-free copy of the revision in `state`, since every response header needs it. Written
     /// only under that lock.
     current: AtomicI64,
-    pub(crate) pins: Pins,
+    pub(crate) pins: Arc<Pins>,
     pub(crate) counts: CountCache,
     pub(crate) orders: CreateOrders,
-    pub(crate) retentions: Retentions,
-    pub(crate) hashes: Hashes,
+    pub(crate) recent_hashes: RecentHashes,
     pub(crate) compaction: Compaction,
-    sink: OnceLock<Arc<dyn EventSink>>,
+    pub(crate) sink: OnceLock<Arc<dyn EventSink>>,
     pub(crate) corrupt: Registry,
-    pub(crate) deferred: crate::deferred::Registry,
     /// Locked while the index is being rebuilt.
     pub(crate) rebuild: Mutex<()>,
 }
@@ -99,15 +102,13 @@ impl Store {
             config,
             current: AtomicI64::new(state.current),
             state: RwLock::new(state),
-            pins: Pins::default(),
+            pins: Arc::default(),
             counts: CountCache::default(),
             orders: CreateOrders::default(),
-            retentions: Retentions::default(),
-            hashes: Hashes::default(),
+            recent_hashes: RecentHashes::default(),
             compaction: Compaction::default(),
             sink: OnceLock::new(),
             corrupt: Registry::default(),
-            deferred: crate::deferred::Registry::default(),
             rebuild: Mutex::default(),
         }
     }
@@ -159,18 +160,63 @@ impl Store {
         self.read().is_rebuilding
     }
 
-    /// Sets the receiver of all future events. Only the first call has an effect.
-    pub fn set_sink(&self, sink: Arc<dyn EventSink>) {
-        let _ = self.sink.set(sink);
-    }
-
     pub(crate) fn sink(&self) -> Option<&Arc<dyn EventSink>> {
         self.sink.get()
     }
 
-    /// Returns the store's backend.
-    pub fn backend(&self) -> Arc<Backend> {
+    pub(crate) fn backend(&self) -> Arc<Backend> {
         self.read().backend.clone()
+    }
+
+    /// Returns a view of all buckets after the last completed entry.
+    pub fn database(&self) -> View {
+        self.backend().view()
+    }
+
+    /// Returns the position of the last completed entry.
+    pub fn position(&self) -> Option<Position> {
+        self.backend().position()
+    }
+
+    /// Returns whether the database is small enough to stay in the page cache.
+    pub fn fits_in_page_cache(&self) -> bool {
+        self.backend().fits_in_page_cache()
+    }
+
+    /// Returns the reader of the keys as a hierarchy.
+    pub const fn browser(&self) -> Browser<'_> {
+        Browser(self)
+    }
+
+    /// Returns the reader of past events.
+    pub const fn history(&self) -> History<'_> {
+        History(self)
+    }
+
+    /// Returns the reader of the hashes that members compare.
+    pub const fn hashes(&self) -> Hashes<'_> {
+        Hashes(self)
+    }
+
+    /// Returns the reader that compares raw records with the index.
+    pub const fn verifier(&self) -> Verifier<'_> {
+        Verifier(self)
+    }
+
+    /// Returns the reader of the corrupt records.
+    pub const fn corruption(&self) -> Corruption<'_> {
+        Corruption(self)
+    }
+
+    /// Returns the registry of pinned views.
+    pub const fn pins(&self) -> &Arc<Pins> {
+        &self.pins
+    }
+
+    /// Holds the revisions from `oldest` on, as far as they are not compacted when this returns.
+    pub fn hold(&self, oldest: i64) -> Hold {
+        let epoch = self.read().epoch;
+        self.pins.hold(oldest, epoch, Arc::default(), Weak::new())
     }
 
     /// Returns the revision of the latest transaction visible to readers; 1 in an empty store.
@@ -207,63 +253,6 @@ impl Store {
         }
     }
 
-    /// Moves the CLOCK hand over `fraction` (0 to 1) of the keys, to evict unused values even if
-    /// the cache is within its budget. Meant to be called from a timer: a value that is used once
-    /// per full sweep stays cached.
-    pub fn age_values(&self, fraction: f64) {
-        let mut evicted = Vec::new();
-        let wants_previous = self.sink().is_some_and(|sink| sink.wants_previous());
-        let keeps_writes = wants_previous && !self.backend().fits_in_page_cache();
-        let mut state = self.write();
-        state.cache.keeps_writes = keeps_writes;
-        if keeps_writes {
-            return;
-        }
-        state.cache.due = state.cache.due.min(0.0) + fraction * state.tree.live() as f64;
-        while state.cache.due > 0.0 && state.cache.is_worth_sweeping() {
-            let passed = state.move_hand(&mut |value| evicted.push(value));
-            state.cache.due -= passed.max(1) as f64;
-            let old = evicted
-                .first()
-                .map(|kv| state.tree.relocate(kv.key_slice()));
-            // Free the memory outside the lock, so that other threads can take it.
-            drop(state);
-            drop(old);
-            evicted.clear();
-            state = self.write();
-        }
-    }
-
-    /// Returns the hashes of up to ten recent compactions, oldest first.
-    pub fn compaction_hashes(&self) -> Vec<CompactionHash> {
-        self.hashes.all()
-    }
-
-    /// Like [`Store::kv_at`], but fails with [`Error::Rebuilding`] instead of blocking.
-    pub fn try_kv_at(&self, key: &[u8], revision: i64) -> Result<Option<RawKv>, Error> {
-        let options = crate::RangeOptions {
-            revision,
-            ..crate::RangeOptions::default()
-        };
-        match self.range_deferring(key, b"", &options, &mut crate::Deferral::never()) {
-            Ok(mut result) => Ok(result.kvs.pop()),
-            Err(Error::Rebuilding) => Err(Error::Rebuilding),
-            // The repair reports a corrupt record.
-            Err(Error::Compacted | Error::FutureRev | Error::CorruptRecord(_)) => Ok(None),
-            Err(error) => {
-                tracing::error!(error = %error, revision, "failed to read an earlier pair");
-                Ok(None)
-            }
-        }
-    }
-
-    /// Returns a key's pair at `revision`, or at the current revision for 0. Returns `None` if the
-    /// key did not exist then or the revision can no longer be read.
-    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<RawKv> {
-        let read = self.until_consistent(|| self.try_kv_at(key, revision).map(Some));
-        read.ok().flatten()
-    }
-
     /// Returns a key's metadata at `revision`, or at the current revision for 0. This reads only
     /// the index.
     ///
@@ -272,6 +261,25 @@ impl Store {
         let state = self.read();
         let at = state.resolve(revision)?;
         Ok(state.tree.get(key).and_then(|entry| entry.at(at)))
+    }
+
+    /// Returns where a key's pair at `revision` is, or `None` if the key did not exist then. This
+    /// reads only the index, unless the record was corrupt when the index was built.
+    ///
+    /// Fails like [`Store::range_deferring`].
+    pub fn locate(&self, key: &[u8], revision: i64) -> Result<Option<Location>, Error> {
+        let Some(mut meta) = self.meta_at(key, revision)? else {
+            return Ok(None);
+        };
+        if meta.size == 0 {
+            let options = RangeOptions {
+                revision,
+                ..RangeOptions::default()
+            };
+            let read = self.range_deferring(key, b"", &options, &mut Deferral::never())?;
+            meta.size = read.kvs.first().map_or(0, |kv| kv.encoded().len() as u32);
+        }
+        Ok(Some(Location::of(meta)))
     }
 
     /// Blocks until the compaction at `revision` has finished its deletions. Fails if it never

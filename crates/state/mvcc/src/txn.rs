@@ -202,12 +202,10 @@ impl<'a> WriteTxn<'a> {
                 None => self.collect(span, options, &mut Deferral::never())?,
                 pairs => pairs,
             };
-            let (kvs, more) = pairs.unwrap_or_default();
             Ok(RangeResult {
                 revision,
-                kvs,
                 count: self.count(span) as i64,
-                more,
+                ..pairs.unwrap_or_default()
             })
         })
     }
@@ -218,9 +216,9 @@ impl<'a> WriteTxn<'a> {
         span: Span<'_>,
         options: &RangeOptions,
         deferral: &mut Deferral,
-    ) -> Result<Option<(Vec<RawKv>, bool)>, Error> {
+    ) -> Result<Option<RangeResult>, Error> {
         if options.count_only {
-            return Ok(Some((Vec::new(), false)));
+            return Ok(Some(RangeResult::default()));
         }
         let start = self.start_of_last_keys(span, options);
         let span = Span {
@@ -233,7 +231,7 @@ impl<'a> WriteTxn<'a> {
             epoch: self.store().read().epoch,
             options,
         };
-        let mut collector = Collector::new(query, deferral);
+        let mut collector = Collector::new(self.store(), query, deferral);
         let shortlist = Shortlist::new(options, || self.changes.range(span).count());
         self.each(
             span,
@@ -242,7 +240,7 @@ impl<'a> WriteTxn<'a> {
             &mut |key, row| collector.add(key, row.meta, || row),
         );
         let values = ValueSource::Live(Arc::clone(self.backend.backend()));
-        collector.finish(self.store(), &values)
+        collector.finish(&values)
     }
 
     /// Returns the lowest key that a descending read with a limit must visit.
@@ -358,7 +356,7 @@ impl<'a> WriteTxn<'a> {
         deletions
     }
 
-    /// Finishes the transaction: writes its changes to the backend, publishes them to the event
+    /// Finishes the transaction: writes its changes to the backend, passes them to the event
     /// sink, and then makes them visible to readers atomically.
     pub fn finish(self) -> TxnOutcome {
         let revision = self.revision();
@@ -384,9 +382,9 @@ impl<'a> WriteTxn<'a> {
         });
         backend.put_all(Bucket::Key, records);
         if let Some(sink) = writer.store().sink() {
-            sink.publish(revision, events.clone());
+            sink.on_events(revision, events.clone());
         }
-        writer.live_digest ^= publish(writer.store(), &events, &details, revision);
+        writer.live_digest ^= index_changes(writer.store(), &events, &details, revision);
         writer.set_current(revision);
         TxnOutcome { revision, events }
     }
@@ -394,7 +392,7 @@ impl<'a> WriteTxn<'a> {
 
 /// Inserts changes into the index in chunks. Readers ignore changes above the visible revision,
 /// which advances only with the last chunk. Returns the change of [`Writer::live_digest`].
-fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) -> u64 {
+fn index_changes(store: &Store, events: &[Event], details: &[Detail], revision: i64) -> u64 {
     let mut digest = 0;
     let stamp = |event: &Event| {
         let checksum = details[event.sub as usize].checksum;
@@ -433,8 +431,8 @@ impl State {
         let cache = &mut self.cache;
         self.tree.upsert(&event.key, &mut |entry| {
             let was_cached = entry.as_ref().is_some_and(|entry| entry.cached().is_some());
-            let is_cached =
-                (was_cached || cache.is_small() || cache.keeps_writes) && cache.admits(&event.kv);
+            let is_cached = (was_cached || cache.is_small() || cache.keeps_writes)
+                && cache.has_room_for(&event.kv);
             let cached = is_cached.then(|| event.kv.clone());
             if is_cached {
                 cache.added(&event.kv);

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use crate::compaction::{self, CompactionJob, Job, SCHEDULED};
 use crate::op_counts::OpCounters;
 use crate::state::{Cache, State};
-use crate::{Config, CorruptList, Error, OpCounts, Revision, Store, WriteTxn, restore};
+use crate::{
+    Config, CorruptList, Error, Maintenance, OpCounts, Revision, Store, WriteTxn, restore,
+};
 
 /// A store rebuilt from its backend.
 #[derive(Debug)]
@@ -75,6 +77,11 @@ impl Writer {
     /// Returns the read side.
     pub fn store(&self) -> &Arc<Store> {
         &self.store
+    }
+
+    /// Returns the handle for changes outside the Raft log.
+    pub fn maintenance(&self) -> Maintenance {
+        Maintenance(Arc::clone(&self.store))
     }
 
     /// Returns the current revision.
@@ -178,14 +185,14 @@ impl Writer {
         self.suspend();
         // Reads have continued since `suspend`. A range that is deferred after this is abandoned
         // together with the index.
-        self.store.detach_below(i64::MAX);
+        self.store.pins.protect_below(&self.store, i64::MAX);
         let store = Arc::clone(&self.store);
         let _rebuild = store.rebuild.lock();
         self.release_index();
         let restored = restore::run(backend, cache, corrupt)?;
         self.current = restored.state.current;
         (self.digest, self.live_digest) = (0, restored.live_digest);
-        self.store.hashes.clear();
+        self.store.recent_hashes.clear();
         let compactions = restored.compactions;
         let mut state = self.store.write();
         let epoch = state.epoch + 1;
@@ -232,7 +239,7 @@ impl Writer {
             return;
         }
         self.stop();
-        self.store.detach_below(i64::MAX);
+        self.store.pins.protect_below(&self.store, i64::MAX);
         let mut state = self.store.write();
         let view = state.backend.latest(Bucket::Key);
         state.frozen = Some(view);

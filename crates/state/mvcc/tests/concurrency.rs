@@ -94,8 +94,8 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
         let (store, stop) = (member.store.clone(), stop.clone());
         move || {
             while !stop.load(Ordering::Relaxed) {
-                let now = store.hash_kv(0).unwrap();
-                match store.hash_kv(now.hash_revision) {
+                let now = store.hashes().hash_kv(0).unwrap();
+                match store.hashes().hash_kv(now.hash_revision) {
                     Ok(again) if again.compact_revision == now.compact_revision => {
                         assert_eq!(again.hash, now.hash);
                     }
@@ -109,7 +109,7 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
         let (store, stop) = (member.store.clone(), stop.clone());
         move || {
             while !stop.load(Ordering::Relaxed) {
-                store.verified_image().unwrap();
+                store.verifier().verified_image().unwrap();
             }
         }
     });
@@ -118,7 +118,7 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
         move || {
             let (mut scrubber, mut passes) = (Scrubber::default(), 0);
             while !stop.load(Ordering::Relaxed) {
-                passes += usize::from(store.scrub(&mut scrubber, &|| true).unwrap());
+                passes += usize::from(store.verifier().scrub(&mut scrubber, &|| true).unwrap());
             }
             passes
         }
@@ -135,7 +135,7 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
     assert!(lists > 0);
     let compacted = member.store.compact_revision();
     member.store.wait_compaction(compacted).unwrap();
-    let hash = member.store.hash_kv(0).unwrap();
+    let hash = member.store.hashes().hash_kv(0).unwrap();
     let naive = naive_hash_kv(&member.backend, compacted, hash.current_revision);
     assert_eq!(hash.hash, naive);
 }

@@ -2,10 +2,13 @@
 
 mod common;
 
+use std::time::Duration;
+
 use api::RawKv;
 use common::{Member, config, real};
 use mvcc::{
-    Config, Deferral, DeferredRange, Error, RangeOptions, RangeResult, SortOrder, SortTarget, Store,
+    Config, Deferral, DeferredRange, Error, RangeOptions, RangeResult, SortOrder, SortTarget,
+    Space, Store,
 };
 use proptest::prelude::*;
 
@@ -99,7 +102,7 @@ struct Open(DeferredRange, Vec<RawKv>);
 impl Open {
     /// Reads a batch. Returns whether pairs are left.
     fn advance(&mut self, store: &Store) -> bool {
-        let batch = store.read_deferred(&self.0).unwrap();
+        let batch = self.0.read(store).unwrap();
         assert!(self.1.drain(..batch.len()).eq(batch));
         !self.1.is_empty()
     }
@@ -117,24 +120,19 @@ fn open(read: &Read, current: i64, range: Range<'_>) -> Vec<Open> {
     let Ok(whole) = range(&key, &end, &options, &mut Deferral::never()) else {
         return Vec::new();
     };
-    let (mut deferral, mut rests) = (Deferral::after(read.allowance), Vec::new());
+    let (mut deferral, mut opened) = (Deferral::after(read.allowance), Vec::new());
     for _ in 0..2 {
         let mut result = range(&key, &end, &options, &mut deferral).unwrap();
-        if result.kvs.pop_if(|kv| mvcc::is_placeholder(kv)).is_some() {
+        if let Some(range) = result.rest.take() {
             let rest = &whole.kvs[result.kvs.len()..];
             result.kvs.extend_from_slice(rest);
-            rests.push(rest.to_vec());
+            let length = prost::encoding::message::encoded_len_repeated(2, rest);
+            assert_eq!((range.pairs(), range.encoded_len()), (rest.len(), length));
+            opened.push(Open(range, rest.to_vec()));
         }
         assert_eq!(result, whole);
     }
-    let ranges = deferral.into_ranges();
-    assert_eq!(ranges.len(), rests.len());
-    let pair = |(range, rest): (DeferredRange, Vec<RawKv>)| {
-        let length = prost::encoding::message::encoded_len_repeated(2, &rest);
-        assert_eq!((range.pairs(), range.encoded_len()), (rest.len(), length));
-        Open(range, rest)
-    };
-    ranges.into_iter().zip(rests).map(pair).collect()
+    opened
 }
 
 fn apply(member: &mut Member, ops: &[Op], opened: &mut Vec<Open>) {
@@ -165,7 +163,12 @@ fn install_copy(member: &mut Member, dir: &std::path::Path) {
 }
 
 fn open_member(dir: &std::path::Path) -> Member {
+    open_in_pool(dir, config().responses)
+}
+
+fn open_in_pool(dir: &std::path::Path, responses: in_flight::InFlight) -> Member {
     let config = Config {
+        responses,
         value_cache_bytes: 200_000,
         compaction_batch_limit: None,
         ..config()
@@ -175,10 +178,10 @@ fn open_member(dir: &std::path::Path) -> Member {
 
 fn run(steps: &[Step], is_memory_short: bool) {
     let dir = tempfile::tempdir().unwrap();
-    let (mut member, mut opened) = (open_member(dir.path()), Vec::new());
+    let pool = config().responses;
+    let (mut member, mut opened) = (open_in_pool(dir.path(), pool.clone()), Vec::new());
     for step in steps {
         // Sorted ranges are then sorted again when they are read.
-        let pool = in_flight::InFlight::responses();
         let _charge = pool.charge(if is_memory_short {
             pool.usage().limit / 2
         } else {
@@ -211,27 +214,76 @@ proptest! {
     }
 }
 
-#[test]
-fn only_a_compaction_pins_a_view_and_its_release_ends_the_range() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut member = open_member(dir.path());
-    apply(&mut member, &[Op::Put(0, KEYS, 3000)], &mut Vec::new());
-    let (store, mut deferral) = (member.store.clone(), Deferral::after(0));
-    let options = RangeOptions::default();
-    store
-        .range_deferring(b"k", b"l", &options, &mut deferral)
-        .unwrap();
-    let range = deferral.into_ranges().remove(0);
-    assert_eq!(store.release_views(|_| true), 0);
+/// Returns the deferred part of a list of all keys, and its revision.
+fn list(store: &Store) -> (DeferredRange, i64) {
+    let (options, mut deferral) = (RangeOptions::default(), Deferral::after(0));
+    let result = store.range_deferring(b"k", b"l", &options, &mut deferral);
+    let result = result.unwrap();
+    (result.rest.unwrap(), result.revision)
+}
 
+/// Begins a list, and then deletes and compacts its keys.
+fn compacted_list(dir: &std::path::Path) -> (Member, DeferredRange) {
+    let mut member = open_member(dir);
+    apply(&mut member, &[Op::Put(0, KEYS, 3000)], &mut Vec::new());
+    let (range, _) = list(&member.store);
+    let maintenance = member.writer.maintenance();
+    let released = maintenance.release_views(|| unreachable!("only a compaction pins a view"));
+    assert!(released.is_empty());
     let deleted = member.delete("k", "l");
     member.compact(deleted).unwrap();
     assert!(!member.backend.has_long_readers());
-    let release_idle = || store.release_views(|view| view.idle_checks == 2);
-    assert_eq!(release_idle(), 0);
-    assert!(!store.read_deferred(&range).unwrap().is_empty());
-    assert_eq!([(); 3].map(|()| release_idle()), [0, 0, 1]);
-    assert!(matches!(store.read_deferred(&range), Err(Error::Closed)));
+    (member, range)
+}
+
+const QUOTA: u64 = 1 << 30;
+
+/// Returns whether a check after `seconds` releases a view.
+fn is_released(member: &Member, seconds: u64, space: Space) -> bool {
+    let space = || Space {
+        now: Duration::from_secs(seconds),
+        quota: Some(QUOTA),
+        ..space
+    };
+    !member.writer.maintenance().release_views(space).is_empty()
+}
+
+#[test]
+fn idle_view_is_released_only_while_writers_need_the_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, range) = compacted_list(dir.path());
+    assert!(!is_released(&member, 0, Space::default()));
+    assert!(!is_released(&member, 3600, Space::default()));
+    let alarm = Space {
+        has_alarm: true,
+        in_use: QUOTA,
+        ..Space::default()
+    };
+    for seconds in [3700, 3800, 3900] {
+        assert!(!range.read(&member.store).unwrap().is_empty());
+        assert!(!is_released(&member, seconds, alarm));
+    }
+    assert!(!is_released(&member, 3929, alarm));
+    assert!(is_released(&member, 3930, alarm));
+    assert!(matches!(range.read(&member.store), Err(Error::Closed)));
+}
+
+#[test]
+fn view_that_is_read_is_released_only_if_the_database_grows() {
+    for (is_disk_short, harmless, harmful) in
+        [(false, QUOTA / 2, QUOTA / 3 * 2), (true, 0, QUOTA / 9)]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let (member, range) = compacted_list(dir.path());
+        let at = |in_use| Space {
+            in_use,
+            is_disk_short,
+            ..Space::default()
+        };
+        assert!(!is_released(&member, 0, at(harmless)));
+        assert!(!range.read(&member.store).unwrap().is_empty());
+        assert!(is_released(&member, 0, at(harmful)));
+    }
 }
 
 #[test]
@@ -252,13 +304,11 @@ fn ranges_stay_correct_while_another_thread_writes_and_compacts() {
         }
     });
     while !writer.is_finished() {
-        let mut deferral = Deferral::after(0);
-        let result = store.range_deferring(b"k", b"l", &RangeOptions::default(), &mut deferral);
-        let (revision, range) = (result.unwrap().revision, deferral.into_ranges().remove(0));
+        let (range, revision) = list(&store);
         let mut left = range.pairs();
         assert_eq!(left, KEYS / 3 - 1);
         while left > 0 {
-            let batch = store.read_deferred(&range).unwrap();
+            let batch = range.read(&store).unwrap();
             assert!(batch.iter().all(|kv| kv.mod_revision() == revision));
             left -= batch.len();
         }
@@ -272,16 +322,12 @@ fn range_that_begins_during_a_snapshot_installation_completes() {
     let mut member = open_member(dir.path());
     apply(&mut member, &[Op::Put(0, KEYS, 3000)], &mut Vec::new());
     member.writer.suspend();
-    let (store, mut deferral) = (member.store.clone(), Deferral::after(0));
-    let options = RangeOptions::default();
-    store
-        .range_deferring(b"k", b"l", &options, &mut deferral)
-        .unwrap();
-    let range = deferral.into_ranges().remove(0);
+    let store = member.store.clone();
+    let (range, _) = list(&store);
     install_copy(&mut member, dir.path());
     let mut pairs = 0;
     while pairs < range.pairs() {
-        pairs += store.read_deferred(&range).unwrap().len();
+        pairs += range.read(&store).unwrap().len();
     }
     assert_eq!(pairs, range.pairs());
 }

@@ -58,7 +58,7 @@ async fn query_etcd(clients: &mut Clients, revisions: &[i64]) -> Vec<(i64, u32, 
 
 fn query_store(member: &Member, revisions: &[i64]) -> Vec<(i64, u32, i64, i64)> {
     let query = |revision: &i64| {
-        let hash = member.store.hash_kv(*revision).unwrap();
+        let hash = member.store.hashes().hash_kv(*revision).unwrap();
         let options = RangeOptions {
             revision: *revision,
             count_only: true,
@@ -120,7 +120,7 @@ fn compare(version: Version) {
     let compacted = last / 2 + 3;
     runtime.block_on(clients.compact(compacted, true)).unwrap();
     ours.compact(compacted).unwrap();
-    let stored = ours.store.compaction_hashes()[0];
+    let stored = ours.store.hashes().of_compactions()[0];
     let theirs = runtime.block_on(clients.hash_kv(compacted)).unwrap();
     assert_eq!(
         (stored.hash, stored.compact_revision),
@@ -136,7 +136,11 @@ fn compare(version: Version) {
     );
     // A stored compaction hash is used only for its own revision.
     let now = runtime.block_on(clients.hash_kv(0)).unwrap();
-    assert_eq!(now.hash, ours.store.hash_kv(0).unwrap().hash, "{version:?}");
+    assert_eq!(
+        now.hash,
+        ours.store.hashes().hash_kv(0).unwrap().hash,
+        "{version:?}"
+    );
 
     // Open a database that etcd has compacted and then written to.
     runtime.block_on(fill(&mut clients, 6..8));

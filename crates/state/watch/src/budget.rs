@@ -110,7 +110,11 @@ impl Budget {
         let mut large = self.large.lock();
         large.prune();
         let sizes = large.by_revision.values().map(|(_, bytes)| *bytes);
-        sizes.clone().sum::<usize>() - sizes.max().unwrap_or(0) > limit
+        let is_exhausted = sizes.clone().sum::<usize>() - sizes.max().unwrap_or(0) > limit;
+        if is_exhausted {
+            self.pool.record_shortage();
+        }
+        is_exhausted
     }
 }
 

@@ -4,23 +4,18 @@
 //! are read from the store only then. A response of any size therefore costs a slow stream about one
 //! chunk.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::RawKv;
+use api::chunks::{Chunker, Owner, field_len};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::Bytes;
 use mvcc::Location;
 use prost::Message as _;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use crate::history::{History, HistoryError};
+use crate::history::{History, HistoryError, Stored};
 use crate::item::Events;
 use crate::previous::{Previous, StoredPairs};
 use crate::{Event, EventKind};
-
-/// Target size of a chunk.
-pub const CHUNK_BYTES: usize = 64 << 10;
 
 /// Field number of `events` in a `WatchResponse`.
 const EVENTS_FIELD: u32 = 11;
@@ -57,11 +52,6 @@ struct Located<'e> {
     next: Position,
 }
 
-/// Returns the encoded length of a field with a one-byte key and `length` bytes.
-fn field_len(length: usize) -> usize {
-    1 + encoded_len_varint(length as u64) + length
-}
-
 impl Located<'_> {
     /// Returns the encoded length of the `Event` message.
     fn len(&self) -> usize {
@@ -74,6 +64,42 @@ impl Located<'_> {
         usize::from(is_delete) * DELETE_TYPE.len()
             + field_len(self.event.kv.encoded().len())
             + previous.map_or(0, field_len)
+    }
+
+    /// Appends the event to a response. After an error, nothing has been appended.
+    fn put(&self, stored: &StoredPairs, out: &mut Chunker) -> Result<(), HistoryError> {
+        let previous = match (self.previous, self.location) {
+            (Previous::Known(pair), _) => {
+                Some((PREV_KV_FIELD, pair.encoded().clone(), Owner::Shared))
+            }
+            (Previous::Stored(revision), Some(location)) => {
+                let key = &self.event.key;
+                Some(
+                    match stored.read(&Stored {
+                        key,
+                        revision,
+                        location,
+                    })? {
+                        Some(pair) => (PREV_KV_FIELD, pair.into_encoded(), Owner::Response),
+                        None => (
+                            PADDING_FIELD,
+                            vec![0; location.size()].into(),
+                            Owner::Response,
+                        ),
+                    },
+                )
+            }
+            _ => None,
+        };
+        out.put_prefix(EVENTS_FIELD, self.len());
+        if self.event.kind == EventKind::Delete {
+            out.put(&DELETE_TYPE);
+        }
+        out.put_field(KV_FIELD, self.event.kv.encoded(), Owner::Shared);
+        if let Some((field, bytes, owner)) = previous {
+            out.put_field(field, &bytes, owner);
+        }
+        Ok(())
     }
 }
 
@@ -130,7 +156,7 @@ pub struct Encoder {
     position: Position,
     /// The number of events that the current message still lacks.
     left: usize,
-    output: Output,
+    output: Chunker,
 }
 
 impl std::fmt::Debug for Encoder {
@@ -169,7 +195,7 @@ impl Encoder {
             fragment_bytes: if is_split { fragment_bytes } else { usize::MAX },
             position,
             left: 0,
-            output: Output::default(),
+            output: Chunker::default(),
         })
     }
 
@@ -191,17 +217,17 @@ impl Encoder {
         self.head.fragment = has_more;
         message.length -= flagged - self.head.encoded_len();
         self.left = message.events;
-        let buffer = &mut self.output.buffer;
-        buffer.reserve_exact(CHUNK_BYTES.min(message.length + FRAME_BYTES));
-        frame(message.length, buffer);
-        self.head.encode_raw(buffer);
-        self.output.unsent = buffer.len() + message.length - self.head.encoded_len();
+        let mut start = Vec::new();
+        frame(message.length, &mut start);
+        self.output = Chunker::new(start.len() + message.length);
+        self.head.encode_raw(&mut start);
+        self.output.put(&start);
         Some(message)
     }
 
     /// Returns whether the current message has further chunks.
     pub fn is_in_message(&self) -> bool {
-        self.output.unsent > 0
+        !self.output.is_finished()
     }
 
     /// Returns whether all chunks of all messages have been taken.
@@ -213,119 +239,15 @@ impl Encoder {
     ///
     /// Fails with [`HistoryError::Repairing`] while a previous pair is being repaired; the caller
     /// retries shortly. Fails with [`HistoryError::Compacted`] if the message cannot be completed,
-    /// because it was not sent for too long after a compaction.
+    /// because its pairs were compacted and the store needed their space.
     pub fn next_chunk(&mut self) -> Result<Bytes, HistoryError> {
         while self.left > 0
-            && self.output.chunks.is_empty()
             && let Some(located) = self.source.get(self.position)
             && self.output.has_room(field_len(located.len()))
         {
-            self.output.put_event(&located, &self.source.stored)?;
+            located.put(&self.source.stored, &mut self.output)?;
             (self.position, self.left) = (located.next, self.left - 1);
         }
         Ok(self.output.take())
-    }
-}
-
-/// Room for what a transport puts before a message.
-const FRAME_BYTES: usize = 8;
-/// Minimum size of a chunk other than a message's last one. A transport may overlook a stalled
-/// stream that holds less.
-const MIN_CHUNK_BYTES: usize = 16 << 10;
-
-/// Encoded bytes that have not been taken: `chunks`, followed by `buffer`.
-#[derive(Default)]
-struct Output {
-    chunks: VecDeque<Bytes>,
-    buffer: Vec<u8>,
-    /// The bytes of the current message that have not been taken, whether encoded or not.
-    unsent: usize,
-}
-
-impl Output {
-    fn has_room(&self, bytes: usize) -> bool {
-        self.buffer.len() < MIN_CHUNK_BYTES || self.buffer.len() + bytes <= CHUNK_BYTES
-    }
-
-    /// Makes room for a whole chunk with the next event of `bytes`, because growing would copy.
-    fn reserve(&mut self, bytes: usize) {
-        let length = self.buffer.len();
-        let needed = if bytes < CHUNK_BYTES {
-            length + bytes
-        } else {
-            0
-        };
-        let capacity = needed.max(CHUNK_BYTES).min(self.unsent);
-        self.buffer.reserve_exact(capacity.saturating_sub(length));
-    }
-
-    /// Appends an event. After an error, nothing has been appended.
-    fn put_event(&mut self, located: &Located, stored: &StoredPairs) -> Result<(), HistoryError> {
-        let (event, length) = (located.event, located.len());
-        let read = match (located.previous, located.location) {
-            (Previous::Stored(revision), Some(location)) => {
-                Some(match stored.read(event, revision, location)? {
-                    Some(pair) => (PREV_KV_FIELD, pair.into_encoded()),
-                    None => (PADDING_FIELD, vec![0; location.size()].into()),
-                })
-            }
-            _ => None,
-        };
-        self.reserve(field_len(length));
-        self.put_prefix(EVENTS_FIELD, length);
-        if event.kind == EventKind::Delete {
-            self.buffer.extend_from_slice(&DELETE_TYPE);
-        }
-        self.put_shared(KV_FIELD, &event.kv);
-        if let Previous::Known(prev) = located.previous {
-            self.put_shared(PREV_KV_FIELD, prev);
-        }
-        if let Some((field, bytes)) = read {
-            // This is the stream's own copy. In one chunk, the transport counts all of it.
-            self.put_field(field, &bytes, usize::MAX);
-        }
-        Ok(())
-    }
-
-    fn put_prefix(&mut self, field: u32, length: usize) {
-        encode_key(field, WireType::LengthDelimited, &mut self.buffer);
-        encode_varint(length as u64, &mut self.buffer);
-    }
-
-    fn put_shared(&mut self, field: u32, pair: &RawKv) {
-        self.put_field(field, pair.encoded(), CHUNK_BYTES);
-    }
-
-    /// Appends a field. Large `bytes` are sliced into chunks of `slice_bytes`. Only their two ends are
-    /// copied, so that no chunk is tiny.
-    fn put_field(&mut self, field: u32, bytes: &Bytes, slice_bytes: usize) {
-        self.put_prefix(field, bytes.len());
-        if bytes.len() < CHUNK_BYTES {
-            return self.buffer.extend_from_slice(bytes);
-        }
-        let (start, rest) = bytes.split_at(CHUNK_BYTES.saturating_sub(self.buffer.len()));
-        let (middle, end) = rest.split_at(rest.len() - rest.len() % CHUNK_BYTES);
-        self.buffer.extend_from_slice(start);
-        let full = self.take_buffer();
-        self.chunks.push_back(full);
-        let slices = middle.chunks(slice_bytes);
-        (self.chunks).extend(slices.map(|slice| bytes.slice_ref(slice)));
-        self.buffer.extend_from_slice(end);
-    }
-
-    fn take_buffer(&mut self) -> Bytes {
-        let mut buffer = std::mem::take(&mut self.buffer);
-        // The transport counts a chunk by its length.
-        if buffer.len() < buffer.capacity() / 4 * 3 {
-            buffer.shrink_to_fit();
-        }
-        buffer.into()
-    }
-
-    fn take(&mut self) -> Bytes {
-        let chunk = self.chunks.pop_front();
-        let chunk = chunk.unwrap_or_else(|| self.take_buffer());
-        self.unsent -= chunk.len();
-        chunk
     }
 }

@@ -1,11 +1,10 @@
 //! Access to the store's history, for revisions that are no longer in the event log.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use api::RawKv;
 use bytes::Bytes;
-use mvcc::{Location, Retention};
+use mvcc::{Hold, Location};
 
 use crate::revision::Revision;
 
@@ -18,7 +17,7 @@ pub enum HistoryError {
     /// A record of the requested revision is corrupt.
     #[error("required revision is corrupt")]
     Corrupt,
-    /// A needed record is being repaired; the caller retries shortly.
+    /// A needed record is being repaired or the index rebuilt; the caller retries shortly.
     #[error("required revision is being repaired")]
     Repairing,
     /// The store cannot be read.
@@ -35,6 +34,17 @@ pub struct HistoryChunk {
     pub next: i64,
 }
 
+/// A key's pair at a revision, in the store.
+#[derive(Debug, Clone, Copy)]
+pub struct Stored<'k> {
+    /// The key.
+    pub key: &'k Bytes,
+    /// The revision.
+    pub revision: i64,
+    /// The result of [`History::locate`].
+    pub location: Location,
+}
+
 /// The store operations that watchers need. Any thread may call them.
 pub trait History: Send + Sync {
     /// Returns the events from revision `from` on, up to `max_revisions` revisions and about
@@ -47,30 +57,17 @@ pub trait History: Send + Sync {
         max_bytes: usize,
     ) -> Result<HistoryChunk, HistoryError>;
 
-    /// Returns a key's pair at a revision, or `None` if the key did not exist or the revision is
-    /// compacted.
-    fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv>;
-
-    /// Like [`History::kv_at`], but fails with [`HistoryError::Repairing`] while the record is
-    /// being repaired.
-    fn try_kv_at(&self, key: &Bytes, revision: i64) -> Result<Option<RawKv>, HistoryError> {
-        Ok(self.kv_at(key, revision))
-    }
-
-    /// Returns where the pair of [`History::try_kv_at`] is. A store does not read the disk for this.
-    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
-        Ok(self.try_kv_at(key, revision)?.as_ref().map(Location::of))
-    }
-
-    /// Asks that the pairs at these revisions outlive a compaction for a while.
-    fn retain(&self, _revisions: RangeInclusive<i64>) -> Option<Retention> {
+    /// Keeps the pairs from revision `oldest` on readable across a compaction, if the store can.
+    fn hold(&self, _oldest: i64) -> Option<Hold> {
         None
     }
 
-    /// Returns a compacted pair that [`History::retain`] has preserved.
-    fn retained_kv(&self, _location: Location) -> Option<RawKv> {
-        None
-    }
+    /// Returns where a key's pair at a revision is, or `None` if the key did not exist or the
+    /// revision is compacted. A store does not read the disk for this.
+    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError>;
+
+    /// Reads a pair that was located after `hold` was taken. Returns `None` if its record is corrupt.
+    fn read(&self, pair: &Stored<'_>, hold: Option<&Hold>) -> Result<Option<RawKv>, HistoryError>;
 
     /// Returns whether the store is small enough to stay in the page cache.
     fn fits_in_memory(&self) -> bool {
@@ -91,8 +88,9 @@ impl History for mvcc::Store {
         max_revisions: usize,
         max_bytes: usize,
     ) -> Result<HistoryChunk, HistoryError> {
-        let read = || Self::events_since(self, from, max_revisions, max_bytes);
-        match self.unless_repairing(read).ok_or(HistoryError::Repairing)? {
+        let read = || self.history().events_since(from, max_revisions, max_bytes);
+        let read = self.corruption().unless_repairing(read);
+        match read.ok_or(HistoryError::Repairing)? {
             Ok(batch) => {
                 let revision = |(revision, events): (i64, Arc<_>)| Revision::new(revision, events);
                 let revisions = batch.transactions.into_iter().map(revision).collect();
@@ -107,40 +105,35 @@ impl History for mvcc::Store {
         }
     }
 
-    fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv> {
-        Self::kv_at(self, key, revision)
-    }
-
-    fn try_kv_at(&self, key: &Bytes, revision: i64) -> Result<Option<RawKv>, HistoryError> {
-        // This runs on a frontend thread, which must not wait for a new index.
-        let read = || Self::try_kv_at(self, key, revision).map_err(|_| HistoryError::Repairing);
-        match read()? {
-            None if self.is_repair_pending() => Err(HistoryError::Repairing),
-            // A repair may have completed since the read.
-            None => read(),
-            found => Ok(found),
-        }
+    fn hold(&self, oldest: i64) -> Option<Hold> {
+        Some(Self::hold(self, oldest))
     }
 
     fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
         use mvcc::Error::{Compacted, CorruptRecord, FutureRev};
-        match self.unless_repairing(|| Self::locate(self, key, revision)) {
+        let locate = || Self::locate(self, key, revision);
+        match self.corruption().unless_repairing(locate) {
             Some(Ok(location)) => Ok(location),
             Some(Err(Compacted | FutureRev | CorruptRecord(_))) => Ok(None),
             Some(Err(_)) | None => Err(HistoryError::Repairing),
         }
     }
 
-    fn retain(&self, revisions: RangeInclusive<i64>) -> Option<Retention> {
-        Some(Self::retain(self, revisions))
-    }
-
-    fn retained_kv(&self, location: Location) -> Option<RawKv> {
-        Self::retained_kv(self, location)
+    fn read(&self, pair: &Stored<'_>, hold: Option<&Hold>) -> Result<Option<RawKv>, HistoryError> {
+        let hold = hold.ok_or(HistoryError::Compacted)?;
+        let read = || hold.read(self, pair.location);
+        match self.corruption().unless_repairing(read) {
+            None => Err(HistoryError::Repairing),
+            Some(Ok(pair)) => Ok(Some(pair)),
+            // The repair reports a corrupt record.
+            Some(Err(mvcc::Error::CorruptRecord(_))) => Ok(None),
+            Some(Err(mvcc::Error::Closed)) => Err(HistoryError::Compacted),
+            Some(Err(error)) => Err(HistoryError::Store(error.to_string())),
+        }
     }
 
     fn fits_in_memory(&self) -> bool {
-        self.backend().fits_in_page_cache()
+        self.fits_in_page_cache()
     }
 
     fn current_revision(&self) -> i64 {

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use in_flight::InFlight;
 use primitives::Mutex;
 use threads::roles::{Role, Shortcuts, Work};
 
@@ -27,7 +28,7 @@ use crate::stream::{StreamControl, StreamReceiver};
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Options of a [`Hub`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Config {
     /// Bounds of the event log.
     pub log: LogLimits,
@@ -36,6 +37,8 @@ pub struct Config {
     pub batch_bytes: usize,
     /// Whether [`Hub::flush`] may dispatch events itself.
     pub shortcuts: Shortcuts,
+    /// The memory for responses in flight, in which the streams retain events.
+    pub responses: InFlight,
 }
 
 impl Default for Config {
@@ -44,6 +47,7 @@ impl Default for Config {
             log: LogLimits::default(),
             batch_bytes: 512 << 10,
             shortcuts: Shortcuts::On,
+            responses: InFlight::new(256 << 20),
         }
     }
 }
@@ -86,7 +90,7 @@ impl Hub {
     /// Creates a hub without threads, and the driver that runs their work step by step. For
     /// simulations.
     pub fn without_threads(history: Arc<dyn History>, config: Config) -> (Hub, ManualDriver) {
-        let shared = Arc::new(HubState::new(history, config.log));
+        let shared = Arc::new(HubState::new(history, config.log, config.responses));
         let dispatcher = Dispatcher::new(Arc::clone(&shared), config.batch_bytes);
         let dispatcher = Arc::new(Mutex::new(dispatcher));
         let driver = ManualDriver {
@@ -110,10 +114,10 @@ impl Hub {
         open_stream(&self.shared, id, config)
     }
 
-    /// Publishes the events of a revision. Must be called in revision order, no later than when the
+    /// Appends the events of a revision. Must be called in revision order, no later than when the
     /// revision becomes visible to readers. Watchers may not receive them until [`Hub::flush`].
-    pub fn publish(&self, revision: i64, events: Arc<[Event]>) {
-        self.shared.publish(Revision::new(revision, events));
+    pub fn append(&self, revision: i64, events: Arc<[Event]>) {
+        self.shared.append(Revision::new(revision, events));
     }
 
     /// Starts the delivery of the published revisions. The thread that applies entries delivers a
@@ -221,9 +225,9 @@ impl Drop for Hub {
 struct Sink(Weak<HubState>);
 
 impl mvcc::EventSink for Sink {
-    fn publish(&self, revision: i64, events: Arc<[Event]>) {
+    fn on_events(&self, revision: i64, events: Arc<[Event]>) {
         if let Some(shared) = self.0.upgrade() {
-            shared.publish(Revision::new(revision, events));
+            shared.append(Revision::new(revision, events));
         }
     }
 

@@ -48,7 +48,7 @@ impl fmt::Debug for HubState {
 }
 
 impl HubState {
-    pub(crate) fn new(history: Arc<dyn History>, limits: LogLimits) -> Self {
+    pub(crate) fn new(history: Arc<dyn History>, limits: LogLimits, pool: InFlight) -> Self {
         Self {
             log: Mutex::new(EventLog::new(history.current_revision(), limits)),
             commands: Mutex::default(),
@@ -59,7 +59,7 @@ impl HubState {
             is_asleep: AtomicBool::new(false),
             dispatcher: OnceLock::new(),
             stopping: AtomicBool::new(false),
-            budget: Budget::new(InFlight::responses()),
+            budget: Budget::new(pool),
             stats: Stats::default(),
         }
     }
@@ -73,7 +73,7 @@ impl HubState {
     }
 
     /// Appends a revision. Called by the apply thread, which flushes at the end of its batch.
-    pub(crate) fn publish(&self, entry: Revision) {
+    pub(crate) fn append(&self, entry: Revision) {
         let (bytes, mut removed) = (entry.bytes, Vec::new());
         self.log().push(entry, &mut removed);
         self.release(removed);

@@ -28,13 +28,13 @@ mod turns;
 mod unsynced;
 mod watcher;
 
-pub use encoder::{CHUNK_BYTES, Encoder, Message};
-pub use history::{History, HistoryChunk, HistoryError};
+pub use encoder::{Encoder, Message};
+pub use history::{History, HistoryChunk, HistoryError, Stored};
 pub use hub::{Config, Hub, ManualDriver};
 pub use item::{Body, Events, Filters, WatchItem};
 pub use listing::Origin;
 pub use log::LogLimits;
-pub use mvcc::{Event, EventKind, Location};
+pub use mvcc::{Event, EventKind, Hold, Location};
 pub use previous::Previous;
 pub use queue::StreamConfig;
 pub use revision::{Revision, RevisionData};

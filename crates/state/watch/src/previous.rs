@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use api::RawKv;
-use mvcc::{Location, Retention};
+use mvcc::{Hold, Location};
 
 use crate::Event;
-use crate::history::{History, HistoryError};
+use crate::history::{History, HistoryError, Stored};
 use crate::item::{Events, Part};
 
 /// Responses with more events of one revision share the locations of its previous pairs.
@@ -83,7 +83,7 @@ pub(crate) struct StoredPairs {
     /// One for each part, or none if the response needs no pair from the store.
     tables: Vec<Table>,
     own: Vec<Option<Location>>,
-    _retention: Option<Retention>,
+    hold: Option<Hold>,
 }
 
 impl StoredPairs {
@@ -92,12 +92,10 @@ impl StoredPairs {
             let is_stored = |event| matches!(events.previous(part, event), Previous::Stored(_));
             events.prev_kv && part.iter().any(is_stored)
         };
-        let stored = events.parts.iter().filter(|part| needs_store(part));
-        let mut revisions = stored.map(|part| part.entry.revision - 1);
-        let (mut tables, mut own, mut retention) = (Vec::new(), Vec::new(), None);
-        if let Some(first) = revisions.next() {
-            // In this order, every compaction either is seen here or sees the retention.
-            retention = history.retain(first..=revisions.next_back().unwrap_or(first));
+        let (mut tables, mut own, mut hold) = (Vec::new(), Vec::new(), None);
+        if let Some(first) = events.parts.iter().find(|part| needs_store(part)) {
+            // In this order, every compaction either is seen here or sees the hold.
+            hold = history.hold(first.entry.revision - 1);
             let compacted = history.compact_revision();
             tables.reserve_exact(events.parts.len());
             for part in &events.parts {
@@ -112,7 +110,7 @@ impl StoredPairs {
             history,
             tables,
             own,
-            _retention: retention,
+            hold,
         })
     }
 
@@ -126,20 +124,9 @@ impl StoredPairs {
     }
 
     /// Reads a located pair. Returns `None` if its record is corrupt.
-    pub fn read(
-        &self,
-        event: &Event,
-        revision: i64,
-        location: Location,
-    ) -> Result<Option<RawKv>, HistoryError> {
-        let pair = match self.history.try_kv_at(&event.key, revision) {
-            Ok(None) | Err(_) if self.history.compact_revision() > revision => {
-                let retained = self.history.retained_kv(location);
-                Some(retained.ok_or(HistoryError::Compacted)?)
-            }
-            read => read?,
-        };
-        Ok(pair.filter(|pair| pair.encoded().len() == location.size()))
+    pub fn read(&self, stored: &Stored<'_>) -> Result<Option<RawKv>, HistoryError> {
+        let pair = self.history.read(stored, self.hold.as_ref())?;
+        Ok(pair.filter(|pair| pair.encoded().len() == stored.location.size()))
     }
 }
 

@@ -51,7 +51,7 @@ impl Member {
         let (backend, db) = backend::open(Arc::new(disk::RealFs), db).unwrap();
         let restored = mvcc::open(Arc::clone(&backend), mvcc::Config::default()).unwrap();
         let hub = Hub::start(restored.store.clone(), config).unwrap();
-        restored.store.set_sink(hub.sink());
+        restored.writer.maintenance().set_sink(hub.sink());
         let (store, writer) = (restored.store, restored.writer);
         Self {
             hub,
@@ -426,11 +426,20 @@ fn compact_during_a_response() -> (Member, watch::Encoder, Vec<u8>) {
     (member, encoder, first)
 }
 
+/// Lets the store release views, some `minutes` into a NOSPACE alarm.
+fn check_space(member: &Member, minutes: u64) {
+    member.writer.maintenance().release_views(|| mvcc::Space {
+        now: std::time::Duration::from_mins(minutes),
+        has_alarm: true,
+        ..mvcc::Space::default()
+    });
+}
+
 #[test]
-fn a_response_keeps_its_previous_pairs_across_a_compaction() {
+fn a_response_that_is_read_keeps_its_previous_pairs_across_a_compaction() {
     let (member, mut encoder, mut bytes) = compact_during_a_response();
     while encoder.is_in_message() {
-        member.store.expire_retained(|| false);
+        check_space(&member, bytes.len() as u64);
         bytes.extend_from_slice(&encoder.next_chunk().unwrap());
     }
     let response: api::etcdserverpb::WatchResponse = prost::Message::decode(&bytes[..]).unwrap();
@@ -443,10 +452,10 @@ fn a_response_keeps_its_previous_pairs_across_a_compaction() {
 }
 
 #[test]
-fn a_response_that_stalls_after_a_compaction_releases_the_database_and_fails() {
+fn a_response_that_stalls_while_space_is_short_releases_the_database_and_fails() {
     let (member, mut encoder, _) = compact_during_a_response();
-    for _ in 0..20 {
-        member.store.expire_retained(|| false);
+    for minutes in 0..2 {
+        check_space(&member, minutes);
     }
     assert_eq!(encoder.next_chunk(), Err(watch::HistoryError::Compacted));
 }

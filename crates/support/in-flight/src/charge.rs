@@ -34,6 +34,9 @@ impl Charge {
         if bytes > before {
             pool.charged.fetch_add(bytes - before, SeqCst);
             pool.track_usage();
+            if self.pool.is_full() {
+                self.pool.record_shortage();
+            }
         } else if bytes < before {
             pool.charged.fetch_sub(before - bytes, SeqCst);
             pool.track_usage();

@@ -56,6 +56,7 @@ struct Pool {
     waiting: AtomicUsize,
     deferred: AtomicUsize,
     evictions: AtomicU64,
+    shortages: AtomicU64,
     is_busy: AtomicBool,
     queue: Mutex<queue::Queue>,
 }
@@ -127,7 +128,8 @@ impl InFlight {
         Charge::new(self.clone(), bytes)
     }
 
-    /// Waits for room for `bytes`. A reservation of any size is granted once it is the only one.
+    /// Waits for room for `bytes`, outside any client's share. A reservation of any size is granted
+    /// once it is the only one.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         let mut reservation = Reservation::new(self.clone(), None, bytes, false);
         // Only the waiters of `enqueue` are ever rejected.
@@ -154,13 +156,30 @@ impl InFlight {
 
     /// Returns whether memory that a stalled client holds is needed by others.
     pub fn is_contended(&self) -> bool {
-        self.is_full() || self.0.waiting.load(Relaxed) > 0
+        self.is_full() || self.in_line() > 0
     }
 
     /// Returns whether the charges alone exceed the limit by half. Waiting no longer bounds the
     /// memory then, and the clients that hold the most must be rejected.
     pub fn is_overdrawn(&self) -> bool {
         self.0.charged.load(Relaxed) > self.0.limit.load(Relaxed) / 2 * 3
+    }
+
+    /// Records that a call is held back for lack of memory. A charge that grows in a full pool does
+    /// so by itself.
+    pub fn record_shortage(&self) {
+        self.0.shortages.fetch_add(1, Relaxed);
+    }
+
+    /// Returns the number of shortages so far. The calls of a client that pauses cause none, so a
+    /// change means that other clients need memory.
+    pub fn shortages(&self) -> u64 {
+        self.0.shortages.load(Relaxed)
+    }
+
+    /// Returns the number of reservations for which the pool has no room.
+    pub fn in_line(&self) -> usize {
+        self.0.waiting.load(Relaxed)
     }
 
     /// Counts a call or connection that was ended to free memory.

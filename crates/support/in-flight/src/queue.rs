@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Waker;
 
-use crate::Pool;
+use crate::{Demand, Pool};
 
 /// Requests up to this size go first. They are a client of their own, because a proxy or an API
 /// server mixes them with the large requests of others.
@@ -82,7 +82,7 @@ impl Queue {
         let account = self.accounts.entry(client).or_default();
         account.deferred.insert(ticket);
         self.deferred += 1;
-        self.admit(client, share, false);
+        self.move_into_line(client, share, false);
         ticket
     }
 
@@ -94,7 +94,7 @@ impl Queue {
         };
         let was_granted = entry.state == State::Granted;
         self.prefers_newest |= was_granted && has_stalled;
-        self.admit(entry.client, share, was_granted && has_stalled);
+        self.move_into_line(entry.client, share, was_granted && has_stalled);
         was_granted
     }
 
@@ -116,7 +116,7 @@ impl Queue {
     }
 
     /// Moves the deferred reservations of a client into the line, as far as its share allows.
-    fn admit(&mut self, client: Client, share: usize, mut prefers_newest: bool) {
+    fn move_into_line(&mut self, client: Client, share: usize, mut prefers_newest: bool) {
         let account = self.accounts.entry(client).or_default();
         loop {
             let next = if std::mem::take(&mut prefers_newest) {
@@ -142,11 +142,20 @@ impl Queue {
         }
     }
 
-    /// Returns whether the client of a reservation has deferred ones.
-    pub fn has_deferred(&self, ticket: Ticket) -> bool {
-        let entry = self.entries.get(&ticket);
-        let account = entry.and_then(|entry| self.accounts.get(&entry.client));
-        account.is_some_and(|account| !account.deferred.is_empty())
+    /// Returns which callers wait for the room of a reservation.
+    pub fn demand(&self, ticket: Ticket) -> Demand {
+        let Some(&Entry { client, .. }) = self.entries.get(&ticket) else {
+            return Demand::None;
+        };
+        let is_other = |waiter: &Ticket| self.entries[waiter].client.0 != client.0;
+        let has_deferred = |account: &Account| !account.deferred.is_empty();
+        if self.line.values().any(is_other) {
+            Demand::Others
+        } else if !self.line.is_empty() || self.accounts.get(&client).is_some_and(has_deferred) {
+            Demand::OwnClient
+        } else {
+            Demand::None
+        }
     }
 
     /// Rejects the last reservation of the client that has deferred the most, or else the last in

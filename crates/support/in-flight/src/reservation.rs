@@ -11,6 +11,14 @@ use crate::queue::{Queue, State, Ticket};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejected;
 
+impl std::fmt::Display for Rejected {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("too many requests wait for memory")
+    }
+}
+
+impl std::error::Error for Rejected {}
+
 /// The callers that wait for the room of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
@@ -18,7 +26,7 @@ pub enum Demand {
     None,
     /// Only further requests of its own client wait.
     OwnClient,
-    /// The pool has no room for the next in line.
+    /// The pool has no room for a request of another client.
     Others,
 }
 
@@ -39,7 +47,12 @@ impl Reservation {
         bytes: usize,
         may_be_rejected: bool,
     ) -> Self {
-        let push = |queue: &mut Queue| queue.push(client, bytes, may_be_rejected, pool.0.half());
+        let share = if may_be_rejected {
+            pool.0.half()
+        } else {
+            usize::MAX
+        };
+        let push = |queue: &mut Queue| queue.push(client, bytes, may_be_rejected, share);
         let ticket = pool.0.update(push);
         if may_be_rejected && pool.is_overdrawn() && pool.0.update(Queue::reject_last) {
             pool.record_eviction();
@@ -83,13 +96,7 @@ impl Reservation {
 
     /// Returns which callers wait for the room of this reservation.
     pub fn demand(&self) -> Demand {
-        if self.pool.0.waiting.load(Relaxed) > 0 {
-            Demand::Others
-        } else if self.pool.0.update(|queue| queue.has_deferred(self.ticket)) {
-            Demand::OwnClient
-        } else {
-            Demand::None
-        }
+        self.pool.0.update(|queue| queue.demand(self.ticket))
     }
 
     /// Changes the size of a granted reservation without waiting. Later reservations wait instead.

@@ -145,3 +145,15 @@ fn pool_is_busy_while_a_quarter_is_charged_or_reserved() {
     drop(charge);
     assert!(!pool.is_busy());
 }
+
+#[test]
+fn own_requests_in_line_are_no_demand_of_others() {
+    let pool = InFlight::new(10 * MIB);
+    let mut held = enqueue(&pool, 1, 1);
+    assert!(is_granted(&mut held));
+    held.resize(10 * MIB);
+    let _own = enqueue(&pool, 1, 1);
+    assert_eq!(held.demand(), Demand::OwnClient);
+    let _other = enqueue(&pool, 2, 1);
+    assert_eq!(held.demand(), Demand::Others);
+}

@@ -14,6 +14,9 @@
 //!
 //! **Architecture invariant:** this crate depends on no other crate of the workspace.
 
+// Shared by the store, watches and the frontend; not part of the released API.
+#[doc(hidden)]
+pub mod chunks;
 mod deep_txn;
 mod error;
 mod fast_encode;

@@ -9,11 +9,15 @@ use crate::unsent::counted;
 
 /// Unread bytes that a connection may always hold, and likewise for its running calls.
 const GUARANTEED_BYTES: usize = 1 << 20;
+/// Unread bytes above which a connection is throttled, if requests wait for memory.
+const THROTTLE_ABOVE_BYTES: usize = 256 << 10;
+/// Unread bytes at which the throttling ends. Few of the connection's calls can be waiting then.
+const RESUME_AT_BYTES: usize = 8 << 10;
 /// Memory that a running call is assumed to use apart from its request.
 const CALL_OVERHEAD_BYTES: usize = 2048;
 
 /// Number of streams whose windows together fit into the pool for requests.
-const WINDOWS_PER_POOL: usize = 1024;
+const WINDOWS_PER_POOL: usize = 512;
 /// The smallest stream window: one frame.
 const MIN_WINDOW: usize = 16 << 10;
 
@@ -52,6 +56,16 @@ impl Backlog {
 
     pub fn remove(&mut self, bytes: usize) {
         self.set(self.bytes.saturating_sub(bytes));
+    }
+
+    /// Returns whether the stream windows must be small from now on.
+    pub fn needs_throttle(&self, is_throttled: bool) -> bool {
+        let limit = if is_throttled {
+            RESUME_AT_BYTES
+        } else {
+            THROTTLE_ABOVE_BYTES
+        };
+        self.bytes > limit && self.pool().usage().waiting > 0
     }
 
     pub fn is_over_limit(&self) -> bool {

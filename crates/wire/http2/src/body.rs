@@ -3,11 +3,14 @@
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use primitives::{Mutex, MutexGuard};
+
+use crate::intake::{Counters, Intake};
 
 /// A queued chunk shorter than this absorbs the next one, because each chunk has memory overhead
 /// that flow control does not count.
@@ -26,7 +29,7 @@ enum Kind {
     Streaming(Reader),
 }
 
-/// The client reset the stream, or the connection broke.
+/// A body has ended early: the client reset the stream, the connection broke, or the response failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aborted;
 
@@ -55,6 +58,30 @@ impl Body {
     pub fn expect(&self, bytes: usize) {
         if let Kind::Streaming(Reader(inbox)) = &self.0 {
             inbox.state.lock().expected = bytes;
+            inbox.stream.wake_by_ref();
+        }
+    }
+
+    /// Sets whether the reader waits for memory before it acts on the request. If such a call is shed,
+    /// the client is told that it may repeat it.
+    pub fn set_unprocessed(&self, is_unprocessed: bool) {
+        if let Kind::Streaming(Reader(inbox)) = &self.0 {
+            inbox.state.lock().is_unprocessed = is_unprocessed;
+        }
+    }
+
+    /// Returns what the connection has received.
+    pub fn intake(&self) -> Intake {
+        match &self.0 {
+            Kind::Streaming(Reader(inbox)) => inbox.connection.seen_by(inbox.id),
+            Kind::Empty | Kind::Whole(_) => Intake::default(),
+        }
+    }
+
+    /// Pings the client. If it runs, [`Intake::reads`] grows within a round trip.
+    pub fn probe(&self) {
+        if let Kind::Streaming(Reader(inbox)) = &self.0 {
+            inbox.state.lock().wants_probe = true;
             inbox.stream.wake_by_ref();
         }
     }
@@ -117,13 +144,17 @@ pub(crate) struct Inbox {
     stream: Waker,
     /// Number of consumed bytes at which the stream is woken.
     wake_threshold: usize,
+    id: u32,
+    connection: Arc<Counters>,
 }
 
-/// The bytes that a reader has consumed, and those that it newly [expects](Body::expect).
+/// The bytes that a reader has consumed, those that it newly [expects](Body::expect), and whether it
+/// has asked for a [probe](Body::probe).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
     pub consumed: usize,
     pub expected: usize,
+    pub wants_probe: bool,
 }
 
 #[derive(Debug, Default)]
@@ -138,16 +169,20 @@ struct State {
     in_hand: usize,
     /// See [`Body::expect`].
     expected: usize,
+    wants_probe: bool,
+    is_unprocessed: bool,
     /// Whether the reader was dropped, in which case incoming data is discarded.
     reader_dropped: bool,
 }
 
 impl Inbox {
-    pub fn new(stream: Waker, wake_threshold: usize) -> Self {
+    pub fn new(id: u32, stream: Waker, wake_threshold: usize, connection: Arc<Counters>) -> Self {
         Self {
             state: Mutex::default(),
             stream,
             wake_threshold,
+            id,
+            connection,
         }
     }
 
@@ -188,12 +223,18 @@ impl Inbox {
         state.reader.is_some() && state.end.is_none()
     }
 
+    /// See [`Body::set_unprocessed`].
+    pub fn is_unprocessed(&self) -> bool {
+        self.state.lock().is_unprocessed
+    }
+
     /// Returns what the reader has done since the last call.
     pub fn take_progress(&self) -> Progress {
         let mut state = self.state.lock();
         Progress {
             consumed: std::mem::take(&mut state.read),
             expected: std::mem::take(&mut state.expected),
+            wants_probe: std::mem::take(&mut state.wants_probe),
         }
     }
 
@@ -204,7 +245,9 @@ impl Inbox {
         }
         let before = state.read;
         state.read += std::mem::take(&mut state.in_hand);
-        let should_wake = before < self.wake_threshold && state.read >= self.wake_threshold;
+        // A throttled stream may have no window left long before the threshold.
+        let should_wake = (before < self.wake_threshold && state.read >= self.wake_threshold)
+            || (state.read > before && self.connection.is_throttled.load(Relaxed));
         let next = match state.chunks.pop_front() {
             Some(bytes) => {
                 state.in_hand = bytes.len();

@@ -3,6 +3,7 @@
 
 mod calls;
 mod control;
+mod credit;
 mod stalls;
 
 use std::collections::VecDeque;
@@ -20,15 +21,17 @@ use crate::frame::{
 use crate::head_cache::HeadCache;
 use crate::header_memory::PartialBlock;
 use crate::hpack::Decoder;
+use crate::intake::Counters;
 use crate::options::Options;
 use crate::pings::Strikes;
 use crate::request::{Rejection, RequestBuilder};
 use crate::sender::Sender;
-use crate::stream::{Opening, Stream};
+use crate::stream::{Opening, Phase, Stream};
 use crate::trace::Trace;
 use crate::wake::ReadyQueue;
 use crate::{ReceivedData, Service};
 pub(crate) use stalls::STALL_CHECK_INTERVAL;
+use stalls::Stalls;
 
 /// The protocol's initial window of a connection and of a stream.
 const DEFAULT_WINDOW: u32 = 65_535;
@@ -117,8 +120,8 @@ pub(crate) struct Connection<S: Service> {
     /// woken.
     windows_grew: bool,
     strikes: Strikes,
-    /// Number of checks for stalls since the socket last accepted data.
-    blocked_checks: u8,
+    intake: Arc<Counters>,
+    stalls: Stalls,
 }
 
 impl<S: Service> Connection<S> {
@@ -153,7 +156,8 @@ impl<S: Service> Connection<S> {
             calls_changed: false,
             windows_grew: false,
             strikes: Strikes::default(),
-            blocked_checks: 0,
+            intake: Arc::default(),
+            stalls: Stalls::default(),
         };
         connection.send_preface();
         connection
@@ -203,6 +207,7 @@ impl<S: Service> Connection<S> {
     /// Processes received bytes. New calls start only in the next [`Self::run`], so a call that is
     /// reset immediately costs nothing.
     pub fn receive(&mut self, bytes: &[u8]) {
+        self.intake.record_read();
         if let Err(error) = self
             .frames(bytes)
             .and_then(|()| self.wake_unblocked_streams())
@@ -233,7 +238,7 @@ impl<S: Service> Connection<S> {
     pub fn after_write(&mut self, written: bool) {
         self.sender.account();
         if written {
-            self.blocked_checks = 0;
+            self.stalls.blocked_checks = 0;
         }
         let data_frames = std::mem::take(&mut self.data_frames);
         if written && data_frames > 0 {
@@ -390,6 +395,9 @@ impl<S: Service> Connection<S> {
             self.reset_stream(slot, Reason::FlowControl);
             return Ok(());
         }
+        if !matches!(stream.phase, Phase::Sending(_)) {
+            (self.intake).record_data(head.stream, length, self.slots.len());
+        }
         let consumed = match &stream.inbox {
             Some(inbox) if !data.is_empty() && inbox.is_awaited() => {
                 let at = self.read_at;
@@ -409,6 +417,8 @@ impl<S: Service> Connection<S> {
         if head.has(flag::END_STREAM) {
             self.end_of_request(slot);
         }
+        self.exempt_if_awaited(slot);
+        self.update_throttle();
         if self.backlog.is_over_limit() {
             self.shed_backlog();
         }
@@ -537,7 +547,7 @@ impl<S: Service> Connection<S> {
         let opening = read.map_err(|rejection| match rejection {
             Rejection::Malformed => Reason::Protocol,
             Rejection::TooLarge => Reason::FrameSize,
-            Rejection::OutOfMemory => Reason::EnhanceYourCalm,
+            Rejection::OutOfMemory => Reason::RefusedStream,
         })?;
         let exhausted = if self.backlog.has_too_many_calls() {
             self.backlog.pool()
@@ -653,6 +663,7 @@ impl<S: Service> Connection<S> {
         self.free_slots.push(slot);
         self.calls_changed = true;
         self.backlog.remove(unread);
+        self.update_throttle();
     }
 
     /// Starts a graceful shutdown with the first GOAWAY. Returns immediately; see

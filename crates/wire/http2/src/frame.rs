@@ -47,6 +47,8 @@ pub enum Reason {
     NoError = 0,
     /// The peer violated the protocol.
     Protocol = 1,
+    /// The response cannot be completed.
+    Internal = 2,
     /// The peer exceeded the flow-control window.
     FlowControl = 3,
     /// The peer sent a frame on a stream that it had closed.

@@ -25,6 +25,7 @@ mod head_cache;
 mod header_memory;
 mod hpack;
 mod huffman;
+mod intake;
 mod options;
 mod output;
 mod pings;
@@ -37,7 +38,6 @@ mod trace;
 mod unsent;
 mod wake;
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::task::Context;
 use std::time::Instant;
@@ -48,6 +48,7 @@ use http::{HeaderValue, Request, Response};
 pub use body::{Aborted, Body};
 pub use field::Target;
 pub use frame::{PREFACE, Reason};
+pub use intake::Intake;
 pub use options::Options;
 pub use schedule::Class;
 pub use serve::serve;
@@ -65,8 +66,8 @@ pub struct ReceivedData<'a> {
     pub at: Instant,
 }
 
-/// A response body, with optional fast paths.
-pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
+/// A response body, with optional fast paths. An error resets the stream.
+pub trait Content: http_body::Body<Data = Bytes, Error = Aborted> + Unpin {
     /// Returns constant headers to send in addition to those of the response.
     fn static_headers(&self) -> StaticHeaders {
         &[]
@@ -85,7 +86,8 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
     }
 
     /// Returns whether the stream must be reset with `REFUSED_STREAM` in place of the trailers that
-    /// the body has just returned, or of its stall trailers. The client may then repeat the request.
+    /// the body has just returned, of its stall trailers, or of a response without a body. The client
+    /// may then repeat the request.
     fn is_refused(&self) -> bool {
         false
     }

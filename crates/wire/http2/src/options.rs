@@ -30,7 +30,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             max_concurrent_streams: None,
-            stream_window: 64 << 10,
+            stream_window: 128 << 10,
             connection_window: 4 << 20,
             max_header_list: 16 << 20,
             varying: None,

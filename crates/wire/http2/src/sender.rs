@@ -112,7 +112,7 @@ impl Sender {
     }
 
     /// Returns whether a call may run until it has produced a frame. Otherwise parks it.
-    pub fn admit<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) -> bool {
+    pub fn run_or_park<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) -> bool {
         // A call with a large request holds memory that others may wait for, until it has responded.
         let is_uploading =
             stream.received >= MAX_PAYLOAD_BYTES && matches!(stream.phase, Phase::Handling(_));
@@ -252,7 +252,7 @@ impl Sender {
                     return false;
                 }
             }
-            if !is_admitted && !self.admit(stream, slot) {
+            if !is_admitted && !self.run_or_park(stream, slot) {
                 return false;
             }
             let cx = &mut Context::from_waker(&stream.waker);
@@ -343,6 +343,7 @@ impl Sender {
                 self.encoder.trailers(trailers, &mut self.scratch);
                 self.header_frames(stream, true);
             }
+            AfterData::Abort => self.reset(stream, Reason::Internal),
             AfterData::End => self
                 .output
                 .frame(kind::DATA, flag::END_STREAM, stream, |_| ()),
@@ -375,6 +376,10 @@ impl Sender {
         response: Response<B>,
     ) -> Option<Sending<B>> {
         let (mut parts, body) = response.into_parts();
+        if body.is_end_stream() && body.is_refused() {
+            self.reset(stream, Reason::RefusedStream);
+            return None;
+        }
         let end = head_only || body.is_end_stream();
         fix_headers(&mut parts.headers, body.size_hint().exact(), end);
         self.scratch.clear();
@@ -419,15 +424,14 @@ impl Sender {
 }
 
 /// Stores the next frame of a body in `sending`.
-fn store_frame<B>(
+fn store_frame<B: Content>(
     sending: &mut Sending<B>,
-    frame: Option<Result<http_body::Frame<Bytes>, std::convert::Infallible>>,
-) where
-    B: http_body::Body<Data = Bytes, Error = std::convert::Infallible>,
-{
-    let Some(Ok(frame)) = frame else {
-        sending.after_data = AfterData::End;
-        return;
+    frame: Option<Result<http_body::Frame<Bytes>, B::Error>>,
+) {
+    let frame = match frame {
+        Some(Ok(frame)) => frame,
+        Some(Err(_)) => return sending.after_data = AfterData::Abort,
+        None => return sending.after_data = AfterData::End,
     };
     match frame.into_data() {
         Ok(data) => {

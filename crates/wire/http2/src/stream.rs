@@ -36,7 +36,9 @@ pub(crate) struct Stream<S: Service> {
     pub credit: usize,
     /// Window that was granted before its bytes were consumed.
     pub advance: usize,
-    /// Bytes that the client may still send.
+    /// Whether the stream has got back the window that throttling takes.
+    pub is_exempt: bool,
+    /// Bytes that the client may still send, disregarding any throttling.
     pub receive_window: i64,
     /// The send window minus the initial window. It is relative because SETTINGS changes the
     /// initial window of all streams at once.
@@ -95,6 +97,8 @@ pub(crate) enum AfterData {
     Trailers(HeaderMap),
     /// Nothing: the last DATA frame ends the stream.
     End,
+    /// A reset, because the body has failed.
+    Abort,
 }
 
 impl<S: Service> Stream<S> {
@@ -112,6 +116,7 @@ impl<S: Service> Stream<S> {
             unread: 0,
             credit: 0,
             advance: 0,
+            is_exempt: false,
             receive_window: 0,
             send_balance: 0,
             head_only: false,
@@ -181,7 +186,7 @@ impl<S: Service> Stream<S> {
             self.early = BytesMut::new();
         }
         self.reservation = HeaderReservation::default();
-        (self.credit, self.advance) = (0, 0);
+        (self.credit, self.advance, self.is_exempt) = (0, 0, false);
         std::mem::take(&mut self.unread)
     }
 }

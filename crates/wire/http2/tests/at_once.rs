@@ -2,7 +2,6 @@
 
 #![allow(missing_docs)]
 
-use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -23,12 +22,12 @@ struct Shout(Body);
 
 impl http_body::Body for Shout {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = http2::Aborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, http2::Aborted>>> {
         let next = Pin::new(&mut self.0).poll_frame(cx);
         next.map(|next| next.map(|frame| Ok(frame.unwrap())))
     }

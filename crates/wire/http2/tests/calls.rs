@@ -2,7 +2,6 @@
 
 #![allow(missing_docs)]
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,19 +20,19 @@ use tokio_util::sync::CancellationToken;
 mod wire;
 use wire::{client_preface, frame};
 
-type Frames = std::vec::IntoIter<Result<Frame<Bytes>, Infallible>>;
+type Frames = std::vec::IntoIter<Result<Frame<Bytes>, http2::Aborted>>;
 
 /// A response body whose frames are all ready.
 struct ReadyBody(Frames);
 
 impl http_body::Body for ReadyBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = http2::Aborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> std::task::Poll<Option<Result<Frame<Bytes>, http2::Aborted>>> {
         std::task::Poll::Ready(self.0.next())
     }
 

@@ -5,7 +5,6 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::{Future, Ready, ready};
 use std::io::{self, Read as _};
 use std::pin::Pin;
@@ -67,12 +66,12 @@ struct TestBody {
 
 impl http_body::Body for TestBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = http2::Aborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, http2::Aborted>>> {
         if self.class == Some(Class::Small) {
             return Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(&[1; 4096])))));
         }

@@ -2,7 +2,6 @@
 
 #![allow(missing_docs)]
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,12 +26,12 @@ struct Feed(UnboundedReceiver<Bytes>);
 
 impl http_body::Body for Feed {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = http2::Aborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, http2::Aborted>>> {
         let next = self.0.poll_recv(cx);
         next.map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
     }

@@ -2,7 +2,6 @@
 
 #![allow(missing_docs)]
 
-use std::convert::Infallible;
 use std::future::{Future, Ready, ready};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -28,12 +27,12 @@ struct Reply {
 
 impl http_body::Body for Reply {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = http2::Aborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, http2::Aborted>>> {
         Poll::Ready(self.data.take().map(|data| Ok(Frame::data(data))))
     }
 }
@@ -157,7 +156,7 @@ fn stalled_response_ends_only_while_others_need_its_memory() {
 fn stream_window_grows_only_by_what_the_reader_expects() {
     run(async {
         let client = connect(0).await;
-        for (path, window) in [("/", 16_384), ("/expect", 16_384 + MIB)] {
+        for (path, window) in [("/", 32_768), ("/expect", 32_768 + MIB)] {
             let request = Request::post(format!("http://localhost{path}")).body(());
             let mut ready = client.clone().ready().await.unwrap();
             let (response, mut body) = ready.send_request(request.unwrap(), false).unwrap();
@@ -173,5 +172,39 @@ fn stream_window_grows_only_by_what_the_reader_expects() {
             body.send_reset(h2::Reason::CANCEL);
             get(&client, "/urgent").await.await.unwrap();
         }
+    });
+}
+
+#[test]
+fn request_of_100_kb_needs_no_window_update_at_a_budget_of_256_mib() {
+    run(async {
+        in_flight::set_budget(256 * MIB as u64);
+        let client = connect(0).await;
+        get(&client, "/urgent").await.await.unwrap();
+        let request = Request::post("http://localhost/").body(());
+        let mut ready = client.clone().ready().await.unwrap();
+        let (_response, mut body) = ready.send_request(request.unwrap(), false).unwrap();
+        body.reserve_capacity(110_000);
+        get(&client, "/urgent").await.await.unwrap();
+        assert_eq!(body.capacity(), 110_000);
+    });
+}
+
+#[test]
+fn calls_that_are_shed_before_they_ran_are_refused() {
+    run(async {
+        let client = connect(0).await;
+        // These unread responses park all later calls.
+        let _unread = flood(&client).await;
+        let mut calls = Vec::new();
+        for _ in 0..1000 {
+            let request = Request::post("http://localhost/").body(());
+            let mut ready = client.clone().ready().await.unwrap();
+            let (response, mut body) = ready.send_request(request.unwrap(), false).unwrap();
+            body.send_data(vec![0; 30_000].into(), true).unwrap();
+            calls.push(response);
+        }
+        let shed = futures_util::future::select_all(calls).await.0;
+        assert_eq!(shed.unwrap_err().reason(), Some(h2::Reason::REFUSED_STREAM));
     });
 }

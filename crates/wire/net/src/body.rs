@@ -19,6 +19,14 @@ pub enum Incoming {
 }
 
 impl Incoming {
+    /// Returns the body if it is one of HTTP/2.
+    pub const fn as_http2(&self) -> Option<&http2::Body> {
+        match self {
+            Self::Http1(..) => None,
+            Self::Http2(body) => Some(body),
+        }
+    }
+
     /// Lets the client send `bytes` more without waiting for the reader, which has room for them.
     pub fn expect(&self, bytes: usize) {
         if let Self::Http2(body) = self {

@@ -420,12 +420,12 @@ impl Host {
         self.waiting = None;
         if let Some(process) = self.process.take() {
             // A record is in the marker file before it counts as unrepaired, unless the disk has failed.
-            let unrepaired = process.member.store().unrepaired_records();
+            let unrepaired = process.member.store().corruption().unrepaired();
             let revisions = unrepaired
                 .iter()
                 .filter_map(|record| Some(record.revision()?.main));
             self.listed = revisions.filter(|_| is_intact && process.serves).collect();
-            let backend = Arc::downgrade(&process.member.store().backend());
+            let backend = Arc::downgrade(process.member.backend());
             drop(process);
             assert!(
                 std::thread::panicking() || backend.strong_count() == 0,

@@ -42,14 +42,14 @@ impl Probe {
     pub fn opened(&self, store: &mvcc::Store) {
         finish_compaction(store);
         self.is_damaged
-            .fetch_or(store.has_corrupt_records(), Ordering::Relaxed);
+            .fetch_or(store.corruption().exists(), Ordering::Relaxed);
         self.is_diverged
             .store(tampering::is_diverged(store), Ordering::Relaxed);
     }
 
     /// Reports the membership and, if `with_content`, a checksum of each bucket, as of the database's last entry.
     pub fn report(&self, member: &Member, with_content: bool) {
-        let backend = member.store().backend();
+        let backend = member.backend();
         let Some(position) = backend.position() else {
             return;
         };
@@ -85,11 +85,10 @@ impl ApplyObserver for Probe {
         self.oracle.record_entry(self.number, entry);
         finish_compaction(member.store());
         if self.forgets_leases && entry.index.is_multiple_of(FORGET_INTERVAL) {
-            forget_lease(&member.store().backend());
+            forget_lease(member.backend());
         }
         // Skip replayed entries that the database already contains.
         if member
-            .store()
             .backend()
             .position()
             .is_some_and(|at| at.index == entry.index)
@@ -107,13 +106,13 @@ impl ApplyObserver for Probe {
 struct Sink(Arc<Probe>, Arc<dyn EventSink>);
 
 impl EventSink for Sink {
-    fn publish(&self, revision: i64, events: Arc<[Event]>) {
+    fn on_events(&self, revision: i64, events: Arc<[Event]>) {
         if !self.0.is_diverged() {
             self.0
                 .oracle
                 .record_changes(self.0.number, revision, &events);
         }
-        self.1.publish(revision, events);
+        self.1.on_events(revision, events);
     }
 
     fn compacted(&self, revision: i64) {

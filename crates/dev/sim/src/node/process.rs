@@ -136,10 +136,7 @@ impl Process {
     /// Returns a description of the queue sizes if one exceeds its bound.
     pub(crate) fn excess(&self) -> Option<String> {
         let log = self.member.node().status().log_bytes;
-        let (batches, pending) = (
-            self.apply.waiting(),
-            self.member.store().backend().pending_bytes(),
-        );
+        let (batches, pending) = (self.apply.waiting(), self.member.backend().pending_bytes());
         // Raft cannot discard unapplied entries, and each snapshot request also counts as a batch.
         let is_excess = log > MAX_LOG_BYTES && !self.apply.is_paused()
             || batches > MAX_APPLYING_ENTRIES + 8

@@ -220,9 +220,9 @@ pub(super) fn start(
     let shortcuts = settings.raft.shortcuts;
     let (mut watching, mut raft) = (None, None);
     let loaded = Loaded::open(boot, &config, settings, env, &mut |store| {
-        probe.opened(store);
+        probe.opened(store.store());
         let (hub, steps) =
-            watch::Hub::without_threads(Arc::clone(store) as _, watch_config(shortcuts));
+            watch::Hub::without_threads(Arc::clone(store.store()) as _, watch_config(shortcuts));
         store.set_sink(probe.sink(hub.sink()));
         watching = Some(steps);
         Ok(hub)
@@ -357,6 +357,7 @@ fn watch_config(shortcuts: threads::roles::Shortcuts) -> watch::Config {
             bytes: 1 << 20,
         },
         batch_bytes: 1024,
+        ..watch::Config::default()
     }
 }
 

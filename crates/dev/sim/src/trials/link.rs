@@ -32,7 +32,7 @@ impl World {
         Meter::start(self).drive(self, &load, MISSED_WRITES * load.interval);
 
         let running = self.running();
-        let sizes = running.map(|(_, process)| process.member.store().backend().size());
+        let sizes = running.map(|(_, process)| process.member.backend().size());
         let transfer_time = sizes.max().unwrap_or(0) * MS / rate;
         let timeout = MAX_TRANSFER_TIMES * transfer_time + 10 * ELECTION;
         load.interval = WRITE_BYTES * MS * 100 / (rate * LOAD_PERCENT);

@@ -6,16 +6,17 @@
 //! data.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use backend::{Backend, Bucket, EntryWrites, Position, Tap, View};
 use bytes::Bytes;
-use mvcc::Revision;
+use mvcc::{Hold, Pins, Revision, Space};
 use primitives::Mutex;
 
 use super::chunks::{Chunks, dump_state};
 use super::clocks::{Clocks, Uptime, micros};
-use super::pins::{Pins, Reading};
+use super::holds::Holds;
 use crate::format::record::{Record, Stamp};
 use crate::{Error, Point, Time};
 
@@ -32,7 +33,9 @@ pub struct Journal {
     /// Called when a compaction makes an upload urgent.
     on_compaction: Box<dyn Fn() + Send + Sync>,
     notes: Mutex<Notes>,
-    pins: Mutex<Pins>,
+    /// The registry of the store.
+    pins: Arc<Pins>,
+    holds: Mutex<Holds>,
 }
 
 impl std::fmt::Debug for Journal {
@@ -95,12 +98,17 @@ pub(super) struct Extract {
 
 impl Journal {
     /// Creates an empty journal. [`Journal::restart`] must follow before the first entry.
-    pub fn new(clocks: Clocks, on_compaction: impl Fn() + Send + Sync + 'static) -> Self {
+    pub fn new(
+        clocks: Clocks,
+        pins: Arc<Pins>,
+        on_compaction: impl Fn() + Send + Sync + 'static,
+    ) -> Self {
         Self {
             clocks,
             on_compaction: Box::new(on_compaction),
             notes: Mutex::default(),
-            pins: Mutex::default(),
+            pins,
+            holds: Mutex::default(),
         }
     }
 
@@ -117,16 +125,18 @@ impl Journal {
     /// Starts again from a database that was just opened or received. No entry may be applied
     /// meanwhile.
     pub fn restart(&self, store: &mvcc::Store) {
-        let (backend, revision) = (store.backend(), store.current_revision());
+        let revision = store.current_revision();
         let time = self.clocks.monotonic();
-        let index = backend.position().map_or(0, |position| position.index);
+        let index = store.position().map_or(0, |position| position.index);
         let stamp = Stamp {
             revision,
             with_revision: false,
             time,
         };
         // If the state cannot be read, the next increment reports that.
-        let initial = dump_state(&backend.view()).ok().map(|state| (stamp, state));
+        let initial = dump_state(&store.database())
+            .ok()
+            .map(|state| (stamp, state));
         let mut notes = self.notes.lock();
         let times = std::mem::take(&mut notes.times);
         *notes = Notes {
@@ -174,40 +184,34 @@ impl Journal {
 
     /// Records that the records up to `revision` need no protection from compaction.
     pub(super) fn uploaded(&self, revision: i64) {
-        let released = self.pins.lock().set_uploaded(revision);
+        let released = self.holds.lock().set_uploaded(revision);
         drop(released);
     }
 
     /// Records that an upload has made progress, which restarts the time limit of the pins.
     pub(super) fn progressed(&self) {
-        self.pins.lock().progressed();
+        self.holds.lock().progressed();
     }
 
-    /// Returns the pinned views that have been held for longer than `hold`, or have used up half of
-    /// the room below `quota`. The caller must drop them. Call it about once per commit.
-    pub fn release_pins(
-        &self,
-        now: Duration,
-        hold: Duration,
-        in_use: u64,
-        quota: u64,
-    ) -> Vec<View> {
-        self.pins
-            .lock()
-            .enforce(Reading { now, in_use, quota }, hold)
+    /// Returns the holds that have waited for longer than `limit`. The caller must drop them. Call it
+    /// about once per commit.
+    pub fn expire_holds(&self, space: Space, limit: Duration) -> Vec<Hold> {
+        self.holds.lock().expire(space, limit)
     }
 
     pub(super) fn held_view_after(&self, revision: i64) -> Option<(View, i64)> {
-        self.pins.lock().view_after(revision)
+        self.holds.lock().view_after(revision)
     }
 
     pub(super) fn set_copy(&self, view: Option<View>) {
-        let released = self.pins.lock().set_copy(view);
-        drop(released);
+        let mut holds = self.holds.lock();
+        let hold = view.map(|view| self.pins.hold_view(view, holds.in_use()));
+        let released = holds.set_copy(hold);
+        drop((holds, released));
     }
 
     pub(super) fn copy(&self) -> Option<View> {
-        self.pins.lock().copy()
+        self.holds.lock().copy()
     }
 
     /// Returns whether the small buckets may differ between `from` and `to`.
@@ -285,15 +289,16 @@ impl Journal {
 
     /// Pins the state before a compaction at `compacts`, if the backup still needs it.
     fn before_compaction(&self, backend: &Backend, revision: i64, compacts: i64) {
-        let mut pins = self.pins.lock();
-        if !pins.should_hold(compacts, backend.size_in_use()) {
+        let (mut holds, in_use) = (self.holds.lock(), backend.size_in_use());
+        if !holds.should_hold(compacts, in_use) {
             return;
         }
         let view = backend.view();
         if let Ok(complete_after) = mvcc::compacted_revision(&view) {
-            pins.hold(view, complete_after, revision, compacts);
+            let hold = self.pins.hold_view(view, in_use);
+            holds.keep(hold, complete_after, revision, compacts);
         }
-        drop(pins);
+        drop(holds);
         (self.on_compaction)();
     }
 }

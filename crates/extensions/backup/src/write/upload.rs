@@ -124,7 +124,10 @@ impl Upload {
             if has_keys {
                 return self.prepare_keys(parts, &view, revision.min(self.manifest.end.revision));
             }
-            parts.source.check_view(&view, &|| !(parts.cancel)())?;
+            parts
+                .source
+                .verifier()
+                .check_view(&view, &|| !(parts.cancel)())?;
         }
         let (name, json) = self.manifest.encode();
         self.pending = Some((name.object(), json, Some(name)));
@@ -199,37 +202,38 @@ impl Upload {
             stopped_at: None,
             is_contiguous: true,
         };
-        let is_indexed =
-            parts
-                .source
-                .export(view, self.next, &mut |revision, is_tombstone, value| {
-                    if revision.main > until {
-                        return ControlFlow::Break(());
-                    }
-                    if batch.raw.len() >= limit {
-                        batch.stopped_at = Some(revision);
-                        return ControlFlow::Break(());
-                    }
-                    if batch.raw.is_empty() {
-                        batch.first_revision = revision.main;
-                    }
-                    if let Some(time) = self
-                        .time_of(revision.main)
-                        .filter(|time| *time != batch.last_time)
-                    {
-                        Record::Time(time).encode(&mut batch.raw);
-                        batch.last_time = time;
-                    }
-                    batch.is_contiguous &= record::follows(batch.last, revision);
-                    batch.last = revision;
-                    let row = Row {
-                        revision,
-                        is_tombstone,
-                        value,
-                    };
-                    Record::Row(row).encode(&mut batch.raw);
-                    ControlFlow::Continue(())
-                })?;
+        let is_indexed = parts.source.verifier().export(
+            view,
+            self.next,
+            &mut |revision, is_tombstone, value| {
+                if revision.main > until {
+                    return ControlFlow::Break(());
+                }
+                if batch.raw.len() >= limit {
+                    batch.stopped_at = Some(revision);
+                    return ControlFlow::Break(());
+                }
+                if batch.raw.is_empty() {
+                    batch.first_revision = revision.main;
+                }
+                if let Some(time) = self
+                    .time_of(revision.main)
+                    .filter(|time| *time != batch.last_time)
+                {
+                    Record::Time(time).encode(&mut batch.raw);
+                    batch.last_time = time;
+                }
+                batch.is_contiguous &= record::follows(batch.last, revision);
+                batch.last = revision;
+                let row = Row {
+                    revision,
+                    is_tombstone,
+                    value,
+                };
+                Record::Row(row).encode(&mut batch.raw);
+                ControlFlow::Continue(())
+            },
+        )?;
         Ok((batch, is_indexed))
     }
 
@@ -252,7 +256,7 @@ impl Upload {
 
 /// Returns a view with every record after `revision`, and the view's own revision.
 pub(super) fn view_after(parts: &WriterParts, revision: i64) -> Result<Option<(View, i64)>, Error> {
-    let (view, current) = parts.source.view()?;
+    let (view, current) = parts.source.verifier().view()?;
     if mvcc::compacted_revision(&view)? <= revision {
         return Ok(Some((view, current)));
     }

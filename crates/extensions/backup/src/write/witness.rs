@@ -36,8 +36,8 @@ impl Capture {
     /// Pins the state after the last completed entry.
     pub fn take(store: &mvcc::Store) -> Result<Self, Error> {
         // A view's position lags by the entries that changed nothing.
-        let applied = store.backend().position().unwrap_or_default();
-        let (view, revision) = store.view()?;
+        let applied = store.position().unwrap_or_default();
+        let (view, revision) = store.verifier().view()?;
         let position = view.position().filter(|at| at.index > applied.index);
         let position = position.unwrap_or(applied);
         let point = Point {
@@ -68,15 +68,19 @@ impl Capture {
         revision: i64,
     ) -> Result<Option<Id>, Error> {
         let (first, mut witness) = (Revision::new(revision, 0), None);
-        let is_verified = store.export(&self.view, first, &mut |found, is_tombstone, value| {
-            if found != first {
-                return ControlFlow::Break(());
-            }
-            let (secret, checksum) = (lineage.secret.0.to_be_bytes(), crc32c::crc32c(value));
-            let key = first.key(is_tombstone);
-            witness = Some(Id::of(&[&secret, key.as_ref(), &checksum.to_be_bytes()]));
-            ControlFlow::Continue(())
-        })?;
+        let is_verified =
+            store
+                .verifier()
+                .export(&self.view, first, &mut |found, is_tombstone, value| {
+                    if found != first {
+                        return ControlFlow::Break(());
+                    }
+                    let (secret, checksum) =
+                        (lineage.secret.0.to_be_bytes(), crc32c::crc32c(value));
+                    let key = first.key(is_tombstone);
+                    witness = Some(Id::of(&[&secret, key.as_ref(), &checksum.to_be_bytes()]));
+                    ControlFlow::Continue(())
+                })?;
         // A record that the index does not know may be corrupt, and is then no evidence.
         Ok(witness.filter(|_| is_verified))
     }

@@ -158,10 +158,7 @@ fn gaps_after_outage(waited: Duration, in_use: u64) -> usize {
             "{round}"
         );
     }
-    drop(
-        rig.journal
-            .release_pins(waited, rig.settings.hold, in_use, QUOTA),
-    );
+    rig.limit_views(waited, in_use);
     memory.set_fault(Fault::None);
     assert_eq!(rig.back_up(false).unwrap(), Outcome::Saved);
     assert_eq!(&rig.restore(Target::Latest).unwrap().1, rig.latest());

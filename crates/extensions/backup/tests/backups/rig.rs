@@ -68,7 +68,7 @@ fn content(view: &View) -> Content {
     all
 }
 
-fn journal(clock: &Arc<AtomicU64>, skew: &Arc<AtomicI64>) -> Arc<Journal> {
+fn journal(store: &mvcc::Store, clock: &Arc<AtomicU64>, skew: &Arc<AtomicI64>) -> Arc<Journal> {
     let (time, uptime, ahead) = (Arc::clone(clock), Arc::clone(clock), Arc::clone(skew));
     let wall = move || {
         let time = time.load(Ordering::SeqCst);
@@ -76,7 +76,7 @@ fn journal(clock: &Arc<AtomicU64>, skew: &Arc<AtomicI64>) -> Arc<Journal> {
     };
     let monotonic = move || Duration::from_micros(uptime.load(Ordering::SeqCst));
     let clocks = Clocks::new(Box::new(wall), Box::new(monotonic));
-    Arc::new(Journal::new(clocks, || ()))
+    Arc::new(Journal::new(clocks, Arc::clone(store.pins()), || ()))
 }
 
 fn writer(
@@ -111,9 +111,8 @@ impl Rig {
         let opened = mvcc::open(backend, mvcc::Config::default()).unwrap();
         let clock = Arc::new(AtomicU64::new(1_700_000_000 * SECOND));
         let skew = Arc::new(AtomicI64::new(0));
-        let journal = journal(&clock, &skew);
+        let journal = journal(&opened.store, &clock, &skew);
         journal.restart(&opened.store);
-        drop(journal.release_pins(Duration::ZERO, settings.hold, 0, QUOTA));
         db.set_tap(Arc::clone(&journal) as _);
         let mut rig = Self {
             writer: writer(
@@ -170,9 +169,8 @@ impl Rig {
     pub fn restart(&mut self) {
         self.tick(SECOND);
         self.starts += 1;
-        self.journal = journal(&self.clock, &self.skew);
+        self.journal = journal(&self.source, &self.clock, &self.skew);
         self.journal.restart(&self.source);
-        drop((self.journal).release_pins(Duration::ZERO, self.settings.hold, 0, QUOTA));
         self.db.set_tap(Arc::clone(&self.journal) as _);
         self.writer = writer(
             &self.source,
@@ -182,6 +180,18 @@ impl Rig {
             &self.clock,
             &[self.starts],
         );
+    }
+
+    /// Applies the limits on pinned views, as the member's timers do.
+    pub fn limit_views(&self, now: Duration, in_use: u64) {
+        let space = mvcc::Space {
+            now,
+            in_use,
+            quota: Some(QUOTA),
+            ..mvcc::Space::default()
+        };
+        self.kv.maintenance().release_views(|| space);
+        self.journal.expire_holds(space, self.settings.hold);
     }
 
     pub fn tick(&self, micros: u64) -> Time {
@@ -210,11 +220,8 @@ impl Rig {
         self.source
             .wait_compaction(self.source.compact_revision())
             .unwrap();
-        self.moments.push((
-            self.revision(),
-            time,
-            content(&self.source.backend().view()),
-        ));
+        self.moments
+            .push((self.revision(), time, content(&self.source.database())));
         self.tick(10);
     }
 

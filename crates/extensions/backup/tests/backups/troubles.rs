@@ -103,10 +103,7 @@ fn a_start_that_is_given_up_leaves_no_pieces_and_is_repeated_ever_later() {
         }
         assert_eq!(memory.objects().len(), 3);
         for in_use in [QUOTA / 3 * 2, 0] {
-            drop(
-                rig.journal
-                    .release_pins(Duration::ZERO, rig.settings.hold, in_use, QUOTA),
-            );
+            rig.limit_views(Duration::ZERO, in_use);
         }
         assert!(rig.back_up(false).is_err() && memory.objects().is_empty());
         rig.tick((pause - 1) * SECOND);
@@ -157,7 +154,7 @@ fn compacted_records_are_held_while_a_slow_start_makes_progress() {
     let (hold, mut now) = (rig.settings.hold, Duration::ZERO);
     while rig.writer.is_busy() {
         now += hold / 2;
-        drop(rig.journal.release_pins(now, hold, 0, QUOTA));
+        rig.limit_views(now, 0);
         rig.writer.step().unwrap();
     }
     rig.save();

@@ -69,7 +69,9 @@ impl<F: Frontend> Console<F> {
         self.browse(caller, move |store, visible| {
             let (prefix, from) = (&request.prefix.0, &request.from.0);
             if !request.by_size {
-                return Ok(page(&store.children(visible, prefix, from, PAGE_LEN)));
+                return Ok(page(
+                    &store.browser().children(visible, prefix, from, PAGE_LEN),
+                ));
             }
             let (children, is_partial) = largest::children(store, visible, prefix, from, PAGE_LEN);
             let mut page = page(&children);
@@ -81,7 +83,7 @@ impl<F: Frontend> Console<F> {
 
     pub(super) async fn search(&self, caller: &Caller, request: Listing) -> Response {
         self.browse(caller, move |store, visible| {
-            Ok(page(&store.search(
+            Ok(page(&store.browser().search(
                 visible,
                 &request.prefix.0,
                 &request.text.0,
@@ -98,7 +100,7 @@ impl<F: Frontend> Console<F> {
                 return Err(api::Error::PermissionDenied.into());
             }
             let before = request.revision.unwrap_or(i64::MAX);
-            let changes = store.key_history(&request.key.0, before, HISTORY_PAGE_LEN + 1);
+            let changes = store.browser().key_history(&request.key.0, before, HISTORY_PAGE_LEN + 1);
             let shown = changes.iter().take(HISTORY_PAGE_LEN).map(|change| {
                 json!({ "revision": change.revision, "is_deletion": change.is_deletion, "bytes": change.bytes })
             });
@@ -147,6 +149,7 @@ fn changes(store: &Store, visible: &KeyRanges, request: &Changes) -> Response {
         .max(store.compact_revision())
         .max(current + 1 - MAX_CHANGE_REVISIONS as i64);
     let batch = store
+        .history()
         .events_since(from, MAX_CHANGE_REVISIONS, MAX_CHANGE_BYTES)
         .map_err(Failure::internal)?;
     let newest_first = batch.transactions.iter().rev();

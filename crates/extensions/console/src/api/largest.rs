@@ -31,7 +31,7 @@ pub(super) fn children(
     let mut unread = Some(bytes::Bytes::new());
     for _ in 0..MAX_BATCHES {
         let Some(start) = unread else { break };
-        let batch = store.children(visible, prefix, &start, BATCH_LEN);
+        let batch = store.browser().children(visible, prefix, &start, BATCH_LEN);
         (page.total, unread) = (batch.total, batch.next);
         let found = batch.children.into_iter();
         page.children

@@ -81,7 +81,7 @@ impl<F: Frontend> Console<F> {
     pub(super) async fn access(&self, caller: &Caller) -> Response {
         // As for keys, the member must not be quarantined, and catches up first.
         self.sources.inspector.readable_keys(caller).await?;
-        let view = self.sources.inspector.store().backend().view();
+        let view = self.sources.inspector.store().database();
         let list = move || {
             let (users, more_users) = accounts(&view, Bucket::AuthUsers, user)?;
             let (roles, more_roles) = accounts(&view, Bucket::AuthRoles, role)?;

@@ -76,7 +76,7 @@ impl<F: Frontend> Console<F> {
         }
         let store = Arc::clone(self.sources.inspector.store());
         let all = KeyRanges(vec![(Bytes::new(), None)]);
-        let sum = move || store.children(&all, b"", b"", 0).total.live_bytes;
+        let sum = move || store.browser().children(&all, b"", b"", 0).total.live_bytes;
         self.sources.inspector.inspect(sum).await
     }
 

@@ -42,7 +42,7 @@ impl<F: Frontend> Console<F> {
         let Some(name) = user.map(str::to_owned) else {
             return false;
         };
-        let view = self.sources.inspector.store().backend().view();
+        let view = self.sources.inspector.store().database();
         let check = move || {
             let user: User = record(&view, Bucket::AuthUsers, &name);
             let roles = user.roles.iter();

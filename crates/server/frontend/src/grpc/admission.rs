@@ -28,7 +28,7 @@ impl Default for Admission {
 
 impl Admission {
     /// Waits until a write of `bytes` may run. The caller keeps the result until it has finished.
-    pub async fn admit(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub async fn wait_for_turn(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         if bytes <= SMALL_BYTES {
             return None;
         }
@@ -49,12 +49,22 @@ mod tests {
     #[tokio::test]
     async fn full_window_delays_only_large_writes_and_only_briefly() {
         let admission = Admission::default();
-        let held = admission.admit(usize::MAX).await;
+        let held = admission.wait_for_turn(usize::MAX).await;
         assert!(held.is_some());
-        assert!(admission.admit(SMALL_BYTES).now_or_never().is_some());
-        assert!(admission.admit(SMALL_BYTES + 1).now_or_never().is_none());
-        assert!(admission.admit(SMALL_BYTES + 1).await.is_none());
+        assert!(
+            admission
+                .wait_for_turn(SMALL_BYTES)
+                .now_or_never()
+                .is_some()
+        );
+        assert!(
+            admission
+                .wait_for_turn(SMALL_BYTES + 1)
+                .now_or_never()
+                .is_none()
+        );
+        assert!(admission.wait_for_turn(SMALL_BYTES + 1).await.is_none());
         drop(held);
-        assert!(admission.admit(SMALL_BYTES + 1).await.is_some());
+        assert!(admission.wait_for_turn(SMALL_BYTES + 1).await.is_some());
     }
 }

@@ -1,6 +1,5 @@
 //! Response bodies.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -8,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
-use http2::{Class, ReceivedData};
+use http2::{Aborted, Class, ReceivedData};
 use tonic::{Code, Status};
 
 use super::chunks::Chunks;
@@ -39,7 +38,7 @@ enum Kind {
     TextStream(Box<Stream>),
     /// Only the OK trailers remain.
     Ok,
-    /// Like `Done`, after chunks that [want a reset](Chunks::resetting_if_unavailable).
+    /// Like `Done`, for a call that the client may repeat. HTTP/2 resets it with `REFUSED_STREAM`.
     Refused,
 }
 
@@ -67,6 +66,11 @@ impl ResponseBody {
     /// Creates a body that starts with a prelude.
     pub(super) fn with_prelude(prelude: Box<dyn Prelude>) -> Self {
         Self(Kind::Prelude(prelude))
+    }
+
+    /// Creates the body of a call that was shed before it ran.
+    pub(super) const fn refused() -> Self {
+        Self(Kind::Refused)
     }
 
     /// Creates a body of one large message.
@@ -108,7 +112,8 @@ impl ResponseBody {
         self
     }
 
-    /// Creates a plain HTTP body that streams the bytes that `work` sends.
+    /// Creates a plain HTTP body that streams the bytes that `work` sends. An error of `work` aborts
+    /// the transfer, so that the client does not take the bytes for the whole response.
     pub(crate) fn text_stream<W>(work: impl FnOnce(Outbox) -> W) -> Self
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
@@ -121,7 +126,7 @@ impl ResponseBody {
         &mut self,
         next: Poll<Result<Bytes, Status>>,
         stream: Kind,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
         let frame = match next {
             Poll::Ready(Ok(bytes)) => Frame::data(bytes),
             Poll::Ready(Err(status)) => {
@@ -282,12 +287,12 @@ impl Stream {
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = Aborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
         let (frame, next) = match std::mem::take(&mut self.0) {
             Kind::Done | Kind::Refused => return Poll::Ready(None),
             Kind::Text(bytes) => (Frame::data(bytes), Kind::Done),
@@ -325,7 +330,9 @@ impl Body for ResponseBody {
             }
             Kind::TextStream(mut stream) => match stream.poll_next(cx) {
                 Poll::Ready(Ok(bytes)) => (Frame::data(bytes), Kind::TextStream(stream)),
-                Poll::Ready(Err(_)) => return Poll::Ready(None),
+                Poll::Ready(Err(end)) => {
+                    return Poll::Ready((end.code() != Code::Ok).then_some(Err(Aborted)));
+                }
                 Poll::Pending => {
                     self.0 = Kind::TextStream(stream);
                     return Poll::Pending;
@@ -338,7 +345,7 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self.0, Kind::Done)
+        matches!(self.0, Kind::Done | Kind::Refused)
     }
 
     fn size_hint(&self) -> SizeHint {

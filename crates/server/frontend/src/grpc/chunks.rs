@@ -6,21 +6,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use api::RawKv;
-use bytes::{BufMut, Bytes, BytesMut};
+use api::chunks::{Chunker, Owner, field_len};
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use in_flight::{Charge, InFlight};
 use member_api::{Kv, Partial};
-use prost::encoding::{WireType, encode_key, encode_varint};
 use tonic::{Code, Status};
 
 use super::frame;
-use super::layout::{HasPairs, Layout, Piece, field_len};
-
-/// Target size of a chunk. A smaller response is encoded at once.
-pub(super) const CHUNK_BYTES: usize = 64 * 1024;
-/// Target size of a chunk while the memory for responses is exhausted: one HTTP/2 frame.
-const SMALL_CHUNK_BYTES: usize = 16 * 1024;
+use super::layout::{HasPairs, Layout, Piece, pairs_len};
 
 /// A filter can make a chunk cost many batches, so the encoder yields after this many. It must not
 /// yield sooner: the transport would start other responses, and it cannot see unfinished chunks.
@@ -31,27 +26,24 @@ const BATCHES_PER_YIELD: usize = 8;
 pub(super) struct Encoder {
     pieces: VecDeque<Piece>,
     length: usize,
-    /// The length of the framed message after the chunks so far.
-    left: usize,
+    output: Chunker,
     last_key: Vec<u8>,
-    /// The pairs in `pieces`.
+    /// The pairs in `pieces` and in `output`.
     charge: Charge,
 }
 
 impl Encoder {
     /// Fails if the message is too large to send.
     pub fn new(partial: Partial<impl HasPairs>) -> Result<Self, Status> {
-        let Layout {
-            mut pieces, length, ..
-        } = Layout::new(partial);
+        let Layout { mut pieces, length } = Layout::new(partial);
         frame::check_sendable(length)?;
-        let mut header = BytesMut::with_capacity(frame::HEADER_BYTES);
+        let mut header = Vec::with_capacity(frame::HEADER_BYTES);
         frame::put_header(&mut header, length);
-        pieces.push_front(Piece::Encoded(header.freeze()));
+        pieces.push_front(Piece::Encoded(header.into()));
         let mut encoder = Self {
             pieces: VecDeque::new(),
             length,
-            left: frame::HEADER_BYTES + length,
+            output: Chunker::new(frame::HEADER_BYTES + length),
             last_key: Vec::new(),
             charge: InFlight::responses().charge(0),
         };
@@ -74,8 +66,7 @@ impl Encoder {
     }
 
     fn hold(&mut self, kvs: &[RawKv]) {
-        let bytes: usize = kvs.iter().map(field_len).sum();
-        self.charge.set(self.charge.bytes() + bytes);
+        self.charge.set(self.charge.bytes() + pairs_len(kvs));
         if let Some(last) = kvs.last() {
             last.key_slice().clone_into(&mut self.last_key);
         }
@@ -84,93 +75,47 @@ impl Encoder {
     /// Returns the next chunk, or `None` after the last one. The message is incomplete after an
     /// error, and the call must end with it.
     pub async fn next_chunk(&mut self, member: &impl Kv) -> Result<Option<Bytes>, Status> {
-        let is_short = self.charge.pool().is_full();
-        let max_bytes = if is_short {
-            SMALL_CHUNK_BYTES
-        } else {
-            CHUNK_BYTES
-        };
-        let (mut chunk, mut batches) = (BytesMut::new(), 0);
-        while let Some(piece) = self.pieces.pop_front() {
-            let is_full = match piece {
-                // A large pair is a chunk of its own, and is not copied.
-                Piece::Encoded(bytes) if bytes.len() >= CHUNK_BYTES && chunk.is_empty() => {
-                    self.charge
-                        .set(self.charge.bytes().saturating_sub(bytes.len()));
-                    self.left -= bytes.len();
-                    return Ok(Some(bytes));
+        self.output.set_memory_short(self.charge.pool().is_full());
+        let mut batches = 0;
+        while self.output.has_room(1)
+            && let Some(piece) = self.pieces.pop_front()
+        {
+            match piece {
+                Piece::Encoded(bytes) => self.output.put(&bytes),
+                Piece::Pairs(field, mut kvs) => {
+                    self.put_pairs(field, &mut kvs);
+                    if kvs.len() > 0 {
+                        self.pieces.push_front(Piece::Pairs(field, kvs));
+                        break;
+                    }
                 }
-                Piece::Encoded(bytes) => {
-                    self.reserve(&mut chunk, max_bytes);
-                    chunk.put_slice(&bytes);
-                    chunk.len() >= max_bytes
-                }
-                Piece::Pairs(field, kvs) => self.put_pairs(field, kvs, &mut chunk, max_bytes),
                 Piece::Deferred(field, range, left) => {
                     let kvs = member.read_deferred(&range).await?;
+                    self.hold(&kvs);
                     if kvs.len() < left {
-                        self.pieces
-                            .push_front(Piece::Deferred(field, range, left - kvs.len()));
+                        (self.pieces).push_front(Piece::Deferred(field, range, left - kvs.len()));
                     }
+                    self.pieces.push_front(Piece::Pairs(field, kvs.into_iter()));
                     batches += 1;
                     if batches % BATCHES_PER_YIELD == 0 {
                         tokio::task::yield_now().await;
                     }
-                    self.hold(&kvs);
-                    self.put_pairs(field, kvs.into_iter(), &mut chunk, max_bytes)
                 }
-            };
-            if is_full {
-                break;
             }
         }
-        self.left -= chunk.len();
-        Ok((!chunk.is_empty()).then(|| chunk.freeze()))
+        let chunk = self.output.take();
+        (self.charge).set(self.charge.bytes().saturating_sub(chunk.len()));
+        Ok((!chunk.is_empty()).then_some(chunk))
     }
 
-    /// Allocates a chunk once, because growing would copy it.
-    fn reserve(&self, chunk: &mut BytesMut, bytes: usize) {
-        if chunk.is_empty() {
-            chunk.reserve(bytes.min(self.left));
-        }
-    }
-
-    /// Appends pairs to `chunk`, and puts back those that do not fit. Returns whether it is full.
-    fn put_pairs(
-        &mut self,
-        field: u32,
-        mut kvs: std::vec::IntoIter<RawKv>,
-        chunk: &mut BytesMut,
-        max_bytes: usize,
-    ) -> bool {
-        let (before, mut large) = (chunk.len(), None);
-        while large.is_none()
-            && let Some(kv) = kvs.as_slice().first()
+    /// Appends the pairs that fit into the next chunk.
+    fn put_pairs(&mut self, field: u32, kvs: &mut std::vec::IntoIter<RawKv>) {
+        while let Some(kv) = kvs.as_slice().first()
+            && self.output.has_room(field_len(kv.encoded().len()))
         {
-            let (length, needed) = (kv.encoded().len(), field_len(kv));
-            if length < CHUNK_BYTES {
-                if !chunk.is_empty() && chunk.len() + needed > max_bytes {
-                    break;
-                }
-                self.reserve(chunk, max_bytes.max(needed));
-            }
-            encode_key(field, WireType::LengthDelimited, chunk);
-            encode_varint(length as u64, chunk);
-            match kvs.next().map(RawKv::into_encoded) {
-                Some(kv) if length < CHUNK_BYTES => chunk.put_slice(&kv),
-                kv => large = kv,
-            }
+            self.output.put_field(field, kv.encoded(), Owner::Response);
+            kvs.next();
         }
-        self.charge
-            .set(self.charge.bytes().saturating_sub(chunk.len() - before));
-        let is_full = large.is_some() || kvs.len() > 0;
-        if kvs.len() > 0 {
-            self.pieces.push_front(Piece::Pairs(field, kvs));
-        }
-        if let Some(large) = large {
-            self.pieces.push_front(Piece::Encoded(large));
-        }
-        is_full
     }
 }
 

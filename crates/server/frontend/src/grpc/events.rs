@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use api::Error;
+use api::chunks::CHUNK_BYTES;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use member_api::Frontend;
@@ -15,8 +16,7 @@ use prost::Message as _;
 use threads::InlinePhase;
 use tonic::Status;
 use watch::{
-    Body, CHUNK_BYTES, Encoder, EventKind, Events, HistoryError, Origin, Previous, StreamReceiver,
-    WatchItem,
+    Body, Encoder, EventKind, Events, HistoryError, Origin, Previous, StreamReceiver, WatchItem,
 };
 
 use super::body::Feed;
@@ -33,7 +33,7 @@ const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of previous values that an inline poll reads from the store for one response.
 const MAX_INLINE_STORE_READS: usize = 4;
 
-/// The error for a response whose previous pairs were compacted long before the client read them.
+/// The error for a response whose previous pairs were compacted, and whose space was needed.
 const TOO_SLOW: &str = "etcdserver: watch response was not read in time";
 
 /// An item that takes more than one poll.

@@ -53,6 +53,13 @@ impl std::fmt::Debug for Source {
 }
 
 impl Source {
+    const fn wire(&self) -> Option<&Incoming> {
+        match self {
+            Self::Wire(body) => Some(body),
+            Self::Local(_) => None,
+        }
+    }
+
     /// Polls for the next chunk, or for `None` at the end of the request.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let body = match self {
@@ -233,7 +240,7 @@ impl Messages {
                 // The decompressed size is unknown, and a holder must not have to wait for more.
                 let is_compressed = self.buffer[0] == 1 && length > SMALL_BYTES;
                 let needed = if is_compressed { self.max } else { length };
-                let is_new = ready!(self.upload.poll_room(cx, needed, self.uncounted_bytes()))?;
+                let is_new = ready!(self.poll_room(cx, needed))?;
                 match (HEADER_BYTES + length).saturating_sub(self.buffer.len()) {
                     0 => return Poll::Ready(Ok(Some(length))),
                     missing if is_new => self.expect(missing),
@@ -244,7 +251,9 @@ impl Messages {
                 boundary.store(self.buffer.is_empty(), Ordering::Relaxed);
             }
             let Poll::Ready(next) = self.source.poll_next(cx) else {
-                return self.upload.poll_stall(cx, self.buffer.len()).map(Err);
+                return (self.upload)
+                    .poll_stall(cx, self.buffer.len(), self.source.wire())
+                    .map(Err);
             };
             let reason = match next {
                 Some(data) => {
@@ -259,12 +268,17 @@ impl Messages {
         }
     }
 
-    /// Returns the buffered bytes, unless HTTP/2 still counts them as unread.
-    fn uncounted_bytes(&self) -> usize {
-        match self.source {
-            Source::Wire(Incoming::Http2(_)) => 0,
-            _ => self.buffer.len(),
+    /// Polls for the memory of the next message; see [`Upload::poll_room`].
+    fn poll_room(&mut self, cx: &Context<'_>, needed: usize) -> Poll<Result<bool, Status>> {
+        let Some(body) = self.source.wire().and_then(Incoming::as_http2) else {
+            return self.upload.poll_room(cx, needed, self.buffer.len());
+        };
+        // HTTP/2 still counts the buffered bytes as unread.
+        let room = self.upload.poll_room(cx, needed, 0);
+        if !matches!(room, Poll::Ready(Ok(false))) {
+            body.set_unprocessed(room.is_pending());
         }
+        room
     }
 
     /// Allocates the `missing` bytes of the current message, and lets the client send them.
@@ -272,7 +286,7 @@ impl Messages {
         let mut whole = BytesMut::with_capacity(self.buffer.len() + missing);
         whole.extend_from_slice(&self.buffer);
         self.buffer = whole.freeze();
-        if let Source::Wire(body) = &self.source {
+        if let Some(body) = self.source.wire() {
             body.expect(missing);
         }
     }
@@ -317,12 +331,12 @@ impl Messages {
             let text = "grpc: compressed flag set with identity or empty encoding";
             return Poll::Ready(Err(Status::new(Code::Internal, text)));
         }
-        let wire = &self.buffer[HEADER_BYTES..HEADER_BYTES + length];
-        if let Some(plain) = decompress(wire, SMALL_BYTES)? {
+        let wire = self.buffer.slice(HEADER_BYTES..HEADER_BYTES + length);
+        if let Some(plain) = decompress(&wire, SMALL_BYTES)? {
             return Poll::Ready(Ok(plain));
         }
-        ready!(self.upload.poll_room(cx, self.max, self.uncounted_bytes()))?;
-        Poll::Ready(decompress(wire, self.max)?.ok_or_else(|| {
+        ready!(self.poll_room(cx, self.max))?;
+        Poll::Ready(decompress(&wire, self.max)?.ok_or_else(|| {
             let text = format!(
                 "grpc: received message after decompression larger than max {}",
                 self.max

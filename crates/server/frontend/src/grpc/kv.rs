@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use api::chunks::CHUNK_BYTES;
 use api::etcdserverpb as pb;
 use http::Response;
-use member_api::{Frontend, Partial, Requirement};
+use member_api::{Frontend, Partial, Requirement, Rest};
 use tonic::Status;
 
 use super::body::ResponseBody;
 use super::call::Call;
-use super::chunks::{CHUNK_BYTES, Chunks, Encoder};
+use super::chunks::{Chunks, Encoder};
 use super::frame;
 use super::layout::HasPairs;
 use super::services::{Needs, Services};
@@ -42,7 +43,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
         read: Option<&Call>,
     ) -> Result<ResponseBody, Status> {
-        if partial.deferred.is_empty() && partial.response.encoded_len() <= CHUNK_BYTES {
+        if partial.rest == Rest::None && partial.response.encoded_len() <= CHUNK_BYTES {
             let encoded = frame::encode(&partial.response);
             tally.sent(encoded.len() - frame::HEADER_BYTES);
             return Ok(ResponseBody::message(encoded));

@@ -4,12 +4,13 @@
 use std::collections::VecDeque;
 
 use api::RawKv;
+use api::chunks::field_len;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use member_api::{DeferredRange, Partial};
+use member_api::{DeferredRange, Partial, Rest};
 use pb::response_op::Response as Op;
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::{WireType, encode_key, encode_varint};
 
 /// A part of an encoded message. A number is that of the field in which the pairs are.
 #[derive(Debug)]
@@ -21,35 +22,28 @@ pub(super) enum Piece {
 }
 
 /// The pieces of a message.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Layout {
     pub pieces: VecDeque<Piece>,
     /// The length of the message.
     pub length: usize,
-    /// The ranges whose placeholders are still to come.
-    deferred: std::vec::IntoIter<DeferredRange>,
 }
 
 /// A response that can have any number of pairs.
 pub(super) trait HasPairs: Message + Sized {
     /// Appends the fields to `layout` in the order of their numbers.
-    fn lay_out(self, layout: &mut Layout);
+    fn lay_out(self, rest: &Rest, layout: &mut Layout);
 }
 
-/// Returns the length of a pair together with its tag and its length prefix.
-pub(super) fn field_len(kv: &RawKv) -> usize {
-    let length = kv.encoded().len();
-    1 + encoded_len_varint(length as u64) + length
+/// Returns the length of pairs together with their tags and their length prefixes.
+pub(super) fn pairs_len(kvs: &[RawKv]) -> usize {
+    kvs.iter().map(|kv| field_len(kv.encoded().len())).sum()
 }
 
 impl Layout {
-    pub fn new(partial: Partial<impl HasPairs>) -> Self {
-        let mut layout = Self {
-            pieces: VecDeque::new(),
-            length: 0,
-            deferred: partial.deferred.into_iter(),
-        };
-        partial.response.lay_out(&mut layout);
+    pub fn new(Partial { response, rest }: Partial<impl HasPairs>) -> Self {
+        let mut layout = Self::default();
+        response.lay_out(&rest, &mut layout);
         layout
     }
 
@@ -60,14 +54,11 @@ impl Layout {
         self.pieces.push_back(Piece::Encoded(encoded.into()));
     }
 
-    fn pairs(&mut self, field: u32, mut kvs: Vec<RawKv>) {
-        let placeholder = kvs.pop_if(|kv| member_api::is_placeholder(kv));
-        self.length += kvs.iter().map(field_len).sum::<usize>();
+    fn pairs(&mut self, field: u32, kvs: Vec<RawKv>, rest: &Rest) {
+        self.length += pairs_len(&kvs) + rest.encoded_len();
         self.pieces.push_back(Piece::Pairs(field, kvs.into_iter()));
-        if let Some(range) = placeholder.and_then(|_| self.deferred.next()) {
-            self.length += range.encoded_len();
-            let pairs = range.pairs();
-            self.pieces.push_back(Piece::Deferred(field, range, pairs));
+        if let Some(range) = rest.pairs() {
+            (self.pieces).push_back(Piece::Deferred(field, range.clone(), range.pairs()));
         }
     }
 
@@ -85,7 +76,7 @@ impl Layout {
 }
 
 impl HasPairs for pb::RangeResponse {
-    fn lay_out(self, layout: &mut Layout) {
+    fn lay_out(self, rest: &Rest, layout: &mut Layout) {
         let Self {
             header,
             kvs,
@@ -96,7 +87,7 @@ impl HasPairs for pb::RangeResponse {
             header,
             ..Self::default()
         });
-        layout.pairs(2, kvs);
+        layout.pairs(2, kvs, rest);
         layout.fields(&Self {
             more,
             count,
@@ -106,39 +97,42 @@ impl HasPairs for pb::RangeResponse {
 }
 
 impl HasPairs for pb::RangeStreamResponse {
-    fn lay_out(self, layout: &mut Layout) {
+    fn lay_out(self, rest: &Rest, layout: &mut Layout) {
         if let Some(range) = self.range_response {
-            layout.nested(1, |layout| range.lay_out(layout));
+            layout.nested(1, |layout| range.lay_out(rest, layout));
         }
     }
 }
 
 impl HasPairs for pb::PutResponse {
-    fn lay_out(mut self, layout: &mut Layout) {
+    fn lay_out(mut self, rest: &Rest, layout: &mut Layout) {
         let previous = self.prev_kv.take();
         layout.fields(&self);
-        layout.pairs(2, previous.into_iter().collect());
+        layout.pairs(2, previous.into_iter().collect(), rest);
     }
 }
 
 impl HasPairs for pb::DeleteRangeResponse {
-    fn lay_out(mut self, layout: &mut Layout) {
+    fn lay_out(mut self, rest: &Rest, layout: &mut Layout) {
         let previous = std::mem::take(&mut self.prev_kvs);
         layout.fields(&self);
-        layout.pairs(3, previous);
+        layout.pairs(3, previous, rest);
     }
 }
 
 impl HasPairs for pb::TxnResponse {
-    fn lay_out(mut self, layout: &mut Layout) {
+    fn lay_out(mut self, rest: &Rest, layout: &mut Layout) {
         let operations = std::mem::take(&mut self.responses);
         layout.fields(&self);
-        for operation in operations {
+        for (position, operation) in operations.into_iter().enumerate() {
+            let rest = rest.operation(position);
             layout.nested(3, |layout| match operation.response {
-                Some(Op::ResponseRange(range)) => layout.nested(1, |it| range.lay_out(it)),
-                Some(Op::ResponsePut(put)) => layout.nested(2, |it| put.lay_out(it)),
-                Some(Op::ResponseDeleteRange(delete)) => layout.nested(3, |it| delete.lay_out(it)),
-                Some(Op::ResponseTxn(txn)) => layout.nested(4, |it| txn.lay_out(it)),
+                Some(Op::ResponseRange(range)) => layout.nested(1, |it| range.lay_out(rest, it)),
+                Some(Op::ResponsePut(put)) => layout.nested(2, |it| put.lay_out(rest, it)),
+                Some(Op::ResponseDeleteRange(delete)) => {
+                    layout.nested(3, |it| delete.lay_out(rest, it));
+                }
+                Some(Op::ResponseTxn(txn)) => layout.nested(4, |it| txn.lay_out(rest, it)),
                 None => {}
             });
         }

@@ -35,6 +35,7 @@ pub mod relay;
 mod services;
 mod single_renewal;
 mod snapshot;
+mod stall;
 mod status;
 mod stream;
 mod tally;

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use api::Error;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::{BufMut, Bytes, BytesMut};
-use member_api::{Frontend, Partial};
+use member_api::{DeferredRange, Frontend, Partial};
 use tonic::Status;
 
 use super::call::Call;
@@ -19,7 +18,7 @@ const FIRST_CHUNK_KEYS: i64 = 10;
 
 impl<F: Frontend> Services<F> {
     /// Streams chunks that merge into the response of the equivalent Range. Only the last chunk has
-    /// the header, `more` and `count`.
+    /// the header, `more` and `count`. Like a Range, the stream may finish during a graceful stop.
     pub(super) async fn range_stream(
         self: Arc<Self>,
         mut call: Call,
@@ -49,18 +48,14 @@ impl<F: Frontend> Services<F> {
         }
         let mut cursor = RangeCursor::new(request, self.settings.max_request_bytes);
         while let Some(next) = cursor.next_request() {
-            if self.stop.is_cancelled() {
-                return Err(Error::Stopped.into());
-            }
             // The failpoint precedes the read, so the read sees permissions that changed meanwhile.
             failpoint::pass_async!(beforeRangeStreamChunk);
-            let Partial { response, deferred } = self.member.begin_range(&caller, next).await?;
-            // A deferred range has a placeholder among the pairs.
-            let keys = response.kvs.len() + deferred.first().map_or(0, |rest| rest.pairs() - 1);
-            let response = pb::RangeStreamResponse {
+            let partial = self.member.begin_range(&caller, next).await?;
+            let deferred = partial.rest.pairs().map_or(0, DeferredRange::pairs);
+            let keys = partial.response.kvs.len() + deferred;
+            let mut encoder = Encoder::new(partial.map(|response| pb::RangeStreamResponse {
                 range_response: Some(cursor.accept(response, keys as i64)),
-            };
-            let mut encoder = Encoder::new(Partial { response, deferred })?;
+            }))?;
             while let Some(chunk) = encoder.next_chunk(&*self.member).await? {
                 out.outbox.send(chunk).await;
             }
@@ -77,15 +72,11 @@ impl<F: Frontend> Services<F> {
         partial: Partial<pb::RangeResponse>,
         out: &ResponseSender,
     ) -> Result<(), Status> {
-        let Partial {
-            mut response,
-            deferred,
-        } = partial;
-        response.kvs.pop_if(|kv| member_api::is_placeholder(kv));
-        for range in deferred {
+        let Partial { mut response, rest } = partial;
+        if let Some(range) = rest.pairs() {
             let mut left = range.pairs();
             while left > 0 {
-                let next = self.member.read_deferred(&range).await?;
+                let next = self.member.read_deferred(range).await?;
                 left -= next.len();
                 let kvs = std::mem::replace(&mut response.kvs, next);
                 if !kvs.is_empty() {

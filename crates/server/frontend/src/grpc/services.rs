@@ -1,5 +1,6 @@
 //! gRPC method dispatch, and the checks common to all methods.
 
+use std::error::Error as _;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -330,7 +331,7 @@ impl<F: Frontend> Services<F> {
             Method::Snapshot => Needs::LocalData,
             _ => Needs::Cluster,
         };
-        match self.admit(call, needs, "stream") {
+        match self.check_member_state(call, needs, "stream") {
             Ok(()) => Ok(OpenStream::new(self, call, needs, tally)),
             Err(status) => Err(Box::new(finish(Err(status), &tally))),
         }
@@ -381,7 +382,7 @@ impl<F: Frontend> Services<F> {
             frame::decode(&call.request)?
         };
         let needs = needs(&request);
-        self.admit(call, needs, "unary")?;
+        self.check_member_state(call, needs, "unary")?;
         if needs == Needs::Cluster
             && !self.member.can_serve()
             && let Some(entrant) = call.entrant(tally.started())
@@ -391,7 +392,7 @@ impl<F: Frontend> Services<F> {
         }
         self.wait_until_ready(needs).await?;
         if matches!(call.method, Method::Put | Method::Txn) {
-            call.turn = self.admission.admit(length + overhead).await;
+            call.turn = self.admission.wait_for_turn(length + overhead).await;
         }
         Ok(request)
     }
@@ -407,7 +408,12 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Applies the learner, client version and leader checks that are common to all methods.
-    fn admit(&self, call: &Call, needs: Needs, kind: &'static str) -> Result<(), Status> {
+    fn check_member_state(
+        &self,
+        call: &Call,
+        needs: Needs,
+        kind: &'static str,
+    ) -> Result<(), Status> {
         if matches!(needs, Needs::Voter | Needs::Cluster) && self.member.is_learner() {
             return Err(Error::NotSupportedForLearner.into());
         }
@@ -631,7 +637,14 @@ pub(super) fn finish(
         }
         Err(status) => {
             tally.end(Some(&status));
-            *status_response(&status, StatusCode::OK)
+            let mut response = *status_response(&status, StatusCode::OK);
+            if status
+                .source()
+                .is_some_and(<dyn std::error::Error>::is::<in_flight::Rejected>)
+            {
+                *response.body_mut() = ResponseBody::refused();
+            }
+            response
         }
     }
 }

@@ -22,7 +22,7 @@ pub async fn collect(body: &mut Incoming, limit: usize) -> Result<Option<Vec<u8>
                 body.expect(limit);
             }
             let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
-                return upload.poll_stall(cx, bytes.len()).map(Err);
+                return upload.poll_stall(cx, bytes.len(), Some(body)).map(Err);
             };
             match next.map(|frame| frame.map(|frame| frame.into_data().unwrap_or_default())) {
                 Some(Ok(data)) if bytes.len() + data.len() <= limit => bytes.extend(&data[..]),

@@ -20,7 +20,9 @@ use metrics::Metrics;
 use net::{Options, Threads};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use watch::{Event, EventKind, History, HistoryChunk, HistoryError, Hub, Revision};
+use watch::{
+    Event, EventKind, History, HistoryChunk, HistoryError, Hold, Hub, Location, Revision, Stored,
+};
 
 pub const CLUSTER_ID: u64 = 0x00ab;
 pub const MEMBER_ID: u64 = 0x00cd;
@@ -61,6 +63,21 @@ pub struct Log {
     pub compacted: AtomicI64,
 }
 
+impl Log {
+    pub fn kv_at(&self, key: &Bytes, at: i64) -> Option<RawKv> {
+        let all = self.revisions.read().unwrap();
+        let mut events = all
+            .iter()
+            .rev()
+            .filter(|revision| revision.revision <= at)
+            .flat_map(|revision| revision.events.iter());
+        events
+            .find(|event| event.key == key)
+            .filter(|event| event.kind == EventKind::Put)
+            .map(|e| e.kv.clone())
+    }
+}
+
 impl History for Log {
     fn events_since(&self, from: i64, max: usize, _: usize) -> Result<HistoryChunk, HistoryError> {
         if from < self.compact_revision() {
@@ -80,17 +97,14 @@ impl History for Log {
         Ok(HistoryChunk { revisions, next })
     }
 
-    fn kv_at(&self, key: &Bytes, at: i64) -> Option<RawKv> {
-        let all = self.revisions.read().unwrap();
-        let mut events = all
-            .iter()
-            .rev()
-            .filter(|revision| revision.revision <= at)
-            .flat_map(|revision| revision.events.iter());
-        events
-            .find(|event| event.key == key)
-            .filter(|event| event.kind == EventKind::Put)
-            .map(|e| e.kv.clone())
+    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
+        let pair = self.kv_at(key, revision);
+        Ok(pair.map(|pair| Location::sized(pair.encoded().len())))
+    }
+
+    fn read(&self, pair: &Stored<'_>, _: Option<&Hold>) -> Result<Option<RawKv>, HistoryError> {
+        let pair = self.kv_at(pair.key, pair.revision);
+        pair.map(Some).ok_or(HistoryError::Compacted)
     }
 
     fn current_revision(&self) -> i64 {
@@ -153,7 +167,7 @@ impl Fake {
             .write()
             .unwrap()
             .push(Revision::new(revision, Arc::clone(&events)));
-        self.hub.publish(revision, events);
+        self.hub.append(revision, events);
     }
 
     pub fn take_recorded(&self) -> Vec<Recorded> {

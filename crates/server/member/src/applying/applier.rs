@@ -178,7 +178,7 @@ impl Applier {
             self.snapshots.add_entry(entry.data.len());
             (last, count) = (Some(entry.index), count + 1);
             if count.is_multiple_of(ENTRIES_PER_WAKE) {
-                self.publish(entry.index, &mut wakes);
+                self.announce_applied(entry.index, &mut wakes);
             }
         }
         if let Some(last) = last {
@@ -195,7 +195,7 @@ impl Applier {
 
     /// Publishes that everything up to entry `last` is applied, and takes a snapshot if one is due.
     pub fn finish_batch(&mut self, last: u64, wakes: &mut WakeBatch) {
-        self.publish(last, wakes);
+        self.announce_applied(last, wakes);
         self.member.node.applied(last);
         self.snapshots
             .after_batch(&self.machine, &self.member, &self.conf_state, last);
@@ -237,7 +237,7 @@ impl Applier {
         if let Err(error) = self.snapshotter.release_db_before(metadata.index + 1) {
             tracing::warn!(%error, "failed to remove databases of earlier snapshots");
         }
-        self.publish(metadata.index, &mut WakeBatch::default());
+        self.announce_applied(metadata.index, &mut WakeBatch::default());
         self.member.node.applied(metadata.index);
         self.member.signals.cluster_version.notify_one();
         self.member.signals.snapshot_applied.notify_one();
@@ -304,7 +304,7 @@ impl Applier {
 
     /// Publishes `index` as the applied index and wakes the requests and watchers that were
     /// waiting for it.
-    fn publish(&mut self, index: u64, wakes: &mut WakeBatch) {
+    fn announce_applied(&mut self, index: u64, wakes: &mut WakeBatch) {
         let work = self.machine.op_counts();
         self.member
             .metrics

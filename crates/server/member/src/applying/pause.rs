@@ -120,7 +120,7 @@ impl Applier {
 
     /// Retries the paused entry if anything has changed, and continues with the backlog if it succeeds.
     pub(crate) fn retry_paused(&mut self) -> Result<ApplyFlow, Fatal> {
-        let changes = self.member.store.corruption_changes();
+        let changes = self.member.store.corruption().changes();
         let Some(mut pause) = self
             .pause
             .take_if(|pause| pause.retried_at != Some(changes))
@@ -132,9 +132,9 @@ impl Applier {
             return self.resume(pause);
         }
         pause.retried_at = Some(changes);
-        let was_pending = self.member.store.is_repair_pending();
+        let was_pending = self.member.store.corruption().is_repair_pending();
         let mut applied = self.attempt(&mut pause, true)?;
-        if !applied && !was_pending && self.member.store.corruption_changes() == changes {
+        if !applied && !was_pending && self.member.store.corruption().changes() == changes {
             // No repair is in sight. If only the response needs the record, the entry can do without one; the client must
             // then treat the outcome as unknown.
             reject(pause.waiter.take(), api::Error::Timeout);

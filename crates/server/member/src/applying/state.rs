@@ -32,6 +32,8 @@ pub(crate) struct State {
     pub machine: StateMachine,
     pub store: Arc<mvcc::Store>,
     pub hub: Arc<watch::Hub>,
+    pub maintenance: mvcc::Maintenance,
+    pub backend: Arc<backend::Backend>,
     pub lessor: Arc<Mutex<Lessor>>,
     pub membership: Arc<RwLock<Membership>>,
     pub alarms: Arc<AlarmView>,
@@ -62,6 +64,7 @@ impl State {
         let observer = CompactionObserver(Arc::clone(metrics), Arc::clone(&extensions));
         let store = mvcc::Config {
             observer: Some(Arc::new(observer)),
+            responses: in_flight::InFlight::responses(),
             ..settings.store.clone()
         };
         let build_index = || mvcc::open(Arc::clone(backend), store);
@@ -70,7 +73,8 @@ impl State {
             None => build_index(),
         };
         let restored = restored.map_err(failed)?;
-        let hub = start_hub(&restored.store).map_err(failed)?;
+        let maintenance = restored.writer.maintenance();
+        let hub = start_hub(&maintenance).map_err(failed)?;
 
         let lessor = recover_leases(backend, config, settings, restored.leases)?;
         let lessor = Arc::new(Mutex::new(lessor));
@@ -98,6 +102,8 @@ impl State {
         Ok(Self {
             machine,
             store: restored.store,
+            maintenance,
+            backend: Arc::clone(backend),
             hub: Arc::new(hub),
             lessor,
             membership,

@@ -7,7 +7,7 @@
 
 use api::etcdserverpb as pb;
 use apply::Op;
-use member_api::{Caller, Kv as _, Partial};
+use member_api::{Caller, Kv as _, Partial, Rest};
 use pb::request_op::Request as RequestOp;
 use pb::response_op::Response as ResponseOp;
 
@@ -46,6 +46,7 @@ pub(crate) async fn txn_for_baseline(
         };
         let position = position.min(response.responses.len());
         response.responses.insert(position, operation);
+        partial.rest.insert(position, Rest::None);
     }
     Ok(partial)
 }

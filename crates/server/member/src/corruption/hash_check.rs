@@ -149,7 +149,7 @@ async fn hash(
 ) -> Result<HashKv, api::Error> {
     let store = Arc::clone(store);
     runtime
-        .blocking("hash-kv", move || store.hash_kv(0))
+        .blocking("hash-kv", move || store.hashes().hash_kv(0))
         .await?
         .map_err(apply::store_error)
 }
@@ -260,7 +260,7 @@ async fn check_compaction_hashes(member: &Member, checked: &mut i64) {
         timeout = %GoDuration(client.timeout),
         "starting compact hash check"
     );
-    let mut hashes = member.store.compaction_hashes();
+    let mut hashes = member.store.hashes().of_compactions();
     hashes.retain(|hash| hash.revision > *checked);
     for hash in hashes.iter().rev() {
         let responses = client.hashes(member.others(), hash.revision).await;

@@ -84,7 +84,7 @@ impl Corruption {
         markers: Markers,
         log: &consensus::Start,
         report_only: bool,
-        store: &Arc<mvcc::Store>,
+        store: &mvcc::Maintenance,
         serving: &Arc<Serving>,
         metrics: &Arc<Metrics>,
     ) -> Self {
@@ -105,7 +105,7 @@ impl Corruption {
             review_requested,
             replay_end: log.last_index(),
             report_only,
-            store: Arc::clone(store),
+            store: Arc::clone(store.store()),
             serving: Arc::clone(serving),
             metrics: Arc::clone(metrics),
         }
@@ -118,7 +118,7 @@ impl Corruption {
 
     /// Returns whether this member's data must not be sent as if it were intact.
     pub fn has_corrupt_data(&self) -> bool {
-        !self.report_only && (self.serving.is_quarantined() || self.store.has_corrupt_records())
+        !self.report_only && (self.serving.is_quarantined() || self.store.corruption().exists())
     }
 
     /// Returns whether the majority has contradicted this member. Its data must never be sent.
@@ -163,7 +163,7 @@ impl Corruption {
             Condition::Blocked
         } else if findings.catching_up {
             Condition::CatchingUp
-        } else if self.store.unrepaired_records().is_empty() {
+        } else if self.store.corruption().unrepaired().is_empty() {
             Condition::Healthy
         } else {
             Condition::Degraded
@@ -173,7 +173,7 @@ impl Corruption {
     /// Describes the known corruption of this member's own data.
     pub fn errors(&self) -> Vec<String> {
         let findings = self.findings();
-        let records = self.store.unrepaired_records();
+        let records = self.store.corruption().unrepaired();
         let mut errors = Vec::new();
         errors.extend(
             findings

@@ -20,14 +20,14 @@ const MAX_LIST_BYTES: usize = 32 << 20;
 /// Confirms suspects, repairs what the value cache can supply, and persists the rest. Blocks.
 pub(crate) fn review(member: &Member) -> Vec<CorruptRecord> {
     let mut markers = member.corruption.markers.lock();
-    let Ok(mut list) = member.store.review_corrupt_records() else {
+    let Ok(mut list) = member.store.corruption().review() else {
         return Vec::new();
     };
     if member.limits.report_only {
         return list.records;
     }
     list.records.retain(|record| {
-        let copy = member.store.cached_copy(record);
+        let copy = member.store.corruption().cached_copy(record);
         !copy.is_some_and(|copy| write_back(member, record, copy, member.id))
     });
     // An earlier process may have applied and acknowledged the entries that are being replayed. If this list survived, a
@@ -41,7 +41,7 @@ pub(crate) fn review(member: &Member) -> Vec<CorruptRecord> {
 /// Writes member `from`'s copy of a record if it matches the checksum; returns whether that repaired it. Blocks.
 pub(crate) fn write_back(member: &Member, record: &CorruptRecord, copy: Bytes, from: u64) -> bool {
     let revision = record.revision().unwrap_or_default();
-    match member.store.repair(record, copy) {
+    match member.maintenance.repair(record, copy) {
         Ok(false) => false,
         Ok(true) => {
             member.metrics.own.records_repaired.inc();
@@ -71,7 +71,9 @@ where
 {
     let deadline = member.runtime.now() + member.intervals.repair + member.intervals.peer_request;
     let is_worth_waiting = || {
-        member.store.is_repair_pending() && member.runtime.now() < deadline && !member.is_stopping()
+        member.store.corruption().is_repair_pending()
+            && member.runtime.now() < deadline
+            && !member.is_stopping()
     };
     loop {
         while is_worth_waiting() {
@@ -107,7 +109,10 @@ pub(crate) fn image_with_corrupt_records(
     member: &Member,
 ) -> Result<(SnapshotImage, Bytes), Box<dyn Error>> {
     let complete = |list: &mut mvcc::CorruptList| add_leases(member, list);
-    let (image, list) = member.store.image_with_corrupt_records(complete)?;
+    let (image, list) = member
+        .store
+        .verifier()
+        .image_with_corrupt_records(complete)?;
     if list.records.is_empty() {
         return Ok((image, Bytes::new()));
     }

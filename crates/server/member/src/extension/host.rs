@@ -60,7 +60,7 @@ impl<'a> Host<'a> {
     pub fn storage(&self) -> Storage {
         Storage {
             store: Arc::clone(&self.member.store),
-            backend: Arc::clone(&self.member.backend),
+            file: super::DatabaseFile(Arc::clone(&self.member.backend)),
             digests: Arc::clone(self.machine.digests()),
             fingerprints: Arc::clone(self.machine.fingerprints()),
             quota: self.member.space.quota,

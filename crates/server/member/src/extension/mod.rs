@@ -22,7 +22,7 @@ pub use self::powers::{
     AlarmControl, Defragmenter, LeaderTransfer, MarkerFile, Quarantine, Reconfigure, Repair,
     Shutdown,
 };
-pub use self::view::{Inspector, MemberView, Storage};
+pub use self::view::{DatabaseFile, Inspector, MemberView, Storage};
 pub use crate::corruption::{Condition, Findings};
 pub use crate::peers::Peer;
 pub use apply::Fingerprint;

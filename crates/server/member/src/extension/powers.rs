@@ -156,7 +156,7 @@ impl Repair {
 
     /// Ends the first attempt to repair these records, so that reads and apply stop waiting for it.
     pub fn give_up(&self, records: &[CorruptRecord]) {
-        self.0.store.mark_unrepaired(records);
+        self.0.maintenance.mark_unrepaired(records);
     }
 }
 

@@ -122,6 +122,11 @@ impl MemberView {
         self.member.alarms.no_space()
     }
 
+    /// Returns the space of the database, by which pinned views are limited.
+    pub fn space(&self) -> mvcc::Space {
+        self.member.space_now()
+    }
+
     /// Returns the condition of this member's data.
     pub fn condition(&self) -> Condition {
         self.member.corruption.condition()
@@ -149,20 +154,50 @@ impl MemberView {
     }
 }
 
-/// The stored data. Its holder must change it only through [`super::Repair`] and
-/// [`super::Defragmenter`].
+/// The stored data, which only [`super::Repair`] and [`super::Defragmenter`] can change.
 #[derive(Clone)]
 pub struct Storage {
     /// The key-value store.
     pub store: Arc<mvcc::Store>,
-    /// The database.
-    pub backend: Arc<backend::Backend>,
+    /// The size of the database.
+    pub file: DatabaseFile,
     /// The digests of the applied entries.
     pub digests: Arc<Digests>,
     /// The fingerprints of the keys after the recent entries.
     pub fingerprints: Arc<Fingerprints>,
     /// The database's quota.
     pub quota: Quota,
+}
+
+/// The sizes of the database file; see [`backend::Backend`] for the details.
+#[derive(Clone)]
+pub struct DatabaseFile(pub(super) Arc<backend::Backend>);
+
+impl DatabaseFile {
+    /// Returns the size in bytes.
+    pub fn size(&self) -> u64 {
+        self.0.size()
+    }
+
+    /// Returns the size without the free pages.
+    pub fn size_in_use(&self) -> u64 {
+        self.0.size_in_use()
+    }
+
+    /// Returns the highest size in use since the last call.
+    pub fn take_peak_in_use(&self) -> u64 {
+        self.0.take_peak_in_use()
+    }
+
+    /// Stops counting the pages of finished readers as in use.
+    pub fn reclaim(&self) {
+        self.0.reclaim();
+    }
+
+    /// Returns whether a long read keeps freed pages from being reused.
+    pub fn has_long_readers(&self) -> bool {
+        self.0.has_long_readers()
+    }
 }
 
 /// Diagnostic reads on behalf of clients.

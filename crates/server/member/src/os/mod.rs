@@ -110,16 +110,17 @@ fn log_memory_budget(memory: MemoryBudget) {
 }
 
 fn start_hub(
-    store: &Arc<mvcc::Store>,
+    store: &mvcc::Maintenance,
     memory: MemoryBudget,
     shortcuts: Shortcuts,
 ) -> io::Result<watch::Hub> {
     let mut config = watch::Config {
         shortcuts,
+        responses: in_flight::InFlight::responses(),
         ..watch::Config::default()
     };
     config.log.bytes = memory.event_log();
-    let history = Arc::clone(store) as Arc<dyn watch::History>;
+    let history = Arc::clone(store.store()) as Arc<dyn watch::History>;
     let hub = watch::Hub::start(history, config)?;
     store.set_sink(hub.sink());
     Ok(hub)

@@ -113,7 +113,7 @@ impl Proposer {
     }
 
     /// Rejects a request if the commit index is too far ahead of `applied`.
-    pub fn admit(&self, op: &Op, applied: u64) -> Result<(), Error> {
+    pub fn check_backlog(&self, op: &Op, applied: u64) -> Result<(), Error> {
         let has_priority = matches!(op, Op::LeaseRevoke(_) | Op::Compaction(_));
         let gap = if has_priority {
             MAX_PRIORITY_GAP

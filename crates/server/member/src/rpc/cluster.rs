@@ -134,7 +134,9 @@ impl Member {
         // A new member needs a snapshot. This member cannot send one, and there is no other voter
         // that could.
         let is_only_voter = self.membership().is_last_voter(self.id);
-        if is_only_voter && !self.limits.report_only && !self.store.unrepaired_records().is_empty()
+        if is_only_voter
+            && !self.limits.report_only
+            && !self.store.corruption().unrepaired().is_empty()
         {
             return Err(api::Error::Corrupt);
         }

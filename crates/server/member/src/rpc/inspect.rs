@@ -54,7 +54,11 @@ impl Inspect for Member {
             limit => limit.min(MAX_CHILDREN),
         };
         let (prefix, from) = (request.prefix.clone(), request.from);
-        let list = move || store.children(&visible, &prefix, &from, limit as usize);
+        let list = move || {
+            store
+                .browser()
+                .children(&visible, &prefix, &from, limit as usize)
+        };
         let page = self.inspect(list).await?;
         let children = page.children.into_iter();
         Ok(UsageResponse {

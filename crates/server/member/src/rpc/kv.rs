@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
-use member_api::{Caller, DeferredRange, Kv, Partial};
+use member_api::{Caller, DeferredRange, Kv, Partial, Rest};
 use metrics::slowlog;
 use pb::response_op::Response as ResponseOp;
 use prost::Message;
@@ -54,7 +54,7 @@ impl Kv for Member {
         let expected = self.limits.warning_apply;
         if took > expected {
             let summary = result.as_ref().map(|partial| {
-                let count = count_pairs(&partial.response, &mut partial.deferred.iter());
+                let count = count_pairs(&partial.response, &partial.rest);
                 let size = size(partial);
                 format!("range_response_count:{count} size:{size}")
             });
@@ -82,10 +82,9 @@ impl Kv for Member {
         request: pb::DeleteRangeRequest,
     ) -> Result<Partial<pb::DeleteRangeResponse>, api::Error> {
         let response = self.propose_for(caller, Op::DeleteRange(request)).await?;
-        let (response, deferred) = response.into_parts();
-        let mut response = expect_response!(response, DeleteRange);
-        self.fill_header(&mut response.header);
-        Ok(Partial { response, deferred })
+        let mut partial = (response.into_partial()).map(|it| expect_response!(it, DeleteRange));
+        self.fill_header(&mut partial.response.header);
+        Ok(partial)
     }
 
     /// Runs a transaction. A read-only one is served locally, without a proposal.
@@ -138,9 +137,9 @@ impl Kv for Member {
             // The compaction may have deleted the last corrupt record, and the client may rely on that at once.
             let wait = move || {
                 store.wait_compaction(revision)?;
-                if store.has_corrupt_records() {
+                if store.corruption().exists() {
                     // The repair task reviews them again if the database is being replaced.
-                    let _ = store.review_corrupt_records();
+                    let _ = store.corruption().review();
                 }
                 Ok(())
             };
@@ -176,13 +175,13 @@ impl Member {
     async fn next_batch(&self, range: &DeferredRange) -> Result<Vec<api::RawKv>, api::Error> {
         let is_small = range.pairs() <= MAX_INLINE_RANGE_KEYS as usize;
         let batch = if range.is_ready() && (is_small || self.backend.fits_in_page_cache()) {
-            self.store.read_deferred(range)
+            range.read(&self.store)
         } else {
-            range.reserve().await;
+            range.reserve(&self.store).await;
             let (store, range) = (Arc::clone(&self.store), range.clone());
             self.pools
                 .large_ranges
-                .run(move || store.read_deferred(&range))
+                .run(move || range.read(&store))
                 .await?
         };
         batch.map_err(|error| match error {
@@ -272,10 +271,10 @@ impl Member {
             .flatten()
             .map(|range| self.keys_read_by(range, false));
         if compared.chain(read).fold(0, i64::saturating_add) <= MAX_INLINE_RANGE_KEYS {
-            return txn_now(&self.store, request);
+            return apply::read_only_txn(&self.store, request);
         }
         let (store, request) = (Arc::clone(&self.store), request.clone());
-        let read = move || txn_now(&store, &request);
+        let read = move || apply::read_only_txn(&store, &request);
         self.pools.large_ranges.run(read).await?
     }
 
@@ -335,18 +334,14 @@ impl Member {
             return;
         }
         let summary = result.as_ref().map(|txn| {
-            let mut deferred = txn.deferred.iter();
-            let counts = txn
-                .response
-                .responses
-                .iter()
-                .filter_map(|op| match &op.response {
-                    Some(ResponseOp::ResponseRange(range)) => Some(format!(
-                        "range_response_count:{}",
-                        count_pairs(range, &mut deferred)
-                    )),
-                    _ => None,
-                });
+            let operations = txn.response.responses.iter().enumerate();
+            let counts = operations.filter_map(|(position, op)| match &op.response {
+                Some(ResponseOp::ResponseRange(range)) => Some(format!(
+                    "range_response_count:{}",
+                    count_pairs(range, txn.rest.operation(position))
+                )),
+                _ => None,
+            });
             let counts: Vec<String> = counts.collect();
             let size = size(txn);
             format!("responses:<{}> size:{size}", counts.join(" "))
@@ -400,26 +395,14 @@ fn range_now(
 ) -> Result<Partial<pb::RangeResponse>, api::Error> {
     let (options, mut deferral) = (apply::range_options(request), mvcc::Deferral::default());
     let result = store.range_deferring(&request.key, &request.range_end, &options, &mut deferral);
-    Ok(Partial {
-        response: apply::range_response(result.map_err(apply::store_error)?),
-        deferred: deferral.into_ranges(),
-    })
-}
-
-/// Serves a read-only transaction from the applied state on the calling thread.
-fn txn_now(
-    store: &mvcc::Store,
-    request: &pb::TxnRequest,
-) -> Result<Partial<pb::TxnResponse>, api::Error> {
-    let (response, deferred) = apply::read_only_txn(store, request)?;
-    Ok(Partial { response, deferred })
+    result
+        .map(apply::range_response)
+        .map_err(apply::store_error)
 }
 
 /// Unwraps the response to a proposed transaction.
 pub(crate) fn txn_response(response: Response) -> Partial<pb::TxnResponse> {
-    let (response, deferred) = response.into_parts();
-    let response = expect_response!(response, Txn);
-    Partial { response, deferred }
+    (response.into_partial()).map(|it| expect_response!(it, Txn))
 }
 
 /// Returns whether a read may succeed after a repair, or after a snapshot is installed.
@@ -427,25 +410,14 @@ fn is_transient(error: &api::Error) -> bool {
     matches!(error, api::Error::Corrupt) || apply::is_rebuilding(error)
 }
 
-/// Returns the number of pairs of a range. If it has a placeholder, that is the next of `deferred`.
-fn count_pairs(
-    range: &pb::RangeResponse,
-    deferred: &mut std::slice::Iter<'_, DeferredRange>,
-) -> usize {
-    let placeholder = range.kvs.last().filter(|kv| member_api::is_placeholder(kv));
-    let rest = placeholder.and_then(|_| deferred.next());
-    range.kvs.len() + rest.map_or(0, |rest| rest.pairs() - 1)
+/// Returns the number of pairs of a whole range.
+fn count_pairs(range: &pb::RangeResponse, rest: &Rest) -> usize {
+    range.kvs.len() + rest.pairs().map_or(0, DeferredRange::pairs)
 }
 
 /// Returns about the encoded length of a whole response.
 fn size(partial: &Partial<impl Message>) -> usize {
-    /// The tag, the length and the contents of a placeholder.
-    const PLACEHOLDER_BYTES: usize = 3;
-    let deferred = partial
-        .deferred
-        .iter()
-        .map(|range| range.encoded_len() - PLACEHOLDER_BYTES);
-    partial.response.encoded_len() + deferred.sum::<usize>()
+    partial.response.encoded_len() + partial.rest.encoded_len()
 }
 
 fn ranges(txn: &pb::TxnRequest) -> impl Iterator<Item = Option<&pb::RangeRequest>> {

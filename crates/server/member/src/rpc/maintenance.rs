@@ -136,7 +136,7 @@ impl Maintenance for Member {
         let store = Arc::clone(&self.store);
         let hash = self
             .runtime
-            .blocking("hash-kv", move || store.hash_kv(revision))
+            .blocking("hash-kv", move || store.hashes().hash_kv(revision))
             .await?
             .map_err(apply::store_error)?;
         Ok(pb::HashKvResponse {
@@ -154,12 +154,13 @@ impl Maintenance for Member {
         self.check_local_data(&member_api::Caller::Anonymous)?;
         // The image is verified while it is sent, and would fail with a record whose repair is in progress.
         retry_after_repair(self, || std::future::ready(Ok(()))).await?;
-        let store = Arc::clone(&self.store);
+        let (store, backend) = (Arc::clone(&self.store), Arc::clone(&self.backend));
         let throttle_budget = self.space.throttle_budget(deadline);
         let snapshot = self.runtime.blocking("snapshot", move || {
-            let image = store.image()?;
-            let throttle = Mutex::new(store.backend().throttle(image.bytes.len(), throttle_budget));
+            let image = store.verifier().image()?;
+            let throttle = Mutex::new(backend.throttle(image.bytes.len(), throttle_budget));
             Ok::<_, mvcc::Error>(ClientSnapshot {
+                backend,
                 image,
                 store,
                 throttle,
@@ -213,6 +214,7 @@ impl Maintenance for Member {
 /// A database image that is being streamed to a client.
 #[derive(Debug)]
 struct ClientSnapshot {
+    backend: Arc<backend::Backend>,
     image: mvcc::Image,
     store: Arc<mvcc::Store>,
     /// Throttles the transfer, because backups are often written to the member's own disk.
@@ -230,8 +232,7 @@ impl member_api::Image for ClientSnapshot {
         large_range_pool::lower_thread_priority();
         // Use the same budget as the transfer, so that the check finishes well before the deadline.
         let throttle = self
-            .store
-            .backend()
+            .backend
             .throttle(self.image.bytes.len(), self.throttle_budget);
         let progress = RefCell::new((throttle, 0));
         let step = |bytes| {
@@ -240,7 +241,7 @@ impl member_api::Image for ClientSnapshot {
             throttle.on_progress(*read);
             is_wanted()
         };
-        match self.store.check_image(&self.image, &step) {
+        match self.store.verifier().check_image(&self.image, &step) {
             // The database has been replaced, so the checksums no longer describe this image.
             Err(mvcc::Error::Closed) => Ok(()),
             checked => checked.map_err(apply::store_error),

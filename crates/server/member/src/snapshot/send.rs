@@ -64,7 +64,7 @@ fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(
         message.context = list;
         image
     } else {
-        member.store.verified_image()?
+        member.store.verifier().verified_image()?
     };
     check_data(member, is_last_resort)?;
     let settings = member.membership().settings();

@@ -161,18 +161,17 @@ async fn sweep_tokens(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(TOKEN_SWEEP_INTERVAL).await;
         member.auth.provider().sweep(member.now());
-        member.store.expire_retained(|| member.space.is_short());
     }
 }
 
-/// Evicts values that have not been used recently from the cache, and releases the views of slow
-/// responses.
+/// Evicts values that have not been used recently from the cache, and releases the views that cost
+/// too much space.
 async fn sweep_store(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(CACHE_SWEEP_STEP_INTERVAL).await;
         let fraction = CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD);
-        member.store.age_values(fraction);
-        crate::space::release_harmful_views(&member, CACHE_SWEEP_STEP_INTERVAL);
+        member.maintenance.age_values(fraction);
+        crate::space::release_harmful_views(&member);
     }
 }
 

@@ -273,7 +273,7 @@ impl Host {
         State {
             revision: self.revision(),
             compacted,
-            hash: self.store.hash_kv(0).unwrap().hash,
+            hash: self.store.hashes().hash_kv(0).unwrap().hash,
             attached,
             alarms: self.alarms.list(),
             membership: self.membership.read().clone(),

@@ -38,7 +38,10 @@ fn holds(host: &mut Host, compare: Vec<pb::Compare>) -> bool {
         compare,
         ..Default::default()
     };
-    let local = apply::read_only_txn(&host.store, &txn).unwrap().0.succeeded;
+    let local = apply::read_only_txn(&host.store, &txn)
+        .unwrap()
+        .response
+        .succeeded;
     let response = host.txn(txn).unwrap();
     assert_eq!(
         response.succeeded, local,

@@ -20,6 +20,7 @@ pub use entry::KeyMeta;
 pub(crate) use leaves::Leaves;
 pub(crate) use runs::Finger;
 pub(crate) use sorted::{Keyed, Sorted};
+pub use stamp::Location;
 pub(crate) use stamp::Stamp;
 pub(crate) use tree::Tree;
 pub use usage::Usage;

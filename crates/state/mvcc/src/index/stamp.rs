@@ -1,9 +1,9 @@
 //! The index's compact representation of a change.
 
-use crate::Revision;
+use crate::{KeyMeta, Revision};
 
 /// The revision, checksum and size of a change. Packing it into 20 bytes keeps an entry at 96.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C, packed(4))]
 pub(crate) struct Stamp {
     main: i64,
@@ -44,6 +44,26 @@ impl Stamp {
     pub fn digest(self) -> u64 {
         let record = u64::from(self.sub) << 32 | u64::from(self.checksum);
         mix(mix(self.main as u64) ^ record)
+    }
+}
+
+/// The position, checksum and size of a pair's record.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Location(pub(crate) Stamp);
+
+impl Location {
+    pub(crate) fn of(meta: KeyMeta) -> Self {
+        Self(Stamp::new(meta.modified, meta.checksum).with_size(meta.size as usize))
+    }
+
+    /// Returns a location that tells only the size, for a pair that is not in a store.
+    pub fn sized(bytes: usize) -> Self {
+        Self(Stamp::default().with_size(bytes))
+    }
+
+    /// Returns the encoded length of the pair.
+    pub fn size(self) -> usize {
+        self.0.size() as usize
     }
 }
 

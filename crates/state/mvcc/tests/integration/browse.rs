@@ -5,23 +5,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use backend::{Backend, Bucket, Position};
+use backend::{Bucket, Position};
 use bytes::Bytes;
 use mvcc::{Child, KeyRanges, Revision, Store, Usage};
 use proptest::prelude::*;
 
 /// Returns what each key stores, from the records in the database.
-fn stored(backend: &Backend) -> BTreeMap<Vec<u8>, Usage> {
+fn stored(view: &backend::View) -> BTreeMap<Vec<u8>, Usage> {
     let mut keys = BTreeMap::<_, Usage>::new();
-    for (position, record) in backend.range(Bucket::Key, b"", None, 0).unwrap() {
-        let is_put = u64::from(!Revision::parse(&position).unwrap().1);
+    view.for_each(Bucket::Key, b"", None, &mut |position, record| {
+        let is_put = u64::from(!Revision::parse(position).unwrap().1);
         let usage = keys
-            .entry(mvcc::parse_record(&record).unwrap().key.to_vec())
+            .entry(mvcc::parse_record(record).unwrap().key.to_vec())
             .or_default();
         let size = record.len() as u64;
         (usage.keys, usage.live_bytes) = (is_put, is_put * size);
         (usage.records, usage.bytes) = (usage.records + 1, usage.bytes + size);
-    }
+        std::ops::ControlFlow::Continue(())
+    })
+    .unwrap();
     keys
 }
 
@@ -38,7 +40,7 @@ fn pages(read: impl Fn(&[u8]) -> mvcc::Page) -> (Usage, Vec<Child>) {
 }
 
 fn check(store: &Store, visible: &KeyRanges) {
-    let keys = stored(&store.backend());
+    let keys = stored(&store.database());
     let in_range = |key: &[u8]| {
         let mut ranges = visible.0.iter();
         ranges.any(|(start, end)| key >= &start[..] && end.as_deref().is_none_or(|end| key < end))
@@ -57,7 +59,7 @@ fn check(store: &Store, visible: &KeyRanges) {
             total += *usage;
             found.extend((usage.keys == 1 && key.contains(&b'7')).then(|| key.clone()));
         }
-        let (sum, children) = pages(|from| store.children(visible, prefix, from, 7));
+        let (sum, children) = pages(|from| store.browser().children(visible, prefix, from, 7));
         let listed = children
             .iter()
             .map(|c| ((c.name.to_vec(), c.is_prefix), c.usage));
@@ -67,7 +69,7 @@ fn check(store: &Store, visible: &KeyRanges) {
             "{prefix:?}"
         );
         assert_eq!(sum, total);
-        let (_, matches) = pages(|from| store.search(visible, prefix, b"7", from, 7));
+        let (_, matches) = pages(|from| store.browser().search(visible, prefix, b"7", from, 7));
         assert_eq!(
             matches.iter().map(|c| c.name.to_vec()).collect::<Vec<_>>(),
             found
@@ -75,7 +77,7 @@ fn check(store: &Store, visible: &KeyRanges) {
     }
     for (key, usage) in &keys {
         assert_eq!(visible.contains(key), in_range(key));
-        let history = store.key_history(key, i64::MAX, usize::MAX);
+        let history = store.browser().key_history(key, i64::MAX, usize::MAX);
         assert_eq!(
             history.iter().map(|change| change.bytes).sum::<u64>(),
             usage.bytes

@@ -140,7 +140,7 @@ fn assert_same(got: Result<mvcc::RangeResult, Error>, expected: Outcome, revisio
 struct Sink(Mutex<Vec<(i64, Arc<[Event]>)>>);
 
 impl EventSink for Sink {
-    fn publish(&self, revision: i64, events: Arc<[Event]>) {
+    fn on_events(&self, revision: i64, events: Arc<[Event]>) {
         self.0.lock().unwrap().push((revision, events));
     }
 
@@ -176,7 +176,7 @@ impl World {
         let member = Member::open(self.dir.path());
         assert_eq!(member.store.current_revision(), self.model.current);
         assert_eq!(member.store.compact_revision(), self.model.compacted);
-        member.store.set_sink(self.sink.clone());
+        member.writer.maintenance().set_sink(self.sink.clone());
         let alive: Vec<_> = self
             .model
             .keys(b"\0", b"\0", i64::MAX)
@@ -327,7 +327,7 @@ impl World {
                 "a deletion stays only at the compacted revision"
             );
         }
-        let hashes = member.store.compaction_hashes();
+        let hashes = member.store.hashes().of_compactions();
         let last = hashes.last().unwrap();
         assert_eq!((last.revision, last.compact_revision), (revision, before));
         assert!(hashes.len() <= 10);
@@ -336,7 +336,7 @@ impl World {
     fn hash(&mut self, revision: i64) {
         let (current, compacted) = (self.model.current, self.model.compacted);
         let member = self.member.as_ref().unwrap();
-        let got = member.store.hash_kv(revision);
+        let got = member.store.hashes().hash_kv(revision);
         if revision < 0 {
             // A negative revision gives the hash of an empty store.
             let got = got.unwrap();
@@ -347,7 +347,7 @@ impl World {
             return;
         }
         let at = if revision == 0 { current } else { revision };
-        let stored = member.store.compaction_hashes();
+        let stored = member.store.hashes().of_compactions();
         if let Some(stored) = stored
             .iter()
             .find(|stored| revision > 0 && stored.revision == revision)
@@ -371,7 +371,7 @@ impl World {
 
     fn events(&mut self, from: i64, max: usize) {
         let (model, member) = (&self.model, self.member.as_ref().unwrap());
-        let got = member.store.events_since(from, max, 1 << 20);
+        let got = member.store.history().events_since(from, max, 1 << 20);
         if from.max(1) < model.compacted {
             assert!(matches!(got, Err(Error::Compacted)));
             return;
@@ -380,7 +380,11 @@ impl World {
         let mut all = batch.transactions.clone();
         assert!(batch.transactions.len() <= max);
         while batch.next <= batch.current {
-            batch = member.store.events_since(batch.next, max, 1).unwrap();
+            batch = member
+                .store
+                .history()
+                .events_since(batch.next, max, 1)
+                .unwrap();
             assert!(batch.transactions.len() <= 1);
             all.extend(batch.transactions.clone());
         }
@@ -456,8 +460,8 @@ proptest! {
         }
         let live = world.model.keys(b"\0", b"\0", i64::MAX).len();
         prop_assert_eq!(world.member().store.stats().keys, live);
-        prop_assert!(world.member().store.verified_image().is_ok());
+        prop_assert!(world.member().store.verifier().verified_image().is_ok());
         world.reopen();
-        prop_assert!(world.member().store.verified_image().is_ok());
+        prop_assert!(world.member().store.verifier().verified_image().is_ok());
     }
 }

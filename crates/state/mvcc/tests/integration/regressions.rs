@@ -57,13 +57,21 @@ fn issue_18089_a_deletion_at_the_compacted_revision_is_not_lost() {
     member.put("a", "1");
     let deleted = member.delete("a", "");
     member.compact(deleted).unwrap();
-    let batch = member.store.events_since(deleted, 10, 1000).unwrap();
+    let batch = member
+        .store
+        .history()
+        .events_since(deleted, 10, 1000)
+        .unwrap();
     assert_eq!(batch.transactions.len(), 1);
     assert_eq!(batch.transactions[0].0, deleted);
     assert_eq!(batch.transactions[0].1[0].kind, EventKind::Delete);
     drop(member);
     let mut member = Member::open(dir.path());
-    let batch = member.store.events_since(deleted, 10, 1000).unwrap();
+    let batch = member
+        .store
+        .history()
+        .events_since(deleted, 10, 1000)
+        .unwrap();
     assert_eq!(batch.transactions[0].1[0].kind, EventKind::Delete);
     // And it is gone with the next compaction.
     let next = member.put("b", "1");
@@ -119,7 +127,7 @@ fn a_compaction_interrupted_anywhere_ends_in_the_same_state() {
     let end = fs.op_count();
     let (expected, hash) = (
         records(&member.backend),
-        member.store.hash_kv(current).unwrap(),
+        member.store.hashes().hash_kv(current).unwrap(),
     );
     assert_eq!(hash.hash, naive_hash_kv(&member.backend, revision, current));
     drop(member);
@@ -151,7 +159,7 @@ fn a_compaction_interrupted_anywhere_ends_in_the_same_state() {
             member.compact(revision).unwrap();
         }
         assert_eq!(records(&member.backend), expected);
-        assert_eq!(member.store.hash_kv(current).unwrap(), hash);
+        assert_eq!(member.store.hashes().hash_kv(current).unwrap(), hash);
     }
     assert!(resumed > 3, "{resumed}");
 }
@@ -168,17 +176,23 @@ fn a_resumed_compaction_stores_no_hash_but_the_next_one_does() {
     scheduled.wait().unwrap();
     let durable = fs.op_count();
     job.wait().unwrap();
-    assert_eq!(member.store.compaction_hashes().len(), 1);
+    assert_eq!(member.store.hashes().of_compactions().len(), 1);
     drop(member);
     let image = tempfile::tempdir().unwrap();
     fs.crash_image(durable, 0, image.path()).unwrap();
     let mut member = Member::open(image.path());
     member.store.wait_compaction(10).unwrap();
-    let stored = member.store.compaction_hashes();
+    let stored = member.store.hashes().of_compactions();
     assert!(stored.is_empty() || stored[0].revision != 10, "{stored:?}");
     member.compact(12).unwrap();
     assert_eq!(
-        member.store.compaction_hashes().last().unwrap().revision,
+        member
+            .store
+            .hashes()
+            .of_compactions()
+            .last()
+            .unwrap()
+            .revision,
         12
     );
 }
@@ -192,7 +206,7 @@ fn compaction_hashes_are_kept_for_the_newest_ten() {
         let before = naive_hash_kv(&member.backend, revision - 1, revision);
         let previous = member.store.compact_revision();
         member.compact(revision).unwrap();
-        let hash = member.store.hash_kv(revision).unwrap();
+        let hash = member.store.hashes().hash_kv(revision).unwrap();
         assert_eq!(
             (hash.hash_revision, hash.compact_revision),
             (revision, previous)
@@ -203,7 +217,8 @@ fn compaction_hashes_are_kept_for_the_newest_ten() {
     }
     let revisions: Vec<_> = member
         .store
-        .compaction_hashes()
+        .hashes()
+        .of_compactions()
         .iter()
         .map(|hash| hash.revision)
         .collect();
@@ -225,7 +240,7 @@ fn compaction_of_large_values_continues_after_byte_limit() {
     member.compact(last).unwrap();
     let left: Vec<i64> = records(&member.backend).iter().map(|r| r.0).collect();
     assert_eq!(left, [last - 2, last - 1, last]);
-    assert_eq!(member.store.compaction_hashes()[0].hash, expected);
+    assert_eq!(member.store.hashes().of_compactions()[0].hash, expected);
 }
 
 #[test]
@@ -243,7 +258,10 @@ fn a_fresh_store_can_be_compacted_at_zero_once() {
     member.compact(0).unwrap();
     assert!(matches!(member.compact(0), Err(Error::Compacted)));
     assert!(matches!(member.compact(2), Err(Error::FutureRev)));
-    assert_eq!(member.store.hash_kv(0).unwrap().compact_revision, 0);
+    assert_eq!(
+        member.store.hashes().hash_kv(0).unwrap().compact_revision,
+        0
+    );
 }
 
 /// With a sort target other than the key, the limit applies after sorting if there is a sort order,
@@ -353,13 +371,13 @@ fn empty_record_advances_the_revision_and_is_invisible() {
     assert_eq!(member.store.current_revision(), 1000);
     assert_eq!(all(&member, &RangeOptions::default()), ["a"]);
     assert_eq!(
-        member.store.hash_kv(0).unwrap().hash,
+        member.store.hashes().hash_kv(0).unwrap().hash,
         naive_hash_kv(&member.backend, -1, 1000)
     );
     member.compact(1000).unwrap();
     assert_eq!(records(&member.backend).len(), 2);
     assert_eq!(
-        member.store.hash_kv(0).unwrap().hash,
+        member.store.hashes().hash_kv(0).unwrap().hash,
         naive_hash_kv(&member.backend, 1000, 1000)
     );
 }
@@ -397,13 +415,13 @@ fn image_with_corrupt_record_fails_verification() {
         member.put("key-c", "2");
         member.delete("key-c", "");
         member.compact(3).unwrap();
-        assert!(member.store.verified_image().is_ok());
+        assert!(member.store.verifier().verified_image().is_ok());
         drop(member);
         let member = Member::open(dir.path());
         corrupt_file(dir.path(), from, to);
-        let image = member.store.verified_image().map(drop);
+        let image = member.store.verifier().verified_image().map(drop);
         assert!(matches!(image, Err(Error::CorruptRecord(_))), "{from:?}");
-        assert!(member.store.has_corrupt_records());
+        assert!(member.store.corruption().exists());
     }
 }
 
@@ -424,8 +442,8 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
         drop(member);
         let member = Member::open(dirs[0].path());
         corrupt_file(dirs[0].path(), &from, &to);
-        assert!(member.store.verified_image().is_err());
-        let known_corrupt = member.store.review_corrupt_records().unwrap();
+        assert!(member.store.verifier().verified_image().is_err());
+        let known_corrupt = member.store.corruption().review().unwrap();
         drop(member);
 
         let config = Config {
@@ -433,17 +451,27 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
             ..config()
         };
         let member = Member::open_with(real(), dirs[0].path(), config);
-        assert!(member.store.verified_image().is_err(), "{from:?}");
-        for record in member.store.review_corrupt_records().unwrap().records {
+        assert!(
+            member.store.verifier().verified_image().is_err(),
+            "{from:?}"
+        );
+        for record in member.store.corruption().review().unwrap().records {
             let Some(expected) = &record.expected else {
                 continue;
             };
-            assert!(!member.store.repair(&record, "other bytes".into()).unwrap());
+            assert!(
+                !member
+                    .writer
+                    .maintenance()
+                    .repair(&record, "other bytes".into())
+                    .unwrap()
+            );
             let copy = peer
                 .store
+                .corruption()
                 .intact_record(&record.position, expected.checksum)
                 .unwrap();
-            assert!(member.store.repair(&record, copy).unwrap());
+            assert!(member.writer.maintenance().repair(&record, copy).unwrap());
         }
         let list = |member: &Member| {
             member
@@ -459,8 +487,8 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
         // A record at a corrupt position has no valid copy. The next compaction deletes it.
         let mut member = member;
         member.compact(6).unwrap();
-        assert_eq!(member.store.review_corrupt_records().unwrap().records, []);
-        assert!(member.store.verified_image().is_ok(), "{from:?}");
+        assert_eq!(member.store.corruption().review().unwrap().records, []);
+        assert!(member.store.verifier().verified_image().is_ok(), "{from:?}");
     }
 }
 
@@ -469,20 +497,25 @@ fn a_repair_does_not_bring_back_a_compacted_record() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     let first = member.put("a", "value");
-    let copy = member.store.kv_at(b"a", first).unwrap().encoded().clone();
+    let copy = {
+        let hold = member.store.hold(first);
+        let location = member.store.locate(b"a", first).unwrap().unwrap();
+        hold.read(&member.store, location).unwrap().into_encoded()
+    };
     member.delete("a", "");
     let last = member.put("b", "1");
     member.backend.flush().unwrap();
     corrupt_file(dir.path(), b"value", b"v4lue");
-    assert!(member.store.verified_image().is_err());
+    assert!(member.store.verifier().verified_image().is_err());
     let record = member
         .store
-        .review_corrupt_records()
+        .corruption()
+        .review()
         .unwrap()
         .records
         .remove(0);
     member.compact(last).unwrap();
-    assert!(!member.store.repair(&record, copy).unwrap());
+    assert!(!member.writer.maintenance().repair(&record, copy).unwrap());
     assert_eq!(records(&member.backend).len(), 1);
 }
 
@@ -496,10 +529,19 @@ fn an_image_never_lists_a_corrupt_record_that_a_compaction_has_deleted() {
     member.backend.flush().unwrap();
     corrupt_file(dir.path(), b"value", b"v4lue");
     let store = Arc::clone(&member.store);
-    assert!(store.verified_image().is_err());
-    let listed = || store.image_with_corrupt_records(|_| ()).unwrap().1.records;
+    assert!(store.verifier().verified_image().is_err());
+    let listed = || {
+        store
+            .verifier()
+            .image_with_corrupt_records(|_| ())
+            .unwrap()
+            .1
+            .records
+    };
     assert_eq!(listed().len(), 1);
-    let raced = store.image_with_corrupt_records(|_| member.compact(last).unwrap());
+    let raced = store
+        .verifier()
+        .image_with_corrupt_records(|_| member.compact(last).unwrap());
     assert!(matches!(raced.map(drop), Err(Error::CorruptRecord(_))));
     assert_eq!(listed(), []);
 }
@@ -516,6 +558,7 @@ fn scrubbers_begin_at_their_own_offsets() {
     let first_step = |offset| {
         member
             .store
+            .verifier()
             .scrub(&mut Scrubber::starting_at(offset), &|| true)
     };
     assert!(matches!(first_step(0.1), Ok(false)));
@@ -530,7 +573,7 @@ fn scrubbers_begin_at_their_own_offsets() {
 fn scrub(store: &mvcc::Store) -> Result<usize, Error> {
     let mut scrubber = Scrubber::default();
     for steps in 1.. {
-        if store.scrub(&mut scrubber, &|| true)? {
+        if store.verifier().scrub(&mut scrubber, &|| true)? {
             return Ok(steps);
         }
     }
@@ -559,7 +602,7 @@ fn scrubber_finds_corrupt_record() {
         corrupt_file(dir.path(), from, to);
         let found = scrub(&member.store);
         assert!(matches!(found, Err(Error::CorruptRecord(_))), "{from:?}");
-        assert!(member.store.has_corrupt_records());
+        assert!(member.store.corruption().exists());
     }
 }
 
@@ -599,14 +642,18 @@ fn corrupt_record_is_never_served() {
         let result = member.store.range(b"a", b"", &options);
         assert!(matches!(result, Err(Error::CorruptRecord(_))), "{result:?}");
     }
-    let events = member.store.events_since(first, 10, 1000);
+    let events = member.store.history().events_since(first, 10, 1000);
     assert!(matches!(events, Err(Error::CorruptRecord(_))), "{events:?}");
-    let intact = member.store.events_since(first + 2, 10, 1000).unwrap();
+    let intact = member
+        .store
+        .history()
+        .events_since(first + 2, 10, 1000)
+        .unwrap();
     assert_eq!(intact.transactions.len(), 1);
     let txn = member.writer.begin(&mut member.log);
     assert!(matches!(txn.get(b"a"), Err(Error::CorruptRecord(_))));
     assert_eq!(txn.get(b"b").unwrap().unwrap().value_slice(), b"untouched");
-    assert!(member.store.has_corrupt_records());
+    assert!(member.store.corruption().exists());
 }
 
 /// History is read by revision, so only the index can detect that a record names the wrong key.
@@ -631,14 +678,14 @@ fn event_with_corrupt_key_is_never_delivered() {
         let at = found[found.len() - 2 + key];
         std::os::unix::fs::FileExt::write_all_at(&file, b"b-key-0", at as u64).unwrap();
         // Events before the corrupt record may still be delivered.
-        let mut events = member.store.events_since(first, 10, 1000);
+        let mut events = member.store.history().events_since(first, 10, 1000);
         if let Ok(batch) = &events {
             let delivered = batch
                 .transactions
                 .iter()
                 .flat_map(|(_, delivered)| delivered.iter());
             assert!(delivered.into_iter().all(|event| event.key == "b-key-1"));
-            events = member.store.events_since(batch.next, 10, 1000);
+            events = member.store.history().events_since(batch.next, 10, 1000);
         }
         assert!(
             matches!(events, Err(Error::CorruptRecord(_))),
@@ -749,7 +796,7 @@ fn restore_replaces_the_contents() {
         ),
         (2, -1)
     );
-    assert!(member.store.compaction_hashes().is_empty());
+    assert!(member.store.hashes().of_compactions().is_empty());
 }
 
 /// After the database is replaced and until the new index is ready, readers see the old data, even
@@ -767,8 +814,12 @@ fn reads_continue_while_the_database_is_replaced() {
         let options = RangeOptions::default();
         let list = member.store.range(b"\0", b"\0", &options).unwrap();
         let one = member.store.range(b"a", b"", &options).unwrap();
-        let events = member.store.events_since(3, 1000, usize::MAX).unwrap();
-        let hash = member.store.hash_kv(7).unwrap();
+        let events = member
+            .store
+            .history()
+            .events_since(3, 1000, usize::MAX)
+            .unwrap();
+        let hash = member.store.hashes().hash_kv(7).unwrap();
         (
             parsed(&list.kvs),
             parsed(&one.kvs),
@@ -848,7 +899,7 @@ fn cache_stays_near_its_budget_while_eviction_passes_uncached_keys() {
     for i in 0..40_000 {
         member.put(&format!("a{i:05}"), "");
     }
-    (0..2).for_each(|_| member.store.age_values(1.0));
+    (0..2).for_each(|_| member.writer.maintenance().age_values(1.0));
     let value = "v".repeat(BUDGET / 8);
     for i in 0..40 {
         member.put(&format!("z{i:02}"), &value);
@@ -877,13 +928,13 @@ fn cache_keeps_only_values_that_are_read_again() {
     assert!(percent() >= 99, "values that are read again are cached");
     for _ in 0..6 {
         store.range(b"0000", b"0500", &plain).unwrap();
-        (0..500).for_each(|_| store.age_values(0.001));
+        (0..500).for_each(|_| member.writer.maintenance().age_values(0.001));
     }
     assert!(
         (24..=25).contains(&percent()),
         "recently used values stay cached"
     );
-    (0..2).for_each(|_| store.age_values(1.0));
+    (0..2).for_each(|_| member.writer.maintenance().age_values(1.0));
     assert!(
         (6..=12).contains(&percent()),
         "a small cache is not evicted"
@@ -895,7 +946,7 @@ fn cache_keeps_only_values_that_are_read_again() {
 struct PreviousWanted(AtomicBool);
 
 impl mvcc::EventSink for PreviousWanted {
-    fn publish(&self, _: i64, _: Arc<[mvcc::Event]>) {}
+    fn on_events(&self, _: i64, _: Arc<[mvcc::Event]>) {}
 
     fn compacted(&self, _: i64) {}
 
@@ -912,7 +963,7 @@ fn events_carry_a_bounded_amount_of_uncached_previous_pairs_if_wanted() {
     let (backend, mut log) = backend::open(real(), file).unwrap();
     let mut restored = mvcc::open(backend, config()).unwrap();
     let sink = Arc::new(PreviousWanted(AtomicBool::new(false)));
-    restored.store.set_sink(sink.clone());
+    restored.writer.maintenance().set_sink(sink.clone());
     let mut overwrite = |byte: u8| {
         let mut txn = restored.writer.begin(&mut log);
         for key in 1..=10 {
@@ -923,7 +974,7 @@ fn events_carry_a_bounded_amount_of_uncached_previous_pairs_if_wanted() {
         previous.map(|kv| kv.value_slice()[0]).collect::<Vec<_>>()
     };
     overwrite(1);
-    assert_eq!(overwrite(2), []);
+    assert_eq!(overwrite(2), [0; 0]);
     sink.0.store(true, Ordering::Relaxed);
     assert_eq!(overwrite(3), [2; 4]);
 }
@@ -980,7 +1031,7 @@ fn pacing_changes_the_batches_of_a_compaction_but_not_its_result() {
         survivors.retain(|(main, ..)| *main >= 2502 || (main - 2) % 10 != 0);
         member.compact(revision).unwrap();
         assert_eq!(*batches.0.lock().unwrap(), expected);
-        assert_eq!(member.store.compaction_hashes()[0].hash, hash);
+        assert_eq!(member.store.hashes().of_compactions()[0].hash, hash);
         assert_eq!(records(&member.backend), survivors);
     }
 }

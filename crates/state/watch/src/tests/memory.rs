@@ -1,5 +1,6 @@
 //! Tests of the memory that streams retain, and of chunked encoding.
 
+use api::chunks::CHUNK_BYTES;
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::Bytes;
 use in_flight::InFlight;
@@ -7,22 +8,18 @@ use proptest::prelude::*;
 use prost::Message as _;
 
 use super::sim::{Sim, drain, key, watch};
-use crate::{
-    Body, CHUNK_BYTES, Encoder, LogLimits, StreamControl, StreamReceiver, WatchItem, WatchSpec,
-};
+use crate::{Body, Encoder, LogLimits, StreamControl, StreamReceiver, WatchItem, WatchSpec};
 
 const MIB: usize = 1 << 20;
 
 /// Returns a hub with a member's limits at the smallest budget, and its pool.
 fn small_member() -> (Sim, InFlight) {
-    let group = threads::Group::new(tracing::Span::none(), drop);
-    let _entered = group.enter();
-    in_flight::set_budget(64 << 20);
+    let pool = InFlight::new(16 * MIB);
     let log = LogLimits {
         bytes: 2 * MIB,
         ..LogLimits::default()
     };
-    (Sim::with(log, MIB / 2), InFlight::responses())
+    (Sim::in_pool(log, MIB / 2, pool.clone()), pool)
 }
 
 fn write(sim: &Sim, name: &'static str, count: usize, bytes: usize) {

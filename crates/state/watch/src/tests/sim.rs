@@ -9,8 +9,9 @@ use primitives::Mutex;
 
 use crate::hub_state::HubState;
 use crate::{
-    Body, Config, Event, EventKind, History, HistoryChunk, HistoryError, Hub, LogLimits,
-    ManualDriver, Revision, StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec,
+    Body, Config, Event, EventKind, History, HistoryChunk, HistoryError, Hold, Hub, Location,
+    LogLimits, ManualDriver, Revision, Stored, StreamConfig, StreamControl, StreamReceiver,
+    WatchItem, WatchSpec,
 };
 
 /// One change: a key, and its new value or `None` for a deletion.
@@ -113,6 +114,19 @@ fn delete(key: &Bytes, revision: i64, prev: Option<RawKv>) -> Event {
     }
 }
 
+impl Store {
+    pub fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv> {
+        let data = self.data.lock();
+        if revision < data.compacted {
+            return None;
+        }
+        let before = &data.revisions[..(revision - 1).max(0) as usize];
+        let last = before.iter().rev().flat_map(|events| events.iter().rev());
+        let event = last.into_iter().find(|event| event.key == key)?;
+        (event.kind == EventKind::Put).then(|| event.kv.clone())
+    }
+}
+
 impl History for Store {
     /// As in the real store, the events have no previous pairs, and a concurrent compaction may
     /// leave gaps below its revision.
@@ -170,15 +184,14 @@ impl History for Store {
         Ok(chunk)
     }
 
-    fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv> {
-        let data = self.data.lock();
-        if revision < data.compacted {
-            return None;
-        }
-        let before = &data.revisions[..(revision - 1).max(0) as usize];
-        let last = before.iter().rev().flat_map(|events| events.iter().rev());
-        let event = last.into_iter().find(|event| event.key == key)?;
-        (event.kind == EventKind::Put).then(|| event.kv.clone())
+    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
+        let pair = self.kv_at(key, revision);
+        Ok(pair.map(|pair| Location::sized(pair.encoded().len())))
+    }
+
+    fn read(&self, pair: &Stored<'_>, _: Option<&Hold>) -> Result<Option<RawKv>, HistoryError> {
+        let pair = self.kv_at(pair.key, pair.revision);
+        pair.map(Some).ok_or(HistoryError::Compacted)
     }
 
     fn current_revision(&self) -> i64 {
@@ -204,10 +217,15 @@ impl Sim {
     }
 
     pub fn with(limits: LogLimits, batch_bytes: usize) -> Self {
+        Self::in_pool(limits, batch_bytes, Config::default().responses)
+    }
+
+    pub fn in_pool(limits: LogLimits, batch_bytes: usize, responses: in_flight::InFlight) -> Self {
         let store = Arc::new(Store::default());
         let config = Config {
             log: limits,
             batch_bytes,
+            responses,
             ..Config::default()
         };
         let (hub, driver) = Hub::without_threads(store.clone(), config);
@@ -231,7 +249,7 @@ impl Sim {
     pub fn write(&self, changes: &[Change]) -> Option<i64> {
         let entry = self.store.write(changes)?;
         let revision = entry.revision;
-        self.shared.publish(entry);
+        self.shared.append(entry);
         Some(revision)
     }
 

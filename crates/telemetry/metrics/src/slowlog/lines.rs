@@ -183,10 +183,7 @@ pub struct ResponseSummary {
 pub fn response_size(response: &Response) -> Option<usize> {
     Some(match response {
         Response::Done => return None,
-        Response::Partial(response, deferred) => {
-            let sizes = deferred.iter().map(member_api::DeferredRange::encoded_len);
-            sizes.fold(response_size(response)?, usize::saturating_add)
-        }
+        Response::Partial(response, rest) => response_size(response)? + rest.encoded_len(),
         Response::Range(range) => range.encoded_len(),
         Response::Put(put) => put.encoded_len(),
         Response::DeleteRange(delete) => delete.encoded_len(),

@@ -1,4 +1,4 @@
-//! Scheduling of a connection's calls, and receive-side flow control.
+//! Scheduling of a connection's calls.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,84 +12,13 @@ use crate::sender::Turn;
 use crate::stream::Phase;
 use crate::{Call, Service};
 
-/// Maximum window that a stream gets in advance. It keeps the window within the protocol's limit.
-const MAX_ADVANCE_BYTES: usize = 1 << 30;
-
 impl<S: Service> Connection<S> {
-    /// Records that `count` bytes of a stream were consumed, and returns stream window in batches.
-    pub(super) fn consume(&mut self, slot: usize, count: usize) {
-        if count == 0 {
-            return;
-        }
-        let stream = &mut self.streams[slot];
-        let unread = count.min(stream.unread);
-        stream.unread -= unread;
-        self.backlog.remove(unread);
-        let repaid = count.min(stream.advance);
-        stream.advance -= repaid;
-        stream.credit += count - repaid;
-        if stream.remote_open && stream.credit >= self.options.stream_window as usize / 4 {
-            let increment = std::mem::take(&mut stream.credit);
-            stream.receive_window += increment as i64;
-            self.sender.window_update(stream.id, increment as u32);
-        }
-    }
-
-    /// Returns the connection window for bytes that were received, whether or not their stream reads them.
-    pub(super) fn return_connection_window(&mut self, count: usize) {
-        self.credit += count;
-        if self.credit >= self.options.connection_window as usize / 4 {
-            let increment = std::mem::take(&mut self.credit);
-            self.sender.window_update(0, increment as u32);
-        }
-    }
-
-    /// Resets the streams with the most unread bytes. Frees a quarter of the backlog, so that the scan stays rare.
-    #[cold]
-    pub(super) fn shed_backlog(&mut self) {
-        let target = self.backlog.bytes() / 4 * 3;
-        self.read_cost += self.streams.len();
-        // Readers in other tasks report in steps, so their counts may be out of date.
-        for slot in 0..self.streams.len() {
-            self.collect_consumed(slot);
-        }
-        let mut slots: Vec<usize> = self.slots.values().copied().collect();
-        slots.sort_unstable_by_key(|slot| self.streams[*slot].unread);
-        while self.backlog.bytes() > target
-            && let Some(slot) = slots.pop()
-        {
-            self.backlog.pool().record_eviction();
-            self.reset_stream(slot, Reason::EnhanceYourCalm);
-        }
-    }
-
-    /// Accounts for the bytes that a stream's reader has consumed.
-    pub(super) fn collect_consumed(&mut self, slot: usize) {
-        if let Some(inbox) = &self.streams[slot].inbox {
-            let progress = inbox.take_progress();
-            self.extend_window(slot, progress.expected);
-            self.consume(slot, progress.consumed);
-        }
-    }
-
-    /// Grants stream window for bytes that the reader [expects](Body::expect).
-    fn extend_window(&mut self, slot: usize, expected: usize) {
-        let stream = &mut self.streams[slot];
-        let increment = expected.min(MAX_ADVANCE_BYTES);
-        let increment = increment.saturating_sub(stream.advance);
-        if stream.remote_open && increment > 0 {
-            stream.advance += increment;
-            stream.receive_window += increment as i64;
-            self.sender.window_update(stream.id, increment as u32);
-        }
-    }
-
     /// Starts new calls, resumes woken streams if `woken` is set, and resumes streams that can send
     /// again. Returns `true` if `budget` ran out, so that more work may be ready.
     pub fn run(&mut self, woken: bool, budget: &mut usize) -> bool {
         while let Some((slot, id)) = self.unstarted.pop_front() {
             let stream = &mut self.streams[slot];
-            if stream.id == id && self.sender.admit(stream, slot) {
+            if stream.id == id && self.sender.run_or_park(stream, slot) {
                 self.poll_stream(slot, Turn::Produce, budget);
             }
             if *budget == 0 {
@@ -168,7 +97,12 @@ impl<S: Service> Connection<S> {
         let early = stream.take_early();
         let (body, consumed) = if stream.remote_open {
             let step = self.options.stream_window as usize / 4;
-            let inbox = Arc::new(Inbox::new(stream.waker.clone(), step));
+            let inbox = Arc::new(Inbox::new(
+                stream.id,
+                stream.waker.clone(),
+                step,
+                Arc::clone(&self.intake),
+            ));
             if !early.is_empty() {
                 inbox.push(&early);
             }

@@ -1,10 +1,14 @@
 //! Eviction of the calls whose client has stopped reading, while others need their memory.
+//!
+//! A client that pauses as a whole needs nothing meanwhile, so only other clients can displace it. A
+//! ping tells it from one that runs and ignores some of its responses.
 
 use std::time::Duration;
 
 use super::{Connection, ConnectionError, connection_error};
 use crate::frame::Reason;
-use crate::stream::Phase;
+use crate::sender::Sender;
+use crate::stream::{Phase, Stream};
 use crate::{Content as _, Service};
 
 /// The interval of [`Connection::evict_stalled`] while the connection has unsent data.
@@ -15,7 +19,40 @@ const MAX_IDLE_CHECKS: u8 = in_flight::READER_STALL_TIMEOUT.as_secs() as u8;
 const STALLED: ConnectionError =
     connection_error(Reason::EnhanceYourCalm, "the client does not read");
 
+/// The state of a connection at its last check for stalls.
+#[derive(Debug, Default)]
+pub(super) struct Stalls {
+    /// Number of checks since the socket last accepted data.
+    pub blocked_checks: u8,
+    /// The number of reads from the socket.
+    reads: u64,
+    /// The same, when the last probe was sent.
+    probed_at: u64,
+    /// See [`in_flight::InFlight::shortages`].
+    shortages: u64,
+}
+
 impl<S: Service> Connection<S> {
+    /// Pings the client, unless nothing has arrived since the last such ping.
+    pub(super) fn probe(&mut self) {
+        let reads = self.intake.reads();
+        if std::mem::replace(&mut self.stalls.probed_at, reads) != reads {
+            self.send_keepalive();
+        }
+    }
+
+    /// Returns whether the memory of stalled calls matters to a call that could proceed.
+    fn is_memory_wanted(&mut self) -> bool {
+        let (pool, reads) = (self.sender.unsent.pool(), self.intake.reads());
+        let is_running = std::mem::replace(&mut self.stalls.reads, reads) != reads;
+        let shortages = pool.shortages();
+        let had_shortage = std::mem::replace(&mut self.stalls.shortages, shortages) != shortages;
+        // A bulk response that has nothing to send may itself be in line for memory.
+        let may_be_in_line = |it: &&Stream<S>| it.is_bulk() && !it.has_unsent() && !it.is_parked;
+        let own = self.streams.iter().filter(may_be_in_line).count();
+        is_running || had_shortage || pool.is_overdrawn() || pool.in_line() > own
+    }
+
     /// Returns whether anything waits for the client to read.
     pub fn has_unsent(&self) -> bool {
         self.sender.unsent.has_calls() || !self.sender.output.is_empty()
@@ -24,9 +61,14 @@ impl<S: Service> Connection<S> {
     /// Ends the calls that have stalled, for as long as the pool is contended. Closes the connection
     /// if the client reads nothing at all.
     pub fn evict_stalled(&mut self) {
-        let is_blocked = !self.sender.output.is_empty();
-        self.blocked_checks = self.blocked_checks.saturating_add(1) * u8::from(is_blocked);
-        if self.blocked_checks > MAX_IDLE_CHECKS && self.must_free_memory() {
+        let is_wanted = self.is_memory_wanted();
+        let is_needed = |sender: &Sender| is_wanted && sender.unsent.pool().is_contended();
+        if self.sender.unsent.pool().is_contended() {
+            self.probe();
+        }
+        let checks = &mut self.stalls.blocked_checks;
+        *checks = checks.saturating_add(1) * u8::from(!self.sender.output.is_empty());
+        if *checks > MAX_IDLE_CHECKS && self.sender.unsent.is_charged() && is_needed(&self.sender) {
             self.sender.unsent.pool().record_eviction();
             return self.fail(STALLED);
         }
@@ -44,15 +86,11 @@ impl<S: Service> Connection<S> {
             let is_spared = stream.is_urgent && !self.sender.unsent.pool().is_overdrawn();
             // A bulk transfer may hold memory of its own, which the connection does not see.
             let holds_memory = stream.is_bulk() || self.sender.unsent.is_charged();
-            let is_needed = holds_memory && self.sender.unsent.pool().is_contended();
-            if stream.idle_checks > MAX_IDLE_CHECKS && !is_spared && is_needed {
+            let is_stalled = stream.idle_checks > MAX_IDLE_CHECKS;
+            if is_stalled && holds_memory && !is_spared && is_needed(&self.sender) {
                 self.evict(slot);
             }
         }
-    }
-
-    fn must_free_memory(&self) -> bool {
-        self.sender.unsent.is_charged() && self.sender.unsent.pool().is_contended()
     }
 
     fn evict(&mut self, slot: usize) {

@@ -9,7 +9,7 @@ use pb::request_op::Request as Op;
 use prost::Message;
 use testkit::grpc::Clients;
 use testkit::raw::call::message;
-use testkit::raw::http::{Until, exchange, request};
+use testkit::raw::http::{Connection, Until, exchange, request};
 use testkit::raw::{END_HEADERS, END_STREAM, RawConnection, Received, call_headers, frame, kind};
 use testkit::{Server, Version, interop, need, own};
 
@@ -301,4 +301,78 @@ async fn paused_response_ends_before_its_view_fills_the_quota() {
     // Go understands only a reset inside a message, but would repeat a write after it.
     assert_eq!(go_list.resume::<()>().await, Err(kind::RST_STREAM));
     assert_eq!(go_delete.resume::<()>().await, Err(kind::HEADERS));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn json_list_that_is_cut_off_does_not_end_like_a_complete_one() {
+    let builder = Server::builder(own::etcd()).arg("--quota-backend-bytes=66000000");
+    let server = builder.start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    fill(&mut clients, 2500, 10_000).await;
+    let mut list = Connection::open(&server.endpoint());
+    let body = br#"{"key":"ay8=","range_end":"azA="}"#;
+    list.send(&request("POST", "/v3/kv/range", "", body));
+    assert!(list.receive(TIMEOUT));
+    let revision = clients.put("other", "").await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    fill(&mut clients, 2500, 10_000).await;
+    server.wait_for_log("the database is approaching its quota");
+    while list.receive(TIMEOUT) {}
+    assert!(list.is_closed() && list.received().starts_with(b"HTTP/1.1 200"));
+    assert!(
+        !list.received().ends_with(b"\r\n0\r\n\r\n"),
+        "it has a last chunk"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sorted_list_does_not_wait_for_a_paused_one_that_leaves_room() {
+    let builder = Server::builder(own::etcd()).arg("--memory-budget-bytes=67108864");
+    let server = builder.start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    for first in (0..3000).step_by(100) {
+        let long_key = |number| {
+            Op::RequestPut(pb::PutRequest {
+                key: format!("k/{number:03000}").into(),
+                ..Default::default()
+            })
+        };
+        let puts = txn((first..first + 100).map(long_key));
+        clients.kv.txn(puts).await.unwrap();
+    }
+    let descending = sorted(SortTarget::Key, SortOrder::Descend);
+    let keys = pb::RangeRequest {
+        keys_only: true,
+        ..descending.clone()
+    };
+    let mut paused = PausedCall::start(&server, RANGE, &keys).await;
+    // With this much window, it reads beyond its first batch, and so holds its list of 9 MB.
+    for stream in [0, 1] {
+        let more = 200_000_u32.to_be_bytes();
+        let sent = paused.0.frame(kind::WINDOW_UPDATE, 0, stream, &more);
+        sent.await.unwrap();
+    }
+    let pairs = clients.kv.range(descending.clone()).await.unwrap();
+    assert_eq!(pairs.into_inner().kvs.len(), 3000);
+    let pairs = tokio::time::timeout(TIMEOUT, clients.kv.range(descending)).await;
+    assert_eq!(pairs.unwrap().unwrap().into_inner().kvs.len(), 3000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn range_stream_finishes_during_a_graceful_stop() {
+    // The grace period grows with the election timeout.
+    let builder = Server::builder(own::etcd()).arg("--election-timeout=10000");
+    let server = builder.start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    fill(&mut clients, 1000, 10_000).await;
+    let mut stream = clients.kv.range_stream(all()).await.unwrap().into_inner();
+    let mut keys = 0;
+    while let Some(chunk) = stream.message().await.unwrap() {
+        if keys == 0 {
+            server.signal(rustix::process::Signal::TERM);
+            server.wait_for_log("closing etcd server");
+        }
+        keys += chunk.range_response.unwrap().kvs.len();
+    }
+    assert_eq!(keys, 1000);
 }

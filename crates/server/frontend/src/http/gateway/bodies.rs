@@ -150,10 +150,14 @@ impl JsonFrames {
             }
         }
         match self.body.poll_next(cx) {
-            Poll::Pending => self
-                .upload
-                .poll_stall(cx, buffered)
-                .map(|end| Some(Err(end))),
+            Poll::Pending => {
+                let body = match &self.body {
+                    RequestBody::Http(body, _) => Some(body),
+                    RequestBody::Socket(_) => None,
+                };
+                let stall = self.upload.poll_stall(cx, buffered, body);
+                stall.map(|end| Some(Err(end)))
+            }
             next @ Poll::Ready(_) => next,
         }
     }

@@ -127,7 +127,7 @@ impl JsonResponse {
             return self.empty_stream();
         };
         let body = ResponseBody::text_stream(|out| async move {
-            let status = self.send_lines(first, &out).await;
+            let status = self.send_lines(first, &out).await?;
             if status.code() != Code::Ok {
                 out.send(self.style.stream_line(&status).into()).await;
             }
@@ -136,25 +136,22 @@ impl JsonResponse {
         with_grpc_metadata(streamed(body))
     }
 
-    /// Sends all messages, of which the first has `length` bytes. Returns the final status.
-    async fn send_lines(&mut self, mut length: usize, out: &Outbox) -> Status {
+    /// Sends all messages, of which the first has `length` bytes. Returns the final status, or an
+    /// error if a line is cut off.
+    async fn send_lines(&mut self, mut length: usize, out: &Outbox) -> Result<Status, Status> {
         loop {
             if self.is_large(length) {
                 // Boxed, to keep idle streams small.
-                if let Err(status) = Box::pin(self.send_in_steps(length, LINE, out)).await {
-                    // The error needs a line of its own.
-                    out.send(Bytes::from_static(b"\n")).await;
-                    return status;
-                }
+                Box::pin(self.send_in_steps(length, LINE, out)).await?;
             } else {
                 match self.whole(length, LINE).await {
                     Ok(line) => out.send(line.into()).await,
-                    Err(status) => return status,
+                    Err(status) => return Ok(status),
                 }
             }
             match self.next_length().await {
                 Some(next) => length = next,
-                None => return self.final_status(),
+                None => return Ok(self.final_status()),
             }
         }
     }
@@ -199,7 +196,7 @@ impl JsonResponse {
             // An idle stream must not keep the allocation of its last message.
             self.buffer = BytesMut::new();
         }
-        // The body's error type is `Infallible`.
+        // Only a plain HTTP body can fail.
         while let Some(Ok(frame)) = self.body.frame().await {
             match frame.into_data() {
                 Ok(data) if self.buffer.is_empty() => {

@@ -223,6 +223,7 @@ async fn write(
     loop {
         let data = match replying(output, &mut replies, body.frame()).await? {
             Some(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+            Some(Some(Err(error))) => return Err(io::Error::other(error)),
             Some(None) => break,
             None => return Ok(()),
         };

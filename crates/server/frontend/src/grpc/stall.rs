@@ -1,0 +1,129 @@
+//! The rule for giving up on a request whose client does not send the rest.
+
+use std::future::Future as _;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use http2::{Body, Intake};
+use in_flight::Demand;
+use tokio::time::{Sleep, sleep};
+
+/// The amount of data that counts as progress.
+const PROGRESS_BYTES: u64 = 16 << 10;
+/// The interval between two checks for progress.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of checks without progress on its connection after which a call is stalled. After a single
+/// one, its data may be in the socket because this thread has paused.
+const MAX_SILENT_CHECKS: u32 = 2;
+/// Number of checks for which only later calls of the connection may advance. A client that serves
+/// its calls in turn returns to this one sooner.
+const MAX_OVERTAKEN_CHECKS: u32 = 20;
+/// Number of checks for which a running client may keep its own requests waiting with a stalled one.
+const MAX_RUNNING_CHECKS: u32 = 5;
+
+/// The progress of an incomplete request and of its connection.
+#[derive(Debug)]
+pub(super) struct StallCheck {
+    timer: Pin<Box<Sleep>>,
+    /// The bytes of the request when it last advanced.
+    buffered: u64,
+    /// The connection's bytes when it last advanced, its reads at the last check, and the most calls
+    /// that it has had.
+    seen: Intake,
+    silent_checks: u32,
+    overtaken_checks: u32,
+    running_checks: u32,
+}
+
+impl StallCheck {
+    pub fn new(buffered: usize, body: Option<&Body>) -> Self {
+        Self {
+            timer: Box::pin(sleep(CHECK_INTERVAL)),
+            buffered: buffered as u64,
+            seen: body.map(Body::intake).unwrap_or_default(),
+            silent_checks: 0,
+            overtaken_checks: 0,
+            running_checks: 0,
+        }
+    }
+
+    /// Polls until the request is stalled while a call that could proceed needs its memory.
+    pub fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffered: usize,
+        body: Option<&Body>,
+        demand: impl Fn() -> Demand,
+    ) -> Poll<()> {
+        loop {
+            ready!(self.timer.as_mut().poll(cx));
+            self.timer.set(sleep(CHECK_INTERVAL));
+            let now = body.map(Body::intake).unwrap_or_default();
+            let is_running = std::mem::replace(&mut self.seen.reads, now.reads) != now.reads;
+            match self.is_stalled(buffered as u64, now).then(&demand) {
+                None | Some(Demand::None) => self.running_checks = 0,
+                Some(Demand::Others) => return Poll::Ready(()),
+                // A client that pauses as a whole responds to no probe, and its calls can all wait.
+                Some(Demand::OwnClient) => {
+                    self.running_checks += u32::from(is_running);
+                    if self.running_checks >= MAX_RUNNING_CHECKS {
+                        return Poll::Ready(());
+                    }
+                    body.inspect(|body| body.probe());
+                }
+            }
+        }
+    }
+
+    /// Records one check. Waiting counts as progress while an earlier call advances, or while the
+    /// first windows of a burst arrive, which the client had queued before it got credit for this call.
+    fn is_stalled(&mut self, buffered: u64, now: Intake) -> bool {
+        self.silent_checks = self.silent_checks.saturating_add(1);
+        if now.bytes >= self.seen.bytes + PROGRESS_BYTES {
+            let is_waiting = now.is_ahead || now.calls > self.seen.calls;
+            self.overtaken_checks =
+                (self.overtaken_checks.saturating_add(1)) * u32::from(!is_waiting);
+            self.seen.calls = self.seen.calls.max(now.calls);
+            (self.seen.bytes, self.silent_checks) = (now.bytes, 0);
+        }
+        if buffered >= self.buffered + PROGRESS_BYTES {
+            (self.buffered, self.silent_checks, self.overtaken_checks) = (buffered, 0, 0);
+        }
+        self.silent_checks >= MAX_SILENT_CHECKS || self.overtaken_checks >= MAX_OVERTAKEN_CHECKS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of the first of 100 checks that finds a call without own progress stalled.
+    fn first_stall(intake: impl Fn(u64) -> Intake) -> Option<u64> {
+        let mut check = StallCheck::new(1, None);
+        (1..=100).find(|number| check.is_stalled(1, intake(*number)))
+    }
+
+    fn busy(number: u64) -> Intake {
+        Intake {
+            bytes: number * PROGRESS_BYTES,
+            ..Intake::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn waiting_is_progress_only_behind_earlier_calls_or_a_burst() {
+        let behind_earlier = |number| Intake {
+            is_ahead: true,
+            ..busy(number)
+        };
+        let in_burst = |number| Intake {
+            calls: number as usize,
+            ..busy(number)
+        };
+        assert_eq!(first_stall(behind_earlier), None);
+        assert_eq!(first_stall(in_burst), None);
+        assert_eq!(first_stall(busy), Some(20));
+        assert_eq!(first_stall(|number| behind_earlier(number / 4)), Some(2));
+    }
+}
