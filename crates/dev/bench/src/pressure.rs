@@ -1,4 +1,4 @@
-//! The loads of careless clients in the memory section: one by one and together, at two budgets.
+//! The loads of careless and well-behaved clients in the memory section: one by one and together, at two budgets.
 
 use testkit::pressure::{self, Ending, Load, Outcome};
 
@@ -23,7 +23,7 @@ const NOTE: &str = "Each row is a new member. Sizes are anonymous resident memor
     empty member plus 150 bytes per key; `before` also has the caches that storing the keys has filled. The limit is the \
     index plus twice the budget, and afterwards the heap must return to the index plus the budget. A modest client \
     beside the load sends small puts and gets over gRPC and JSON, puts of 1 MiB, lease renewals and health checks, and \
-    has a watch. A server is killed at 4 GiB.";
+    has a watch. Every request of a well-behaved load must be served. A server is killed at 4 GiB.";
 
 /// The values of `--memory-budget-bytes`, in MiB.
 const BUDGETS_MIB: [u64; 2] = [64, 256];
@@ -39,15 +39,16 @@ pub fn run(args: &Args, binaries: &Binaries) -> Vec<Table> {
     for (side, label, budget) in configurations.filter(|(side, ..)| args.sides().contains(side)) {
         let title = format!("Memory under pressure: {label}");
         let mut table = Table::with_subjects(&title, NOTE.to_owned(), &COLUMNS, &[side.label()]);
-        let single = Load::ALL.map(|load| (load.name(), vec![load]));
+        let loads = Load::CARELESS.into_iter().chain(Load::WELL_BEHAVED);
+        let single = loads.map(|load| (load.name(), vec![load]));
         // The smallest budget has no room for all loads at once; see the manual's limits.
         let is_smallest = budget == Some(BUDGETS_MIB[0] << 20);
         let has_all = !is_smallest || args.filter.contains("all together");
-        let all = has_all.then(|| ("all together", Load::ALL.to_vec()));
+        let all = has_all.then(|| ("all together", Load::CARELESS.to_vec()));
         let combined = [("first ten together", Load::COMBINED.to_vec())]
             .into_iter()
             .chain(all);
-        for (name, loads) in single.into_iter().chain(combined) {
+        for (name, loads) in single.chain(combined) {
             let name = format!("{name}, {label}");
             if !args.matches_filter(&name) {
                 continue;

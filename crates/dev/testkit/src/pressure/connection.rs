@@ -113,7 +113,9 @@ impl Connection {
 
     /// Starts a call. Its request is sent in the background, as flow control allows.
     pub(super) async fn start(&self, request: Request) -> Result<Call, Ending> {
-        let Target { endpoint, token } = &self.target;
+        let Target {
+            endpoint, token, ..
+        } = &self.target;
         let uri = format!("http://{endpoint}/etcdserverpb.{}", request.method);
         let mut head = http::Request::post(uri)
             .header("content-type", "application/grpc")
@@ -132,6 +134,7 @@ impl Connection {
             _request: stream,
             response,
             body: None,
+            bytes_read: 0,
         })
     }
 }
@@ -142,9 +145,14 @@ pub(super) struct Call {
     _request: h2::SendStream<Bytes>,
     response: h2::client::ResponseFuture,
     body: Option<h2::RecvStream>,
+    bytes_read: usize,
 }
 
 impl Call {
+    pub(super) const fn bytes_read(&self) -> usize {
+        self.bytes_read
+    }
+
     /// Reads at least `bytes` more bytes of the response, or to its end.
     pub(super) async fn read(&mut self, bytes: usize) -> Ending {
         let result = tokio::time::timeout(READ_TIMEOUT, self.discard(bytes)).await;
@@ -174,6 +182,7 @@ impl Call {
         while let Some(data) = body.data().await {
             let length = data?.len();
             body.flow_control().release_capacity(length)?;
+            self.bytes_read += length;
             bytes = bytes.saturating_sub(length);
             if bytes == 0 {
                 return Ok(Ending::Served);

@@ -10,6 +10,7 @@ use super::connection::{Backpressure, Connection, Request};
 use super::setup::{
     self, DATA_PREFIX, DELETED_KEYS, DELETED_PREFIX, KEYS_PER_REVISION, ROOT, VALUE_BYTES,
 };
+use super::well_behaved::{self, Event};
 use super::{Ending, Target, json};
 use crate::grpc::watch_prefix;
 use crate::raw::call::{gzip, message};
@@ -19,7 +20,7 @@ pub(super) const STALL_TIME: Duration = Duration::from_secs(4);
 /// The default of `--max-txn-ops`.
 const MAX_TXN_OPS: usize = 128;
 
-/// The requests of careless clients.
+/// The requests of some clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
     /// Ten clients list 80 MB without paging, and stall before they read the response.
@@ -51,11 +52,36 @@ pub enum Load {
     AbandonedLogins,
     /// 6,000 streams each request 50 KB and never read it.
     UnreadSmallResponses,
+    /// Four clients put 600 values of 150 KB at once, over one link of 100 Mbit/s.
+    ImportOverSharedLink,
+    /// One client puts 3,000 values of 40 KB at once.
+    ManySmallPuts,
+    /// One client puts 100 values of 1 MB at once, and pauses.
+    PausedImport,
+    /// One client requests 50 KB on each of 2,000 streams, and pauses.
+    PausedReader,
+    /// Clients steadily read responses of 20 MB, whose revision is compacted meanwhile.
+    ReadersAcrossCompaction,
+    /// The same during a NOSPACE alarm.
+    ReadersAcrossAlarm,
+    /// Clients steadily read responses of 20 MB from a member that gets SIGTERM.
+    ReadersAcrossStop,
 }
 
 impl Load {
-    /// All loads.
-    pub const ALL: [Self; 14] = [
+    /// The loads of which the member must serve every request.
+    pub const WELL_BEHAVED: [Self; 7] = [
+        Self::ImportOverSharedLink,
+        Self::ManySmallPuts,
+        Self::PausedImport,
+        Self::PausedReader,
+        Self::ReadersAcrossCompaction,
+        Self::ReadersAcrossAlarm,
+        Self::ReadersAcrossStop,
+    ];
+
+    /// The loads of careless clients.
+    pub const CARELESS: [Self; 14] = [
         Self::SlowLists,
         Self::LargeTransaction,
         Self::PrefixDelete,
@@ -74,7 +100,7 @@ impl Load {
 
     /// The loads that `bench --only memory` also runs at the same time. The others check who is
     /// evicted.
-    pub const COMBINED: &[Self] = Self::ALL.split_at(10).0;
+    pub const COMBINED: &[Self] = Self::CARELESS.split_at(10).0;
 
     /// Returns the name used in reports.
     pub fn name(self) -> &'static str {
@@ -93,6 +119,13 @@ impl Load {
             Self::UnfinishedJsonPuts => "unfinished JSON puts",
             Self::AbandonedLogins => "abandoned logins",
             Self::UnreadSmallResponses => "unread small responses",
+            Self::ImportOverSharedLink => "well-behaved: import over a shared link",
+            Self::ManySmallPuts => "well-behaved: many small puts",
+            Self::PausedImport => "well-behaved: paused import",
+            Self::PausedReader => "well-behaved: paused reader",
+            Self::ReadersAcrossCompaction => "well-behaved: readers across a compaction",
+            Self::ReadersAcrossAlarm => "well-behaved: readers across an alarm",
+            Self::ReadersAcrossStop => "well-behaved: readers across a stop",
         }
     }
 
@@ -102,9 +135,22 @@ impl Load {
             Self::SlowLists | Self::LaggingWatchers => 8000,
             Self::StalledSnapshots => 2000,
             Self::LargeTransaction => 500,
-            Self::UnreadSmallResponses => 5,
+            Self::UnreadSmallResponses | Self::PausedReader => 5,
+            Self::ReadersAcrossCompaction | Self::ReadersAcrossAlarm | Self::ReadersAcrossStop => {
+                DELETED_KEYS
+            }
             _ => 0,
         }
+    }
+
+    /// Returns whether the load needs the keys under [`DELETED_PREFIX`].
+    pub(super) fn deletes(self) -> bool {
+        matches!(self, Self::PrefixDelete | Self::ReadersAcrossCompaction) || self.ends_writes()
+    }
+
+    /// Returns whether the member accepts no puts afterwards, so that no modest client can run.
+    pub(super) fn ends_writes(self) -> bool {
+        matches!(self, Self::ReadersAcrossAlarm | Self::ReadersAcrossStop)
     }
 
     pub(super) fn needs_auth(self) -> bool {
@@ -114,12 +160,19 @@ impl Load {
     /// Runs the load to its end, and returns how each request ended.
     pub(super) async fn run(self, target: Target) -> Vec<Ending> {
         let result = self.try_run(&target).await;
-        result.unwrap_or_else(|ending| vec![ending])
+        let mut endings = result.unwrap_or_else(|ending| vec![ending]);
+        if Self::WELL_BEHAVED.contains(&self) {
+            for ending in endings.iter_mut().filter(|it| **it == Ending::Rejected) {
+                *ending = Ending::Unexpected("a rejection of a well-behaved client".to_owned());
+            }
+        }
+        endings
     }
 
     async fn try_run(self, target: &Target) -> Result<Vec<Ending>, Ending> {
         use Client::{Frozen, Prompt, Slow};
         let list = || Request::new("KV/Range", &range(self.keys()));
+        let readers = |event| well_behaved::steady_readers(target, event);
         let (client, connections, calls, request) = match self {
             Self::SlowLists => (Slow(usize::MAX), 10, 1, list()),
             Self::LargeTransaction => (Prompt, 1, 1, repeated_range(self.keys())),
@@ -135,6 +188,15 @@ impl Load {
             Self::HugePasswords => return abandon_logins(target, 1_400_000).await,
             Self::AbandonedLogins => return abandon_logins(target, 10).await,
             Self::PutBurst => return put_bursts(target).await,
+            Self::ImportOverSharedLink => {
+                return well_behaved::import_over_shared_link(target).await;
+            }
+            Self::ManySmallPuts => return well_behaved::many_small_puts(target).await,
+            Self::PausedImport => return well_behaved::pause(target, true).await,
+            Self::PausedReader => return well_behaved::pause(target, false).await,
+            Self::ReadersAcrossCompaction => return readers(Event::Compaction).await,
+            Self::ReadersAcrossAlarm => return readers(Event::Alarm).await,
+            Self::ReadersAcrossStop => return readers(Event::Stop).await,
             Self::IncompleteWebSocketMessages => {
                 return Ok(each(target, 150, json::incomplete_message).await);
             }
@@ -290,7 +352,7 @@ async fn delete_watched_prefix(target: &Target) -> Result<Vec<Ending>, Ending> {
 }
 
 /// Builds a request for the first `keys` keys under [`DATA_PREFIX`].
-fn range(keys: usize) -> pb::RangeRequest {
+pub(super) fn range(keys: usize) -> pb::RangeRequest {
     pb::RangeRequest {
         key: DATA_PREFIX.into(),
         range_end: setup::key(DATA_PREFIX, keys),
@@ -324,7 +386,7 @@ fn unfinished_put() -> Request {
     request
 }
 
-fn watch(create: pb::WatchCreateRequest) -> Request {
+pub(super) fn watch(create: pb::WatchCreateRequest) -> Request {
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     Request {
         stays_open: true,

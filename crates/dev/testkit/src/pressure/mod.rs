@@ -1,4 +1,4 @@
-//! Memory pressure: loads from careless clients, and their effect on a member and its other clients.
+//! Memory pressure: loads from careless and well-behaved clients, and their effect on a member and its other clients.
 //!
 //! [`measure`] starts a member, stores the data that the loads need, and runs them concurrently
 //! with a modest client while it samples the heap. The end-to-end tests and `bench --only memory`
@@ -10,6 +10,7 @@ mod json;
 mod loads;
 mod modest;
 mod setup;
+mod well_behaved;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use tokio::task::JoinSet;
 
 pub use self::loads::Load;
 use self::modest::ModestClient;
-use crate::{Builder, StartError, well_behaved};
+use crate::{Builder, StartError};
 
 /// The size of the key index per key, as the manual states it.
 const INDEX_BYTES_PER_KEY: u64 = 150;
@@ -29,6 +30,7 @@ const BCRYPT_COST_FLAG: &str = "--bcrypt-cost=12";
 #[derive(Clone, Debug)]
 struct Target {
     endpoint: String,
+    pid: u32,
     /// The root user's token, if authentication is enabled.
     token: Option<String>,
 }
@@ -117,7 +119,7 @@ pub fn measure(
     budget: Option<u64>,
     loads: &[Load],
 ) -> Result<Outcome, StartError> {
-    well_behaved::raise_file_limit();
+    crate::well_behaved::raise_file_limit();
     if let Some(budget) = budget {
         builder = builder.arg(format!("--memory-budget-bytes={budget}"));
     }
@@ -126,19 +128,20 @@ pub fn measure(
     let empty = heap::current(pid);
 
     let runtime = new_runtime();
-    let prepared = runtime.block_on(setup::prepare(server.endpoint(), loads));
+    let prepared = runtime.block_on(setup::prepare(server.endpoint(), pid, loads));
     let (target, keys) = prepared.expect("an idle member accepts requests");
     let index = empty + keys as u64 * INDEX_BYTES_PER_KEY;
 
-    let modest = ModestClient::start(&target);
+    let modest =
+        (!loads.iter().any(|load| load.ends_writes())).then(|| ModestClient::start(&target));
     let (before, sampler) = (heap::current(pid), heap::PeakSampler::start(pid));
     let endings = runtime.block_on(run_all(&target, loads));
     // This closes the connections that the loads have left open.
     drop(runtime);
-    let (mut errors, slowest) = modest.stop();
+    let (mut errors, slowest) = modest.map(ModestClient::stop).unwrap_or_default();
     let after = heap::settled(pid, budget.map(|budget| index + budget));
     let peak = sampler.stop();
-    if after == 0 {
+    if after == 0 && !loads.contains(&Load::ReadersAcrossStop) {
         errors.insert(0, format!("the member has exited at {} MiB", peak >> 20));
     }
     Ok(Outcome {

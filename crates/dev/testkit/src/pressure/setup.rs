@@ -11,7 +11,7 @@ use crate::grpc::{Clients, Credentials};
 
 /// The prefix of the keys that the loads read.
 pub(super) const DATA_PREFIX: &str = "data/";
-/// The prefix that [`Load::PrefixDelete`] deletes.
+/// The prefix that some loads delete.
 pub(super) const DELETED_PREFIX: &str = "deleted/";
 pub(super) const DELETED_KEYS: usize = 2000;
 pub(super) const VALUE_BYTES: usize = 10_000;
@@ -25,15 +25,20 @@ pub(super) const NEW_USER: &str = "new";
 const FILL_CONCURRENCY: usize = 16;
 
 /// Prepares a new member for `loads`. Also returns the number of keys stored.
-pub(super) async fn prepare(endpoint: String, loads: &[Load]) -> Result<(Target, usize), Status> {
+pub(super) async fn prepare(
+    endpoint: String,
+    pid: u32,
+    loads: &[Load],
+) -> Result<(Target, usize), Status> {
     let mut target = Target {
         endpoint,
+        pid,
         token: None,
     };
     let mut clients = target.clients();
     let mut keys = loads.iter().map(|load| load.keys()).max().unwrap_or(0);
     fill(&clients, DATA_PREFIX, keys).await?;
-    if loads.contains(&Load::PrefixDelete) {
+    if loads.iter().any(|load| load.deletes()) {
         fill(&clients, DELETED_PREFIX, DELETED_KEYS).await?;
         keys += DELETED_KEYS;
     }

@@ -96,3 +96,23 @@ fn abandoned_logins() {
 fn unread_small_responses_on_many_streams() {
     run_within_budget(Load::UnreadSmallResponses);
 }
+
+#[test]
+fn only_client_may_pause_in_the_middle_of_an_import() {
+    assert_eq!(served_within_budget(Load::PausedImport), 100);
+}
+
+#[test]
+fn only_client_may_pause_before_it_has_read_its_responses() {
+    assert_eq!(served_within_budget(Load::PausedReader), 2000);
+}
+
+#[test]
+fn burst_of_small_puts_on_one_connection_waits_at_the_client() {
+    assert_eq!(served_within_budget(Load::ManySmallPuts), 3000);
+}
+
+#[test]
+fn steady_readers_outlast_a_compaction_during_the_alarm() {
+    assert_eq!(served_within_budget(Load::ReadersAcrossAlarm), 3);
+}
