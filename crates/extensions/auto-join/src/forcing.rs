@@ -86,6 +86,11 @@ impl<'a> Witnesses<'a> {
         } else if present > 0 && present == others {
             // One of two voters is no quorum, but nothing is lost.
             Some("all other voters respond")
+        } else if own.is_catching_up && (self.is_ahead_of(own) || any(&|view| view.lacks_flag)) {
+            // A peer without `--auto-join` does not report how much it has.
+            Some(
+                "this member may have lost entries that a running peer has; force that peer instead",
+            )
         } else if present == voters / 2 && others < voters && self.is_ahead_of(own) {
             Some("a peer has more data, and this member completes its quorum")
         } else {
@@ -93,10 +98,10 @@ impl<'a> Witnesses<'a> {
         }
     }
 
-    /// Returns whether forcing would discard entries of a running peer, for which `own` could vote.
+    /// Returns whether forcing would discard entries of a running peer whose log is complete.
     fn is_ahead_of(&self, own: Survivor) -> bool {
         let is_ahead = |view: &&View| !view.is_catching_up && view.applied > own.applied;
-        !own.is_catching_up && self.running.iter().any(is_ahead)
+        self.running.iter().any(is_ahead)
     }
 
     /// Returns the numbers of peers that can vote, of voters other than `own`, and of all voters.
@@ -207,14 +212,25 @@ mod tests {
         let newer = |voters| running(1, voters, |it| it.applied = 11);
         assert!(matches!(verdict(3, &[newer(3)]), Verdict::Ignore(_)));
         assert_eq!(verdict(4, &[newer(4)]), Verdict::Force);
+    }
+
+    #[test]
+    fn a_member_with_an_incomplete_log_leaves_the_forcing_to_a_newer_complete_peer() {
         let incomplete = Survivor {
             is_catching_up: true,
             ..survivor(2)
         };
-        assert_eq!(
-            judge(incomplete, &[Some(newer(3)), None], true),
-            Verdict::Force
-        );
+        let forces = |voters, change| {
+            let statuses = [Some(running(1, voters, change)), None];
+            judge(incomplete, &statuses, true) == Verdict::Force
+        };
+        assert!(!forces(3, |it| it.applied = 11));
+        assert!(!forces(5, |it| it.applied = 11));
+        assert!(!forces(3, |it| it.lacks_flag = true));
+        assert!(forces(3, |it| it.applied = 10));
+        assert!(forces(3, |it| (it.applied, it.is_catching_up) = (11, true)));
+        let beside_it = running(1, 3, |it| (it.applied, it.is_catching_up) = (11, true));
+        assert_eq!(verdict(3, &[beside_it]), Verdict::Force);
     }
 
     #[test]
