@@ -7,7 +7,6 @@ use data_dir::{DataDir, Marker, Vote, members_after};
 use disk::RealFs;
 use membership::Membership;
 use prost::Message as _;
-use wal::{LogRecord, Scan};
 
 use super::{Log, Problem, Report};
 
@@ -84,23 +83,10 @@ impl Replayed {
 
 /// Returns the entries after `applied` that change the members or enable authentication.
 fn relevant_entries(dirs: &DataDir, applied: u64) -> Vec<Entry> {
-    let mut entries: Vec<Entry> = Vec::new();
     // The report names a WAL that cannot be read.
-    let Ok(mut scan) = Scan::from_index(&RealFs, &dirs.wal, applied) else {
-        return entries;
-    };
-    while let Ok(Some(record)) = scan.next() {
-        let LogRecord::Entry(entry) = record else {
-            continue;
-        };
-        // An entry replaces those at and after its index.
-        entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
-        if entry.index > applied && (membership::is_read_at_startup(&entry) || enables_auth(&entry))
-        {
-            entries.push(entry);
-        }
-    }
-    entries
+    dirs.entries_after(&RealFs, applied, |entry| {
+        membership::is_read_at_startup(entry) || enables_auth(entry)
+    })
 }
 
 fn enables_auth(entry: &Entry) -> bool {

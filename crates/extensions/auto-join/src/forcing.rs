@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::protocol::{Status, Survivor, View};
+use membership::Member;
+
+use crate::protocol::{Status, Survivor, View, shares_url};
 
 /// The state of `--force-new-cluster` in one start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +23,32 @@ pub(crate) enum Verdict {
     Wait(&'static str),
 }
 
+/// What a member knows of its cluster before any peer has responded.
+pub(crate) struct Roster {
+    /// The peers to ask.
+    pub peers: Vec<Member>,
+    /// The presumed number of voters, including this member.
+    voters: usize,
+    /// The IDs of the peers that do not count among them.
+    learners: Vec<u64>,
+}
+
+impl Roster {
+    /// Combines the other members in `--initial-cluster` with those in the data directory. Either
+    /// list may be outdated, and they may spell the URL of one member differently.
+    pub fn new(listed: Vec<Member>, stored: &[Member]) -> Self {
+        let is_unlisted = |it: &&Member| !listed.iter().any(|l| shares_url(l, &it.peer_urls));
+        let unlisted: Vec<Member> = stored.iter().filter(is_unlisted).cloned().collect();
+        let stored_voters = stored.iter().filter(|it| !it.is_learner).count();
+        let learners = unlisted.iter().filter(|it| it.is_learner);
+        Self {
+            voters: listed.len().max(stored_voters) + 1,
+            learners: learners.map(|it| it.id).collect(),
+            peers: [listed, unlisted].concat(),
+        }
+    }
+}
+
 /// The peers that have responded for the member's own cluster.
 #[derive(Default)]
 struct Witnesses<'a> {
@@ -29,11 +57,16 @@ struct Witnesses<'a> {
     is_any_starting: bool,
 }
 
-/// Decides from the status of each other listed member, which is `None` without a response. Once the
+/// Decides from the status of each peer in the `roster`, which is `None` without a response. Once the
 /// decision `is_overdue`, such members count as lost.
-pub(crate) fn judge(own: Survivor, statuses: &[Option<Status>], is_overdue: bool) -> Verdict {
+pub(crate) fn judge(
+    own: Survivor,
+    roster: &Roster,
+    statuses: &[Option<Status>],
+    is_overdue: bool,
+) -> Verdict {
     let peers = Witnesses::of(own, statuses);
-    if let Some(reason) = peers.objection(own, statuses.len() + 1, is_overdue) {
+    if let Some(reason) = peers.objection(own, roster, is_overdue) {
         return Verdict::Ignore(reason);
     }
     // The others set their data aside, so the member with the most must force.
@@ -69,9 +102,9 @@ impl<'a> Witnesses<'a> {
     }
 
     /// Returns why the cluster needs no recovery by this member.
-    fn objection(&self, own: Survivor, listed: usize, is_overdue: bool) -> Option<&'static str> {
+    fn objection(&self, own: Survivor, roster: &Roster, is_overdue: bool) -> Option<&'static str> {
         let any = |test: &dyn Fn(&View) -> bool| self.running.iter().any(|view| test(view));
-        let (present, others, voters) = self.count_voters(own.id, listed);
+        let (present, others, voters) = self.count_voters(own.id, roster);
         // A voter names a dead leader until it campaigns, and a learner does so forever.
         let is_credible = |view: &View| {
             let is_voter = view.member(view.id).is_some_and(|it| !it.is_learner);
@@ -105,8 +138,8 @@ impl<'a> Witnesses<'a> {
     }
 
     /// Returns the numbers of peers that can vote, of voters other than `own`, and of all voters.
-    /// Unless a running peer knows better, the `listed` members count as the voters.
-    fn count_voters(&self, own: u64, listed: usize) -> (usize, usize, usize) {
+    /// Unless a running peer knows better, the `roster` gives the voters.
+    fn count_voters(&self, own: u64, roster: &Roster) -> (usize, usize, usize) {
         let running = self.running.iter().map(|it| (it.id, it.is_catching_up));
         let forcing = self.forcing.iter().map(|it| (it.id, it.is_catching_up));
         let present: BTreeSet<u64> = running
@@ -115,7 +148,8 @@ impl<'a> Witnesses<'a> {
             .collect();
         let views = self.running.iter().filter(|it| it.member(own).is_some());
         let Some(newest) = views.max_by_key(|view| view.applied) else {
-            return (present.len(), listed - 1, listed);
+            let present = present.iter().filter(|id| !roster.learners.contains(id));
+            return (present.count(), roster.voters - 1, roster.voters);
         };
         let voters = || newest.members.iter().filter(|it| !it.is_learner);
         (
@@ -128,8 +162,6 @@ impl<'a> Witnesses<'a> {
 
 #[cfg(test)]
 mod tests {
-    use membership::Member;
-
     use super::*;
 
     fn survivor(id: u64) -> Survivor {
@@ -157,11 +189,17 @@ mod tests {
         Status::Running(view)
     }
 
+    /// Decides with one status for each listed peer, and no other stored member.
+    fn judge_listed(own: Survivor, statuses: &[Option<Status>], is_overdue: bool) -> Verdict {
+        let roster = Roster::new(vec![Member::default(); statuses.len()], &[]);
+        judge(own, &roster, statuses, is_overdue)
+    }
+
     /// Decides for member 2 of `listed`, after the grace period.
     fn verdict(listed: usize, responses: &[Status]) -> Verdict {
         let mut statuses: Vec<_> = responses.iter().cloned().map(Some).collect();
         statuses.resize(listed - 1, None);
-        judge(survivor(2), &statuses, true)
+        judge_listed(survivor(2), &statuses, true)
     }
 
     #[test]
@@ -202,7 +240,7 @@ mod tests {
         assert_eq!(verdict(4, &[learner]), Verdict::Force);
         let voter = [None, None, None, Some(running(4, 5, |it| it.leader = 1))];
         assert!(matches!(
-            judge(survivor(2), &voter, false),
+            judge_listed(survivor(2), &voter, false),
             Verdict::Wait(_)
         ));
     }
@@ -222,7 +260,7 @@ mod tests {
         };
         let forces = |voters, change| {
             let statuses = [Some(running(1, voters, change)), None];
-            judge(incomplete, &statuses, true) == Verdict::Force
+            judge_listed(incomplete, &statuses, true) == Verdict::Force
         };
         assert!(!forces(3, |it| it.applied = 11));
         assert!(!forces(5, |it| it.applied = 11));
@@ -231,6 +269,31 @@ mod tests {
         assert!(forces(3, |it| (it.applied, it.is_catching_up) = (11, true)));
         let beside_it = running(1, 3, |it| (it.applied, it.is_catching_up) = (11, true));
         assert_eq!(verdict(3, &[beside_it]), Verdict::Force);
+    }
+
+    #[test]
+    fn stored_members_are_asked_too_and_each_voter_counts_once() {
+        let member = |host, id| Member {
+            id,
+            peer_urls: vec![format!("http://{host}{id}:2380")],
+            is_learner: id == 5,
+            ..Member::default()
+        };
+        let stored = [3, 4, 5].map(|id| member("m", id));
+        for (listed, asked) in [
+            (vec![], 3),
+            (vec![member("m", 3)], 3),
+            (vec![member("alias", 3), member("alias", 4)], 5),
+        ] {
+            let roster = Roster::new(listed, &stored);
+            assert_eq!(roster.peers.len(), asked);
+            let forces_beside = |ids: [u64; 2]| {
+                let statuses = ids.map(|id| Some(Status::Forcing(survivor(id))));
+                judge(survivor(2), &roster, &statuses, true) == Verdict::Force
+            };
+            assert!(!forces_beside([3, 4]));
+            assert!(forces_beside([3, 5]));
+        }
     }
 
     #[test]
@@ -271,7 +334,7 @@ mod tests {
 
     #[test]
     fn only_a_peer_that_may_be_restarting_delays_the_recovery() {
-        let early = |status| judge(survivor(2), &[status], false);
+        let early = |status| judge_listed(survivor(2), &[status], false);
         assert!(matches!(early(None), Verdict::Wait(_)));
         assert_eq!(early(Some(Status::Removed)), Verdict::Force);
     }

@@ -4,7 +4,7 @@ use api::raftpb::{ConfState, Entry};
 use disk::Fs;
 use membership::{Membership, Replay, Settings, SnapshotMembers};
 use v2store::Store;
-use wal::WalSnapshot;
+use wal::{LogRecord, Scan, WalSnapshot};
 
 use crate::DataDir;
 
@@ -85,6 +85,32 @@ pub fn members_after(members: &Membership, log: &[Entry], applied: u64, last: u6
         .filter(|entry| entry.index > applied && entry.index <= last);
     unapplied.for_each(|entry| replay.apply(entry));
     replay.finish()
+}
+
+impl DataDir {
+    /// Returns the entries after `applied` that are `wanted`, as far as the WAL can be read.
+    pub fn entries_after(
+        &self,
+        fs: &dyn Fs,
+        applied: u64,
+        wanted: impl Fn(&Entry) -> bool,
+    ) -> Vec<Entry> {
+        let mut entries: Vec<Entry> = Vec::new();
+        let Ok(mut scan) = Scan::from_index(fs, &self.wal, applied) else {
+            return entries;
+        };
+        while let Ok(Some(record)) = scan.next() {
+            let LogRecord::Entry(entry) = record else {
+                continue;
+            };
+            // An entry replaces those at and after its index.
+            entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
+            if entry.index > applied && wanted(&entry) {
+                entries.push(entry);
+            }
+        }
+        entries
+    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use wal::{SET_ASIDE_PREFIX, is_set_aside};
 
 use crate::layout::LOST_AND_FOUND;
 use crate::paths::first_free;
-use crate::{DataDir, Marker};
+use crate::{DataDir, Marker, members_after};
 
 impl DataDir {
     /// Returns whether there is a database that has applied an entry, or that cannot be read.
@@ -42,23 +42,30 @@ impl DataDir {
 
     /// Returns the name of member `id` in the database, if it can be read.
     pub fn stored_name(&self, fs: &Arc<dyn Fs>, id: u64) -> Option<String> {
-        let view = SnapshotImage::open(Arc::clone(fs), &self.db())
-            .ok()?
-            .view()
-            .ok()?;
+        let (members, _) = self.applied_members(fs, id)?;
+        Some(members.local()?.name.clone())
+    }
+
+    /// Returns the membership of member `id` after all entries in its WAL, committed or not, if the
+    /// database can be read.
+    pub fn stored_members(&self, fs: &Arc<dyn Fs>, id: u64) -> Option<Membership> {
+        let (members, applied) = self.applied_members(fs, id)?;
+        let entries = self.entries_after(fs.as_ref(), applied, membership::is_read_at_startup);
+        Some(members_after(&members, &entries, applied, u64::MAX))
+    }
+
+    /// Returns the membership in the database, and its consistent index.
+    fn applied_members(&self, fs: &Arc<dyn Fs>, id: u64) -> Option<(Membership, u64)> {
+        let image = SnapshotImage::open(Arc::clone(fs), &self.db()).ok()?;
+        let view = image.view().ok()?;
         let settings = Settings {
             local_id: id,
             cluster_id: 0,
             max_learners: usize::MAX,
             server_version: api::RELEASE.parse::<Version>().ok()?,
         };
-        Some(
-            Membership::load(settings, &view)
-                .ok()?
-                .local()?
-                .name
-                .clone(),
-        )
+        let applied = view.position().map_or(0, |at| at.index);
+        Some((Membership::load(settings, &view).ok()?, applied))
     }
 
     /// Returns a directory that [`DataDir::set_aside`] has left, if there is one.

@@ -2,11 +2,11 @@
 
 use bootstrap::Marker;
 use futures_util::future::join_all;
-use membership::{InitialCluster, Member};
+use membership::{InitialCluster, Member, Membership};
 
 use super::Startup;
 use crate::decision::Obstacle;
-use crate::forcing::{Force, Verdict, judge};
+use crate::forcing::{Force, Roster, Verdict, judge};
 use crate::protocol::{Status, Survivor};
 use crate::record::{Record, Stage};
 
@@ -54,7 +54,8 @@ impl Startup {
     }
 
     async fn reason_not_to_force(&mut self, own: Survivor) -> Option<&'static str> {
-        let peers = self.listed_peers();
+        let roster = Roster::new(self.listed_peers(), &self.stored_peers(own.id));
+        let peers = &roster.peers;
         let deadline = self.env.runtime.now() + GRACE_ELECTIONS * self.config.election_timeout;
         loop {
             let is_overdue = self.env.runtime.now() >= deadline;
@@ -64,7 +65,7 @@ impl Startup {
             });
             let missing = missing.collect();
             let statuses: Vec<_> = statuses.into_iter().map(Result::ok).collect();
-            let reason = match judge(own, &statuses, is_overdue) {
+            let reason = match judge(own, &roster, &statuses, is_overdue) {
                 Verdict::Force => return None,
                 Verdict::Ignore(reason) => return Some(reason),
                 Verdict::Wait(reason) => format!("not forcing a new cluster yet: {reason}"),
@@ -77,6 +78,13 @@ impl Startup {
             })
             .await;
         }
+    }
+
+    /// Returns the members other than `id` that the data directory knows.
+    fn stored_peers(&self, id: u64) -> Vec<Member> {
+        let stored = self.dirs.stored_members(&self.env.fs, id);
+        let members = stored.iter().flat_map(Membership::members);
+        members.filter(|it| it.id != id).cloned().collect()
     }
 
     /// Returns the other listed members. A restart does not require a valid list.

@@ -2,7 +2,7 @@
 
 use testkit::Server;
 
-use super::{form, has_key, log_line, members, wipe};
+use super::{Site, form, has_key, log_line, members, retry, wipe};
 
 const FLAG: &str = "--force-new-cluster";
 const IGNORING: &str = "ignoring --force-new-cluster";
@@ -60,6 +60,18 @@ fn the_flag_is_spent_without_effect_when_it_is_rolled_out_to_a_healthy_cluster()
         has_key(server);
     }
     assert_spent(&mut servers);
+}
+
+#[test]
+fn a_member_that_lists_only_itself_asks_its_stored_peers_before_it_forces() {
+    let mut site = Site::new(2, "http");
+    let alone = site.list(1);
+    let mut servers = [site.spawn(0, &[&alone]), site.spawn(1, &[])];
+    retry(&servers[0], &["put", "k", "v"]);
+    has_key(&servers[1]);
+    servers[0].add_arg(FLAG);
+    assert!(!restart_forces(&mut servers[0]));
+    assert_eq!(members(&servers[0]).len(), 2);
 }
 
 #[test]
