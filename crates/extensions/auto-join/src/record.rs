@@ -49,6 +49,10 @@ pub struct Record {
     /// The last start had `--force-new-cluster`, and has obeyed or ignored it.
     #[serde(default)]
     pub(crate) is_force_spent: bool,
+    /// A start has forced a cluster without removing any member, so the membership cannot tell the
+    /// peers of the old cluster from those of the new one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_forced_alone: bool,
     #[serde(skip)]
     pub(crate) origin: Origin,
 }
@@ -62,6 +66,7 @@ impl Record {
             has_chosen_id: stage == Stage::Reserved,
             initial: Vec::new(),
             is_force_spent: false,
+            was_forced_alone: false,
             origin: Origin::default(),
         }
     }

@@ -2,9 +2,9 @@
 
 mod force;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, slice};
 
 use bootstrap::{DataDir, Placement, StartError};
 use config::Config;
@@ -90,7 +90,7 @@ pub async fn arrive(
         env,
         record: None,
         has_applied: false,
-        leaders: Vec::new(),
+        views: Vec::new(),
         log: WaitLog::default(),
     };
     let mut placement = None;
@@ -104,7 +104,7 @@ pub async fn arrive(
         force: startup.force,
         name: startup.config.name,
         record: startup.record,
-        leaders: startup.leaders,
+        views: startup.views,
     })
 }
 
@@ -117,8 +117,8 @@ struct Startup {
     record: Option<Record>,
     /// Whether this process has asked to join. A removal is then meant for it, not for an earlier one.
     has_applied: bool,
-    /// The leaders that peers of the same cluster have reported to a restart.
-    leaders: Vec<u64>,
+    /// What running peers of the same cluster have reported to a restart.
+    views: Vec<View>,
     log: WaitLog,
 }
 
@@ -198,17 +198,18 @@ impl Startup {
                 || !self.dirs.has_applied_entries(fs))
     }
 
-    /// Asks the listed peers whether the cluster has removed a member. Delays a restart by at most
-    /// one election timeout.
+    /// Asks the listed peers whether the cluster has removed a member. A peer that hangs delays a
+    /// restart by one election timeout.
     async fn is_removed(&mut self, id: u64, cluster_id: u64) -> bool {
         let listed = InitialCluster::parse(&self.config.initial_cluster).unwrap_or_default();
         let urls = listed.other_urls(&self.config.name);
-        let query =
-            async |url: &String| match self.status_at(url, self.config.election_timeout).await {
-                Ok(Some(Status::Running(view))) if view.cluster_id == cluster_id => Some(view),
-                _ => None,
-            };
-        let is_final = |view: &View| view.removed.contains(&id) || view.leader == view.id;
+        let timeout = self.config.election_timeout;
+        let query = async |url: &String| match self.status_at(slice::from_ref(url), timeout).await {
+            Ok(Status::Running(view)) if view.cluster_id == cluster_id => Some(view),
+            _ => None,
+        };
+        let is_final =
+            |view: &View| view.removed.contains(&id) || view.leader != 0 && view.leader == view.id;
         let mut queries = Vec::new();
         for url in &urls {
             queries.push(query(url));
@@ -221,13 +222,8 @@ impl Startup {
             Duration::ZERO,
         )
         .await;
-        let views: Vec<View> = views.into_iter().flatten().flatten().collect();
-        self.leaders = views
-            .iter()
-            .map(|view| view.leader)
-            .filter(|id| *id != 0)
-            .collect();
-        views.iter().any(|view| view.removed.contains(&id))
+        self.views = views.into_iter().flatten().flatten().collect();
+        self.views.iter().any(|view| view.removed.contains(&id))
     }
 
     /// Waits until the member has a place in a cluster, or until a restore has given it data.
@@ -384,18 +380,20 @@ impl Startup {
         listed.iter().zip(responses).map(or_missing).collect()
     }
 
-    async fn status_at(&self, url: &str, timeout: Duration) -> Result<Option<Status>, ClientError> {
-        let response = self
-            .env
-            .peers
-            .request(url, STATUS_ROUTE.request(""), timeout);
-        parse_status(response.await?)
+    async fn status_of(&self, member: &Member) -> Result<Status, ClientError> {
+        self.status_at(&member.peer_urls, self.env.status_timeout)
+            .await
     }
 
-    async fn status_of(&self, member: &Member) -> Result<Status, ClientError> {
-        let (mut result, timeout) = (Err(ClientError::NoResponse), self.env.status_timeout);
-        for url in &member.peer_urls {
-            result = self.status_at(url, timeout).await;
+    /// Requests the status of one peer, or its member list if it lacks `--auto-join`.
+    async fn status_at(&self, urls: &[String], timeout: Duration) -> Result<Status, ClientError> {
+        let mut result = Err(ClientError::NoResponse);
+        for url in urls {
+            let response = self
+                .env
+                .peers
+                .request(url, STATUS_ROUTE.request(""), timeout);
+            result = response.await.and_then(parse_status);
             if result.is_ok() {
                 break;
             }
@@ -403,11 +401,8 @@ impl Startup {
         if let Some(status) = result? {
             return Ok(status);
         }
-        let cluster = self.env.peers.cluster(&member.peer_urls, timeout).await?;
-        let own = cluster
-            .members
-            .iter()
-            .find(|it| shares_url(it, &member.peer_urls));
+        let cluster = self.env.peers.cluster(urls, timeout).await?;
+        let own = cluster.members.iter().find(|it| shares_url(it, urls));
         Ok(Status::Running(View {
             cluster_id: cluster.id,
             id: own.map_or(0, |own| own.id),

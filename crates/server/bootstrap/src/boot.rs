@@ -85,6 +85,12 @@ impl Boot {
     pub fn release(&self) -> Version {
         self.membership.settings().server_version
     }
+
+    /// Returns the membership after all entries in the log, committed or not.
+    pub fn logged_members(&self) -> Membership {
+        let (log, applied) = (&self.start.entries, self.start.conf_index);
+        data_dir::members_after(&self.membership, log, applied, u64::MAX)
+    }
 }
 
 /// The place in a cluster that a member without data has agreed on with its peers. The member is

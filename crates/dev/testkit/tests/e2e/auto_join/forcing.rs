@@ -75,6 +75,23 @@ fn a_member_that_lists_only_itself_asks_its_stored_peers_before_it_forces() {
 }
 
 #[test]
+fn a_forced_survivor_keeps_serving_when_it_restarts_beside_a_stale_peer() {
+    let mut servers = form(2, &[]);
+    // After a kill, the put may not be known to be committed, and forcing would discard it.
+    servers[1].stop();
+    servers[0].stop();
+    servers[0].add_arg(FLAG);
+    assert!(restart_forces(&mut servers[0]));
+    has_key(&servers[0]);
+    servers[0].kill();
+    servers[1].respawn();
+    log_line(&servers[1], &["serving peer traffic"]);
+    assert!(!restart_forces(&mut servers[0]));
+    has_key(&servers[0]);
+    assert!(!servers[0].log().contains("is an old copy"));
+}
+
+#[test]
 fn members_that_all_restart_with_the_flag_at_once_stay_one_cluster() {
     let mut servers = form(3, &[]);
     let before = members(&servers[0]);

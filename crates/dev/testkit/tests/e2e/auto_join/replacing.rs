@@ -242,7 +242,17 @@ fn a_member_on_an_old_copy_of_its_volume_catches_up_without_voting() {
 
 #[test]
 fn an_old_copy_from_when_the_member_was_alone_does_not_become_a_second_leader() {
-    let mut site = Site::new(3, "http");
+    roll_back_to_sole_voter(3);
+}
+
+#[test]
+fn an_old_copy_from_when_the_member_was_alone_yields_to_a_peer_without_a_leader() {
+    roll_back_to_sole_voter(2);
+}
+
+/// Grows a cluster from one member to `count`, and gives the first one its earlier volume back.
+fn roll_back_to_sole_voter(count: usize) {
+    let mut site = Site::new(count, "http");
     let alone = site.list(1);
     let mut servers = vec![site.spawn(0, &[&alone])];
     retry(&servers[0], &["put", "k", "v"]);
@@ -254,12 +264,15 @@ fn an_old_copy_from_when_the_member_was_alone_does_not_become_a_second_leader() 
     testkit::files::copy_dir(&dir, &copy.path().join("data"));
     servers[0].remove_arg(&alone);
     servers[0].respawn();
-    servers.extend([site.spawn(1, &[]), site.spawn(2, &[])]);
+    servers.extend((1..count).map(|at| site.spawn(at, &[])));
     servers.iter().for_each(has_key);
+    retry(&servers[1], &["put", "later", "write"]);
     // On a busy machine, the peers may respond too late for a start.
     eventually("the member notices", || {
         wipe(&mut servers[0]);
-        retry(&servers[1], &["put", "later", "write"]);
+        if count > 2 {
+            retry(&servers[1], &["put", "later", "write"]);
+        }
         testkit::files::copy_dir(&copy.path().join("data"), &dir);
         servers[0].respawn();
         log_line(&servers[0], &["serving peer traffic"]);
