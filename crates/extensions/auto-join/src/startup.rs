@@ -162,7 +162,12 @@ impl Startup {
         let removed = match (marked.map(|record| record.id), ids) {
             // The WAL is gone if an earlier start was interrupted here.
             (Some(marked), _) if ids.is_none_or(|(id, _)| id == marked) => marked,
-            (_, Some((id, cluster_id))) if self.is_removed(id, cluster_id).await => id,
+            (_, Some((id, cluster_id))) if self.is_removed(id, Some(cluster_id)).await => id,
+            // The WAL is lost, but the marker still has the ID.
+            (_, None) if !self.is_empty() => match self.record.as_ref().map(|it| it.id) {
+                Some(id) if self.is_removed(id, None).await => id,
+                _ => return Ok(true),
+            },
             _ => return Ok(!self.is_empty()),
         };
         self.check_stored_owner(removed)?;
@@ -200,12 +205,14 @@ impl Startup {
 
     /// Asks the listed peers whether the cluster has removed a member. A peer that hangs delays a
     /// restart by one election timeout.
-    async fn is_removed(&mut self, id: u64, cluster_id: u64) -> bool {
+    async fn is_removed(&mut self, id: u64, cluster_id: Option<u64>) -> bool {
         let listed = InitialCluster::parse(&self.config.initial_cluster).unwrap_or_default();
         let urls = listed.other_urls(&self.config.name);
         let timeout = self.config.election_timeout;
         let query = async |url: &String| match self.status_at(slice::from_ref(url), timeout).await {
-            Ok(Status::Running(view)) if view.cluster_id == cluster_id => Some(view),
+            Ok(Status::Running(view)) if cluster_id.is_none_or(|id| id == view.cluster_id) => {
+                Some(view)
+            }
             _ => None,
         };
         let is_final =

@@ -60,6 +60,27 @@ fn a_member_that_was_removed_while_it_was_down_joins_again() {
 }
 
 #[test]
+fn a_removed_member_that_has_lost_its_wal_joins_again() {
+    let mut servers = form(3, &["--wal-dir=log"]);
+    servers[2].stop();
+    let id = remove(&servers, 2);
+    // The start asks once, so every peer that may respond must know of the removal.
+    servers[..2].iter().for_each(has_key);
+    std::fs::remove_dir_all(servers[2].home().join("log")).unwrap();
+    let kept = servers[2].data_dir().join(format!("member.removed-{id}"));
+    // On a busy machine, the peers may respond too late for a start.
+    eventually("the member sets its data aside", || {
+        servers[2].kill();
+        servers[2].respawn();
+        eventually("the start has decided", || {
+            (kept.exists() || servers[2].log().contains("no write-ahead log")).then_some(())
+        });
+        kept.exists().then_some(())
+    });
+    has_key(&servers[2]);
+}
+
+#[test]
 fn linked_directories_stay_in_place_and_a_restore_accepts_what_was_set_aside() {
     let disks = tempfile::tempdir().unwrap();
     let path = |name: &str| disks.path().join(name).display().to_string();
