@@ -25,7 +25,7 @@ use crate::{Error, Interrupt, status};
 use content::Content;
 use log::Log;
 use outlook::{Effect, Replayed};
-pub use survivor::{Data, Survivor};
+pub use survivor::{Data, Standing, Survivor};
 use v2::V2Summary;
 
 /// The result of checking a data directory.

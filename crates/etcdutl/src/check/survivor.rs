@@ -1,11 +1,12 @@
 //! What a data directory offers to a recovery.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use data_dir::{DataDir, Vote};
 use disk::RealFs;
-use membership::{Member, Membership};
+use membership::{Change, Member, MemberLog, Membership};
 
 use super::outlook::{Effect, marked_corruption};
 use super::{Findings, Inspection, Log, Problem, inspect};
@@ -37,12 +38,40 @@ pub struct Survivor {
     pub data: Option<Data>,
     /// The members of the cluster after the committed entries, if the files show them.
     pub members: Vec<Member>,
+    /// Each member that was ever added, by ID, after the committed entries. Empty unless the files
+    /// show all of them.
+    pub standings: BTreeMap<u64, Standing>,
     /// The voters after all entries, if a conf change is not known to be committed.
     pub pending_voters: Option<Vec<u64>>,
     /// Whether its member votes after a start; `None` if it should not be started.
     pub vote: Option<Vote>,
     /// What is wrong with it.
     pub problems: Vec<String>,
+}
+
+/// The last step of a member's life in the cluster: its addition or its removal.
+#[derive(Clone, Copy, Debug)]
+pub struct Standing {
+    /// Whether the member was removed.
+    pub is_removed: bool,
+    /// The index of the step's entry, or a later one if the WAL no longer has it.
+    pub since: u64,
+}
+
+/// Returns the standing of each member and removed member after entry `committed`.
+fn standings(members: &Membership, log: &MemberLog, committed: u64) -> BTreeMap<u64, Standing> {
+    let standing = |id| {
+        let is_removed = members.is_removed(id);
+        let is_step = |change: &Change| match change {
+            Change::Add { member, .. } => member.id == id && !is_removed,
+            Change::Remove(removed) => *removed == id && is_removed,
+            Change::Promote(_) | Change::Update { .. } => false,
+        };
+        let since = log.last_change(committed, is_step).unwrap_or(committed);
+        (id, Standing { is_removed, since })
+    };
+    let ids = members.members().map(|it| it.id).chain(members.removed());
+    ids.map(standing).collect()
 }
 
 /// The content of a data directory whose database is intact.
@@ -129,9 +158,15 @@ impl Survivor {
         problems.extend(nested.first().map(hint));
         let applied = data.as_ref().map_or(0, |data| data.applied);
         let (members, pending) = found.replayed.map(|it| (it.members, it.pending)).unzip();
+        let committed = applied.max(log.commit.min(log.last_index()));
+        // Otherwise the entries between the database and the WAL are missing.
+        let exact = members.as_ref().filter(|_| applied >= log.snapshot().index);
         Ok(Self {
             nested,
-            committed: applied.max(log.commit.min(log.last_index())),
+            committed,
+            standings: exact
+                .map(|it| standings(it, &log.members, committed))
+                .unwrap_or_default(),
             has_wal,
             lacks_wal: !has_wal && dirs.member.exists(),
             member_id: log.member_id,

@@ -1,5 +1,6 @@
 //! The check that all copies come from one Raft log. A restore starts the indexes again, often
-//! under the same cluster ID, so the highest index alone could select older data.
+//! under the same cluster ID, so the highest index alone could select older data. A forced
+//! cluster forks the log, and each side has writes that the other lacks.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +46,46 @@ pub(super) fn check_comparable(
         )));
     }
     check_histories(survivors, backup)?;
+    // A fork can contradict the revisions too, but needs other advice than a restore.
+    check_members(survivors)?;
     check_revisions(survivors, backup)
+}
+
+/// In one log, a copy that has committed a conf change shows its effect.
+fn check_members(survivors: &[Survivor]) -> Result<(), Error> {
+    let informed = || survivors.iter().filter(|it| !it.standings.is_empty());
+    let mut pairs = informed().flat_map(|one| informed().map(move |other| (one, other)));
+    let Some(facts) = pairs.find_map(|(one, other)| missed_change(one, other)) else {
+        return Ok(());
+    };
+    Err(Error::Other(format!(
+        "{facts}; their logs have diverged, as after --force-new-cluster, and cannot be merged. Pass only the copies \
+         of one side; the writes that only the other side has are lost"
+    )))
+}
+
+/// Describes a conf change of `one` that `other` lacks, although it has committed that index.
+fn missed_change(one: &Survivor, other: &Survivor) -> Option<String> {
+    let mut due = one
+        .standings
+        .iter()
+        .filter(|(_, it)| it.since <= other.committed);
+    due.find_map(|(id, standing)| {
+        let is_removed_there = other.standings.get(id).map(|it| it.is_removed);
+        let (verb, state) = match (standing.is_removed, is_removed_there) {
+            (true, Some(false)) => ("removed", "still has it"),
+            (false, None) => ("added", "does not know it"),
+            _ => return None,
+        };
+        Some(format!(
+            "{} has {verb} member {} by entry {}, but {} {state} at entry {}",
+            one.dir.display(),
+            Hex(*id),
+            standing.since,
+            other.dir.display(),
+            other.committed
+        ))
+    })
 }
 
 fn check_histories(survivors: &[Survivor], backup: Option<&BackupEnd>) -> Result<(), Error> {
@@ -120,4 +160,34 @@ fn check_revisions(survivors: &[Survivor], backup: Option<&BackupEnd>) -> Result
         "{}; {ADVICE}",
         facts.collect::<Vec<_>>().join(", but ")
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::Standing;
+
+    /// Returns a copy with member 1, whose member 2 has this standing.
+    fn copy(committed: u64, second: Option<(bool, u64)>) -> Survivor {
+        let standing = |(is_removed, since)| Standing { is_removed, since };
+        let second = second.map(|it| (2, standing(it)));
+        Survivor {
+            committed,
+            standings: second
+                .into_iter()
+                .chain([(1, standing((false, 1)))])
+                .collect(),
+            ..Survivor::default()
+        }
+    }
+
+    #[test]
+    fn a_copy_that_lacks_a_conf_change_is_comparable_only_if_it_ends_before_it() {
+        for (before, after) in [(None, (false, 20)), (Some((false, 2)), (true, 20))] {
+            for (committed, is_comparable) in [(19, true), (20, false), (90, false)] {
+                let copies = [copy(committed, before), copy(50, Some(after))];
+                assert_eq!(check_members(&copies).is_ok(), is_comparable, "{copies:?}");
+            }
+        }
+    }
 }

@@ -150,6 +150,15 @@ impl MemberLog {
             })
     }
 
+    /// Returns the index of the last conf change up to `end` that `matches`, accepted or not.
+    pub fn last_change(&self, end: u64, matches: impl Fn(&Change) -> bool) -> Option<u64> {
+        let mut steps = self.steps.iter().rev();
+        let found = steps.find(|(at, step)| {
+            *at <= end && matches!(step, Step::Change(change) if matches(change))
+        });
+        found.map(|(at, _)| *at)
+    }
+
     /// Iterates over the members that entries up to `end` propose to add.
     pub(crate) fn additions(&self, end: u64) -> impl Iterator<Item = &Member> {
         self.changes(0..=end).filter_map(|change| match change {

@@ -173,6 +173,34 @@ fn copies_from_before_and_after_a_restore_are_not_compared() {
 }
 
 #[test]
+fn copies_from_both_sides_of_a_forced_cluster_are_not_compared() {
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    let [forced, old, other] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
+    put(forced, "shared");
+    forced.stop();
+    (0..10).for_each(|_| put(old, "old"));
+    old.stop();
+    other.kill();
+    forced.add_arg("--force-new-cluster");
+    // First the old side has the longer log, then the forced one.
+    for puts in [1, 20] {
+        forced.restart().unwrap();
+        (0..puts).for_each(|_| put(forced, "new"));
+        forced.stop();
+        let [one, other] = [&*forced, &*old].map(|it| it.data_dir().to_str().unwrap());
+        let output = backup.etcdutl().run(["recover", one, other]);
+        assert!(
+            output.code != 0 && output.err().contains("their logs have diverged"),
+            "{}",
+            output.err()
+        );
+    }
+}
+
+#[test]
 fn the_printed_commands_keep_the_data_of_a_linked_directory_under_an_unused_name() {
     let backup = Backup::directory();
     let mut server = backup.member().arg("--backup-interval=1h").start().unwrap();
