@@ -3,7 +3,7 @@
 //! A renewal may take several round trips between members, and a stream may carry thousands of
 //! leases. All requests that have arrived are therefore renewed as one batch.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -94,6 +94,7 @@ struct Responder<'a, F> {
     services: &'a Services<F>,
     caller: Caller,
     origin: watch::Origin,
+    requires_leader: bool,
     out: ResponseSender,
 }
 
@@ -108,6 +109,7 @@ impl<F: Frontend> Services<F> {
             services: &self,
             caller: call.caller(),
             origin: self.origin(&call),
+            requires_leader: call.requires_leader(),
             out,
         };
         let mut stopped = pin!(self.stop.cancelled());
@@ -144,11 +146,36 @@ impl<F: Frontend> Services<F> {
 }
 
 impl<F: Frontend> Responder<'_, F> {
+    /// Awaits a renewal. If the client requires a leader, fails once the renewal has taken an election
+    /// timeout and the member is stuck, so that the client tries another member. A stream whose renewals
+    /// succeed must stay open: its client may have no other endpoint, and cannot log in here again.
+    async fn unless_stuck<T>(
+        &self,
+        renewal: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<T, Error> {
+        let stuck = async {
+            loop {
+                tokio::time::sleep(self.services.settings.election_timeout).await;
+                if self.services.member.is_stuck() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            renewed = renewal => Ok(renewed),
+            () = stuck, if self.requires_leader => Err(Error::NoLeader),
+        }
+    }
+
     async fn renew_one(&self, request: Request) -> Result<(), Status> {
         let member = &self.services.member;
         // The header reflects the state before the renewal.
         let header = member.header();
-        let ttl = member.lease_renew(&self.caller, request.id).await;
+        let ttl = self
+            .unless_stuck(pin!(member.lease_renew(&self.caller, request.id)))
+            .await
+            .flatten();
         self.respond(header, request, ttl).await
     }
 
@@ -165,7 +192,9 @@ impl<F: Frontend> Responder<'_, F> {
         let member = &self.services.member;
         let header = member.header();
         let ids: Vec<i64> = requests.iter().map(|request| request.id).collect();
-        let mut ttls = member.lease_renew_batch(&self.caller, &ids).await;
+        let mut ttls = self
+            .unless_stuck(pin!(member.lease_renew_batch(&self.caller, &ids)))
+            .await?;
         let batch_renewed = Instant::now();
         ttls.resize(ids.len(), 0);
         let is_left = |(id, ttl): (i64, &i64)| (*ttl <= 0).then_some(id);
@@ -176,7 +205,10 @@ impl<F: Frontend> Responder<'_, F> {
         for (sent, (request, ttl)) in requests.iter().zip(ttls).enumerate() {
             let (ttl, renewed) = match ttl {
                 1.. => (Ok(ttl), batch_renewed),
-                _ => individual.next().await.ok_or(Error::Stopped)?,
+                _ => self
+                    .unless_stuck(pin!(individual.next()))
+                    .await?
+                    .ok_or(Error::Stopped)?,
             };
             if sent > 0 && matches!(ttl, Ok(1..)) && renewed.elapsed() > MAX_RENEWAL_AGE {
                 return Ok(sent);

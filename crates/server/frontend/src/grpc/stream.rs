@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Error;
+use member_api::method::Method;
 use member_api::{Entrant, Frontend};
 use tonic::Status;
 
@@ -23,6 +24,8 @@ pub(super) struct OpenStream<F> {
     needs: Needs,
     timeout: Option<Duration>,
     requires_leader: bool,
+    /// A stuck member can usually still forward renewals. Their stream ends only if one hangs.
+    is_keep_alive: bool,
     entrant: Option<Entrant>,
 }
 
@@ -35,6 +38,7 @@ impl<F: Frontend> OpenStream<F> {
             needs,
             timeout: call.timeout,
             requires_leader: call.requires_leader(),
+            is_keep_alive: call.method == Method::LeaseKeepAlive,
         }
     }
 
@@ -76,6 +80,7 @@ impl<F: Frontend> OpenStream<F> {
             needs,
             timeout,
             requires_leader,
+            is_keep_alive,
             entrant,
         } = self;
         let leader = requires_leader.then(|| Arc::clone(&services));
@@ -99,7 +104,8 @@ impl<F: Frontend> OpenStream<F> {
             }
         };
         async move {
-            let result = with_timeout(timeout, run_while_leader_exists(leader, work)).await;
+            let work = run_while_leader_exists(leader, is_keep_alive, work);
+            let result = with_timeout(timeout, work).await;
             tally.end(result.as_ref().err());
             result
         }
@@ -107,26 +113,27 @@ impl<F: Frontend> OpenStream<F> {
 }
 
 /// Runs a stream's work. If the client requires a leader (`services` is set), the stream fails
-/// after three consecutive checks without one, an election timeout apart, or at the first check that
-/// finds the member stuck.
+/// after three consecutive checks without one, an election timeout apart, or, unless it
+/// `is_keep_alive`, at the first check that finds the member stuck.
 async fn run_while_leader_exists<F: Frontend>(
     services: Option<Arc<Services<F>>>,
+    is_keep_alive: bool,
     work: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
     match services {
         None => work.await,
         Some(services) => tokio::select! {
             result = work => result,
-            () = leader_lost(&services) => Err(Error::NoLeader.into()),
+            () = leader_lost(&services, is_keep_alive) => Err(Error::NoLeader.into()),
         },
     }
 }
 
-async fn leader_lost<F: Frontend>(services: &Services<F>) {
+async fn leader_lost<F: Frontend>(services: &Services<F>, is_keep_alive: bool) {
     let mut misses = 0;
     while misses < MAX_LEADERLESS_CHECKS {
         tokio::time::sleep(services.settings.election_timeout).await;
-        if services.member.is_stuck() {
+        if !is_keep_alive && services.member.is_stuck() {
             return;
         }
         misses = if services.member.has_leader() {

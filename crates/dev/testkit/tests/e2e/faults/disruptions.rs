@@ -110,7 +110,7 @@ async fn secured() -> Secured {
     }
 }
 
-async fn enable_auth(cluster: &Cluster) {
+pub(super) async fn enable_auth(cluster: &Cluster) {
     let mut clients = Clients::new(&cluster.servers[0].url());
     let root = pb::AuthUserAddRequest {
         name: "root".into(),

@@ -14,6 +14,7 @@ use testkit::raw::http::{Until, exchange};
 use testkit::{Builder, Cluster, Server, own, wait};
 
 use super::corruption::{clients, eventually, metric, put, status, value};
+use super::disruptions::enable_auth;
 
 /// Shorter than the request timeout, so only an early refusal ends a call before it.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -175,6 +176,50 @@ async fn follower_with_a_hung_disk_refuses_calls_and_ends_reads_and_streams() {
     server.syncs().clear();
     assert_recovers(server).await;
     assert_eq!(plain.expect().await.events.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stuck_member_keeps_a_keep_alive_stream_while_it_can_renew() {
+    let cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
+    cluster.move_leader(1).await;
+    let server = &cluster.servers[0];
+    let client = one_attempt(server).await.without_deadline().with_leader();
+    let grant = pb::LeaseGrantRequest { ttl: 600, id: 1 };
+    client.lease_grant(grant).await.unwrap();
+    let renewal = pb::LeaseKeepAliveRequest { id: 1 };
+    let (requests, mut responses) = client.lease_keep_alive_stream().await.unwrap().split();
+    let mut watch = client.watch_stream().await.unwrap();
+    server.syncs().hang(".wal");
+    put(&mut clients(&cluster.servers[1]), "k", "v").await;
+    // The older stream has been checked too by the time that the watch ends.
+    let ended = tokio::time::timeout(wait::TIMEOUT, watch.message()).await;
+    assert_eq!(ended.unwrap(), Err(Error::NoLeader.into()));
+    for _ in 0..100 {
+        requests.send(&renewal).await.unwrap();
+        assert!(responses.message().await.unwrap().unwrap().ttl > 0);
+    }
+    server.syncs().clear();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stuck_member_ends_a_keep_alive_stream_whose_renewal_hangs() {
+    let cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
+    cluster.move_leader(1).await;
+    let server = &cluster.servers[0];
+    enable_auth(&cluster).await;
+    server.syncs().hang(".wal");
+    // The put is denied, but only once it is committed.
+    let denied = clients(&cluster.servers[1]).put("k", "v").await;
+    denied.unwrap_err();
+    server.wait_for_log("this member is stuck");
+    // A token makes the renewal wait until the index of its login is applied.
+    let builder = Client::builder([server.url()]).token("later.1000000");
+    let client = builder.build().await.unwrap().with_leader();
+    let (requests, mut responses) = client.lease_keep_alive_stream().await.unwrap().split();
+    let renewal = pb::LeaseKeepAliveRequest { id: 1 };
+    requests.send(&renewal).await.unwrap();
+    assert_eq!(responses.message().await, Err(Error::NoLeader.into()));
+    server.syncs().clear();
 }
 
 #[tokio::test(flavor = "multi_thread")]
