@@ -22,6 +22,22 @@ pub(super) struct Stall {
     leader: yielding::State,
 }
 
+/// How long an index that should advance has not done so.
+#[derive(Debug, Default)]
+struct Wait {
+    index: Option<u64>,
+    ticks: u64,
+}
+
+impl Wait {
+    /// Counts a tick. `index` is `None` if no progress is due.
+    fn tick(&mut self, index: Option<u64>) {
+        let is_stalled = index.is_some() && index == self.index;
+        self.ticks = if is_stalled { self.ticks + 1 } else { 0 };
+        self.index = index;
+    }
+}
+
 impl Core {
     /// Applies all rules. Called on every tick.
     pub(super) fn check_stalls(&mut self) {

@@ -117,6 +117,13 @@ fn failed_transfers_back_off() {
 }
 
 #[test]
+fn hung_leader_keeps_retrying_a_failed_transfer() {
+    let started = transfers([10_000, 0, 0], 100 * TIMEOUT);
+    let pauses: Vec<u64> = started.windows(2).map(|it| it[1].0 - it[0].0).collect();
+    assert_eq!(pauses[1..], [8 * TIMEOUT; 10]);
+}
+
+#[test]
 fn follower_responds_and_forwards_during_a_sync() {
     let mut core = core(&[1, 2, 3], &[]);
     core.step(append(10, 11, 10)).unwrap();

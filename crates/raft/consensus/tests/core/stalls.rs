@@ -117,6 +117,39 @@ fn leader_whose_apply_hangs_yields_to_a_member_that_applies() {
 }
 
 #[test]
+fn hung_leader_yields_however_often_it_has_yielded_before() {
+    for (is_wal, timeouts) in [(true, 3), (false, 13)] {
+        let mut group = Group::new(3);
+        for round in 0..15 {
+            let (leader, term) = group.leader();
+            let member = group.member(leader);
+            (member.wal_hangs, member.apply_hangs) = (is_wal, !is_wal);
+            group.write(leader);
+            group.run(timeouts * TIMEOUT + 2);
+            assert_eq!(group.leader().1, term + 1, "round {round}");
+            let member = group.member(leader);
+            (member.wal_hangs, member.apply_hangs) = (false, false);
+            group.run(TIMEOUT);
+        }
+    }
+}
+
+#[test]
+fn short_stalls_of_every_leader_move_leadership_ever_less_often() {
+    let mut group = Group::new(3);
+    for _ in 0..60 {
+        let (leader, _) = group.leader();
+        group.member(leader).wal_hangs = true;
+        group.write(leader);
+        group.run(5 * TIMEOUT / 2);
+        group.member(leader).wal_hangs = false;
+        group.run(TIMEOUT / 2);
+    }
+    // Each member yields at once, and after 4, 16 and 64 timeouts.
+    assert_eq!(group.leader().1, 3 + 3 * 4);
+}
+
+#[test]
 fn defragmentation_counts_as_a_hang_only_if_it_does_not_end() {
     let mut group = Group::new(3);
     let leader = group.member(1);

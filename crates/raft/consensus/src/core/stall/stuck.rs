@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use raft::StateRole;
 use raft::eraftpb::{self, MessageType as Type};
 
+use super::Wait;
 use crate::Core;
 
 /// How long the log must have been behind without growing, in election timeouts.
@@ -28,22 +29,6 @@ pub struct ApplySurvey {
     pub up_to_date: Vec<u64>,
     /// Whether this member is defragmenting its database.
     pub is_defragmenting: bool,
-}
-
-/// How long an index that should advance has not done so.
-#[derive(Debug, Default)]
-struct Wait {
-    index: Option<u64>,
-    ticks: u64,
-}
-
-impl Wait {
-    /// Counts a tick. `index` is `None` if no progress is due.
-    fn tick(&mut self, index: Option<u64>) {
-        let is_stalled = index.is_some() && index == self.index;
-        self.ticks = if is_stalled { self.ticks + 1 } else { 0 };
-        self.index = index;
-    }
 }
 
 #[derive(Debug, Default)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use raft::eraftpb::{self, MessageType as Type};
 use raft::{Progress, ProgressState, StateRole};
 
+use super::Wait;
 use crate::Core;
 
 /// How many times longer than the followers the leader must have taken to sync an entry. With
@@ -36,6 +37,11 @@ const BACKOFF_FACTOR: u64 = 4;
 /// Maximum time between two transfers, in election timeouts. After twice this time without a
 /// transfer, the backoff starts over.
 const MAX_BACKOFF_TIMEOUTS: u64 = 256;
+/// Maximum time between two transfers of a leader that hangs, in election timeouts. It exceeds the
+/// 5 for which a failing transfer holds proposals.
+const HUNG_BACKOFF_TIMEOUTS: u64 = 8;
+/// How long the WAL must have completed no write to count as hung, in election timeouts.
+const HUNG_WAL_TIMEOUTS: u64 = 3;
 
 /// Evidence that a follower has synced a job's entries before the leader.
 #[derive(Debug)]
@@ -59,6 +65,8 @@ struct Link {
 #[derive(Debug, Default)]
 pub(super) struct State {
     links: BTreeMap<u64, Link>,
+    /// How long the same job has been the oldest unpersisted one.
+    wal: Wait,
     /// The tick at which this member last yielded.
     yielded_at: u64,
     /// Ticks that must pass after that; 0 if it never has.
@@ -97,6 +105,8 @@ impl Core {
 
     /// Gives up leadership after a stall, if the responsive voters form a quorum without this member.
     pub(super) fn yield_if_stalled(&mut self) {
+        let oldest = self.unpersisted.front().map(|job| job.number);
+        self.stall.leader.wal.tick(oldest);
         if self.node.raft.state != StateRole::Leader || self.removed_leader() {
             self.stall.leader.links.clear();
             return;
@@ -104,7 +114,7 @@ impl Core {
         self.observe_followers();
         self.observe_links();
         if self.node.raft.lead_transferee.is_some()
-            || self.ticks - self.stall.leader.yielded_at < self.stall.leader.backoff
+            || self.ticks - self.stall.leader.yielded_at < self.backoff()
             || !self.is_quorum(self.responsive().count())
         {
             return;
@@ -148,6 +158,20 @@ impl Core {
             term: raft.term,
             ..Default::default()
         });
+    }
+
+    /// Returns the ticks that must pass between two attempts. A long backoff keeps slow members from
+    /// passing leadership around, but must not keep a hung one in place.
+    fn backoff(&self) -> u64 {
+        let state = &self.stall.leader;
+        let hangs = state.wal.ticks >= self.timeouts(HUNG_WAL_TIMEOUTS)
+            || self.voters_applying_for(DECISIVE_LEAD_TIMEOUTS).count() > 0
+            || self.link_successor().is_some();
+        if hangs {
+            state.backoff.min(self.timeouts(HUNG_BACKOFF_TIMEOUTS))
+        } else {
+            state.backoff
+        }
     }
 
     fn back_off(&mut self) {
