@@ -94,6 +94,8 @@ pub struct Core {
     conf_changes: Proposals,
     /// The tick before which a follower forwards nothing; see [`Core::resumed`].
     forward_at: u64,
+    /// The context of the read that a leader awaits; see [`Core::doubt_leadership`].
+    confirmation: Option<u64>,
     /// See [`Core::transfer_term`].
     transfer_term: u64,
     reads: Reads,
@@ -185,6 +187,7 @@ impl Core {
                 config.ticks(config.read_timeout),
             ),
             forward_at: 0,
+            confirmation: None,
             transfer_term: 0,
             unreachable_leader: 0,
             has_seen_leader: false,

@@ -35,6 +35,7 @@ pub(crate) struct Sinks {
 pub(crate) struct Driver {
     core: Core,
     tick: Duration,
+    election_timeout: Duration,
     shortcuts: Shortcuts,
     inbox: Arc<Inbox>,
     shared: Arc<SharedStatus>,
@@ -73,6 +74,7 @@ impl Driver {
         Self {
             core,
             tick: config.tick,
+            election_timeout: config.tick.saturating_mul(config.election_ticks),
             shortcuts: config.shortcuts,
             inbox,
             shared,
@@ -136,6 +138,7 @@ impl Driver {
             is_for_guest
         });
         if is_taken {
+            self.detect_long_pause((self.sinks.clock)());
             let (fed, processed) = (self.feed(), self.process_output());
             // The queue held nothing that stops the node, and a guest does not write the WAL.
             debug_assert!(fed == Next::Continue && processed == Next::Continue);
@@ -148,6 +151,7 @@ impl Driver {
     fn tick(&mut self) {
         let now = (self.sinks.clock)();
         if now >= self.next_tick {
+            self.detect_long_pause(now);
             self.core.tick();
             self.update_retention();
             self.rejected = 0;
@@ -155,6 +159,13 @@ impl Driver {
             if self.next_tick <= now {
                 self.next_tick = now + self.tick;
             }
+        }
+    }
+
+    /// Tells the core if heartbeats are so overdue that the followers may have campaigned.
+    fn detect_long_pause(&mut self, now: Instant) {
+        if now.saturating_duration_since(self.next_tick) >= self.election_timeout / 2 {
+            self.core.doubt_leadership();
         }
     }
 

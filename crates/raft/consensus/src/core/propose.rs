@@ -65,6 +65,23 @@ impl Core {
         }
     }
 
+    /// Reports a pause in which the others may have elected another leader. A leader then holds proposals
+    /// until a quorum confirms it: appended in an old term they would be lost, while held ones reach its
+    /// successor.
+    pub fn doubt_leadership(&mut self) {
+        let raft = &self.node.raft;
+        // `raft` drops a read before the first commit of a term. Otherwise every heartbeat repeats it.
+        if raft.state == StateRole::Leader
+            && raft.commit_to_current_term()
+            && self.confirmation.is_none()
+            && self.is_dispensable()
+        {
+            let context = self.reads.context();
+            self.confirmation = Some(context);
+            self.send_read_index(context);
+        }
+    }
+
     /// Returns the last term that is known to have begun with a leadership transfer, or 0.
     pub fn transfer_term(&self) -> u64 {
         self.transfer_term
@@ -93,7 +110,9 @@ impl Core {
     fn can_propose(&self) -> bool {
         let raft = &self.node.raft;
         match raft.state {
-            StateRole::Leader => self.can_append() && !self.is_backlogged(),
+            StateRole::Leader => {
+                self.can_append() && !self.is_backlogged() && self.confirmation.is_none()
+            }
             // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
             StateRole::Follower => {
                 raft.leader_id != 0

@@ -129,6 +129,7 @@ impl Core {
             before: self.leadership,
         };
         if now.role != Role::Leader {
+            self.confirmation = None;
             self.reads.drop_remote();
             self.retained.clear();
             self.flows.clear();
@@ -194,6 +195,8 @@ impl Core {
         );
 
         for state in ready.take_read_states() {
+            self.confirmation
+                .take_if(|context| state.request_ctx == context.to_be_bytes());
             let completed = self.reads.on_response(&state.request_ctx, state.index);
             self.out.reads.extend(completed.local);
             self.respond_to_remote_reads(completed.remote, state.index);

@@ -427,6 +427,36 @@ fn callers_can_withdraw_held_proposals_after_a_pause() {
 }
 
 #[test]
+fn paused_leader_appends_once_a_quorum_confirms_it() {
+    let mut group = group::Group::new(3);
+    let committed = group.member(1).core.committed();
+    group.loses = |it| it.r#type() == MessageType::MsgHeartbeatResp;
+    group.member(1).core.doubt_leadership();
+    group.write(1);
+    assert_eq!(group.member(1).core.last_position().index, committed);
+    group.loses = |_| false;
+    group.run(1);
+    assert_eq!(group.member(1).core.committed(), committed + 1);
+}
+
+#[test]
+fn paused_leader_passes_proposals_on_to_its_successor() {
+    let mut group = group::Group::new(3);
+    group.loses = |it| it.from == 1 || it.to == 1;
+    for id in [2, 3] {
+        group.member(id).core.report_down(1);
+    }
+    group.settle();
+    assert_eq!(group.leader(), (2, 4));
+    let committed = group.member(2).core.committed();
+    group.member(1).core.doubt_leadership();
+    group.write(1);
+    group.loses = |_| false;
+    group.run(2);
+    assert_eq!(group.member(2).core.committed(), committed + 1);
+}
+
+#[test]
 fn rule_i_queued_proposals_share_one_append() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
