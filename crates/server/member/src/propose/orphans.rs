@@ -1,4 +1,4 @@
-//! Orphaned writes: those that were forwarded to a leader that has since failed.
+//! Orphaned writes: those that were forwarded to a leader that has since failed and disconnected.
 //!
 //! They are probably lost, so their clients need not wait for the request timeout. They are never sent again, and their outcome
 //! stays unknown: a forwarded proposal carries no term, and a former leader that returns passes it on.
@@ -14,13 +14,10 @@ use crate::Member;
 pub(crate) async fn fail_after_grace(member: Arc<Member>, former: Leadership) {
     let limits = &member.limits;
     member.runtime.sleep(limits.election_timeout / 10).await;
-    // A former leader that is still connected may be about to pass them on.
-    if member.network.active_since(former.leader).is_some() {
-        member.runtime.sleep(limits.election_timeout).await;
-    }
     let status = member.node.status();
-    // A transfer loses no proposal.
-    if status.transfer_term > former.term {
+    // A transfer loses no proposal. A former leader that is still connected may only be paused, and
+    // then passes them on when it resumes.
+    if status.transfer_term > former.term || member.network.active_since(former.leader).is_some() {
         return;
     }
     // On slow disks, they may be in the log by now and still wait for their commit.

@@ -292,6 +292,29 @@ async fn put_that_was_forwarded_to_a_crashed_leader_fails_early_and_is_not_sent_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn put_that_was_forwarded_to_a_paused_leader_succeeds_when_it_resumes() {
+    let cluster = Cluster::start(&vec![own::etcd(); 3], &[]);
+    cluster.move_leader(1).await;
+    let (server, former) = (&cluster.servers[0], cluster.member_id(1).await);
+    let mut writer = clients(server);
+    put(&mut writer, "k", "v").await;
+    cluster.servers[1].pause();
+    let began = Instant::now();
+    let call = tokio::spawn(async move { writer.put("delayed", "v").await });
+    until("another leader", async || {
+        ![0, former].contains(&status(server).await.leader)
+    })
+    .await;
+    // Longer than the grace period after a failure.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    cluster.servers[1].resume();
+    // On a slow machine, the streams can time out.
+    let is_connected = began.elapsed() < Duration::from_millis(3200);
+    let result = call.await.unwrap();
+    assert!(result.is_ok() || !is_connected, "{result:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn put_that_is_delayed_across_a_leadership_transfer_succeeds() {
     let cluster = linked(&[]).await;
     let former = cluster.member_id(1).await;
