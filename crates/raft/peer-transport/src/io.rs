@@ -153,6 +153,10 @@ pub(crate) fn dial_error(url: &PeerUrl, error: &io::Error) -> String {
     }
 }
 
+/// Delay between a deadline and its timeout error. After a pause of the process, timers fire before the
+/// runtime has polled the sockets, and an immediate error would discard what arrived in time.
+const TIMEOUT_GRACE: Duration = Duration::from_millis(1);
+
 /// A connection with a timeout on each individual read and write.
 pub(crate) struct Deadlines<T> {
     io: T,
@@ -166,6 +170,8 @@ struct Deadline {
     sleep: Pin<Box<Sleep>>,
     /// When the current operation first returned `Pending`.
     since: Option<Instant>,
+    /// Whether the operation has passed its deadline, and [`TIMEOUT_GRACE`] is running.
+    is_overdue: bool,
 }
 
 impl Deadline {
@@ -174,6 +180,7 @@ impl Deadline {
             limit,
             sleep: Box::pin(tokio::time::sleep(Duration::ZERO)),
             since: None,
+            is_overdue: false,
         }
     }
 
@@ -188,17 +195,19 @@ impl Deadline {
             return result;
         };
         if result.is_ready() {
-            self.since = None;
+            (self.since, self.is_overdue) = (None, false);
             return result;
         }
         let deadline = *self.since.get_or_insert_with(Instant::now) + limit;
         loop {
             ready!(self.sleep.as_mut().poll(cx));
-            if Instant::now() >= deadline {
-                self.since = None;
+            if self.is_overdue {
+                (self.since, self.is_overdue) = (None, false);
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")));
             }
-            self.sleep.as_mut().reset(deadline);
+            let now = Instant::now();
+            self.is_overdue = now >= deadline;
+            self.sleep.as_mut().reset(deadline.max(now + TIMEOUT_GRACE));
         }
     }
 }
@@ -280,6 +289,19 @@ mod tests {
         far.write_all(b"again").await.unwrap();
         near.read_exact(&mut buf).await.unwrap();
         assert_eq!(&buf, b"again");
+    }
+
+    #[tokio::test]
+    async fn data_that_the_runtime_has_not_noticed_yet_prevents_a_timeout() {
+        let (near, mut far) = UnixStream::pair().unwrap();
+        let limit = Duration::from_millis(100);
+        let mut near = Deadlines::new(near, Some(limit), None);
+        let mut read = std::pin::pin!(near.read_u8());
+        let first = std::future::poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx)));
+        assert!(first.await.is_pending());
+        tokio::time::sleep(2 * limit).await;
+        far.write_u8(7).await.unwrap();
+        assert_eq!(read.await.unwrap(), 7);
     }
 
     #[tokio::test]
