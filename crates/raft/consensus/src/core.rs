@@ -94,8 +94,9 @@ pub struct Core {
     conf_changes: Proposals,
     /// The tick before which a follower forwards nothing; see [`Core::resumed`].
     forward_at: u64,
-    /// The context of the read that a leader awaits; see [`Core::doubt_leadership`].
-    confirmation: Option<u64>,
+    /// The context of the read that a leader awaits, and the tick at which it stops waiting; see
+    /// [`Core::doubt_leadership`].
+    confirmation: Option<(u64, u64)>,
     /// See [`Core::transfer_term`].
     transfer_term: u64,
     reads: Reads,
@@ -228,6 +229,7 @@ impl Core {
             self.extend_timer();
             self.node.tick();
         }
+        self.confirmation.take_if(|(_, until)| self.ticks >= *until);
         self.tick_catch_up();
         self.check_stalls();
         self.update_retained();

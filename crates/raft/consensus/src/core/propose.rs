@@ -77,7 +77,9 @@ impl Core {
             && self.is_dispensable()
         {
             let context = self.reads.context();
-            self.confirmation = Some(context);
+            // Followers before etcd 3.1 confirm no read. Without a quorum, the leader has stepped down by then.
+            let until = self.ticks + 2 * u64::from(self.config.election_ticks);
+            self.confirmation = Some((context, until));
             self.send_read_index(context);
         }
     }

@@ -196,7 +196,7 @@ impl Core {
 
         for state in ready.take_read_states() {
             self.confirmation
-                .take_if(|context| state.request_ctx == context.to_be_bytes());
+                .take_if(|(context, _)| state.request_ctx == context.to_be_bytes());
             let completed = self.reads.on_response(&state.request_ctx, state.index);
             self.out.reads.extend(completed.local);
             self.respond_to_remote_reads(completed.remote, state.index);

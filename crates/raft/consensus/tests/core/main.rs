@@ -440,6 +440,32 @@ fn paused_leader_appends_once_a_quorum_confirms_it() {
 }
 
 #[test]
+fn paused_leader_proposes_again_although_no_follower_confirms_reads() {
+    let mut group = group::Group::new(3);
+    let committed = group.member(1).core.committed();
+    group.member(1).core.doubt_leadership();
+    for _ in 0..20 {
+        // The followers respond as etcd 3.0 does, without the heartbeat's context.
+        let core = &mut group.member(1).core;
+        core.tick();
+        let heartbeats = core.poll().messages;
+        for heartbeat in heartbeats {
+            let response = Message {
+                r#type: MessageType::MsgHeartbeatResp as i32,
+                from: heartbeat.to,
+                to: 1,
+                term: heartbeat.term,
+                ..Message::default()
+            };
+            core.step(response).unwrap();
+        }
+    }
+    group.loses = |it| it.r#type() == MessageType::MsgHeartbeatResp;
+    group.write(1);
+    assert_eq!(group.member(1).core.committed(), committed + 1);
+}
+
+#[test]
 fn paused_leader_passes_proposals_on_to_its_successor() {
     let mut group = group::Group::new(3);
     group.loses = |it| it.from == 1 || it.to == 1;
