@@ -196,8 +196,7 @@ impl World {
                 .take()
                 .or_else(|| watcher.stream.as_mut()?.3.try_recv());
             let Some(item) = next else { return };
-            let Ok(responses) = item.responses(ResponseHeader::default(), store.clone(), 1 << 20)
-            else {
+            let Ok(responses) = item.responses(ResponseHeader::default(), &**store, 1 << 20) else {
                 watcher.held = Some(item);
                 return;
             };

@@ -23,8 +23,6 @@ pub struct Deferral {
     excess: Excess,
     allowance: usize,
     used: usize,
-    /// Looked up only if the response is not small.
-    is_memory_short: Option<bool>,
     /// Created for the first deferred range.
     pub(crate) reads: Option<Reads>,
 }
@@ -41,7 +39,6 @@ impl Deferral {
             excess,
             allowance,
             used: 0,
-            is_memory_short: None,
             reads: None,
         }
     }
@@ -69,9 +66,7 @@ impl Deferral {
     pub(crate) fn try_spend(&mut self, size: usize, pool: &InFlight) -> bool {
         let total = self.used.saturating_add(size);
         let fits = (total <= self.allowance || self.used == 0)
-            && (self.excess != Excess::Defer
-                || total <= MIN_ALLOWANCE_BYTES
-                || !*self.is_memory_short.get_or_insert_with(|| pool.is_full()));
+            && (self.excess != Excess::Defer || total <= MIN_ALLOWANCE_BYTES || !pool.is_full());
         if fits {
             self.used = total;
         }

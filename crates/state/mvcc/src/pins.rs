@@ -122,17 +122,24 @@ struct Slot {
 pub struct Hold(Arc<Slot>);
 
 impl Hold {
-    /// Reads a pair that was [located](Store::locate) after this hold was taken.
+    /// Reads pairs that were [located](Store::locate) after this hold was taken. A corrupt record
+    /// gives `None`.
     ///
     /// Fails with [`Error::Closed`] if the hold was released.
-    pub fn read(&self, store: &Store, location: Location) -> Result<RawKv, Error> {
+    pub fn read(
+        &self,
+        store: &Store,
+        locations: impl Iterator<Item = Location>,
+    ) -> Result<Vec<Option<RawKv>>, Error> {
         self.0.reads.fetch_add(1, Ordering::Relaxed);
-        let mut rows = [Row::at(location)];
+        let mut rows: Vec<_> = locations.map(Row::at).collect();
         match self.load(store, &mut rows) {
             // A repair does not reach a pinned view.
             Err(_) if self.view().is_some() => Err(Error::Closed),
+            Ok(_) | Err(Error::CorruptRecord(_)) => {
+                Ok(rows.into_iter().map(|row| row.kv).collect())
+            }
             Err(error) => Err(error),
-            Ok(_) => rows[0].kv.take().ok_or(Error::Closed),
         }
     }
 

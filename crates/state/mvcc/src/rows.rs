@@ -5,7 +5,7 @@ use backend::Bucket;
 
 use crate::index::{Entry, KeyMeta, Location};
 use crate::record;
-use crate::state::{self, ValueSource};
+use crate::state::ValueSource;
 use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 
 /// Maximum number of values per lookup in the backend's uncommitted batches, during which writes
@@ -106,7 +106,7 @@ pub(crate) fn load(
             .map(|i| rows[*i].meta.modified.key(false))
             .collect();
         let found = match &view {
-            Some(view) => state::get_many(view, &keys)?,
+            Some(view) => view.get_many(Bucket::Key, &keys)?,
             None => values.get_many(&keys)?,
         };
         for (i, value) in chunk.iter().zip(found) {

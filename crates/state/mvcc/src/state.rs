@@ -116,15 +116,6 @@ pub(crate) enum ValueSource {
     Frozen(View),
 }
 
-/// Returns the records with the given bucket keys, in the same order.
-pub(crate) fn get_many<K: AsRef<[u8]>>(
-    view: &View,
-    keys: &[K],
-) -> Result<Vec<Option<Bytes>>, backend::Error> {
-    let get = |key: &K| view.get(Bucket::Key, key.as_ref());
-    keys.iter().map(get).collect()
-}
-
 impl ValueSource {
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
@@ -132,7 +123,7 @@ impl ValueSource {
     ) -> Result<Vec<Option<Bytes>>, backend::Error> {
         match self {
             Self::Live(backend) => backend.get_many(Bucket::Key, keys),
-            Self::Frozen(view) => get_many(view, keys),
+            Self::Frozen(view) => view.get_many(Bucket::Key, keys),
         }
     }
 

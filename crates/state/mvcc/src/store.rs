@@ -12,10 +12,11 @@ use crate::corrupt::Registry;
 use crate::count_cache::CountCache;
 use crate::create_order::CreateOrders;
 use crate::hash::RecentHashes;
+use crate::index::Finger;
 use crate::state::State;
 use crate::{
-    Browser, CorruptList, Corruption, Deferral, Error, EventSink, Hashes, History, Hold, KeyMeta,
-    Location, Observer, Pins, RangeOptions, Verifier,
+    Browser, CorruptList, Corruption, Error, EventSink, Hashes, History, Hold, KeyMeta, Location,
+    Observer, Pins, Verifier,
 };
 
 /// Store configuration.
@@ -263,23 +264,25 @@ impl Store {
         Ok(state.tree.get(key).and_then(|entry| entry.at(at)))
     }
 
-    /// Returns where a key's pair at `revision` is, or `None` if the key did not exist then. This
-    /// reads only the index, unless the record was corrupt when the index was built.
+    /// Returns where the pair of each key at `revision` is, or `None` if the key did not exist then.
+    /// This reads only the index, unless a record was corrupt when the index was built.
     ///
     /// Fails like [`Store::range_deferring`].
-    pub fn locate(&self, key: &[u8], revision: i64) -> Result<Option<Location>, Error> {
-        let Some(mut meta) = self.meta_at(key, revision)? else {
-            return Ok(None);
+    pub fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, Error> {
+        let state = self.read();
+        let (at, index) = (state.resolve(revision)?, state.tree.clone());
+        drop(state);
+        let mut finger = Finger::new(&index);
+        let locate = |key: &&[u8]| {
+            let mut meta = finger.get(key)?.at(at)?;
+            if meta.size == 0 {
+                let stored = (self.corruption())
+                    .intact_record(meta.modified.key(false).as_ref(), meta.checksum);
+                meta.size = stored.map_or(0, |record| record.len() as u32);
+            }
+            (meta.size > 0).then(|| Location::of(meta))
         };
-        if meta.size == 0 {
-            let options = RangeOptions {
-                revision,
-                ..RangeOptions::default()
-            };
-            let read = self.range_deferring(key, b"", &options, &mut Deferral::never())?;
-            meta.size = read.kvs.first().map_or(0, |kv| kv.encoded().len() as u32);
-        }
-        Ok(Some(Location::of(meta)))
+        Ok(keys.iter().map(locate).collect())
     }
 
     /// Blocks until the compaction at `revision` has finished its deletions. Fails if it never

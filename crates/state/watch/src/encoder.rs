@@ -4,18 +4,19 @@
 //! are read from the store only then. A response of any size therefore costs a slow stream about one
 //! chunk.
 
-use std::sync::Arc;
-
+use api::RawKv;
 use api::chunks::{Chunker, Owner, field_len};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::Bytes;
-use mvcc::Location;
 use prost::Message as _;
 
 use crate::history::{History, HistoryError, Stored};
 use crate::item::Events;
 use crate::previous::{Previous, StoredPairs};
 use crate::{Event, EventKind};
+
+/// Size of the events whose previous pairs are read together.
+const READ_BYTES: usize = 8 << 10;
 
 /// Field number of `events` in a `WatchResponse`.
 const EVENTS_FIELD: u32 = 11;
@@ -25,6 +26,8 @@ const PREV_KV_FIELD: u32 = 3;
 /// A field number that `Event` does not have. It fills the space of a previous pair that turns out
 /// to be corrupt after the message's length has been sent.
 const PADDING_FIELD: u32 = 15;
+/// The encoded length of `fragment` in a `WatchResponse`.
+const FRAGMENT_FLAG_BYTES: usize = 2;
 /// The encoded `type` field of a deletion. That of a put is omitted.
 const DELETE_TYPE: [u8; 2] = [1 << 3, 1];
 
@@ -47,59 +50,43 @@ struct Position {
 /// An event whose size is known, although its previous pair may not have been read.
 struct Located<'e> {
     event: &'e Event,
-    previous: Previous<'e>,
-    location: Option<Location>,
+    /// The previous pair if the event carries it.
+    known: Option<&'e RawKv>,
+    /// The previous pair if it must be read.
+    stored: Option<Stored<'e>>,
     next: Position,
 }
 
 impl Located<'_> {
     /// Returns the encoded length of the `Event` message.
     fn len(&self) -> usize {
-        let previous = match self.previous {
-            Previous::None => None,
-            Previous::Known(prev) => Some(prev.encoded().len()),
-            Previous::Stored(_) => self.location.map(Location::size),
-        };
+        let known = self.known.map(|pair| pair.encoded().len());
+        let previous = known.or(self.stored.map(|pair| pair.location.size()));
         let is_delete = self.event.kind == EventKind::Delete;
         usize::from(is_delete) * DELETE_TYPE.len()
             + field_len(self.event.kv.encoded().len())
             + previous.map_or(0, field_len)
     }
 
-    /// Appends the event to a response. After an error, nothing has been appended.
-    fn put(&self, stored: &StoredPairs, out: &mut Chunker) -> Result<(), HistoryError> {
-        let previous = match (self.previous, self.location) {
-            (Previous::Known(pair), _) => {
-                Some((PREV_KV_FIELD, pair.encoded().clone(), Owner::Shared))
-            }
-            (Previous::Stored(revision), Some(location)) => {
-                let key = &self.event.key;
-                Some(
-                    match stored.read(&Stored {
-                        key,
-                        revision,
-                        location,
-                    })? {
-                        Some(pair) => (PREV_KV_FIELD, pair.into_encoded(), Owner::Response),
-                        None => (
-                            PADDING_FIELD,
-                            vec![0; location.size()].into(),
-                            Owner::Response,
-                        ),
-                    },
-                )
-            }
-            _ => None,
-        };
+    /// Appends the event to a response. `read` has its previous pair next, if that is stored.
+    fn put(&self, read: &mut impl Iterator<Item = Option<RawKv>>, out: &mut Chunker) {
         out.put_prefix(EVENTS_FIELD, self.len());
         if self.event.kind == EventKind::Delete {
             out.put(&DELETE_TYPE);
         }
         out.put_field(KV_FIELD, self.event.kv.encoded(), Owner::Shared);
-        if let Some((field, bytes, owner)) = previous {
-            out.put_field(field, &bytes, owner);
+        if let Some(pair) = self.known {
+            out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Shared);
+        } else if let Some(size) = self.stored.map(|pair| pair.location.size()) {
+            match read
+                .next()
+                .flatten()
+                .filter(|it| it.encoded().len() == size)
+            {
+                Some(pair) => out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Response),
+                None => out.put_field(PADDING_FIELD, &vec![0; size].into(), Owner::Response),
+            }
         }
-        Ok(())
     }
 }
 
@@ -117,10 +104,23 @@ impl Source {
             number if number < part.len() => (at.part, number),
             _ => (at.part + 1, 0),
         };
+        let (known, stored) = match self.events.previous(part, event) {
+            Previous::None => (None, None),
+            Previous::Known(pair) => (Some(pair), None),
+            Previous::Stored(revision) => {
+                let key = &event.key[..];
+                let stored = |location| Stored {
+                    key,
+                    revision,
+                    location,
+                };
+                (None, self.stored.get(at.part, part, at.number).map(stored))
+            }
+        };
         Some(Located {
             event,
-            previous: self.events.previous(part, event),
-            location: self.stored.get(at.part, part, at.number),
+            known,
+            stored,
             next: Position {
                 part: next_part,
                 number,
@@ -128,19 +128,37 @@ impl Source {
         })
     }
 
+    fn from(&self, at: Position) -> impl Iterator<Item = Located<'_>> {
+        std::iter::successors(self.get(at), |located| self.get(located.next))
+    }
+
     /// Adds events from `at` on to `length` bytes while the sum stays below `limit`, but at least
     /// one. Also returns whether events are left.
-    fn measure(&self, mut at: Position, length: usize, limit: usize) -> (Message, bool) {
+    fn measure(&self, at: Position, length: usize, limit: usize) -> (Message, bool) {
         let mut message = Message { length, events: 0 };
-        while let Some(located) = self.get(at) {
+        for located in self.from(at) {
             let length = message.length + field_len(located.len());
             if length >= limit && message.events > 0 {
                 return (message, true);
             }
             (message.length, message.events) = (length, message.events + 1);
-            at = located.next;
         }
         (message, false)
+    }
+
+    /// Reads the stored previous pairs of the next events.
+    fn read(
+        &self,
+        at: Position,
+        history: &dyn History,
+    ) -> Result<Vec<Option<RawKv>>, HistoryError> {
+        let events = self.measure(at, 0, READ_BYTES).0.events;
+        let pairs: Vec<_> = self
+            .from(at)
+            .take(events)
+            .filter_map(|it| it.stored)
+            .collect();
+        history.read(&pairs, self.stored.hold())
     }
 }
 
@@ -156,6 +174,8 @@ pub struct Encoder {
     position: Position,
     /// The number of events that the current message still lacks.
     left: usize,
+    /// The next previous pairs from the store.
+    read: std::vec::IntoIter<Option<RawKv>>,
     output: Chunker,
 }
 
@@ -166,8 +186,8 @@ impl std::fmt::Debug for Encoder {
 }
 
 impl Encoder {
-    /// Prepares the response for a watcher. It reads the index, but no values. Fails only with
-    /// [`HistoryError::Repairing`]; the caller retries shortly.
+    /// Prepares the response for a watcher. It reads the index, but no values. Returns the events if
+    /// the store is being repaired; the caller retries shortly.
     ///
     /// If the watcher requested fragmentation, a response of `fragment_bytes` or more is split
     /// between events, so that each fragment is below the limit unless it holds a single event.
@@ -176,15 +196,17 @@ impl Encoder {
         header: ResponseHeader,
         watch_id: i64,
         events: Events,
-        history: Arc<dyn History>,
+        history: &dyn History,
         fragment_bytes: usize,
-    ) -> Result<Self, HistoryError> {
+    ) -> Result<Self, Events> {
         let head = WatchResponse {
             header: Some(header),
             watch_id,
             ..WatchResponse::default()
         };
-        let stored = StoredPairs::locate(&events, history)?;
+        let Ok(stored) = StoredPairs::locate(&events, history) else {
+            return Err(events);
+        };
         let source = Source { events, stored };
         let position = Position::default();
         let is_too_large = || (source.measure(position, head.encoded_len(), fragment_bytes)).1;
@@ -195,6 +217,7 @@ impl Encoder {
             fragment_bytes: if is_split { fragment_bytes } else { usize::MAX },
             position,
             left: 0,
+            read: Vec::new().into_iter(),
             output: Chunker::default(),
         })
     }
@@ -205,23 +228,24 @@ impl Encoder {
     }
 
     /// Starts the next message, or returns `None` after the last one. `frame` receives the message's
-    /// length, and may write bytes that precede it in its first chunk.
-    pub fn begin_message(&mut self, frame: impl FnOnce(usize, &mut Vec<u8>)) -> Option<Message> {
+    /// length, and returns the bytes that precede it in its first chunk.
+    pub fn begin_message<const N: usize>(
+        &mut self,
+        frame: impl FnOnce(usize) -> [u8; N],
+    ) -> Option<Message> {
         if self.is_finished() {
             return None;
         }
-        self.head.fragment = true;
-        let flagged = self.head.encoded_len();
+        self.head.fragment = false;
+        let flagged = self.head.encoded_len() + FRAGMENT_FLAG_BYTES;
         let (mut message, has_more) =
             (self.source).measure(self.position, flagged, self.fragment_bytes);
         self.head.fragment = has_more;
-        message.length -= flagged - self.head.encoded_len();
+        message.length -= if has_more { 0 } else { FRAGMENT_FLAG_BYTES };
         self.left = message.events;
-        let mut start = Vec::new();
-        frame(message.length, &mut start);
-        self.output = Chunker::new(start.len() + message.length);
-        self.head.encode_raw(&mut start);
-        self.output.put(&start);
+        self.output = Chunker::new(N + message.length);
+        self.output.put(&frame(message.length));
+        self.output.put_message(&self.head);
         Some(message)
     }
 
@@ -240,12 +264,15 @@ impl Encoder {
     /// Fails with [`HistoryError::Repairing`] while a previous pair is being repaired; the caller
     /// retries shortly. Fails with [`HistoryError::Compacted`] if the message cannot be completed,
     /// because its pairs were compacted and the store needed their space.
-    pub fn next_chunk(&mut self) -> Result<Bytes, HistoryError> {
+    pub fn next_chunk(&mut self, history: &dyn History) -> Result<Bytes, HistoryError> {
         while self.left > 0
             && let Some(located) = self.source.get(self.position)
             && self.output.has_room(field_len(located.len()))
         {
-            located.put(&self.source.stored, &mut self.output)?;
+            if located.stored.is_some() && self.read.len() == 0 {
+                self.read = self.source.read(self.position, history)?.into_iter();
+            }
+            located.put(&mut self.read, &mut self.output);
             (self.position, self.left) = (located.next, self.left - 1);
         }
         Ok(self.output.take())

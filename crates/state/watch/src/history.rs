@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use api::RawKv;
-use bytes::Bytes;
 use mvcc::{Hold, Location};
 
 use crate::revision::Revision;
@@ -38,7 +37,7 @@ pub struct HistoryChunk {
 #[derive(Debug, Clone, Copy)]
 pub struct Stored<'k> {
     /// The key.
-    pub key: &'k Bytes,
+    pub key: &'k [u8],
     /// The revision.
     pub revision: i64,
     /// The result of [`History::locate`].
@@ -62,12 +61,16 @@ pub trait History: Send + Sync {
         None
     }
 
-    /// Returns where a key's pair at a revision is, or `None` if the key did not exist or the
+    /// Returns where the pair of each key at a revision is, or `None` if the key did not exist or the
     /// revision is compacted. A store does not read the disk for this.
-    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError>;
+    fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, HistoryError>;
 
-    /// Reads a pair that was located after `hold` was taken. Returns `None` if its record is corrupt.
-    fn read(&self, pair: &Stored<'_>, hold: Option<&Hold>) -> Result<Option<RawKv>, HistoryError>;
+    /// Reads pairs that were located after `hold` was taken. A corrupt record gives `None`.
+    fn read(
+        &self,
+        pairs: &[Stored<'_>],
+        hold: Option<&Hold>,
+    ) -> Result<Vec<Option<RawKv>>, HistoryError>;
 
     /// Returns whether the store is small enough to stay in the page cache.
     fn fits_in_memory(&self) -> bool {
@@ -109,27 +112,32 @@ impl History for mvcc::Store {
         Some(Self::hold(self, oldest))
     }
 
-    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
-        use mvcc::Error::{Compacted, CorruptRecord, FutureRev};
-        let locate = || Self::locate(self, key, revision);
-        match self.corruption().unless_repairing(locate) {
-            Some(Ok(location)) => Ok(location),
-            Some(Err(Compacted | FutureRev | CorruptRecord(_))) => Ok(None),
-            Some(Err(_)) | None => Err(HistoryError::Repairing),
+    fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, HistoryError> {
+        match Self::locate(self, keys, revision) {
+            Ok(all) if all.iter().any(Option::is_none) && self.corruption().is_repair_pending() => {
+                Err(HistoryError::Repairing)
+            }
+            Ok(all) => Ok(all),
+            Err(mvcc::Error::Rebuilding) => Err(HistoryError::Repairing),
+            Err(_) => Ok(vec![None; keys.len()]),
         }
     }
 
-    fn read(&self, pair: &Stored<'_>, hold: Option<&Hold>) -> Result<Option<RawKv>, HistoryError> {
+    fn read(
+        &self,
+        pairs: &[Stored<'_>],
+        hold: Option<&Hold>,
+    ) -> Result<Vec<Option<RawKv>>, HistoryError> {
         let hold = hold.ok_or(HistoryError::Compacted)?;
-        let read = || hold.read(self, pair.location);
-        match self.corruption().unless_repairing(read) {
-            None => Err(HistoryError::Repairing),
-            Some(Ok(pair)) => Ok(Some(pair)),
-            // The repair reports a corrupt record.
-            Some(Err(mvcc::Error::CorruptRecord(_))) => Ok(None),
-            Some(Err(mvcc::Error::Closed)) => Err(HistoryError::Compacted),
-            Some(Err(error)) => Err(HistoryError::Store(error.to_string())),
+        let read = || hold.read(self, pairs.iter().map(|pair| pair.location));
+        match read() {
+            Ok(all) if all.iter().all(Option::is_some) => Ok(all),
+            Ok(_) if self.corruption().is_repair_pending() => return Err(HistoryError::Repairing),
+            // A repair may have completed since the read. Otherwise it reports the record.
+            Ok(_) => read(),
+            Err(error) => Err(error),
         }
+        .map_err(|_| HistoryError::Compacted)
     }
 
     fn fits_in_memory(&self) -> bool {

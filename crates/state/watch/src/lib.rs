@@ -21,6 +21,7 @@ mod sorted_runs;
 mod spec;
 mod stats;
 mod stream;
+mod testing;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -35,7 +36,6 @@ pub use item::{Body, Events, Filters, WatchItem};
 pub use listing::Origin;
 pub use log::LogLimits;
 pub use mvcc::{Event, EventKind, Hold, Location};
-pub use previous::Previous;
 pub use queue::StreamConfig;
 pub use revision::{Revision, RevisionData};
 pub use spec::WatchSpec;

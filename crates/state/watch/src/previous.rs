@@ -1,12 +1,10 @@
-//! The previous pairs of a response's events: where they are, and reading those in the store.
-
-use std::sync::Arc;
+//! The previous pairs of a response's events: which ones it needs, and where they are.
 
 use api::RawKv;
 use mvcc::{Hold, Location};
 
 use crate::Event;
-use crate::history::{History, HistoryError, Stored};
+use crate::history::{History, HistoryError};
 use crate::item::{Events, Part};
 
 /// Responses with more events of one revision share the locations of its previous pairs.
@@ -14,7 +12,7 @@ const MAX_UNSHARED_LOCATIONS: usize = 256;
 
 /// The previous pair that an event is sent with.
 #[derive(Clone, Copy, Debug)]
-pub enum Previous<'e> {
+pub(crate) enum Previous<'e> {
     /// The event is sent without one.
     None,
     /// The event carries it, even after a compaction, as on a member that catches up after a long
@@ -32,29 +30,21 @@ impl<'e> Previous<'e> {
             _ => Self::Stored(revision - 1),
         }
     }
-
-    fn locate(
-        self,
-        event: &Event,
-        history: &dyn History,
-    ) -> Result<Option<Location>, HistoryError> {
-        match self {
-            Self::Stored(revision) => history.locate(&event.key, revision),
-            Self::None | Self::Known(_) => Ok(None),
-        }
-    }
 }
 
 impl Events {
-    /// Returns the events in order, each with the key's pair at the previous revision if the
-    /// watcher needs it. That pair is never the result of a change in the same transaction.
-    pub fn with_previous(&self) -> impl Iterator<Item = (&Event, Previous<'_>)> {
-        self.parts.iter().flat_map(move |part| {
-            part.iter()
-                .map(move |event| (event, self.previous(part, event)))
-        })
+    /// Returns whether the previous pair of any event must be read from the store.
+    pub fn needs_store(&self) -> bool {
+        self.parts.iter().any(|part| self.part_needs_store(part))
     }
 
+    fn part_needs_store(&self, part: &Part) -> bool {
+        let is_stored = |event| matches!(self.previous(part, event), Previous::Stored(_));
+        self.prev_kv && part.iter().any(is_stored)
+    }
+
+    /// Returns the key's pair at the previous revision, if the watcher needs it. That pair is never
+    /// the result of a change in the same transaction.
     pub(crate) fn previous<'e>(&self, part: &Part, event: &'e Event) -> Previous<'e> {
         let revision = part.entry.revision;
         if self.prev_kv && revision > self.compacted {
@@ -78,8 +68,8 @@ enum Table {
 
 /// The previous pairs that a response must read from the store. The index provides their sizes, so
 /// the length of the response is known before any of them is read.
+#[derive(Default)]
 pub(crate) struct StoredPairs {
-    history: Arc<dyn History>,
     /// One for each part, or none if the response needs no pair from the store.
     tables: Vec<Table>,
     own: Vec<Option<Location>>,
@@ -87,31 +77,23 @@ pub(crate) struct StoredPairs {
 }
 
 impl StoredPairs {
-    pub fn locate(events: &Events, history: Arc<dyn History>) -> Result<Self, HistoryError> {
-        let needs_store = |part: &Part| {
-            let is_stored = |event| matches!(events.previous(part, event), Previous::Stored(_));
-            events.prev_kv && part.iter().any(is_stored)
-        };
-        let (mut tables, mut own, mut hold) = (Vec::new(), Vec::new(), None);
-        if let Some(first) = events.parts.iter().find(|part| needs_store(part)) {
-            // In this order, every compaction either is seen here or sees the hold.
-            hold = history.hold(first.entry.revision - 1);
-            let compacted = history.compact_revision();
-            tables.reserve_exact(events.parts.len());
+    pub fn locate(events: &Events, history: &dyn History) -> Result<Self, HistoryError> {
+        let mut stored = Self::default();
+        if let Some(first) = events
+            .parts
+            .iter()
+            .find(|part| events.part_needs_store(part))
+        {
+            // A compaction either fails the lookups below or sees this hold.
+            stored.hold = history.hold(first.entry.revision - 1);
             for part in &events.parts {
-                tables.push(if part.entry.revision > compacted && needs_store(part) {
-                    locate_part(part, &*history, &mut own)?
-                } else {
-                    Table::None
-                });
+                let is_needed = part.entry.revision > history.compact_revision()
+                    && events.part_needs_store(part);
+                let table = is_needed.then(|| locate_part(part, history, &mut stored.own));
+                stored.tables.push(table.unwrap_or(Ok(Table::None))?);
             }
         }
-        Ok(Self {
-            history,
-            tables,
-            own,
-            hold,
-        })
+        Ok(stored)
     }
 
     /// Returns the location for event `number` of `part`, which is at `position` in the response.
@@ -123,10 +105,8 @@ impl StoredPairs {
         }
     }
 
-    /// Reads a located pair. Returns `None` if its record is corrupt.
-    pub fn read(&self, stored: &Stored<'_>) -> Result<Option<RawKv>, HistoryError> {
-        let pair = self.history.read(stored, self.hold.as_ref())?;
-        Ok(pair.filter(|pair| pair.encoded().len() == stored.location.size()))
+    pub const fn hold(&self) -> Option<&Hold> {
+        self.hold.as_ref()
     }
 }
 
@@ -136,18 +116,18 @@ fn locate_part(
     own: &mut Vec<Option<Location>>,
 ) -> Result<Table, HistoryError> {
     let entry = &part.entry;
-    let locate = |event: &Event| Previous::of(event, entry.revision).locate(event, history);
-    if part.len() > MAX_UNSHARED_LOCATIONS {
-        if entry.previous.get().is_none() {
-            let all: Result<_, _> = entry.events.iter().map(locate).collect();
-            // Another thread may have been faster.
-            let _ = entry.previous.set(all?);
-        }
-        return Ok(Table::Shared);
+    let locate = |events: &mut dyn Iterator<Item = &Event>| {
+        let keys: Vec<_> = events.map(|event| &event.key[..]).collect();
+        history.locate(&keys, entry.revision - 1)
+    };
+    if part.len() <= MAX_UNSHARED_LOCATIONS {
+        let offset = own.len();
+        own.extend(locate(&mut part.iter())?);
+        return Ok(Table::Own(offset));
     }
-    let offset = own.len();
-    for event in part.iter() {
-        own.push(locate(event)?);
+    if entry.previous.get().is_none() {
+        // Another thread may have been faster.
+        let _ = entry.previous.set(locate(&mut entry.events.iter())?.into());
     }
-    Ok(Table::Own(offset))
+    Ok(Table::Shared)
 }

@@ -418,10 +418,9 @@ fn compact_during_a_response() -> (Member, watch::Encoder, Vec<u8>) {
         panic!("no events");
     };
     let header = api::etcdserverpb::ResponseHeader::default();
-    let mut encoder =
-        watch::Encoder::new(header, 0, events, member.hub.history(), usize::MAX).unwrap();
-    encoder.begin_message(|_, _| ()).unwrap();
-    let first = encoder.next_chunk().unwrap().to_vec();
+    let mut encoder = watch::Encoder::new(header, 0, events, &*member.store, usize::MAX).unwrap();
+    encoder.begin_message(|_| []).unwrap();
+    let first = encoder.next_chunk(&*member.store).unwrap().to_vec();
     member.compact(last);
     (member, encoder, first)
 }
@@ -440,7 +439,7 @@ fn a_response_that_is_read_keeps_its_previous_pairs_across_a_compaction() {
     let (member, mut encoder, mut bytes) = compact_during_a_response();
     while encoder.is_in_message() {
         check_space(&member, bytes.len() as u64);
-        bytes.extend_from_slice(&encoder.next_chunk().unwrap());
+        bytes.extend_from_slice(&encoder.next_chunk(&*member.store).unwrap());
     }
     let response: api::etcdserverpb::WatchResponse = prost::Message::decode(&bytes[..]).unwrap();
     assert_eq!(response.events.len(), 1000);
@@ -457,5 +456,8 @@ fn a_response_that_stalls_while_space_is_short_releases_the_database_and_fails()
     for minutes in 0..2 {
         check_space(&member, minutes);
     }
-    assert_eq!(encoder.next_chunk(), Err(watch::HistoryError::Compacted));
+    assert_eq!(
+        encoder.next_chunk(&*member.store),
+        Err(watch::HistoryError::Compacted)
+    );
 }

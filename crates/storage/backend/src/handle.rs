@@ -93,11 +93,7 @@ impl Backend {
             .collect();
         let frozen = layers.frozen().clone();
         drop(layers);
-        let resolve = |(key, change): (&K, Option<Change>)| match change {
-            Some(change) => Ok(change),
-            None => frozen.get(bucket, key.as_ref()),
-        };
-        keys.iter().zip(unsealed).map(resolve).collect()
+        frozen.get_many(bucket, keys.iter().map(K::as_ref).zip(unsealed))
     }
 
     /// Calls `visit` for each key in `[start, end)` in key order, until it returns `Break`. An

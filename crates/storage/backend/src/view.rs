@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::layer::Layer;
+use crate::layer::{Change, Layer};
 use crate::layers::Batch;
 use crate::merge::{self, Visit};
 use crate::position::Position;
@@ -28,6 +28,26 @@ impl Frozen {
             }
         }
         crate::file::get(&self.base, bucket, key)
+    }
+
+    /// Returns the values of keys, each of which comes with its newer change if it has one.
+    pub fn get_many<'k>(
+        &self,
+        bucket: Bucket,
+        keys: impl Iterator<Item = (&'k [u8], Option<Change>)>,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let stored = self.base.bucket(bucket.name().as_bytes())?;
+        let mut lookup = stored.map(bbolt::Bucket::lookups);
+        let get = |(key, newer): (&[u8], Option<Change>)| {
+            let mut batches = self.batches.iter().rev();
+            let sealed = || batches.find_map(|batch| batch.layer.get(bucket, key).cloned());
+            Ok(match (newer.or_else(sealed), &mut lookup) {
+                (Some(change), _) => change,
+                (None, Some(lookup)) => lookup(key)?.map(Bytes::copy_from_slice),
+                (None, None) => None,
+            })
+        };
+        keys.map(get).collect()
     }
 }
 
@@ -92,6 +112,17 @@ impl View {
             Some(change) => Ok(change.clone()),
             None => self.frozen.get(bucket, key),
         }
+    }
+
+    /// Like [`View::get`] for each key, but faster if they are neighbours.
+    pub fn get_many<K: AsRef<[u8]>>(
+        &self,
+        bucket: Bucket,
+        keys: &[K],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let newer = |key| self.current.as_ref()?.get(bucket, key).cloned();
+        let keys = keys.iter().map(K::as_ref);
+        (self.frozen).get_many(bucket, keys.map(|key| (key, newer(key))))
     }
 
     /// Like [`View::get`], but does not copy the value.

@@ -5,7 +5,7 @@ use crate::cursor::Cursor;
 use crate::error::{Error, corrupt};
 use crate::format::{BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, MAX_DEPTH};
 use crate::page::{Element, Page};
-use crate::space::{NodeRef, Space};
+use crate::space::{NodeRef, Space, View};
 
 /// Read-only view of a bucket in a transaction. Returned slices live as long as the transaction.
 #[derive(Clone, Copy, Debug)]
@@ -57,16 +57,16 @@ impl<'a> Bucket<'a> {
 
     /// Returns the leaf element for `key`, whether it holds a value or a bucket.
     pub(crate) fn element(&self, key: &[u8]) -> Result<Option<Element<'a>>, Error> {
+        element_in(&self.leaf(key)?, key)
+    }
+
+    /// Returns the leaf in which `key` belongs.
+    fn leaf(&self, key: &[u8]) -> Result<View<'a>, Error> {
         let mut node = self.root;
         for _ in 0..MAX_DEPTH {
             let view = self.space.view(node)?;
             if view.is_leaf() {
-                let (index, exact) = view.search(key)?;
-                return if exact {
-                    view.element(index).map(Some)
-                } else {
-                    Ok(None)
-                };
+                return Ok(view);
             }
             if view.count() == 0 {
                 return Err(corrupt(view.page_id(), "branch without children"));
@@ -78,10 +78,22 @@ impl<'a> Bucket<'a> {
 
     /// Returns the value of `key`, or `None` if the key is missing or names a nested bucket.
     pub fn get(&self, key: &[u8]) -> Result<Option<&'a [u8]>, Error> {
-        let element = self.element(key)?;
-        Ok(element
-            .filter(|e| e.flags & ELEMENT_BUCKET == 0)
-            .map(|e| e.value))
+        self.lookups()(key)
+    }
+
+    /// Returns a function like [`Bucket::get`] that is faster for a key in the leaf of the previous one.
+    pub fn lookups(self) -> impl FnMut(&[u8]) -> Result<Option<&'a [u8]>, Error> {
+        let mut last = None;
+        move |key| {
+            let leaf = match last.take() {
+                Some(leaf) if spans(&leaf, key)? => leaf,
+                _ => self.leaf(key)?,
+            };
+            let element = element_in(last.insert(leaf), key)?;
+            Ok(element
+                .filter(|e| e.flags & ELEMENT_BUCKET == 0)
+                .map(|e| e.value))
+        }
     }
 
     /// Returns the nested bucket `name`.
@@ -162,6 +174,16 @@ impl<'a> Bucket<'a> {
             state: IterState::Start,
         }
     }
+}
+
+fn element_in<'a>(leaf: &View<'a>, key: &[u8]) -> Result<Option<Element<'a>>, Error> {
+    let (index, exact) = leaf.search(key)?;
+    exact.then(|| leaf.element(index)).transpose()
+}
+
+/// Returns whether `key` lies between the first and the last key of a leaf.
+fn spans(leaf: &View<'_>, key: &[u8]) -> Result<bool, Error> {
+    Ok(leaf.count() > 0 && leaf.key(0)? <= key && key <= leaf.key(leaf.count() - 1)?)
 }
 
 /// Iterator over bucket names in ascending order. Stops after the first error.

@@ -156,7 +156,7 @@ impl InFlight {
 
     /// Returns whether memory that a stalled client holds is needed by others.
     pub fn is_contended(&self) -> bool {
-        self.is_full() || self.in_line() > 0
+        self.is_full() || self.usage().waiting > 0
     }
 
     /// Returns whether the charges alone exceed the limit by half. Waiting no longer bounds the
@@ -175,11 +175,6 @@ impl InFlight {
     /// change means that other clients need memory.
     pub fn shortages(&self) -> u64 {
         self.0.shortages.load(Relaxed)
-    }
-
-    /// Returns the number of reservations for which the pool has no room.
-    pub fn in_line(&self) -> usize {
-        self.0.waiting.load(Relaxed)
     }
 
     /// Counts a call or connection that was ended to free memory.

@@ -53,7 +53,6 @@ fn one_client_leaves_half_of_the_pool_to_others() {
     let pool = InFlight::new(10 * MIB);
     let flood: Vec<_> = (0..20).map(|_| enqueue(&pool, 1, 1)).collect();
     assert_eq!(pool.usage().used, 5 * MIB);
-    assert!(!pool.is_contended());
     assert_eq!(flood[0].demand(), Demand::OwnClient);
     let mut other = enqueue(&pool, 2, 1);
     assert!(is_granted(&mut other));

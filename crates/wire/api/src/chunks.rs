@@ -92,6 +92,12 @@ impl Chunker {
         self.buffer.extend_from_slice(bytes);
     }
 
+    /// Appends the fields of a small message.
+    pub fn put_message(&mut self, message: &impl prost::Message) {
+        self.reserve(1);
+        message.encode_raw(&mut self.buffer);
+    }
+
     /// Appends the key and the length of a field.
     #[inline]
     pub fn put_prefix(&mut self, field: u32, length: usize) {

@@ -1,4 +1,5 @@
 //! Direct encoders for parts of the most frequent responses, which avoid building messages first.
+//! The server does not use them. They stay because the client crates re-export this one.
 //!
 //! Concatenating protobuf encodings merges the messages, so this output can be combined with that
 //! of `prost`.

@@ -37,9 +37,7 @@ impl Encoder {
     pub fn new(partial: Partial<impl HasPairs>) -> Result<Self, Status> {
         let Layout { mut pieces, length } = Layout::new(partial);
         frame::check_sendable(length)?;
-        let mut header = Vec::with_capacity(frame::HEADER_BYTES);
-        frame::put_header(&mut header, length);
-        pieces.push_front(Piece::Encoded(header.into()));
+        pieces.push_front(Piece::Encoded(frame::header(length).to_vec().into()));
         let mut encoder = Self {
             pieces: VecDeque::new(),
             length,

@@ -7,31 +7,26 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use api::Error;
-use api::chunks::CHUNK_BYTES;
-use api::etcdserverpb as pb;
 use bytes::Bytes;
 use member_api::Frontend;
 use metrics::WatchResponseKind;
-use prost::Message as _;
 use threads::InlinePhase;
 use tonic::Status;
-use watch::{
-    Body, Encoder, EventKind, Events, HistoryError, Origin, Previous, StreamReceiver, WatchItem,
-};
+use watch::{Body, Encoder, History, HistoryError, Origin, StreamReceiver, WatchItem};
 
 use super::body::Feed;
 use super::frame;
 use super::services::Services;
 use super::tally::Tally;
 
-/// Upper bound on the size of a response or event, excluding its key-value pairs.
-const OVERHEAD_BYTES: usize = 80;
-
 /// How long a response waits before it retries a previous value that is being repaired.
 const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum number of previous values that an inline poll reads from the store for one response.
 const MAX_INLINE_STORE_READS: usize = 4;
+
+/// Maximum number of events of one response that an inline poll encodes.
+const MAX_INLINE_EVENTS: usize = 512;
 
 /// The error for a response whose previous pairs were compacted, and whose space was needed.
 const TOO_SLOW: &str = "etcdserver: watch response was not read in time";
@@ -57,6 +52,7 @@ pub(super) struct WatchResponses<F> {
     services: Arc<Services<F>>,
     tally: Arc<Tally>,
     receiver: StreamReceiver,
+    history: Arc<dyn History>,
     origin: Origin,
     /// The next chunk to send.
     next: Option<Bytes>,
@@ -86,6 +82,7 @@ impl<F: Frontend> WatchResponses<F> {
             services: Arc::clone(services),
             tally: Arc::clone(tally),
             receiver,
+            history: services.member.watch_hub().history(),
             origin,
             next: None,
             current: None,
@@ -97,60 +94,68 @@ impl<F: Frontend> WatchResponses<F> {
         }
     }
 
-    /// Returns an item's only chunk, or makes it the current item.
-    fn begin_item(&mut self, item: WatchItem) -> Option<Bytes> {
-        let started = Instant::now();
-        let Body::Events(events) = &item.body else {
-            let response = item.without_events(self.services.member.header());
-            let message = frame::encode(&response);
+    /// Polls for the first chunk of an item.
+    fn poll_item(
+        &mut self,
+        mut item: WatchItem,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>> {
+        let mut header = self.services.member.header();
+        let Body::Events(events) = item.body else {
+            let (started, message) = (Instant::now(), frame::encode(&item.without_events(header)));
             let kind = match item.body {
                 Body::Progress => WatchResponseKind::Progress,
                 _ => WatchResponseKind::Control,
             };
             self.begin_message(kind, started, message.len() - frame::HEADER_BYTES);
-            return Some(message);
+            return Poll::Ready(Ok(message));
         };
-        let Some(message) = self.encode_directly(&item, events) else {
-            self.begin_chunks(item);
-            return None;
+        // Raft waits for an inline poll, so that poll must be short and must not wait for the disk.
+        let is_cheap = events.len() <= MAX_INLINE_EVENTS
+            && (!events.needs_store()
+                || events.len() <= MAX_INLINE_STORE_READS && self.history.fits_in_memory());
+        header.revision = item.revision;
+        let limit = self.services.settings.max_receive_bytes();
+        let encoder = if is_cheap || InlinePhase::current() != InlinePhase::Polling {
+            Encoder::new(header, item.watch_id, events, &*self.history, limit)
+                .inspect_err(|_| self.retry_later())
+        } else {
+            Err(events)
         };
-        self.services
-            .record_events(&self.origin, events, started, message.len());
-        let kind = WatchResponseKind::Events(events.len());
-        self.begin_message(kind, started, message.len() - frame::HEADER_BYTES);
-        Some(message)
+        match encoder {
+            Ok(encoder) => self.poll_chunks(
+                Chunked {
+                    encoder,
+                    is_cheap,
+                    must_yield: false,
+                },
+                cx,
+            ),
+            Err(events) => {
+                item.body = Body::Events(events);
+                self.current = Some(Current::Postponed(Box::new(item)));
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Polls for the next chunk of an item, and makes it the current item unless that was its last.
+    fn poll_chunks(
+        &mut self,
+        mut item: Chunked,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>> {
+        let chunk = self.poll_chunk(&mut item, cx);
+        if !item.encoder.is_finished() {
+            self.current = Some(Current::Chunked(Box::new(item)));
+        }
+        chunk
     }
 
     fn begin_message(&mut self, kind: WatchResponseKind, started: Instant, length: usize) {
         self.tally.sent(length);
         self.sending = Some((kind, started));
-    }
-
-    fn begin_chunks(&mut self, item: WatchItem) {
-        let history = self.services.member.watch_hub().history();
-        // Raft waits for an inline poll, so that poll must not wait for the disk.
-        let is_cheap = history.fits_in_memory()
-            && matches!(&item.body, Body::Events(events) if events.len() <= MAX_INLINE_STORE_READS);
-        if !is_cheap && InlinePhase::current() == InlinePhase::Polling {
-            self.current = Some(Current::Postponed(Box::new(item)));
-        } else if let Body::Events(events) = &item.body {
-            let header = pb::ResponseHeader {
-                revision: item.revision,
-                ..self.services.member.header()
-            };
-            let limit = self.services.settings.max_receive_bytes();
-            let encoder = Encoder::new(header, item.watch_id, events.clone(), history, limit);
-            self.current = Some(if let Ok(encoder) = encoder {
-                Current::Chunked(Box::new(Chunked {
-                    encoder,
-                    is_cheap,
-                    must_yield: false,
-                }))
-            } else {
-                self.retry_later();
-                Current::Postponed(Box::new(item))
-            });
-        }
     }
 
     fn retry_later(&mut self) {
@@ -171,15 +176,14 @@ impl<F: Frontend> WatchResponses<F> {
         }
         let (encoder, started) = (&mut item.encoder, Instant::now());
         if !encoder.is_in_message()
-            && let Some(message) =
-                encoder.begin_message(|length, out| frame::put_header(out, length))
+            && let Some(message) = encoder.begin_message(frame::header)
         {
             let (origin, sent) = (&self.origin, frame::HEADER_BYTES + message.length);
             (self.services).record_events(origin, encoder.events(), started, sent);
             let kind = WatchResponseKind::Events(message.events);
             self.begin_message(kind, started, message.length);
         }
-        match encoder.next_chunk() {
+        match encoder.next_chunk(&*self.history) {
             Ok(chunk) => {
                 item.must_yield = true;
                 self.is_in_message = encoder.is_in_message();
@@ -194,41 +198,6 @@ impl<F: Frontend> WatchResponses<F> {
         }
     }
 
-    /// Encodes a small response at once. Returns `None` if a previous pair must be read from the
-    /// store, or if the response may exceed one chunk. It is never large enough to be fragmented.
-    fn encode_directly(&self, item: &WatchItem, events: &Events) -> Option<Bytes> {
-        let mut capacity = OVERHEAD_BYTES;
-        for (event, previous) in events.with_previous() {
-            capacity += OVERHEAD_BYTES + event.kv.encoded().len();
-            capacity += match previous {
-                Previous::None => 0,
-                Previous::Known(prev) => prev.encoded().len(),
-                Previous::Stored(_) => return None,
-            };
-            if capacity > CHUNK_BYTES {
-                return None;
-            }
-        }
-        let term = self.services.member.header().raft_term;
-        let mut message = Vec::with_capacity(capacity);
-        frame::put(&mut message, |out| {
-            self.services.headers.put(item.revision, term, out);
-            let response = pb::WatchResponse {
-                watch_id: item.watch_id,
-                ..pb::WatchResponse::default()
-            };
-            response.encode_raw(out);
-            for (event, previous) in events.with_previous() {
-                let prev = match previous {
-                    Previous::Known(prev) => Some(prev),
-                    Previous::None | Previous::Stored(_) => None,
-                };
-                api::put_event(event.kind == EventKind::Delete, &event.kv, prev, out);
-            }
-        });
-        Some(message.into())
-    }
-
     /// Polls for the next chunk of the current item, or else of the receiver's next one.
     fn poll_encode(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         if let Some(retry) = &mut self.retry {
@@ -239,23 +208,11 @@ impl<F: Frontend> WatchResponses<F> {
             None => {
                 let item = ready!(self.receiver.poll_recv(cx)).ok_or(Error::Stopped)?;
                 self.idle = self.receiver.is_quiet();
-                if let Some(message) = self.begin_item(item) {
-                    return Poll::Ready(Ok(message));
-                }
+                self.poll_item(item, cx)
             }
-            Some(Current::Postponed(item)) => self.begin_chunks(*item),
-            chunked => self.current = chunked,
+            Some(Current::Postponed(item)) => self.poll_item(*item, cx),
+            Some(Current::Chunked(item)) => self.poll_chunks(*item, cx),
         }
-        let is_chunked = |current: &mut Current| matches!(current, Current::Chunked(_));
-        let Some(Current::Chunked(mut item)) = self.current.take_if(is_chunked) else {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        };
-        let chunk = self.poll_chunk(&mut item, cx);
-        if !item.encoder.is_finished() {
-            self.current = Some(Current::Chunked(item));
-        }
-        chunk
     }
 
     /// Records the send metrics for the message that the transport has taken.

@@ -423,18 +423,14 @@ pub fn encode(message: &impl Message) -> Bytes {
     buffer.into()
 }
 
-/// Writes an uncompressed message with its header; returns the message's length.
-pub fn put(buffer: &mut Vec<u8>, message: impl FnOnce(&mut Vec<u8>)) -> usize {
-    let start = buffer.len();
-    put_header(buffer, 0);
-    message(buffer);
-    let length = buffer.len() - start - HEADER_BYTES;
-    buffer[start + 1..start + HEADER_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
-    length
+/// Returns the header of an uncompressed message.
+pub fn header(length: usize) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    header[1..].copy_from_slice(&(length as u32).to_be_bytes());
+    header
 }
 
 /// Writes the header of an uncompressed message.
 pub fn put_header(buffer: &mut impl BufMut, length: usize) {
-    buffer.put_u8(0);
-    buffer.put_u32(length as u32);
+    buffer.put_slice(&header(length));
 }

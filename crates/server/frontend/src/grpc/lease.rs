@@ -108,8 +108,6 @@ impl<F: Frontend> OpenStream<F> {
             tally: Arc::clone(&self.tally),
             boundary: call.messages.boundary_flag(),
             origin: self.services.origin(&call),
-            header: Vec::new(),
-            state: (0, 0),
         };
         let body = self.body(*call, Services::lease_keep_alive);
         body.running_ahead()
@@ -126,33 +124,19 @@ struct InlineRenewals<F> {
     tally: Arc<Tally>,
     boundary: BoundaryFlag,
     origin: watch::Origin,
-    /// The encoded header of the last response. `state` holds its revision and term.
-    header: Vec<u8>,
-    state: (i64, u64),
 }
 
 impl<F: Frontend> InlineRenewals<F> {
-    fn renew(&mut self, message: &[u8], at: Instant, out: &mut Vec<u8>) -> Option<()> {
+    fn renew(&self, message: &[u8], at: Instant, out: &mut Vec<u8>) -> Option<()> {
         let request = pb::LeaseKeepAliveRequest::decode(message).ok()?;
         let services = &self.services;
         // The header reflects the state before the renewal.
-        let header = services.member.header();
-        let ttl = services.member.lease_renew_now(request.id, at)?;
-        let state = (header.revision, header.raft_term);
-        if self.header.is_empty() || self.state != state {
-            self.header.clear();
-            services.headers.put(state.0, state.1, &mut self.header);
-            self.state = state;
-        }
-        let length = frame::put(out, |out| {
-            out.extend_from_slice(&self.header);
-            let response = pb::LeaseKeepAliveResponse {
-                header: None,
-                id: request.id,
-                ttl,
-            };
-            response.encode_raw(out);
-        });
+        let (header, id) = (Some(services.member.header()), request.id);
+        let ttl = services.member.lease_renew_now(id, at)?;
+        let response = pb::LeaseKeepAliveResponse { header, id, ttl };
+        let length = response.encoded_len();
+        frame::put_header(out, length);
+        response.encode_raw(out);
         services.count_renewal(&self.tally, &self.origin, at, message.len(), length);
         Some(())
     }

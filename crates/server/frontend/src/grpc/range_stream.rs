@@ -66,7 +66,7 @@ impl<F: Frontend> Services<F> {
         Ok(())
     }
 
-    /// Sends a response that is not sorted by key, and so comes from one read.
+    /// Sends a response that is not sorted by key, and so comes from one read, a batch at a time.
     async fn send_sorted(
         &self,
         partial: Partial<pb::RangeResponse>,
@@ -89,40 +89,11 @@ impl<F: Frontend> Services<F> {
                 }
             }
         }
-        for chunk in split_response(response, self.settings.max_request_bytes) {
-            failpoint::pass_async!(beforeRangeStreamChunk);
-            out.send(&chunk).await;
-        }
+        failpoint::pass_async!(beforeRangeStreamChunk);
+        let range_response = Some(response);
+        out.send(&pb::RangeStreamResponse { range_response }).await;
         Ok(())
     }
-}
-
-/// Splits a response into parts of about `size` bytes of pairs.
-/// Only the last part has the header, `more` and `count`.
-fn split_response(
-    mut whole: pb::RangeResponse,
-    size: usize,
-) -> impl Iterator<Item = pb::RangeStreamResponse> {
-    let mut kvs = std::mem::take(&mut whole.kvs).into_iter().peekable();
-    let mut rest = Some(whole);
-    std::iter::from_fn(move || {
-        rest.as_ref()?;
-        let mut length = 0;
-        let mut part = Vec::new();
-        while length < size.max(1)
-            && let Some(kv) = kvs.next()
-        {
-            length += kv.encoded().len();
-            part.push(kv);
-        }
-        let last = kvs.peek().is_none().then(|| rest.take()).flatten();
-        Some(pb::RangeStreamResponse {
-            range_response: Some(pb::RangeResponse {
-                kvs: part,
-                ..last.unwrap_or_default()
-            }),
-        })
-    })
 }
 
 /// The cursor of a RangeStream.
@@ -218,19 +189,4 @@ fn successor(key: &[u8]) -> Bytes {
     next.put_slice(key);
     next.put_u8(0);
     next.freeze()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `--max-request-bytes=0` is a valid setting.
-    #[test]
-    fn chunk_size_of_zero_still_makes_progress() {
-        let whole = pb::RangeResponse {
-            kvs: vec![api::RawKv::encode(b"key", 1, 1, 1, b"value", 0); 3],
-            ..Default::default()
-        };
-        assert_eq!(split_response(whole, 0).take(10).count(), 3);
-    }
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::{Error, Headers};
+use api::Error;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
@@ -67,8 +67,6 @@ pub struct Services<F> {
     /// Canceled at shutdown, which terminates all streams.
     pub(super) stop: CancellationToken,
     pub(super) admission: Admission,
-    /// Encoder for response headers.
-    pub(super) headers: Headers,
 }
 
 impl<F: Frontend> Services<F> {
@@ -80,7 +78,6 @@ impl<F: Frontend> Services<F> {
         stop: CancellationToken,
     ) -> Arc<Self> {
         Arc::new(Self {
-            headers: Headers::new(&member.header()),
             member,
             settings,
             metrics,
@@ -238,23 +235,17 @@ impl<F: Frontend> Services<F> {
     /// in one buffer.
     pub(super) async fn unary<M: Message>(
         &self,
-        mut call: Box<Call>,
+        call: Box<Call>,
         work: impl AsyncFnOnce(&mut Call, &Tally) -> Result<M, Status>,
     ) -> Response<ResponseBody> {
-        let tally = self.begin(&call);
-        let result = match call.timeout {
-            None => work(&mut call, &tally).await,
-            timeout => Box::pin(with_timeout(timeout, work(&mut call, &tally))).await,
-        };
-        let finished = Instant::now();
-        let result = result.and_then(|message| {
+        let encode = async |call: &mut Call, tally: &Tally| {
+            let message = work(call, tally).await?;
             frame::check_sendable(message.encoded_len())?;
             let encoded = frame::encode(&message);
             tally.sent(encoded.len() - frame::HEADER_BYTES);
             Ok(ResponseBody::message(encoded))
-        });
-        self.log_if_slow(&call, &tally, finished);
-        finish(result, &tally)
+        };
+        self.unary_body(call, encode).await
     }
 
     /// Like [`Self::unary`], for a method whose response may be sent in chunks.

@@ -14,12 +14,11 @@ use std::time::{Duration, Instant};
 use api::Error;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use in_flight::{Demand, InFlight, READER_STALL_TIMEOUT, Reservation};
+use in_flight::{InFlight, Reservation};
 use member_api::{Frontend, Requirement, Snapshot};
 use prost::encoding::{WireType, encode_key, encode_varint, string, uint64};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::call::Call;
@@ -62,7 +61,7 @@ impl<F: Frontend> Services<F> {
         self.member
             .authorize(&call.caller(), Requirement::Root)
             .await?;
-        let memory = reserve_download().await?;
+        let mut memory = reserve_download().await?;
         let started = Instant::now();
         let deadline = call.deadline(out.tally.started());
         let snapshot = self.member.snapshot(deadline).await?;
@@ -74,18 +73,13 @@ impl<F: Frontend> Services<F> {
             "storage-version" = version,
             "sending database snapshot to client"
         );
-        let (messages, encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
+        let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
         threads::spawn("snapshot", move || encode(&snapshot, &messages))
             .map_err(|error| spawn_error(&error))?;
-        let (sink, mut forwarded) = mpsc::channel(1);
-        let forwarding = tokio::spawn(threads::task(forward(encoded, sink, memory)));
-        while let Some(message) = forwarded.recv().await {
+        while let Some(message) = encoded.recv().await {
             out.send_encoded(message?).await;
         }
-        if !matches!(forwarding.await, Ok(true)) {
-            let text = "etcdserver: response stalled while the member is short of memory";
-            return Err(Status::unavailable(text));
-        }
+        memory.set_depends_on_client(false);
         self.record_stream(&call, &out.tally);
         self.metrics
             .disk
@@ -103,37 +97,13 @@ impl<F: Frontend> Services<F> {
 }
 
 /// Waits for the memory of a download. This also limits the number of threads and of pinned views.
+/// While a download waits, the pool is contended, so the transports evict those that have stalled.
 async fn reserve_download() -> Result<Reservation, Error> {
     let mut memory = InFlight::responses().enqueue(Some(ALL_DOWNLOADS), DOWNLOAD_BYTES);
     let granted = poll_fn(|cx| memory.poll_granted(cx)).await;
     granted.map_err(|_| Error::TooManyRequests)?;
     memory.set_depends_on_client(true);
     Ok(memory)
-}
-
-/// Passes messages on, and returns whether it has passed on all. It gives up a stalled download whose
-/// memory others wait for, which needs a task because a call is not polled while its client stalls.
-async fn forward(
-    mut encoded: mpsc::Receiver<Result<Bytes, Status>>,
-    sink: Messages,
-    mut memory: Reservation,
-) -> bool {
-    loop {
-        let slot = match timeout(READER_STALL_TIMEOUT, sink.reserve()).await {
-            Ok(Ok(slot)) => slot,
-            Ok(Err(_)) => return false,
-            Err(_) if memory.demand() == Demand::None => continue,
-            Err(_) => {
-                InFlight::responses().record_eviction();
-                return false;
-            }
-        };
-        let Some(message) = encoded.recv().await else {
-            memory.set_depends_on_client(false);
-            return true;
-        };
-        slot.send(message);
-    }
 }
 
 /// Converts a failure to spawn a thread into a status.

@@ -64,7 +64,7 @@ pub struct Log {
 }
 
 impl Log {
-    pub fn kv_at(&self, key: &Bytes, at: i64) -> Option<RawKv> {
+    pub fn kv_at(&self, key: &[u8], at: i64) -> Option<RawKv> {
         let all = self.revisions.read().unwrap();
         let mut events = all
             .iter()
@@ -97,14 +97,23 @@ impl History for Log {
         Ok(HistoryChunk { revisions, next })
     }
 
-    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
-        let pair = self.kv_at(key, revision);
-        Ok(pair.map(|pair| Location::sized(pair.encoded().len())))
+    fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, HistoryError> {
+        let locate =
+            |key: &&[u8]| Some(Location::sized(self.kv_at(key, revision)?.encoded().len()));
+        Ok(keys.iter().map(locate).collect())
     }
 
-    fn read(&self, pair: &Stored<'_>, _: Option<&Hold>) -> Result<Option<RawKv>, HistoryError> {
-        let pair = self.kv_at(pair.key, pair.revision);
-        pair.map(Some).ok_or(HistoryError::Compacted)
+    fn read(
+        &self,
+        pairs: &[Stored<'_>],
+        _: Option<&Hold>,
+    ) -> Result<Vec<Option<RawKv>>, HistoryError> {
+        let read = |pair: &Stored<'_>| self.kv_at(pair.key, pair.revision).map(Some);
+        pairs
+            .iter()
+            .map(read)
+            .collect::<Option<_>>()
+            .ok_or(HistoryError::Compacted)
     }
 
     fn current_revision(&self) -> i64 {

@@ -499,8 +499,9 @@ fn a_repair_does_not_bring_back_a_compacted_record() {
     let first = member.put("a", "value");
     let copy = {
         let hold = member.store.hold(first);
-        let location = member.store.locate(b"a", first).unwrap().unwrap();
-        hold.read(&member.store, location).unwrap().into_encoded()
+        let locations = member.store.locate(&[b"a"], first).unwrap();
+        let pairs = hold.read(&member.store, locations.into_iter().flatten());
+        pairs.unwrap().remove(0).unwrap().into_encoded()
     };
     member.delete("a", "");
     let last = member.put("b", "1");

@@ -204,11 +204,11 @@ proptest! {
         let Body::Events(events) = drain(&mut receiver).remove(1).body else { panic!() };
         let written = sim.store.events(3);
         let mut expected = written.iter().filter(|event| event.key < key("k8"));
-        let mut encoder = Encoder::new(ResponseHeader::default(), 7, events, sim.store.clone(), MIB).unwrap();
-        while let Some(message) = encoder.begin_message(|_, _| ()) {
+        let mut encoder = Encoder::new(ResponseHeader::default(), 7, events, &*sim.store, MIB).unwrap();
+        while let Some(message) = encoder.begin_message(|_| []) {
             let mut bytes = Vec::new();
             while encoder.is_in_message() {
-                let chunk = encoder.next_chunk().unwrap();
+                let chunk = encoder.next_chunk(&*sim.store).unwrap();
                 prop_assert!(chunk.len() >= CHUNK_BYTES / 4 || !encoder.is_in_message());
                 let limit = if is_stored { 300_000 } else { 3 * CHUNK_BYTES };
                 prop_assert!(chunk.len() < limit);

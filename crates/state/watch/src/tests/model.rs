@@ -212,7 +212,7 @@ impl Client {
             body: Body::Events(events.clone()),
         };
         let response = item
-            .responses(ResponseHeader::default(), store.clone(), usize::MAX)
+            .responses(ResponseHeader::default(), &**store, usize::MAX)
             .unwrap()
             .remove(0);
         for (event, message) in events.iter().zip(&response.events) {

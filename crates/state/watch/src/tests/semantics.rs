@@ -490,7 +490,7 @@ fn responses(
         revision: 99,
         raft_term: 3,
     };
-    let responses = item.responses(header, sim.store.clone(), limit).unwrap();
+    let responses = item.responses(header, &*sim.store, limit).unwrap();
     for response in &responses {
         let header = response.header.as_ref().unwrap();
         assert_eq!(

@@ -115,7 +115,7 @@ fn delete(key: &Bytes, revision: i64, prev: Option<RawKv>) -> Event {
 }
 
 impl Store {
-    pub fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv> {
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<RawKv> {
         let data = self.data.lock();
         if revision < data.compacted {
             return None;
@@ -184,14 +184,23 @@ impl History for Store {
         Ok(chunk)
     }
 
-    fn locate(&self, key: &Bytes, revision: i64) -> Result<Option<Location>, HistoryError> {
-        let pair = self.kv_at(key, revision);
-        Ok(pair.map(|pair| Location::sized(pair.encoded().len())))
+    fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, HistoryError> {
+        let locate =
+            |key: &&[u8]| Some(Location::sized(self.kv_at(key, revision)?.encoded().len()));
+        Ok(keys.iter().map(locate).collect())
     }
 
-    fn read(&self, pair: &Stored<'_>, _: Option<&Hold>) -> Result<Option<RawKv>, HistoryError> {
-        let pair = self.kv_at(pair.key, pair.revision);
-        pair.map(Some).ok_or(HistoryError::Compacted)
+    fn read(
+        &self,
+        pairs: &[Stored<'_>],
+        _: Option<&Hold>,
+    ) -> Result<Vec<Option<RawKv>>, HistoryError> {
+        let read = |pair: &Stored<'_>| self.kv_at(pair.key, pair.revision).map(Some);
+        pairs
+            .iter()
+            .map(read)
+            .collect::<Option<_>>()
+            .ok_or(HistoryError::Compacted)
     }
 
     fn current_revision(&self) -> i64 {

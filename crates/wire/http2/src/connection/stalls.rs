@@ -50,7 +50,7 @@ impl<S: Service> Connection<S> {
         // A bulk response that has nothing to send may itself be in line for memory.
         let may_be_in_line = |it: &&Stream<S>| it.is_bulk() && !it.has_unsent() && !it.is_parked;
         let own = self.streams.iter().filter(may_be_in_line).count();
-        is_running || had_shortage || pool.is_overdrawn() || pool.in_line() > own
+        is_running || had_shortage || pool.is_overdrawn() || pool.usage().waiting > own
     }
 
     /// Returns whether anything waits for the client to read.
