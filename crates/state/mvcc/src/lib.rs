@@ -49,6 +49,7 @@ mod shortlist;
 mod span;
 mod state;
 mod store;
+mod testing;
 mod txn;
 mod writer;
 

@@ -126,13 +126,9 @@ impl Hold {
     /// gives `None`.
     ///
     /// Fails with [`Error::Closed`] if the hold was released.
-    pub fn read(
-        &self,
-        store: &Store,
-        locations: impl Iterator<Item = Location>,
-    ) -> Result<Vec<Option<RawKv>>, Error> {
+    pub fn read(&self, store: &Store, locations: &[Location]) -> Result<Vec<Option<RawKv>>, Error> {
         self.0.reads.fetch_add(1, Ordering::Relaxed);
-        let mut rows: Vec<_> = locations.map(Row::at).collect();
+        let mut rows: Vec<_> = locations.iter().copied().map(Row::at).collect();
         match self.load(store, &mut rows) {
             // A repair does not reach a pinned view.
             Err(_) if self.view().is_some() => Err(Error::Closed),

@@ -25,24 +25,11 @@ fn next_step_leaves(leaves: usize) -> usize {
 }
 
 impl Store {
-    /// Reads a range of keys. An empty `end` selects `key` alone, and `\0` selects all keys from
-    /// `key` on. Otherwise `end` is exclusive.
+    /// Reads a range of keys, and defers the pairs that exceed the allowance of `deferral`. An empty
+    /// `end` selects `key` alone, and `\0` selects all keys from `key` on. Otherwise `end` is exclusive.
     ///
     /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the requested revision cannot be
-    /// read. Blocks while the index is being rebuilt.
-    pub fn range(
-        &self,
-        key: &[u8],
-        end: &[u8],
-        options: &RangeOptions,
-    ) -> Result<RangeResult, Error> {
-        self.until_consistent(|| {
-            self.try_range(KeyRange::new(key, end), options, &mut Deferral::never())
-        })
-    }
-
-    /// Like [`Store::range`], but defers the pairs that exceed the allowance of `deferral`, and
-    /// fails with [`Error::Rebuilding`] instead of blocking.
+    /// read, and with [`Error::Rebuilding`] while the index is being rebuilt.
     pub fn range_deferring(
         &self,
         key: &[u8],

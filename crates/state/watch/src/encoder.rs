@@ -8,9 +8,10 @@ use api::RawKv;
 use api::chunks::{Chunker, Owner, field_len};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::Bytes;
+use mvcc::Location;
 use prost::Message as _;
 
-use crate::history::{History, HistoryError, Stored};
+use crate::history::{History, HistoryError};
 use crate::item::Events;
 use crate::previous::{Previous, StoredPairs};
 use crate::{Event, EventKind};
@@ -53,7 +54,7 @@ struct Located<'e> {
     /// The previous pair if the event carries it.
     known: Option<&'e RawKv>,
     /// The previous pair if it must be read.
-    stored: Option<Stored<'e>>,
+    stored: Option<Location>,
     next: Position,
 }
 
@@ -61,7 +62,7 @@ impl Located<'_> {
     /// Returns the encoded length of the `Event` message.
     fn len(&self) -> usize {
         let known = self.known.map(|pair| pair.encoded().len());
-        let previous = known.or(self.stored.map(|pair| pair.location.size()));
+        let previous = known.or(self.stored.map(Location::size));
         let is_delete = self.event.kind == EventKind::Delete;
         usize::from(is_delete) * DELETE_TYPE.len()
             + field_len(self.event.kv.encoded().len())
@@ -77,7 +78,7 @@ impl Located<'_> {
         out.put_field(KV_FIELD, self.event.kv.encoded(), Owner::Shared);
         if let Some(pair) = self.known {
             out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Shared);
-        } else if let Some(size) = self.stored.map(|pair| pair.location.size()) {
+        } else if let Some(size) = self.stored.map(Location::size) {
             match read
                 .next()
                 .flatten()
@@ -107,15 +108,7 @@ impl Source {
         let (known, stored) = match self.events.previous(part, event) {
             Previous::None => (None, None),
             Previous::Known(pair) => (Some(pair), None),
-            Previous::Stored(revision) => {
-                let key = &event.key[..];
-                let stored = |location| Stored {
-                    key,
-                    revision,
-                    location,
-                };
-                (None, self.stored.get(at.part, part, at.number).map(stored))
-            }
+            Previous::Stored => (None, self.stored.get(at.part, part, at.number)),
         };
         Some(Located {
             event,
@@ -186,8 +179,8 @@ impl std::fmt::Debug for Encoder {
 }
 
 impl Encoder {
-    /// Prepares the response for a watcher. It reads the index, but no values. Returns the events if
-    /// the store is being repaired; the caller retries shortly.
+    /// Prepares the response for a watcher. It reads the index, but no values. Fails only with
+    /// [`HistoryError::Repairing`]; the caller retries shortly.
     ///
     /// If the watcher requested fragmentation, a response of `fragment_bytes` or more is split
     /// between events, so that each fragment is below the limit unless it holds a single event.
@@ -195,18 +188,16 @@ impl Encoder {
     pub fn new(
         header: ResponseHeader,
         watch_id: i64,
-        events: Events,
+        events: &Events,
         history: &dyn History,
         fragment_bytes: usize,
-    ) -> Result<Self, Events> {
+    ) -> Result<Self, HistoryError> {
         let head = WatchResponse {
             header: Some(header),
             watch_id,
             ..WatchResponse::default()
         };
-        let Ok(stored) = StoredPairs::locate(&events, history) else {
-            return Err(events);
-        };
+        let (events, stored) = (events.clone(), StoredPairs::locate(events, history)?);
         let source = Source { events, stored };
         let position = Position::default();
         let is_too_large = || (source.measure(position, head.encoded_len(), fragment_bytes)).1;

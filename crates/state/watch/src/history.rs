@@ -33,17 +33,6 @@ pub struct HistoryChunk {
     pub next: i64,
 }
 
-/// A key's pair at a revision, in the store.
-#[derive(Debug, Clone, Copy)]
-pub struct Stored<'k> {
-    /// The key.
-    pub key: &'k [u8],
-    /// The revision.
-    pub revision: i64,
-    /// The result of [`History::locate`].
-    pub location: Location,
-}
-
 /// The store operations that watchers need. Any thread may call them.
 pub trait History: Send + Sync {
     /// Returns the events from revision `from` on, up to `max_revisions` revisions and about
@@ -68,7 +57,7 @@ pub trait History: Send + Sync {
     /// Reads pairs that were located after `hold` was taken. A corrupt record gives `None`.
     fn read(
         &self,
-        pairs: &[Stored<'_>],
+        pairs: &[Location],
         hold: Option<&Hold>,
     ) -> Result<Vec<Option<RawKv>>, HistoryError>;
 
@@ -125,11 +114,11 @@ impl History for mvcc::Store {
 
     fn read(
         &self,
-        pairs: &[Stored<'_>],
+        pairs: &[Location],
         hold: Option<&Hold>,
     ) -> Result<Vec<Option<RawKv>>, HistoryError> {
         let hold = hold.ok_or(HistoryError::Compacted)?;
-        let read = || hold.read(self, pairs.iter().map(|pair| pair.location));
+        let read = || hold.read(self, pairs);
         match read() {
             Ok(all) if all.iter().all(Option::is_some) => Ok(all),
             Ok(_) if self.corruption().is_repair_pending() => return Err(HistoryError::Repairing),

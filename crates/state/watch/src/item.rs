@@ -131,7 +131,7 @@ impl Part {
         selected.map_or(number, |selected| selected[number] as usize)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> + Clone {
         let all = if self.selected.is_none() {
             &self.entry.events[..]
         } else {

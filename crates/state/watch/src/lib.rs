@@ -30,7 +30,7 @@ mod unsynced;
 mod watcher;
 
 pub use encoder::{Encoder, Message};
-pub use history::{History, HistoryChunk, HistoryError, Stored};
+pub use history::{History, HistoryChunk, HistoryError};
 pub use hub::{Config, Hub, ManualDriver};
 pub use item::{Body, Events, Filters, WatchItem};
 pub use listing::Origin;

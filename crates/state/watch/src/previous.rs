@@ -3,9 +3,9 @@
 use api::RawKv;
 use mvcc::{Hold, Location};
 
-use crate::Event;
 use crate::history::{History, HistoryError};
 use crate::item::{Events, Part};
+use crate::{Event, EventKind};
 
 /// Responses with more events of one revision share the locations of its previous pairs.
 const MAX_UNSHARED_LOCATIONS: usize = 256;
@@ -18,28 +18,30 @@ pub(crate) enum Previous<'e> {
     /// The event carries it, even after a compaction, as on a member that catches up after a long
     /// pause. This matters because clients such as Kubernetes abort a watch if `prev_kv` is missing.
     Known(&'e RawKv),
-    /// It must be read from the store at this revision.
-    Stored(i64),
-}
-
-impl<'e> Previous<'e> {
-    fn of(event: &'e Event, revision: i64) -> Self {
-        match &event.prev {
-            _ if event.create => Self::None,
-            Some(prev) if event.sub == 0 || prev.mod_revision() < revision => Self::Known(prev),
-            _ => Self::Stored(revision - 1),
-        }
-    }
+    /// It must be read from the store.
+    Stored,
 }
 
 impl Events {
-    /// Returns whether the previous pair of any event must be read from the store.
-    pub fn needs_store(&self) -> bool {
-        self.parts.iter().any(|part| self.part_needs_store(part))
+    /// Returns for each event whether it is a deletion, its pair, and its previous pair if the watcher
+    /// needs that; or `None` if the previous pair must be read from the store.
+    pub fn in_memory(
+        &self,
+    ) -> impl Iterator<Item = Option<(bool, &RawKv, Option<&RawKv>)>> + Clone {
+        self.parts.iter().flat_map(move |part| {
+            part.iter().map(move |event| {
+                let previous = match self.previous(part, event) {
+                    Previous::None => None,
+                    Previous::Known(pair) => Some(pair),
+                    Previous::Stored => return None,
+                };
+                Some((event.kind == EventKind::Delete, &event.kv, previous))
+            })
+        })
     }
 
     fn part_needs_store(&self, part: &Part) -> bool {
-        let is_stored = |event| matches!(self.previous(part, event), Previous::Stored(_));
+        let is_stored = |event| matches!(self.previous(part, event), Previous::Stored);
         self.prev_kv && part.iter().any(is_stored)
     }
 
@@ -47,10 +49,10 @@ impl Events {
     /// the result of a change in the same transaction.
     pub(crate) fn previous<'e>(&self, part: &Part, event: &'e Event) -> Previous<'e> {
         let revision = part.entry.revision;
-        if self.prev_kv && revision > self.compacted {
-            Previous::of(event, revision)
-        } else {
-            Previous::None
+        match &event.prev {
+            _ if !self.prev_kv || revision <= self.compacted || event.create => Previous::None,
+            Some(prev) if event.sub == 0 || prev.mod_revision() < revision => Previous::Known(prev),
+            _ => Previous::Stored,
         }
     }
 }

@@ -418,7 +418,7 @@ fn compact_during_a_response() -> (Member, watch::Encoder, Vec<u8>) {
         panic!("no events");
     };
     let header = api::etcdserverpb::ResponseHeader::default();
-    let mut encoder = watch::Encoder::new(header, 0, events, &*member.store, usize::MAX).unwrap();
+    let mut encoder = watch::Encoder::new(header, 0, &events, &*member.store, usize::MAX).unwrap();
     encoder.begin_message(|_| []).unwrap();
     let first = encoder.next_chunk(&*member.store).unwrap().to_vec();
     member.compact(last);

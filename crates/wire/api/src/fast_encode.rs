@@ -1,5 +1,4 @@
 //! Direct encoders for parts of the most frequent responses, which avoid building messages first.
-//! The server does not use them. They stay because the client crates re-export this one.
 //!
 //! Concatenating protobuf encodings merges the messages, so this output can be combined with that
 //! of `prost`.
@@ -8,7 +7,11 @@ use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encoded_len_varint};
 
 use crate::RawKv;
-use crate::etcdserverpb::ResponseHeader;
+use crate::chunks::CHUNK_BYTES;
+use crate::etcdserverpb::{ResponseHeader, WatchResponse};
+
+/// Upper bound on the size of a response or event, excluding its key-value pairs.
+const OVERHEAD_BYTES: usize = 80;
 
 const HEADER_FIELD: u32 = 1;
 const EVENTS_FIELD: u32 = 11;
@@ -47,6 +50,37 @@ impl Headers {
         out.extend_from_slice(&self.ids);
         state.encode_raw(out);
     }
+
+    /// Encodes a `WatchResponse` after `offset` zero bytes. An event is the arguments of [`put_event`].
+    /// Returns `None` if one is missing, or if the response may exceed one chunk.
+    #[doc(hidden)]
+    pub fn small_watch_response<'e>(
+        &self,
+        offset: usize,
+        (revision, raft_term): (i64, u64),
+        watch_id: i64,
+        events: impl Iterator<Item = Option<(bool, &'e RawKv, Option<&'e RawKv>)>> + Clone,
+    ) -> Option<Vec<u8>> {
+        let capacity = events
+            .clone()
+            .try_fold(offset + OVERHEAD_BYTES, |sum, event| {
+                let (_, kv, prev) = event?;
+                let bytes = kv.encoded().len() + prev.map_or(0, |prev| prev.encoded().len());
+                Some(sum + OVERHEAD_BYTES + bytes).filter(|sum| *sum <= CHUNK_BYTES)
+            })?;
+        let mut out = Vec::with_capacity(capacity);
+        out.resize(offset, 0);
+        self.put(revision, raft_term, &mut out);
+        let response = WatchResponse {
+            watch_id,
+            ..WatchResponse::default()
+        };
+        response.encode_raw(&mut out);
+        for (deleted, kv, prev) in events.flatten() {
+            put_event(deleted, kv, prev, &mut out);
+        }
+        Some(out)
+    }
 }
 
 /// Appends an event to an encoded `WatchResponse`.
@@ -81,7 +115,6 @@ fn put_varint(length: usize, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::etcdserverpb::WatchResponse;
     use crate::mvccpb::Event;
 
     #[test]

@@ -25,9 +25,6 @@ const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of previous values that an inline poll reads from the store for one response.
 const MAX_INLINE_STORE_READS: usize = 4;
 
-/// Maximum number of events of one response that an inline poll encodes.
-const MAX_INLINE_EVENTS: usize = 512;
-
 /// The error for a response whose previous pairs were compacted, and whose space was needed.
 const TOO_SLOW: &str = "etcdserver: watch response was not read in time";
 
@@ -94,63 +91,58 @@ impl<F: Frontend> WatchResponses<F> {
         }
     }
 
-    /// Polls for the first chunk of an item.
-    fn poll_item(
-        &mut self,
-        mut item: WatchItem,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<Bytes, Status>> {
-        let mut header = self.services.member.header();
-        let Body::Events(events) = item.body else {
-            let (started, message) = (Instant::now(), frame::encode(&item.without_events(header)));
-            let kind = match item.body {
-                Body::Progress => WatchResponseKind::Progress,
-                _ => WatchResponseKind::Control,
-            };
-            self.begin_message(kind, started, message.len() - frame::HEADER_BYTES);
-            return Poll::Ready(Ok(message));
+    /// Returns an item's only chunk, or makes it the current item.
+    fn begin_item(&mut self, item: WatchItem) -> Option<Bytes> {
+        let (started, header) = (Instant::now(), self.services.member.header());
+        let (kind, message) = match &item.body {
+            Body::Events(events) => {
+                let state = (item.revision, header.raft_term);
+                let (headers, offset) = (&self.services.headers, frame::HEADER_BYTES);
+                let small =
+                    headers.small_watch_response(offset, state, item.watch_id, events.in_memory());
+                let Some(mut message) = small else {
+                    self.begin_chunks(item);
+                    return None;
+                };
+                frame::fill_header(&mut message);
+                (self.services).record_events(&self.origin, events, started, message.len());
+                (WatchResponseKind::Events(events.len()), message.into())
+            }
+            Body::Progress => (
+                WatchResponseKind::Progress,
+                frame::encode(&item.without_events(header)),
+            ),
+            _ => (
+                WatchResponseKind::Control,
+                frame::encode(&item.without_events(header)),
+            ),
         };
-        // Raft waits for an inline poll, so that poll must be short and must not wait for the disk.
-        let is_cheap = events.len() <= MAX_INLINE_EVENTS
-            && (!events.needs_store()
-                || events.len() <= MAX_INLINE_STORE_READS && self.history.fits_in_memory());
-        header.revision = item.revision;
-        let limit = self.services.settings.max_receive_bytes();
-        let encoder = if is_cheap || InlinePhase::current() != InlinePhase::Polling {
-            Encoder::new(header, item.watch_id, events, &*self.history, limit)
-                .inspect_err(|_| self.retry_later())
-        } else {
-            Err(events)
+        self.begin_message(kind, started, message.len() - frame::HEADER_BYTES);
+        Some(message)
+    }
+
+    fn begin_chunks(&mut self, item: WatchItem) {
+        let Body::Events(events) = &item.body else {
+            return;
         };
-        match encoder {
-            Ok(encoder) => self.poll_chunks(
-                Chunked {
+        // Raft waits for an inline poll, so that poll must not wait for the disk.
+        let is_cheap = self.history.fits_in_memory() && events.len() <= MAX_INLINE_STORE_READS;
+        if is_cheap || InlinePhase::current() != InlinePhase::Polling {
+            let mut header = self.services.member.header();
+            header.revision = item.revision;
+            let limit = self.services.settings.max_receive_bytes();
+            if let Ok(encoder) = Encoder::new(header, item.watch_id, events, &*self.history, limit)
+            {
+                self.current = Some(Current::Chunked(Box::new(Chunked {
                     encoder,
                     is_cheap,
                     must_yield: false,
-                },
-                cx,
-            ),
-            Err(events) => {
-                item.body = Body::Events(events);
-                self.current = Some(Current::Postponed(Box::new(item)));
-                cx.waker().wake_by_ref();
-                Poll::Pending
+                })));
+                return;
             }
+            self.retry_later();
         }
-    }
-
-    /// Polls for the next chunk of an item, and makes it the current item unless that was its last.
-    fn poll_chunks(
-        &mut self,
-        mut item: Chunked,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<Bytes, Status>> {
-        let chunk = self.poll_chunk(&mut item, cx);
-        if !item.encoder.is_finished() {
-            self.current = Some(Current::Chunked(Box::new(item)));
-        }
-        chunk
+        self.current = Some(Current::Postponed(Box::new(item)));
     }
 
     fn begin_message(&mut self, kind: WatchResponseKind, started: Instant, length: usize) {
@@ -208,11 +200,23 @@ impl<F: Frontend> WatchResponses<F> {
             None => {
                 let item = ready!(self.receiver.poll_recv(cx)).ok_or(Error::Stopped)?;
                 self.idle = self.receiver.is_quiet();
-                self.poll_item(item, cx)
+                if let Some(message) = self.begin_item(item) {
+                    return Poll::Ready(Ok(message));
+                }
             }
-            Some(Current::Postponed(item)) => self.poll_item(*item, cx),
-            Some(Current::Chunked(item)) => self.poll_chunks(*item, cx),
+            Some(Current::Postponed(item)) => self.begin_chunks(*item),
+            chunked => self.current = chunked,
         }
+        let is_chunked = |current: &mut Current| matches!(current, Current::Chunked(_));
+        let Some(Current::Chunked(mut item)) = self.current.take_if(is_chunked) else {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        };
+        let chunk = self.poll_chunk(&mut item, cx);
+        if !item.encoder.is_finished() {
+            self.current = Some(Current::Chunked(item));
+        }
+        chunk
     }
 
     /// Records the send metrics for the message that the transport has taken.

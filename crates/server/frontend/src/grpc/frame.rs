@@ -434,3 +434,9 @@ pub fn header(length: usize) -> [u8; HEADER_BYTES] {
 pub fn put_header(buffer: &mut impl BufMut, length: usize) {
     buffer.put_slice(&header(length));
 }
+
+/// Writes the header of an uncompressed message into the room at its start.
+pub fn fill_header(framed: &mut [u8]) {
+    let (room, message) = framed.split_at_mut(HEADER_BYTES);
+    room.copy_from_slice(&header(message.len()));
+}

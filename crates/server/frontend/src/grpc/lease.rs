@@ -131,12 +131,13 @@ impl<F: Frontend> InlineRenewals<F> {
         let request = pb::LeaseKeepAliveRequest::decode(message).ok()?;
         let services = &self.services;
         // The header reflects the state before the renewal.
-        let (header, id) = (Some(services.member.header()), request.id);
-        let ttl = services.member.lease_renew_now(id, at)?;
-        let response = pb::LeaseKeepAliveResponse { header, id, ttl };
-        let length = response.encoded_len();
-        frame::put_header(out, length);
-        response.encode_raw(out);
+        let (state, id, start) = (services.member.header(), request.id, out.len());
+        let (header, ttl) = (None, services.member.lease_renew_now(id, at)?);
+        frame::put_header(out, 0);
+        services.headers.put(state.revision, state.raft_term, out);
+        pb::LeaseKeepAliveResponse { header, id, ttl }.encode_raw(out);
+        frame::fill_header(&mut out[start..]);
+        let length = out.len() - start - frame::HEADER_BYTES;
         services.count_renewal(&self.tally, &self.origin, at, message.len(), length);
         Some(())
     }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::Error;
+use api::{Error, Headers};
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
@@ -67,6 +67,8 @@ pub struct Services<F> {
     /// Canceled at shutdown, which terminates all streams.
     pub(super) stop: CancellationToken,
     pub(super) admission: Admission,
+    /// Encoder for response headers.
+    pub(super) headers: Headers,
 }
 
 impl<F: Frontend> Services<F> {
@@ -78,6 +80,7 @@ impl<F: Frontend> Services<F> {
         stop: CancellationToken,
     ) -> Arc<Self> {
         Arc::new(Self {
+            headers: Headers::new(&member.header()),
             member,
             settings,
             metrics,

@@ -20,9 +20,7 @@ use metrics::Metrics;
 use net::{Options, Threads};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use watch::{
-    Event, EventKind, History, HistoryChunk, HistoryError, Hold, Hub, Location, Revision, Stored,
-};
+use watch::{Event, EventKind, History, HistoryChunk, HistoryError, Hold, Hub, Location, Revision};
 
 pub const CLUSTER_ID: u64 = 0x00ab;
 pub const MEMBER_ID: u64 = 0x00cd;
@@ -59,6 +57,7 @@ pub struct Fake {
 /// An in-memory event history that stands in for the store.
 #[derive(Default)]
 pub struct Log {
+    located: Mutex<Vec<(Location, RawKv)>>,
     pub revisions: RwLock<Vec<Revision>>,
     pub compacted: AtomicI64,
 }
@@ -98,22 +97,25 @@ impl History for Log {
     }
 
     fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, HistoryError> {
-        let locate =
-            |key: &&[u8]| Some(Location::sized(self.kv_at(key, revision)?.encoded().len()));
+        let mut located = self.located.lock().unwrap();
+        let locate = |key: &&[u8]| {
+            let pair = self.kv_at(key, revision)?;
+            let location = Location::identifying(&pair);
+            located.push((location, pair));
+            Some(location)
+        };
         Ok(keys.iter().map(locate).collect())
     }
 
     fn read(
         &self,
-        pairs: &[Stored<'_>],
+        pairs: &[Location],
         _: Option<&Hold>,
     ) -> Result<Vec<Option<RawKv>>, HistoryError> {
-        let read = |pair: &Stored<'_>| self.kv_at(pair.key, pair.revision).map(Some);
-        pairs
-            .iter()
-            .map(read)
-            .collect::<Option<_>>()
-            .ok_or(HistoryError::Compacted)
+        let located = self.located.lock().unwrap();
+        let read =
+            |location: &Location| Some(located.iter().rfind(|it| it.0 == *location)?.1.clone());
+        Ok(pairs.iter().map(read).collect())
     }
 
     fn current_revision(&self) -> i64 {

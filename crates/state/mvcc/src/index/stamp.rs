@@ -48,17 +48,12 @@ impl Stamp {
 }
 
 /// The position, checksum and size of a pair's record.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Location(pub(crate) Stamp);
 
 impl Location {
     pub(crate) fn of(meta: KeyMeta) -> Self {
         Self(Stamp::new(meta.modified, meta.checksum).with_size(meta.size as usize))
-    }
-
-    /// Returns a location that tells only the size, for a pair that is not in a store.
-    pub fn sized(bytes: usize) -> Self {
-        Self(Stamp::default().with_size(bytes))
     }
 
     /// Returns the encoded length of the pair.

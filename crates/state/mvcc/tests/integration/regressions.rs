@@ -500,7 +500,7 @@ fn a_repair_does_not_bring_back_a_compacted_record() {
     let copy = {
         let hold = member.store.hold(first);
         let locations = member.store.locate(&[b"a"], first).unwrap();
-        let pairs = hold.read(&member.store, locations.into_iter().flatten());
+        let pairs = hold.read(&member.store, &[locations[0].unwrap()]);
         pairs.unwrap().remove(0).unwrap().into_encoded()
     };
     member.delete("a", "");

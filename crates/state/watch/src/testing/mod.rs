@@ -19,14 +19,7 @@ impl WatchItem {
             return Ok(vec![head]);
         };
         let header = head.header.unwrap_or_default();
-        let mut encoder = Encoder::new(
-            header,
-            self.watch_id,
-            events.clone(),
-            history,
-            fragment_bytes,
-        )
-        .map_err(|_| HistoryError::Repairing)?;
+        let mut encoder = Encoder::new(header, self.watch_id, events, history, fragment_bytes)?;
         let mut responses = Vec::new();
         while let Some(message) = encoder.begin_message(|_| []) {
             let mut bytes = Vec::with_capacity(message.length);

@@ -204,7 +204,7 @@ proptest! {
         let Body::Events(events) = drain(&mut receiver).remove(1).body else { panic!() };
         let written = sim.store.events(3);
         let mut expected = written.iter().filter(|event| event.key < key("k8"));
-        let mut encoder = Encoder::new(ResponseHeader::default(), 7, events, &*sim.store, MIB).unwrap();
+        let mut encoder = Encoder::new(ResponseHeader::default(), 7, &events, &*sim.store, MIB).unwrap();
         while let Some(message) = encoder.begin_message(|_| []) {
             let mut bytes = Vec::new();
             while encoder.is_in_message() {

@@ -10,8 +10,8 @@ use primitives::Mutex;
 use crate::hub_state::HubState;
 use crate::{
     Body, Config, Event, EventKind, History, HistoryChunk, HistoryError, Hold, Hub, Location,
-    LogLimits, ManualDriver, Revision, Stored, StreamConfig, StreamControl, StreamReceiver,
-    WatchItem, WatchSpec,
+    LogLimits, ManualDriver, Revision, StreamConfig, StreamControl, StreamReceiver, WatchItem,
+    WatchSpec,
 };
 
 /// One change: a key, and its new value or `None` for a deletion.
@@ -33,6 +33,7 @@ struct Data {
 /// The fake store, a list of revisions. Its first revision is 1 and has no events.
 #[derive(Default)]
 pub struct Store {
+    located: Mutex<Vec<(Location, RawKv)>>,
     data: Mutex<Data>,
 }
 
@@ -185,22 +186,25 @@ impl History for Store {
     }
 
     fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, HistoryError> {
-        let locate =
-            |key: &&[u8]| Some(Location::sized(self.kv_at(key, revision)?.encoded().len()));
+        let mut located = self.located.lock();
+        let locate = |key: &&[u8]| {
+            let pair = self.kv_at(key, revision)?;
+            let location = Location::identifying(&pair);
+            located.push((location, pair));
+            Some(location)
+        };
         Ok(keys.iter().map(locate).collect())
     }
 
     fn read(
         &self,
-        pairs: &[Stored<'_>],
+        pairs: &[Location],
         _: Option<&Hold>,
     ) -> Result<Vec<Option<RawKv>>, HistoryError> {
-        let read = |pair: &Stored<'_>| self.kv_at(pair.key, pair.revision).map(Some);
-        pairs
-            .iter()
-            .map(read)
-            .collect::<Option<_>>()
-            .ok_or(HistoryError::Compacted)
+        let located = self.located.lock();
+        let read =
+            |location: &Location| Some(located.iter().rfind(|it| it.0 == *location)?.1.clone());
+        Ok(pairs.iter().map(read).collect())
     }
 
     fn current_revision(&self) -> i64 {
