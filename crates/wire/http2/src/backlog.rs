@@ -27,6 +27,8 @@ pub(crate) struct Backlog {
     bytes: usize,
     /// The memory of the calls that got their whole request when they started.
     running: usize,
+    /// The unread bytes that the last shedding had to leave, because their calls were running.
+    kept: usize,
     charge: Charge,
 }
 
@@ -35,6 +37,7 @@ impl Backlog {
         Self {
             bytes: 0,
             running: 0,
+            kept: 0,
             charge: InFlight::requests().charge(0),
         }
     }
@@ -72,6 +75,16 @@ impl Backlog {
         self.bytes > GUARANTEED_BYTES && self.pool().is_overdrawn()
     }
 
+    /// Returns whether the backlog is over its limit, and has grown enough to be worth a scan.
+    pub fn must_shed(&self) -> bool {
+        self.bytes > self.kept + self.kept / 4 && self.is_over_limit()
+    }
+
+    /// Records that the remaining bytes cannot be shed.
+    pub const fn keep(&mut self) {
+        self.kept = self.bytes;
+    }
+
     /// Counts a call with a request of `length` bytes, and returns the amount for [`Self::finish`].
     pub fn start(&mut self, length: usize) -> usize {
         self.running += length + CALL_OVERHEAD_BYTES;
@@ -87,7 +100,7 @@ impl Backlog {
 
     /// Returns whether new calls must be refused until running ones have finished.
     pub fn has_too_many_calls(&self) -> bool {
-        self.running > GUARANTEED_BYTES && self.pool().is_overdrawn()
+        self.running + self.kept > GUARANTEED_BYTES && self.pool().is_overdrawn()
     }
 
     pub const fn pool(&self) -> &InFlight {
@@ -95,7 +108,7 @@ impl Backlog {
     }
 
     fn set(&mut self, bytes: usize) {
-        self.bytes = bytes;
+        (self.bytes, self.kept) = (bytes, self.kept.min(bytes));
         self.charge.set(counted(bytes + self.running));
     }
 }

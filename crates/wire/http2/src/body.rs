@@ -62,7 +62,7 @@ impl Body {
         }
     }
 
-    /// Sets whether the reader waits for memory before it acts on the request. If such a call is shed,
+    /// Sets whether the reader has yet to act on any part of the request. If such a call is shed,
     /// the client is told that it may repeat it.
     pub fn set_unprocessed(&self, is_unprocessed: bool) {
         if let Kind::Streaming(Reader(inbox)) = &self.0 {
@@ -221,6 +221,11 @@ impl Inbox {
         let state = self.state.lock();
         // New data always takes the reader's waker, so a stored waker implies an empty queue.
         state.reader.is_some() && state.end.is_none()
+    }
+
+    /// Returns whether data waits for the reader.
+    pub fn has_queued(&self) -> bool {
+        !self.state.lock().chunks.is_empty()
     }
 
     /// See [`Body::set_unprocessed`].

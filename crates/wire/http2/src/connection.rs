@@ -239,6 +239,7 @@ impl<S: Service> Connection<S> {
         self.sender.account();
         if written {
             self.stalls.blocked_checks = 0;
+            self.intake.set_sent(self.sender.sent_bytes);
         }
         let data_frames = std::mem::take(&mut self.data_frames);
         if written && data_frames > 0 {
@@ -419,7 +420,7 @@ impl<S: Service> Connection<S> {
         }
         self.exempt_if_awaited(slot);
         self.update_throttle();
-        if self.backlog.is_over_limit() {
+        if self.backlog.must_shed() {
             self.shed_backlog();
         }
         Ok(())

@@ -17,6 +17,8 @@ pub struct Intake {
     pub is_ahead: bool,
     /// The number of calls that were open then.
     pub calls: usize,
+    /// The response bytes so far. Credit for a request can be queued behind them.
+    pub sent: u64,
 }
 
 /// The counters behind [`Intake`]. Only the connection writes them.
@@ -26,6 +28,7 @@ pub(crate) struct Counters {
     bytes: AtomicU64,
     last_stream: AtomicU32,
     calls: AtomicUsize,
+    sent: AtomicU64,
     /// Whether the stream windows are reduced.
     pub is_throttled: AtomicBool,
 }
@@ -45,12 +48,17 @@ impl Counters {
         self.calls.store(calls, Relaxed);
     }
 
+    pub fn set_sent(&self, bytes: u64) {
+        self.sent.store(bytes, Relaxed);
+    }
+
     pub fn seen_by(&self, stream: u32) -> Intake {
         Intake {
             reads: self.reads(),
             bytes: self.bytes.load(Relaxed),
             is_ahead: self.last_stream.load(Relaxed) <= stream,
             calls: self.calls.load(Relaxed),
+            sent: self.sent.load(Relaxed),
         }
     }
 }

@@ -61,6 +61,8 @@ pub(crate) struct Sender {
     pub responded: bool,
     /// Whether data was sent since the last check for stalls.
     pub has_sent_data: bool,
+    /// The response bytes so far.
+    pub sent_bytes: u64,
     pub probe: BandwidthProbe,
     pub unsent: Unsent,
     max_payload: usize,
@@ -79,6 +81,7 @@ impl Sender {
             initial_window: DEFAULT_WINDOW,
             responded: false,
             has_sent_data: false,
+            sent_bytes: 0,
             probe: BandwidthProbe::default(),
             unsent: Unsent::new(),
             max_payload: MAX_PAYLOAD_BYTES,
@@ -164,6 +167,7 @@ impl Sender {
     /// Accounts for a DATA frame that was just queued.
     fn data_sent(&mut self, length: usize) {
         self.window -= length as i64;
+        self.sent_bytes += length as u64;
         (self.responded, self.has_sent_data) = (true, true);
         if self.probe.sent(length, self.initial_window) {
             self.ping(flag::ACK, bandwidth_probe::PAYLOAD);

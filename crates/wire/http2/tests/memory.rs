@@ -83,10 +83,14 @@ fn run(test: impl Future<Output = ()>) {
 
 /// Connects a client whose streams have this receive window.
 async fn connect(window: u32) -> SendRequest<Bytes> {
+    connect_to(Responder, window).await
+}
+
+async fn connect_to(service: impl Service + Unpin + 'static, window: u32) -> SendRequest<Bytes> {
     let (client, server) = tokio::io::duplex(1 << 16);
     tokio::task::spawn_local(async move {
         let (options, stop) = (Options::default(), CancellationToken::new());
-        let _ = http2::serve(server, b"", Responder, &options, Trace::default(), stop).await;
+        let _ = http2::serve(server, b"", service, &options, Trace::default(), stop).await;
     });
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(window);
@@ -206,5 +210,62 @@ fn calls_that_are_shed_before_they_ran_are_refused() {
         }
         let shed = futures_util::future::select_all(calls).await.0;
         assert_eq!(shed.unwrap_err().reason(), Some(h2::Reason::REFUSED_STREAM));
+    });
+}
+
+/// Takes one chunk of each request, as a unary method does, and responds once all have been sent.
+struct Running(CancellationToken);
+
+impl Service for Running {
+    type Body = Reply;
+    type ResponseFuture = Pin<Box<dyn Future<Output = Response<Reply>>>>;
+    type Head = bool;
+
+    fn read(&mut self, headers: Request<()>) -> bool {
+        headers.uri().path() == "/urgent"
+    }
+
+    fn is_urgent(is_urgent: &bool) -> bool {
+        *is_urgent
+    }
+
+    fn call(&mut self, mut call: Call<bool>) -> Self::ResponseFuture {
+        let gate = self.0.clone();
+        Box::pin(async move {
+            if !call.head {
+                http_body_util::BodyExt::frame(&mut call.body).await;
+                gate.cancelled().await;
+            }
+            Response::new(Reply {
+                data: None,
+                _request: call.body,
+            })
+        })
+    }
+}
+
+#[test]
+fn running_calls_are_never_shed() {
+    run(async {
+        let gate = CancellationToken::new();
+        let client = connect_to(Running(gate.clone()), 0).await;
+        let mut calls = Vec::new();
+        for _ in 0..200 {
+            let request = Request::post("http://localhost/").body(());
+            let mut ready = client.clone().ready().await.unwrap();
+            calls.push(ready.send_request(request.unwrap(), false).unwrap());
+        }
+        get(&client, "/urgent").await.await.unwrap();
+        for (_, body) in &mut calls {
+            body.send_data(vec![0; 16_000].into(), false).unwrap();
+            get(&client, "/urgent").await.await.unwrap();
+        }
+        let _others = InFlight::requests().charge(64 * MIB);
+        calls[0].1.send_data(Bytes::new(), true).unwrap();
+        get(&client, "/urgent").await.await.unwrap();
+        gate.cancel();
+        for (response, _body) in calls {
+            response.await.unwrap();
+        }
     });
 }

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Request;
@@ -162,16 +163,21 @@ async fn first_bytes(io: &mut Stream) -> io::Result<Vec<u8>> {
 }
 
 async fn serve_http1(
-    io: Stream,
+    mut io: Stream,
     first: &[u8],
     connection_service: ConnectionService<impl Handler>,
     stop: CancellationToken,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let activity = Arc::new(Activity::default());
+    let is_http10 = Arc::clone(io.resets_on_drop.insert(Arc::default()));
     let unflushed = Unflushed::default();
     let io = Paced::new(io, unflushed.clone());
     let io = Normalized::new(io, first, Arc::clone(&activity));
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+        is_http10.store(
+            request.version() == http::Version::HTTP_10,
+            Ordering::Relaxed,
+        );
         let (call, unflushed) = (activity.call(), unflushed.clone());
         let mut request = request.map(|body| Incoming::Http1(body, Arc::clone(&activity)));
         if let Some(secured) = &connection_service.secured {

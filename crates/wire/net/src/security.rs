@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
@@ -97,6 +98,7 @@ impl Security {
                 kind: Kind::Plain(raw),
                 secured: None,
                 permit: None,
+                resets_on_drop: None,
             }),
             Some(tls) => tls.accept(raw).await.ok(),
             None => {
@@ -126,6 +128,7 @@ impl Tls {
             kind: Kind::Tls(Box::new(accepted.stream)),
             secured: Some(Arc::new(Secured { common_name })),
             permit: None,
+            resets_on_drop: None,
         })
     }
 }
@@ -137,11 +140,30 @@ pub(super) struct Stream {
     pub secured: Option<Arc<Secured>>,
     /// Counts the connection toward its port's limit until it is closed.
     pub permit: Option<OwnedSemaphorePermit>,
+    /// Whether the connection is reset if it is dropped without a shutdown. An HTTP/1.0 client takes a
+    /// normal close for the end of its response.
+    pub resets_on_drop: Option<Arc<AtomicBool>>,
 }
 
 enum Kind {
     Plain(Raw),
     Tls(Box<ServerStream<Raw>>),
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        let raw = match &self.kind {
+            Kind::Plain(raw) => raw,
+            Kind::Tls(io) => io.get_ref().0,
+        };
+        let must_reset = |flag: &Arc<AtomicBool>| flag.load(Ordering::Relaxed);
+        if let Raw::Tcp(socket) = raw
+            && self.resets_on_drop.as_ref().is_some_and(must_reset)
+        {
+            // If this fails, the socket is closed already.
+            let _ = socket2::SockRef::from(socket).set_linger(Some(Duration::ZERO));
+        }
+    }
 }
 
 /// Delegates a call to the underlying plaintext or TLS stream.
@@ -191,6 +213,7 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.resets_on_drop = None;
         each!(&mut self.kind, io => Pin::new(io).poll_shutdown(cx))
     }
 }

@@ -195,7 +195,14 @@ impl Messages {
     /// Returns the next message, decompressed but not decoded, and its wire length, or `None` after
     /// the last one. Cancel-safe.
     pub async fn next_encoded(&mut self) -> Result<Option<(Bytes, usize)>, Status> {
-        poll_fn(|cx| self.poll_encoded(cx)).await
+        poll_fn(|cx| {
+            let message = self.poll_encoded(cx);
+            if let Some(body) = self.source.wire().and_then(Incoming::as_http2) {
+                body.set_unprocessed(message.is_pending());
+            }
+            message
+        })
+        .await
     }
 
     /// Waits for room for `overhead` more bytes, which the current message needs once it is decoded.
@@ -270,15 +277,12 @@ impl Messages {
 
     /// Polls for the memory of the next message; see [`Upload::poll_room`].
     fn poll_room(&mut self, cx: &Context<'_>, needed: usize) -> Poll<Result<bool, Status>> {
-        let Some(body) = self.source.wire().and_then(Incoming::as_http2) else {
-            return self.upload.poll_room(cx, needed, self.buffer.len());
+        let uncounted = match self.source {
+            // HTTP/2 still counts the buffered bytes as unread.
+            Source::Wire(Incoming::Http2(_)) => 0,
+            _ => self.buffer.len(),
         };
-        // HTTP/2 still counts the buffered bytes as unread.
-        let room = self.upload.poll_room(cx, needed, 0);
-        if !matches!(room, Poll::Ready(Ok(false))) {
-            body.set_unprocessed(room.is_pending());
-        }
-        room
+        self.upload.poll_room(cx, needed, uncounted)
     }
 
     /// Allocates the `missing` bytes of the current message, and lets the client send them.

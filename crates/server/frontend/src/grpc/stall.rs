@@ -13,11 +13,11 @@ use tokio::time::{Sleep, sleep};
 const PROGRESS_BYTES: u64 = 16 << 10;
 /// The interval between two checks for progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of checks without progress on its connection after which a call is stalled. After a single
-/// one, its data may be in the socket because this thread has paused.
-const MAX_SILENT_CHECKS: u32 = 2;
-/// Number of checks for which only later calls of the connection may advance. A client that serves
-/// its calls in turn returns to this one sooner.
+/// Number of checks without progress on its connection after which a call is stalled. That outlasts a few
+/// retransmissions, and the queue of a full link.
+const MAX_SILENT_CHECKS: u32 = 6;
+/// Number of checks for which only later calls and responses may advance. A client that serves its calls
+/// in turn may take longer, so it also gets two frames for each of them.
 const MAX_OVERTAKEN_CHECKS: u32 = 20;
 /// Number of checks for which a running client may keep its own requests waiting with a stalled one.
 const MAX_RUNNING_CHECKS: u32 = 5;
@@ -32,7 +32,8 @@ pub(super) struct StallCheck {
     /// that it has had.
     seen: Intake,
     silent_checks: u32,
-    overtaken_checks: u32,
+    /// The checks in which only later calls and responses advanced, and their bytes.
+    overtaken: (u32, u64),
     running_checks: u32,
 }
 
@@ -43,7 +44,7 @@ impl StallCheck {
             buffered: buffered as u64,
             seen: body.map(Body::intake).unwrap_or_default(),
             silent_checks: 0,
-            overtaken_checks: 0,
+            overtaken: (0, 0),
             running_checks: 0,
         }
     }
@@ -80,17 +81,25 @@ impl StallCheck {
     /// first windows of a burst arrive, which the client had queued before it got credit for this call.
     fn is_stalled(&mut self, buffered: u64, now: Intake) -> bool {
         self.silent_checks = self.silent_checks.saturating_add(1);
-        if now.bytes >= self.seen.bytes + PROGRESS_BYTES {
-            let is_waiting = now.is_ahead || now.calls > self.seen.calls;
-            self.overtaken_checks =
-                (self.overtaken_checks.saturating_add(1)) * u32::from(!is_waiting);
+        let (received, sent) = (now.bytes - self.seen.bytes, now.sent - self.seen.sent);
+        if received + sent >= PROGRESS_BYTES {
+            let is_waiting =
+                received >= PROGRESS_BYTES && now.is_ahead || now.calls > self.seen.calls;
+            let (checks, bytes) = self.overtaken;
+            self.overtaken = if is_waiting {
+                (0, 0)
+            } else {
+                (checks + 1, bytes + received + sent)
+            };
             self.seen.calls = self.seen.calls.max(now.calls);
-            (self.seen.bytes, self.silent_checks) = (now.bytes, 0);
+            (self.seen.bytes, self.seen.sent, self.silent_checks) = (now.bytes, now.sent, 0);
         }
         if buffered >= self.buffered + PROGRESS_BYTES {
-            (self.buffered, self.silent_checks, self.overtaken_checks) = (buffered, 0, 0);
+            (self.buffered, self.silent_checks, self.overtaken) = (buffered, 0, (0, 0));
         }
-        self.silent_checks >= MAX_SILENT_CHECKS || self.overtaken_checks >= MAX_OVERTAKEN_CHECKS
+        let round = 2 * PROGRESS_BYTES * self.seen.calls as u64;
+        self.silent_checks >= MAX_SILENT_CHECKS
+            || (self.overtaken.0 >= MAX_OVERTAKEN_CHECKS && self.overtaken.1 > round)
     }
 }
 
@@ -124,6 +133,17 @@ mod tests {
         assert_eq!(first_stall(behind_earlier), None);
         assert_eq!(first_stall(in_burst), None);
         assert_eq!(first_stall(busy), Some(20));
-        assert_eq!(first_stall(|number| behind_earlier(number / 4)), Some(2));
+        assert_eq!(first_stall(|number| behind_earlier(number / 8)), Some(6));
+        let among_many = |number| Intake {
+            calls: 30,
+            ..busy(number)
+        };
+        assert_eq!(first_stall(among_many), Some(62));
+        let downloading = |number| Intake {
+            sent: number * PROGRESS_BYTES,
+            is_ahead: true,
+            ..Intake::default()
+        };
+        assert_eq!(first_stall(downloading), Some(20));
     }
 }

@@ -115,7 +115,8 @@ impl<S: Service> Connection<S> {
     }
 
     /// Resets calls until a quarter of the backlog is free, so that the scan stays rare. Those that
-    /// have not run go first, with a refusal that lets the client repeat them.
+    /// have not run go first, with a refusal that lets the client repeat them. A call that has taken all of
+    /// its data may be running, and stays.
     #[cold]
     pub(super) fn shed_backlog(&mut self) {
         let target = self.backlog.bytes() / 4 * 3;
@@ -131,9 +132,10 @@ impl<S: Service> Connection<S> {
                 (Phase::Handling(_), Some(inbox)) => inbox.is_unprocessed(),
                 _ => false,
             };
-            (is_unprocessed && stream.unread > 0, stream.unread, slot)
+            let is_idle = is_unprocessed || stream.inbox.as_deref().is_some_and(Inbox::has_queued);
+            (is_idle && stream.unread > 0).then_some((is_unprocessed, stream.unread, slot))
         };
-        let mut ranked: Vec<_> = self.slots.values().map(rank).collect();
+        let mut ranked: Vec<_> = self.slots.values().filter_map(rank).collect();
         ranked.sort_unstable();
         while self.backlog.bytes() > target
             && let Some((is_unprocessed, _, slot)) = ranked.pop()
@@ -146,6 +148,9 @@ impl<S: Service> Connection<S> {
                 Reason::EnhanceYourCalm
             };
             self.reset_stream(slot, reason);
+        }
+        if ranked.is_empty() {
+            self.backlog.keep();
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Large responses are read from the store while they are sent: they equal etcd's, cost little
 //! memory, and survive a compaction.
 
+use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -313,6 +314,13 @@ async fn json_list_that_is_cut_off_does_not_end_like_a_complete_one() {
     let body = br#"{"key":"ay8=","range_end":"azA="}"#;
     list.send(&request("POST", "/v3/kv/range", "", body));
     assert!(list.receive(TIMEOUT));
+    let mut old = std::net::TcpStream::connect(server.endpoint()).unwrap();
+    let head = format!(
+        "POST /v3/kv/range HTTP/1.0\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    );
+    old.write_all(&[head.as_bytes(), body].concat()).unwrap();
+    old.read_exact(&mut [0]).unwrap();
     let revision = clients.put("other", "").await.unwrap();
     clients.compact(revision, true).await.unwrap();
     fill(&mut clients, 2500, 10_000).await;
@@ -323,6 +331,8 @@ async fn json_list_that_is_cut_off_does_not_end_like_a_complete_one() {
         !list.received().ends_with(b"\r\n0\r\n\r\n"),
         "it has a last chunk"
     );
+    // HTTP/1.0 has no chunks, so only a reset shows the failure.
+    assert!(old.read_to_end(&mut Vec::new()).is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
