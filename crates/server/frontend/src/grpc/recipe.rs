@@ -214,22 +214,20 @@ impl<F: Frontend> Services<F> {
     /// Returns a guard that deletes `key` if it still has the create revision `created`.
     pub(super) fn cleanup_guard(&self, caller: &Caller, key: &Bytes, created: i64) -> CleanupGuard {
         let (member, caller) = (Arc::clone(&self.member), caller.clone());
-        let request = release(key, created);
+        let (request, failover_time) = (release(key, created), 3 * self.settings.election_timeout);
         CleanupGuard::new(async move {
             let caller = member.pin_identity(&caller).await;
-            let mut result = Ok(());
+            let delete = || member.txn(&caller, request.clone());
+            // No client is left to retry after an auth change, or if the deletion is lost with its
+            // leader. The comparison makes a second deletion harmless.
             for _ in 0..MAX_CLEANUP_ATTEMPTS {
-                result = member.txn(&caller, request.clone()).await.map(drop);
-                // No client is left to retry after an auth change or a failover. The comparison
-                // makes a second deletion harmless.
-                if !matches!(
-                    result,
-                    Err(Error::AuthOldRevision | Error::TimeoutLeaderFail)
-                ) {
-                    break;
+                match tokio::time::timeout(failover_time, delete()).await {
+                    Ok(Err(Error::AuthOldRevision | Error::TimeoutLeaderFail)) => {}
+                    Ok(result) => return result.map(drop),
+                    Err(_) => break,
                 }
             }
-            result
+            delete().await.map(drop)
         })
     }
 
