@@ -1,5 +1,8 @@
 //! Raw gRPC calls with arbitrary headers and body, valid or not.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -187,16 +190,23 @@ impl UnfinishedCalls {
         this
     }
 
-    /// Returns how many calls receive a response within `timeout`. Any response to an incomplete
+    /// Waits until a call on any of `connections` receives a response. Any response to an incomplete
     /// request is a rejection.
-    pub async fn count_rejected(&mut self, timeout: Duration) -> usize {
-        let mut rejected = 0;
-        let deadline = tokio::time::Instant::now() + timeout;
-        for response in self.responses.drain(..) {
-            let result = tokio::time::timeout_at(deadline, response).await;
-            rejected += usize::from(matches!(result, Ok(Ok(_))));
-        }
-        rejected
+    pub async fn first_rejection(connections: &mut [Self]) {
+        poll_fn(|cx| {
+            let mut rejection = Poll::Pending;
+            for connection in &mut *connections {
+                connection.responses.retain_mut(|response| {
+                    let result = Pin::new(response).poll(cx);
+                    if matches!(result, Poll::Ready(Ok(_))) {
+                        rejection = Poll::Ready(());
+                    }
+                    result.is_pending()
+                });
+            }
+            rejection
+        })
+        .await;
     }
 }
 

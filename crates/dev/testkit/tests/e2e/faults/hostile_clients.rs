@@ -14,7 +14,7 @@ use testkit::raw::{
     ACK, END_HEADERS, END_STREAM, RawConnection, Received, call_headers, call_headers_to, frame,
     kind,
 };
-use testkit::{Server, own};
+use testkit::{Server, own, wait};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -603,10 +603,8 @@ async fn unfinished_messages() {
         let endpoint = scene.endpoint();
         open.push(UnfinishedCalls::begin(&endpoint, RANGE, 80, 1_000_000).await);
     }
-    let mut rejected = 0;
-    for unfinished in &mut open {
-        rejected += unfinished.count_rejected(SECOND).await;
-    }
-    assert!(rejected > 0, "the server buffered all 640 MB");
+    tokio::time::timeout(wait::TIMEOUT, UnfinishedCalls::first_rejection(&mut open))
+        .await
+        .expect("the server buffered all 640 MB");
     scene.finish("unfinished messages of 640 MB", 500.0).await;
 }
