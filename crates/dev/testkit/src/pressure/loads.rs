@@ -148,9 +148,15 @@ impl Load {
         matches!(self, Self::PrefixDelete | Self::ReadersAcrossCompaction) || self.ends_writes()
     }
 
-    /// Returns whether the member accepts no puts afterwards, so that no modest client can run.
-    pub(super) fn ends_writes(self) -> bool {
+    /// Returns whether the member accepts no puts afterwards.
+    fn ends_writes(self) -> bool {
         matches!(self, Self::ReadersAcrossAlarm | Self::ReadersAcrossStop)
+    }
+
+    /// Returns whether no modest client can run beside the load. A paused client must be the only one,
+    /// because another client that needs its memory may displace it.
+    pub(super) fn runs_alone(self) -> bool {
+        matches!(self, Self::PausedImport | Self::PausedReader) || self.ends_writes()
     }
 
     pub(super) fn needs_auth(self) -> bool {

@@ -133,7 +133,7 @@ pub fn measure(
     let index = empty + keys as u64 * INDEX_BYTES_PER_KEY;
 
     let modest =
-        (!loads.iter().any(|load| load.ends_writes())).then(|| ModestClient::start(&target));
+        (!loads.iter().any(|load| load.runs_alone())).then(|| ModestClient::start(&target));
     let (before, sampler) = (heap::current(pid), heap::PeakSampler::start(pid));
     let endings = runtime.block_on(run_all(&target, loads));
     // This closes the connections that the loads have left open.
