@@ -60,9 +60,13 @@ else
     --test-threads="$(nproc)" "${simulations[@]}" >"$scratch/simulations" 2>&1
   simulator=$!
   excluded+=("${long_simulations[@]}")
-  cargo test --workspace --locked --no-fail-fast -- "${excluded[@]/#/--skip=}" || status=$?
+  cargo test --workspace --locked --no-fail-fast -- "${excluded[@]/#/--skip=}" 2>&1 |
+    tee "$scratch/tests" || status=$?
   wait "$simulator" || status=$?
   cat "$scratch/simulations"
+  # The failures are thousands of lines up by now.
+  grep -aE -A 12 '^---- .* stdout ----$|has overflowed its stack$' "$scratch/tests" | cut -c 1-300 || true
+  grep -aE '^test .* FAILED$|^error: test failed' "$scratch/tests" || true
 fi
 
 echo "Tests skipped: $(wc -l <"$STELE_SKIP_LOG")"
