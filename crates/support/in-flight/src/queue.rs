@@ -1,7 +1,8 @@
 //! The queue of reservations that wait for room.
 //!
-//! A client has at most half of the pool granted or in line. Its further requests are deferred, and
-//! join the line as earlier ones end. They therefore delay no other client.
+//! A client has at most half of what the other clients leave of the pool granted or in line, or else
+//! one request. Its further requests are deferred, and join the line as earlier ones end. Clients
+//! that fill their reservations slowly therefore leave room for the next one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -38,6 +39,13 @@ pub(crate) struct Entry {
     pub waker: Option<Waker>,
 }
 
+impl Entry {
+    /// Returns the bytes that reduce the shares of other clients. The server's own work reduces none.
+    const fn shared_bytes(&self) -> usize {
+        if self.may_be_rejected { self.bytes } else { 0 }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Account {
     /// The bytes that are granted or in line.
@@ -51,6 +59,8 @@ pub(crate) struct Queue {
     /// The waiting reservations by size class and position.
     line: BTreeMap<(bool, u64), Ticket>,
     accounts: HashMap<Client, Account>,
+    /// The bytes that all clients have granted or in line, for modest and for large requests.
+    admitted: [usize; 2],
     deferred: usize,
     /// The last ticket or position that was handed out.
     counter: u64,
@@ -61,7 +71,7 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Adds a reservation, and returns its ticket. `share` is the most that a client may have admitted.
+    /// Adds a reservation, and returns its ticket. `share` is the most that a sole client may have admitted.
     pub fn push(
         &mut self,
         address: Option<SocketAddr>,
@@ -104,13 +114,15 @@ impl Queue {
             return;
         };
         let account = self.accounts.entry(entry.client).or_default();
+        if let State::Waiting(position) = entry.state {
+            self.line.remove(&(entry.client.1, position));
+        }
         match entry.state {
             State::Deferred => self.deferred -= usize::from(account.deferred.remove(&ticket)),
-            State::Waiting(position) => {
-                self.line.remove(&(entry.client.1, position));
+            State::Waiting(_) | State::Granted => {
                 account.admitted -= entry.bytes;
+                self.admitted[usize::from(entry.client.1)] -= entry.shared_bytes();
             }
-            State::Granted => account.admitted -= entry.bytes,
             State::Rejected => {}
         }
     }
@@ -118,6 +130,8 @@ impl Queue {
     /// Moves the deferred reservations of a client into the line, as far as its share allows.
     fn move_into_line(&mut self, client: Client, share: usize, mut prefers_newest: bool) {
         let account = self.accounts.entry(client).or_default();
+        let total = &mut self.admitted[usize::from(client.1)];
+        let share = share.saturating_sub(total.saturating_sub(account.admitted) / 2);
         loop {
             let next = if std::mem::take(&mut prefers_newest) {
                 account.deferred.last()
@@ -133,6 +147,7 @@ impl Queue {
             };
             account.deferred.remove(&ticket);
             account.admitted += entry.bytes;
+            *total += entry.shared_bytes();
             (self.deferred, self.counter) = (self.deferred - 1, self.counter + 1);
             entry.state = State::Waiting(self.counter);
             self.line.insert((client.1, self.counter), ticket);
@@ -210,6 +225,7 @@ impl Pool {
         queue.prefers_newest &= !queue.line.is_empty();
         debug_assert!(queue.line.len() + queue.deferred <= queue.entries.len());
         debug_assert!(!queue.entries.is_empty() || self.reserved.load(Relaxed) == 0);
+        debug_assert!(!queue.entries.is_empty() || queue.admitted == [0, 0]);
         self.waiting.store(queue.line.len(), Relaxed);
         self.deferred.store(queue.deferred, Relaxed);
         self.track_usage();

@@ -60,6 +60,27 @@ fn one_client_leaves_half_of_the_pool_to_others() {
 }
 
 #[test]
+fn slow_clients_with_many_requests_leave_room_for_another() {
+    let pool = InFlight::new(64 * MIB);
+    let _slow: Vec<_> = (0..400).map(|call| enqueue(&pool, call / 100, 1)).collect();
+    assert!(is_granted(&mut enqueue(&pool, 9, 1)));
+}
+
+#[test]
+fn shares_of_busy_clients_even_out() {
+    let pool = InFlight::new(60 * MIB);
+    let flood = |port| -> Vec<_> { (0..100).map(|_| enqueue(&pool, port, 1)).collect() };
+    let mut floods = [flood(1), flood(2)];
+    for turn in 0..60 {
+        floods[turn % 2].remove(0);
+    }
+    let granted = floods
+        .each_mut()
+        .map(|flood| flood.iter_mut().position(|it| !is_granted(it)));
+    assert_eq!(granted, [Some(20); 2]);
+}
+
+#[test]
 fn modest_request_passes_the_large_ones_of_its_connection() {
     let pool = InFlight::new(10 * MIB);
     let mut flood: Vec<_> = (0..200).map(|port| enqueue(&pool, port % 3, 1)).collect();
