@@ -73,7 +73,7 @@ impl Body {
     /// Returns what the connection has received.
     pub fn intake(&self) -> Intake {
         match &self.0 {
-            Kind::Streaming(Reader(inbox)) => inbox.connection.seen_by(inbox.id),
+            Kind::Streaming(Reader(inbox)) => inbox.connection.load(),
             Kind::Empty | Kind::Whole(_) => Intake::default(),
         }
     }
@@ -144,7 +144,6 @@ pub(crate) struct Inbox {
     stream: Waker,
     /// Number of consumed bytes at which the stream is woken.
     wake_threshold: usize,
-    id: u32,
     connection: Arc<Counters>,
 }
 
@@ -176,12 +175,11 @@ struct State {
 }
 
 impl Inbox {
-    pub fn new(id: u32, stream: Waker, wake_threshold: usize, connection: Arc<Counters>) -> Self {
+    pub fn new(stream: Waker, wake_threshold: usize, connection: Arc<Counters>) -> Self {
         Self {
             state: Mutex::default(),
             stream,
             wake_threshold,
-            id,
             connection,
         }
     }

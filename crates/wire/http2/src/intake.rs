@@ -6,15 +6,17 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 
-/// The state of a connection, as one of its requests sees it.
+/// The state of a connection at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Intake {
     /// The number of reads from the socket so far. It grows only while the client runs.
     pub reads: u64,
     /// The request bytes so far of calls whose response had not begun.
     pub bytes: u64,
-    /// Whether the last of those bytes belonged to this call or an earlier one.
-    pub is_ahead: bool,
+    /// The stream of the last of those bytes.
+    pub last_stream: u32,
+    /// The newest stream that the client had opened then.
+    pub newest_stream: u32,
     /// The number of calls that were open then.
     pub calls: usize,
     /// The response bytes so far. Credit for a request can be queued behind them.
@@ -27,6 +29,7 @@ pub(crate) struct Counters {
     reads: AtomicU64,
     bytes: AtomicU64,
     last_stream: AtomicU32,
+    newest_stream: AtomicU32,
     calls: AtomicUsize,
     sent: AtomicU64,
     /// Whether the stream windows are reduced.
@@ -42,9 +45,10 @@ impl Counters {
         self.reads.store(self.reads() + 1, Relaxed);
     }
 
-    pub fn record_data(&self, stream: u32, length: usize, calls: usize) {
+    pub fn record_data(&self, stream: u32, length: usize, newest_stream: u32, calls: usize) {
         (self.bytes).store(self.bytes.load(Relaxed) + length as u64, Relaxed);
         self.last_stream.store(stream, Relaxed);
+        self.newest_stream.store(newest_stream, Relaxed);
         self.calls.store(calls, Relaxed);
     }
 
@@ -52,11 +56,12 @@ impl Counters {
         self.sent.store(bytes, Relaxed);
     }
 
-    pub fn seen_by(&self, stream: u32) -> Intake {
+    pub fn load(&self) -> Intake {
         Intake {
             reads: self.reads(),
             bytes: self.bytes.load(Relaxed),
-            is_ahead: self.last_stream.load(Relaxed) <= stream,
+            last_stream: self.last_stream.load(Relaxed),
+            newest_stream: self.newest_stream.load(Relaxed),
             calls: self.calls.load(Relaxed),
             sent: self.sent.load(Relaxed),
         }

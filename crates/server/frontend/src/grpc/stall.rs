@@ -28,8 +28,8 @@ pub(super) struct StallCheck {
     timer: Pin<Box<Sleep>>,
     /// The bytes of the request when it last advanced.
     buffered: u64,
-    /// The connection's bytes when it last advanced, its reads at the last check, and the most calls
-    /// that it has had.
+    /// The connection's bytes when it last advanced, its reads at the last check, the most calls
+    /// that it has had, and the newest stream that can be ahead of the request.
     seen: Intake,
     silent_checks: u32,
     /// The checks in which only later calls and responses advanced, and their bytes.
@@ -77,25 +77,28 @@ impl StallCheck {
         }
     }
 
-    /// Records one check. Waiting counts as progress while an earlier call advances, or while the
-    /// first windows of a burst arrive, which the client had queued before it got credit for this call.
+    /// Records one check. Waiting counts as progress while a call advances that can be ahead in the
+    /// client's queue: one that was open at this call's last turn, or one of a burst that is still
+    /// arriving. The length of a turn is up to the client, and about 1 MiB in gRPC's C core.
     fn is_stalled(&mut self, buffered: u64, now: Intake) -> bool {
         self.silent_checks = self.silent_checks.saturating_add(1);
         let (received, sent) = (now.bytes - self.seen.bytes, now.sent - self.seen.sent);
         if received + sent >= PROGRESS_BYTES {
-            let is_waiting =
-                received >= PROGRESS_BYTES && now.is_ahead || now.calls > self.seen.calls;
+            if now.calls > self.seen.calls {
+                (self.seen.calls, self.seen.newest_stream) = (now.calls, now.newest_stream);
+            }
+            let is_ahead = now.last_stream <= self.seen.newest_stream;
             let (checks, bytes) = self.overtaken;
-            self.overtaken = if is_waiting {
+            self.overtaken = if is_ahead && received >= PROGRESS_BYTES {
                 (0, 0)
             } else {
                 (checks + 1, bytes + received + sent)
             };
-            self.seen.calls = self.seen.calls.max(now.calls);
             (self.seen.bytes, self.seen.sent, self.silent_checks) = (now.bytes, now.sent, 0);
         }
         if buffered >= self.buffered + PROGRESS_BYTES {
             (self.buffered, self.silent_checks, self.overtaken) = (buffered, 0, (0, 0));
+            self.seen.newest_stream = now.newest_stream;
         }
         let round = 2 * PROGRESS_BYTES * self.seen.calls as u64;
         self.silent_checks >= MAX_SILENT_CHECKS
@@ -116,14 +119,27 @@ mod tests {
     fn busy(number: u64) -> Intake {
         Intake {
             bytes: number * PROGRESS_BYTES,
+            last_stream: number as u32,
+            newest_stream: number as u32,
             ..Intake::default()
         }
     }
 
     #[tokio::test]
+    async fn call_waits_for_the_long_turns_of_later_calls() {
+        let long_turns = |number| Intake {
+            bytes: number << 20,
+            newest_stream: 100,
+            calls: 50,
+            ..busy(number)
+        };
+        assert_eq!(first_stall(long_turns), None);
+    }
+
+    #[tokio::test]
     async fn waiting_is_progress_only_behind_earlier_calls_or_a_burst() {
         let behind_earlier = |number| Intake {
-            is_ahead: true,
+            last_stream: 0,
             ..busy(number)
         };
         let in_burst = |number| Intake {
@@ -141,7 +157,6 @@ mod tests {
         assert_eq!(first_stall(among_many), Some(62));
         let downloading = |number| Intake {
             sent: number * PROGRESS_BYTES,
-            is_ahead: true,
             ..Intake::default()
         };
         assert_eq!(first_stall(downloading), Some(20));

@@ -98,7 +98,6 @@ impl<S: Service> Connection<S> {
         let (body, consumed) = if stream.remote_open {
             let step = self.options.stream_window as usize / 4;
             let inbox = Arc::new(Inbox::new(
-                stream.id,
                 stream.waker.clone(),
                 step,
                 Arc::clone(&self.intake),
