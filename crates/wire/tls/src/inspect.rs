@@ -97,7 +97,7 @@ impl Chain {
     /// those flags do not verify each other.
     pub fn is_automatic(&self) -> bool {
         self.leaf()
-            .is_ok_and(|leaf| is_self_issued(&leaf) && leaf.x509.subject().to_string() == "O=etcd")
+            .is_ok_and(|leaf| leaf.is_self_issued() && leaf.x509.subject().to_string() == "O=etcd")
     }
 
     /// Checks that a member can load the certificate's private key.
@@ -199,10 +199,6 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
     (Protocol::default().provider()).signature_verification_algorithms
 }
 
-fn is_self_issued(certificate: &Certificate<'_>) -> bool {
-    certificate.x509.subject().as_raw() == certificate.x509.issuer().as_raw()
-}
-
 fn check_rsa_bits(owner: &str, bits: usize) -> Result<(), String> {
     if SUPPORTED_RSA_BITS.contains(&bits) {
         return Ok(());
@@ -217,13 +213,13 @@ fn check_rsa_bits(owner: &str, bits: usize) -> Result<(), String> {
 /// length of a signature reveals the size of the key.
 fn check_signature(certificate: &Certificate<'_>) -> Result<(), String> {
     // The signature of a trusted certificate is never verified.
-    if is_self_issued(certificate) {
+    if certificate.is_self_issued() {
         return Ok(());
     }
     let x509 = &certificate.x509;
     let issuer = format!("the CA \"{}\"", x509.issuer());
     let oid = x509.signature_algorithm.algorithm.to_id_string();
-    let named = der::signature_algorithm(certificate.der);
+    let named = der::signature(certificate.der).map(|(algorithm, _)| algorithm);
     let mut supported = algorithms().all.iter();
     if !supported.any(|algorithm| Some(algorithm.signature_alg_id().as_ref()) == named) {
         let name = match &*oid {

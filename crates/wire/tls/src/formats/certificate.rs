@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
+use x509_parser::asn1_rs::Tag;
 use x509_parser::oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY;
 use x509_parser::prelude::{
-    FromDer as _, GeneralName, ParsedExtension, SubjectPublicKeyInfo, X509Certificate, X509Version,
+    FromDer as _, GeneralName, SubjectPublicKeyInfo, X509Certificate, X509Version,
 };
 
 use crate::Error;
@@ -99,7 +100,8 @@ impl<'a> Certificate<'a> {
             return false;
         }
         match self.x509.key_usage() {
-            Ok(Some(usage)) => usage.value.key_cert_sign(),
+            // Go reads an empty key usage as an absent one.
+            Ok(Some(usage)) => usage.value.key_cert_sign() || usage.value.flags == 0,
             Ok(None) => true,
             Err(_) => false,
         }
@@ -147,23 +149,18 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Rejects critical extensions that this crate does not handle.
-    pub(crate) fn check_critical(&self) -> Result<(), VerifyError> {
-        let unknown = self.x509.iter_extensions().any(|extension| {
-            extension.critical
-                && !matches!(
-                    extension.parsed_extension(),
-                    ParsedExtension::BasicConstraints(_)
-                        | ParsedExtension::KeyUsage(_)
-                        | ParsedExtension::ExtendedKeyUsage(_)
-                        | ParsedExtension::SubjectAlternativeName(_)
-                        | ParsedExtension::NameConstraints(_)
-                )
-        });
-        if unknown {
-            return Err(VerifyError::critical_extension());
-        }
-        Ok(())
+    /// Returns the encoded name of the subject. Like Go, this crate compares names bytewise.
+    pub(crate) fn subject(&self) -> &[u8] {
+        self.x509.subject().as_raw()
+    }
+
+    /// Returns the encoded name of the issuer.
+    pub(crate) fn issuer(&self) -> &[u8] {
+        self.x509.issuer().as_raw()
+    }
+
+    pub(crate) fn is_self_issued(&self) -> bool {
+        self.subject() == self.issuer()
     }
 
     /// Returns the subject's last common name, as Go does, or an empty string if there is none.
@@ -174,8 +171,12 @@ impl<'a> Certificate<'a> {
         if let Ok(text) = attribute.as_str() {
             return text.to_owned();
         }
-        // A BMPString is encoded as UTF-16.
         let data = attribute.attr_value().data;
+        // Go reads a TeletexString as Latin-1. Older CAs use it for names with `_` or `@`.
+        if attribute.attr_value().tag() == Tag::TeletexString {
+            return data.iter().copied().map(char::from).collect();
+        }
+        // A BMPString is encoded as UTF-16.
         let units: Vec<u16> = data
             .chunks_exact(2)
             .map(|pair| u16::from_be_bytes([pair[0], pair[1]]))
@@ -194,13 +195,19 @@ impl<'a> Certificate<'a> {
         names.check_host(host).map_err(VerifyError::Other)
     }
 
+    /// Returns all subject alternative names. Host checks and name constraints both read them here,
+    /// so that no name counts for one and escapes the other.
+    pub(crate) fn alternative_names(&self) -> &[GeneralName<'a>] {
+        match self.x509.subject_alternative_name() {
+            Ok(Some(extension)) => &extension.value.general_names,
+            _ => &[],
+        }
+    }
+
     /// Returns the DNS and IP subject alternative names.
     pub(crate) fn names(&self) -> SubjectAltNames {
         let mut names = SubjectAltNames::default();
-        let Ok(Some(extension)) = self.x509.subject_alternative_name() else {
-            return names;
-        };
-        for name in &extension.value.general_names {
+        for name in self.alternative_names() {
             match name {
                 GeneralName::DNSName(name) => names.dns.push((*name).to_owned()),
                 GeneralName::IPAddress(bytes) => names.addresses.extend(address(bytes)),
@@ -211,7 +218,8 @@ impl<'a> Certificate<'a> {
     }
 }
 
-fn address(bytes: &[u8]) -> Option<IpAddr> {
+/// Decodes an IP address of 4 or 16 bytes.
+pub(crate) fn address(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(bytes)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))

@@ -1,5 +1,8 @@
 //! DER helpers for fields that the X.509 parser does not expose.
 
+pub(crate) const SEQUENCE: u8 = 0x30;
+const BIT_STRING: u8 = 0x03;
+
 /// Splits off the first element of `input`. Returns its content, the element including its header,
 /// and the remaining input.
 pub(crate) fn element(input: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
@@ -26,13 +29,24 @@ pub(crate) fn element(input: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     ))
 }
 
+/// Returns the content of the first element and the remaining input, if that element has the given
+/// tag.
+pub(crate) fn take(input: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+    let (content, _, rest) = element(input)?;
+    (input[0] == tag).then_some((content, rest))
+}
+
 /// Returns a certificate's `signatureAlgorithm` without its header, which is how webpki identifies
-/// algorithms.
-pub(crate) fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
-    let (content, _, _) = element(certificate)?;
-    let (_, _, after_tbs) = element(content)?;
-    let (algorithm, _, _) = element(after_tbs)?;
-    Some(algorithm)
+/// algorithms, and its signature.
+pub(crate) fn signature(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (content, _) = take(certificate, SEQUENCE)?;
+    let (_, after_tbs) = take(content, SEQUENCE)?;
+    let (algorithm, rest) = take(after_tbs, SEQUENCE)?;
+    match take(rest, BIT_STRING)? {
+        // The first byte counts the unused bits.
+        ([0, signature @ ..], []) => Some((algorithm, signature)),
+        _ => None,
+    }
 }
 
 /// Strips leading zeros from a serial number, so that equal numbers have equal bytes.

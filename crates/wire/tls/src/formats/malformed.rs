@@ -1,9 +1,8 @@
 //! Go's error messages for malformed certificates.
 
-use crate::formats::der::element;
+use crate::formats::der::{SEQUENCE, take};
 
 const INTEGER: u8 = 0x02;
-const SEQUENCE: u8 = 0x30;
 /// Tag of the optional version element.
 const VERSION: u8 = 0xa0;
 
@@ -31,13 +30,6 @@ pub(crate) fn go_parse_error(bytes: &[u8]) -> &'static str {
         }
         Some(_) => OTHER,
     }
-}
-
-/// Returns the content of the first element and the remaining input, if that element has the given
-/// tag.
-fn take(input: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (content, _, rest) = element(input)?;
-    (input[0] == tag).then_some((content, rest))
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use rustls::DistinguishedName;
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
+use rustls::pki_types::{CertificateDer, UnixTime};
 
+use crate::Error;
 use crate::formats::certificate::{Certificate, Usage};
+use crate::verify::path::{self, Search};
 use crate::verify::verify_error::VerifyError;
-use crate::{Error, verify::lenient};
 
 /// Maximum total size of the CA names sent to clients as hints.
 const MAX_HINT_BYTES: usize = 32 << 10;
@@ -17,17 +17,11 @@ const MAX_HINT_BYTES: usize = 32 << 10;
 pub(crate) struct TrustStore {
     /// All certificates, including non-CAs: Go accepts a leaf that is itself in the list.
     all: Vec<CertificateDer<'static>>,
-    /// The certificates that may sign others, in the same order as `anchors`.
-    issuers: Vec<Issuer>,
-    anchors: Vec<TrustAnchor<'static>>,
-    hints: Vec<DistinguishedName>,
-}
-
-#[derive(Debug)]
-struct Issuer {
-    not_before: i64,
-    not_after: i64,
-    path_length: Option<u32>,
+    /// The subject of each certificate in `all`, so that a handshake parses only those it needs.
+    subjects: Vec<Vec<u8>>,
+    /// The subjects of the CAs that can sign and had not expired when they were loaded.
+    anchors: Vec<DistinguishedName>,
+    sends_hints: bool,
 }
 
 impl TrustStore {
@@ -41,14 +35,8 @@ impl TrustStore {
                 .map_err(|error| Error::Malformed(error.to_string()))?;
         }
         // The hints must fit into one handshake message. An empty list means any CA.
-        let length: usize = trust.anchors.iter().map(|a| a.subject.len() + 8).sum();
-        if length <= MAX_HINT_BYTES {
-            trust.hints = trust
-                .anchors
-                .iter()
-                .map(|anchor| DistinguishedName::in_sequence(&anchor.subject))
-                .collect();
-        }
+        let length: usize = trust.anchors.iter().map(|a| a.as_ref().len() + 4).sum();
+        trust.sends_hints = length <= MAX_HINT_BYTES;
         Ok(trust)
     }
 
@@ -67,21 +55,11 @@ impl TrustStore {
 
     fn add(&mut self, der: CertificateDer<'static>, now: i64) -> Result<(), VerifyError> {
         let certificate = Certificate::parse(&der)?;
-        let not_after = certificate.not_after();
-        // An expired CA never becomes valid again, so path building can ignore it.
-        if certificate.may_sign()
-            && now <= not_after
-            && let Ok(anchor) = webpki::anchor_from_trusted_cert(&der)
-        {
-            self.anchors.push(anchor.to_owned());
-            self.issuers.push(Issuer {
-                not_before: certificate.not_before(),
-                not_after,
-                path_length: certificate
-                    .basic_constraints()
-                    .and_then(|(_, length)| length),
-            });
+        let subject = certificate.subject().to_vec();
+        if certificate.may_sign() && now <= certificate.not_after() {
+            self.anchors.push(subject.clone().into());
         }
+        self.subjects.push(subject);
         self.all.push(der);
         Ok(())
     }
@@ -98,7 +76,7 @@ impl TrustStore {
 
     /// Returns the CA names, which clients use to select a certificate.
     pub(crate) fn hints(&self) -> &[DistinguishedName] {
-        &self.hints
+        if self.sends_hints { &self.anchors } else { &[] }
     }
 
     /// Verifies the first certificate of `chain` against this trust store.
@@ -110,91 +88,30 @@ impl TrustStore {
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), VerifyError> {
         let (leaf, intermediates) = chain.split_first().ok_or_else(VerifyError::malformed)?;
-        let parsed = Certificate::parse(leaf)?;
-        let seconds = now.as_secs() as i64;
-        if self
-            .all
+        let leaf = Certificate::parse(leaf)?;
+        let now = now.as_secs() as i64;
+        if self.all.iter().any(|trusted| trusted.as_ref() == leaf.der) {
+            return path::check_certificate(&leaf, now, usage);
+        }
+        let intermediates: Vec<_> = intermediates
             .iter()
-            .any(|trusted| trusted.as_ref() == leaf.as_ref())
-        {
-            parsed.check_time(seconds)?;
-            parsed.check_usage(usage)?;
-            return parsed.check_critical();
-        }
-        if !parsed.is_v3() || matches!(parsed.basic_constraints(), Some((true, _))) {
-            return lenient::verify(chain, &self.all, seconds, usage, algorithms);
-        }
-        let entity = EndEntityCert::try_from(leaf).map_err(|e| VerifyError::from_webpki(&e))?;
-        let check_root = |path: &VerifiedPath<'_>| self.check_root(path, seconds);
-        entity
-            .verify_for_usage(
-                algorithms.all,
-                &self.anchors,
-                intermediates,
-                now,
-                EkuValidator(usage),
-                None,
-                Some(&check_root),
-            )
-            .map(|_| ())
-            .map_err(|e| VerifyError::from_webpki(&e))
-    }
-
-    /// Checks the root's validity period and path length limit, which Go does and webpki does not.
-    fn check_root(&self, path: &VerifiedPath<'_>, now: i64) -> Result<(), webpki::Error> {
-        let depth = path.intermediate_certificates().count();
-        let allowed = self
-            .anchors
-            .iter()
-            .zip(&self.issuers)
-            .filter(|(anchor, _)| {
-                anchor.subject == path.anchor().subject
-                    && anchor.subject_public_key_info == path.anchor().subject_public_key_info
-            })
-            .any(|(_, issuer)| {
-                (issuer.not_before..=issuer.not_after).contains(&now)
-                    && issuer
-                        .path_length
-                        .is_none_or(|limit| depth <= limit as usize)
-            });
-        if allowed {
-            Ok(())
-        } else {
-            Err(webpki::Error::UnknownIssuer)
-        }
-    }
-}
-
-/// Accepts a certificate whose extended key usage is absent, is "any", or includes this usage.
-struct EkuValidator(Usage);
-
-impl ExtendedKeyUsageValidator for EkuValidator {
-    fn validate(&self, ids: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        const ANY_EXTENDED_KEY_USAGE: &[usize] = &[2, 5, 29, 37, 0];
-        let wanted = match self.0 {
-            Usage::Server => webpki::KeyUsage::SERVER_AUTH_REPR,
-            Usage::Client => webpki::KeyUsage::CLIENT_AUTH_REPR,
+            .filter_map(|der| Certificate::parse(der).ok())
+            .collect();
+        let is_named = |subject: &[u8]| {
+            leaf.issuer() == subject || intermediates.iter().any(|one| one.issuer() == subject)
         };
-        let mut present = Vec::new();
-        for id in ids {
-            let id = id?.to_decoded_oid();
-            if id == wanted || id == ANY_EXTENDED_KEY_USAGE {
-                return Ok(());
-            }
-            present.push(id);
-        }
-        if present.is_empty() {
-            return Ok(());
-        }
-        Err(webpki::Error::RequiredEkuNotFoundContext(
-            webpki::RequiredEkuNotFoundContext {
-                required: match self.0 {
-                    Usage::Server => webpki::KeyUsage::server_auth(),
-                    Usage::Client => webpki::KeyUsage::client_auth(),
-                },
-                present,
-            },
-        ))
+        let roots: Vec<_> = (self.all.iter().zip(&self.subjects))
+            .filter(|(_, subject)| is_named(subject))
+            .filter_map(|(der, _)| Certificate::parse(der).ok())
+            .collect();
+        let search = Search {
+            roots: &roots,
+            intermediates: &intermediates,
+            now,
+            usage,
+            algorithms,
+        };
+        search.verify(&leaf)
     }
 }
 
@@ -217,7 +134,6 @@ mod tests {
         let algorithms = provider.signature_verification_algorithms;
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_700_000_000));
         let leaf_key = KeyPair::generate().unwrap();
-        // A CA certificate as the leaf exercises the `lenient` path.
         let mut leaf =
             CertificateParams::new(vec!["a.example".to_owned(), "10.0.0.1".to_owned()]).unwrap();
         let mut chains = Vec::new();

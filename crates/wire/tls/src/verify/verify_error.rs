@@ -3,6 +3,7 @@
 use std::fmt;
 
 use rustls::CertificateError;
+use x509_parser::prelude::X509Extension;
 
 use crate::go;
 
@@ -62,36 +63,27 @@ impl VerifyError {
         })
     }
 
-    /// Converts a webpki error.
-    pub(crate) fn from_webpki(error: &webpki::Error) -> Self {
-        use webpki::Error as E;
-        match error {
-            E::CertExpired { time, not_after } => Self::Expired {
-                now: time.as_secs() as i64,
-                not_after: not_after.as_secs() as i64,
-            },
-            E::CertNotValidYet { time, not_before } => Self::NotYetValid {
-                now: time.as_secs() as i64,
-                not_before: not_before.as_secs() as i64,
-            },
-            E::RequiredEkuNotFoundContext(_) => Self::IncompatibleUsage,
-            E::UnknownIssuer
-            | E::InvalidSignatureForPublicKey
-            | E::CaUsedAsEndEntity
-            | E::EndEntityUsedAsCa
-            | E::MaximumPathBuildCallsExceeded
-            | E::MaximumPathDepthExceeded
-            | E::MaximumSignatureChecksExceeded
-            | E::UnsupportedSignatureAlgorithmContext(_)
-            | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Self::UnknownAuthority,
-            E::PathLenConstraintViolated => Self::path_length(),
-            E::NameConstraintViolation => Self::Other(
-                "x509: a root or intermediate certificate is not authorized to sign for this name"
-                    .to_owned(),
-            ),
-            E::UnsupportedCriticalExtension => Self::critical_extension(),
-            other => Self::Other(format!("x509: malformed certificate: {other}")),
-        }
+    pub(crate) fn unauthorized_name(detail: &str) -> Self {
+        Self::Other(format!(
+            "x509: a root or intermediate certificate is not authorized to sign for this name: {detail}"
+        ))
+    }
+
+    pub(crate) fn invalid_policies() -> Self {
+        Self::Other(
+            "x509: no valid chains built: candidate chains with invalid policies".to_owned(),
+        )
+    }
+
+    pub(crate) fn invalid_extension(extension: &X509Extension<'_>) -> Self {
+        // Any client can send an OID that fills the whole certificate.
+        let oid = match extension.oid.as_bytes().len() {
+            1..=32 => extension.oid.to_id_string(),
+            _ => "identifier".to_owned(),
+        };
+        Self::Other(format!(
+            "x509: malformed certificate: invalid or repeated extension {oid}"
+        ))
     }
 
     pub(crate) fn path_length() -> Self {

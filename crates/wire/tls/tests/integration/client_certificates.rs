@@ -1,7 +1,7 @@
 //! Client certificate verification. Every expected result was compared with etcd 3.7.3
 //! (`docs/reference/tls.md`).
 
-use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa};
+use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, SanType};
 use tls::{ClientOptions, ClientTls, Protocol, ServerTls, TlsFiles};
 
 use crate::common::{Ca, Dir, Leaf, anonymous_client, client, dns, handshake, ip, server};
@@ -203,6 +203,48 @@ async fn accepts_ca_certificate_as_leaf() {
         params.not_after = rcgen::date_time_ymd(2020, 1, 2);
     });
     assert!(fixture.rejection(&expired).await.contains("has expired"));
+}
+
+#[tokio::test]
+async fn another_spelling_does_not_escape_an_excluded_subtree() {
+    let fixture = fixture();
+    let ca = fixture.ca.intermediate_with("constrained", |params| {
+        params.name_constraints = Some(rcgen::NameConstraints {
+            permitted_subtrees: Vec::new(),
+            excluded_subtrees: vec![
+                GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap()),
+                GeneralSubtree::Rfc822Name("ops@corp.test".to_owned()),
+            ],
+        });
+    });
+    let mail = |text: &str| SanType::Rfc822Name(text.try_into().unwrap());
+    for name in [
+        ip("::ffff:10.0.0.1"),
+        mail(r#""ops"@corp.test"#),
+        mail(r"o\ps@corp.test"),
+    ] {
+        let mut leaf = ca.issue("alice", |params| params.subject_alt_names = vec![name]);
+        leaf.cert.push_str(&ca.pem());
+        assert!(fixture.rejection(&leaf).await.contains("cannot be matched"));
+    }
+    // A version 1 certificate has no names that could violate a constraint.
+    let mut leaf = ca.issue_v1("alice");
+    leaf.cert.push_str(&ca.pem());
+    fixture.accepts(&leaf).await;
+}
+
+/// Two copies of each of 30 intermediates make a billion paths.
+#[tokio::test]
+async fn the_search_for_a_path_is_bounded() {
+    let mut ca = Ca::new("untrusted");
+    let mut intermediates = String::new();
+    for level in 0..30 {
+        ca = ca.intermediate(&level.to_string());
+        intermediates.push_str(&ca.pem().repeat(2));
+    }
+    let mut leaf = ca.issue("alice", |_| {});
+    leaf.cert.push_str(&intermediates);
+    assert_eq!(fixture().rejection(&leaf).await, UNKNOWN_AUTHORITY);
 }
 
 /// A leaf certificate can itself be in the trust store.

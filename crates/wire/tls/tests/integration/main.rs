@@ -9,3 +9,4 @@ mod auto;
 mod client_certificates;
 mod files;
 mod handshake;
+mod random_chains;

@@ -1,5 +1,6 @@
 //! TLS on all ports, tested with etcd's clients and compared with etcd.
 
+mod chains;
 mod files;
 mod gateway;
 mod handshakes;

@@ -1,0 +1,135 @@
+//! Certification path building and validation, by the rules of Go's `crypto/x509`.
+//! `docs/internals/decisions/0011-certificate-paths.md` says why webpki only checks the signatures.
+
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+
+use crate::formats::certificate::{Certificate, Usage};
+use crate::formats::der;
+use crate::verify::verify_error::VerifyError;
+use crate::verify::{extensions, name_constraints, policies};
+
+/// Signature checks for one chain, as in Go. Each step of the search needs one, so this also bounds
+/// its depth and the number of paths.
+const MAX_SIGNATURE_CHECKS: usize = 100;
+/// Comparisons of a name with a constraint, for all paths of one chain.
+const MAX_NAME_COMPARISONS: usize = 1_000_000;
+
+/// The inputs of a search for a path from a leaf to a root.
+pub(crate) struct Search<'a> {
+    pub(crate) roots: &'a [Certificate<'a>],
+    pub(crate) intermediates: &'a [Certificate<'a>],
+    pub(crate) now: i64,
+    pub(crate) usage: Usage,
+    pub(crate) algorithms: &'a WebPkiSupportedAlgorithms,
+}
+
+/// The work that a search may still do.
+struct Budget {
+    signatures: usize,
+    comparisons: usize,
+}
+
+/// Checks what every certificate of a path must satisfy by itself, including the root.
+pub(crate) fn check_certificate(
+    certificate: &Certificate<'_>,
+    now: i64,
+    usage: Usage,
+) -> Result<(), VerifyError> {
+    extensions::check(certificate)?;
+    certificate.check_time(now)?;
+    certificate.check_usage(usage)
+}
+
+impl<'a> Search<'a> {
+    /// Checks that at least one valid path leads from `leaf` to a root.
+    pub(crate) fn verify(&self, leaf: &'a Certificate<'a>) -> Result<(), VerifyError> {
+        check_certificate(leaf, self.now, self.usage)?;
+        let mut budget = Budget {
+            signatures: MAX_SIGNATURE_CHECKS,
+            comparisons: MAX_NAME_COMPARISONS,
+        };
+        self.extend(&[leaf], &mut budget)
+    }
+
+    /// Tries each issuer of the last certificate in `path`, which starts with the leaf. Returns the
+    /// first error that is more specific than an unknown authority.
+    fn extend(&self, path: &[&'a Certificate<'a>], budget: &mut Budget) -> Result<(), VerifyError> {
+        let subject = path.last().ok_or_else(VerifyError::malformed)?;
+        let roots = self.roots.iter().map(|root| (root, true));
+        // Older versions cannot state that they are CAs, so only the CA file can make them one.
+        let intermediates = self.intermediates.iter().filter(|one| one.is_v3());
+        let mut reason = VerifyError::UnknownAuthority;
+        for (issuer, is_root) in roots.chain(intermediates.map(|one| (one, false))) {
+            if issuer.subject() != subject.issuer() {
+                continue;
+            }
+            if budget.signatures == 0 {
+                break;
+            }
+            budget.signatures -= 1;
+            if !issuer.may_sign()
+                || path.iter().any(|earlier| is_same_entity(earlier, issuer))
+                || !is_signed_by(subject, issuer, self.algorithms)
+            {
+                continue;
+            }
+            match self.continue_through(path, issuer, is_root, budget) {
+                Ok(()) => return Ok(()),
+                Err(error) if reason == VerifyError::UnknownAuthority => reason = error,
+                Err(_) => {}
+            }
+        }
+        Err(reason)
+    }
+
+    /// Continues `path` with `issuer`, which has signed its last certificate.
+    fn continue_through(
+        &self,
+        path: &[&'a Certificate<'a>],
+        issuer: &'a Certificate<'a>,
+        is_root: bool,
+        budget: &mut Budget,
+    ) -> Result<(), VerifyError> {
+        check_certificate(issuer, self.now, self.usage)?;
+        if let Some((_, Some(limit))) = issuer.basic_constraints()
+            && path.len() - 1 > limit as usize
+        {
+            return Err(VerifyError::path_length());
+        }
+        let longer = [path, &[issuer]].concat();
+        if !is_root {
+            return self.extend(&longer, budget);
+        }
+        // These cost the most, so they only see certificates that a trusted CA vouches for.
+        policies::check(path)?;
+        name_constraints::check(&longer, &mut budget.comparisons)
+    }
+}
+
+/// Returns whether a path with both certificates would have a loop.
+fn is_same_entity(a: &Certificate<'_>, b: &Certificate<'_>) -> bool {
+    a.subject() == b.subject()
+        && a.x509.public_key().raw == b.x509.public_key().raw
+        && a.alternative_names() == b.alternative_names()
+}
+
+/// Verifies the signature of `subject` with the issuer's key, using the algorithm that the
+/// certificate names.
+fn is_signed_by(
+    subject: &Certificate<'_>,
+    issuer: &Certificate<'_>,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> bool {
+    let key = SubjectPublicKeyInfoDer::from(issuer.x509.public_key().raw);
+    let key = webpki::RawPublicKeyEntity::try_from(&key);
+    let (Ok(key), Some((named, signature))) = (key, der::signature(subject.der)) else {
+        return false;
+    };
+    let signed = &subject.x509.tbs_certificate;
+    let message = signed.as_ref();
+    subject.x509.signature_algorithm == signed.signature
+        && (algorithms.all.iter())
+            .filter(|algorithm| algorithm.signature_alg_id().as_ref() == named)
+            .any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
+}

@@ -1,0 +1,3 @@
+module stele/interop/chaincheck
+
+go 1.26
