@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use go_compat::format_nanos;
-use serde_json::{Map, Value as Json};
 
 use crate::build::duration;
 use crate::{Settings, table};
@@ -46,26 +45,6 @@ impl BackupConfig {
     }
 }
 
-/// Lets a configuration file give the backup options as the flags take them. A duration can
-/// otherwise only be a number of nanoseconds, and a null counts as absent.
-pub(crate) fn normalize_file(root: &mut Map<String, Json>) {
-    for (key, value) in root {
-        match (key.to_ascii_lowercase().as_str(), &*value) {
-            (RECIPIENT, Json::Null) => *value = Json::Array(Vec::new()),
-            (RECIPIENT, Json::String(text)) => *value = text.split(',').collect(),
-            (
-                "backup-interval" | "backup-full-interval" | "backup-retention",
-                Json::String(text),
-            ) => {
-                if let Ok(nanos) = go_compat::parse_duration(text) {
-                    *value = nanos.into();
-                }
-            }
-            _ => {}
-        }
-    }
-}
-
 /// Checks the durations.
 pub(crate) fn validate(s: &Settings) -> Result<(), String> {
     for (key, least) in [
@@ -82,21 +61,4 @@ pub(crate) fn validate(s: &Settings) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_file_takes_units_and_a_blank_recipient_counts_as_set() {
-        for (recipient, list) in [(json!(null), json!([])), (json!("a,b"), json!(["a", "b"]))] {
-            let mut file = json!({ "backup-retention": "2s", RECIPIENT: recipient });
-            normalize_file(file.as_object_mut().unwrap());
-            let expected = json!({ "backup-retention": 2_000_000_000, RECIPIENT: list });
-            assert_eq!(file, expected);
-        }
-    }
 }

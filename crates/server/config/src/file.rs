@@ -1,10 +1,11 @@
 //! Options from a configuration file.
 
-use go_compat::os_error;
+use go_compat::{os_error, parse_duration};
+use logging::Record;
 use serde_json::{Map, Number, Value as Json};
 
 use crate::removed::Occurrence;
-use crate::{Flag, Kind, Origin, Settings, Value, removed_options, table};
+use crate::{Flag, Kind, Origin, Section, Settings, Value, removed_options, table, unknown_keys};
 
 /// An error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,11 +59,12 @@ const SECTIONS: [(&[&str], &str); 7] = [
 ];
 
 /// Applies a YAML or JSON configuration file. `content` is the result of reading `path`. Returns
-/// the removed options that the file sets.
+/// the removed options that the file sets, and adds warnings about unknown keys to `records`.
 pub(crate) fn apply(
     path: &str,
     content: std::io::Result<Vec<u8>>,
     settings: &mut Settings,
+    records: &mut Vec<Record>,
 ) -> Result<Vec<Occurrence>, FileError> {
     let content =
         content.map_err(|e| FileError::Invalid(format!("open {path}: {}", os_error(&e))))?;
@@ -84,7 +86,7 @@ pub(crate) fn apply(
         }
     }
     quote_integer_retention(&mut root);
-    crate::backup::normalize_file(&mut root);
+    normalize_own_options(&mut root)?;
     let removed = find_removed(&root);
     let mut found = find_values(&root);
     found.retain(|(flag, ..)| removed.iter().all(|one| one.option.name != flag.name));
@@ -94,6 +96,7 @@ pub(crate) fn apply(
         }
     }
     store(&found, settings)?;
+    records.extend(unknown_keys::warnings(&root));
     Ok(removed)
 }
 
@@ -105,6 +108,29 @@ fn quote_integer_retention(root: &mut Map<String, Json>) {
             *value = Json::String(value.to_string());
         }
     }
+}
+
+/// Lets a file give the options that etcd lacks as their flags take them.
+fn normalize_own_options(root: &mut Map<String, Json>) -> Result<(), FileError> {
+    for (key, value) in root {
+        let flag = table::find(&key.to_ascii_lowercase());
+        let Some(flag) = flag.filter(|flag| flag.section == Section::Own) else {
+            continue;
+        };
+        *value = match (flag.kind, &*value) {
+            (Kind::Duration, Json::String(text)) => parse_duration(text)
+                .map_err(|cause| FileError::Invalid(format!("invalid value for {key}: {cause}")))?
+                .into(),
+            (Kind::TextList | Kind::TextSet, Json::String(text)) => text.split(',').collect(),
+            (_, Json::Number(release)) if flag.name == table::ACT_AS_RELEASE.name => {
+                release.to_string().into()
+            }
+            // A null would count as absent, and turn encryption off.
+            (_, Json::Null) if flag.name == crate::backup::RECIPIENT => Json::Array(Vec::new()),
+            _ => continue,
+        };
+    }
+    Ok(())
 }
 
 /// Returns the removed options in the file, with their values in command-line syntax.
@@ -378,7 +404,13 @@ mod tests {
 
     fn read(text: &str) -> Result<Settings, FileError> {
         let mut settings = Settings::defaults();
-        apply("/c", Ok(text.as_bytes().to_vec()), &mut settings).map(|_| settings)
+        apply(
+            "/c",
+            Ok(text.as_bytes().to_vec()),
+            &mut settings,
+            &mut Vec::new(),
+        )
+        .map(|_| settings)
     }
 
     #[test]
@@ -449,7 +481,7 @@ mod tests {
     fn rejects_invalid_encoding_with_line_number() {
         let mut settings = Settings::defaults();
         let file = b"max-wals: 3\nname: M\xFCnchen\n".to_vec();
-        let error = apply("/c", Ok(file), &mut settings).unwrap_err();
+        let error = apply("/c", Ok(file), &mut settings, &mut Vec::new()).unwrap_err();
         assert!(
             matches!(&error, FileError::Invalid(text) if text.contains("yaml: line 2: ")),
             "{error:?}"
@@ -459,7 +491,13 @@ mod tests {
     #[test]
     fn error_names_missing_file() {
         let missing = std::io::Error::from_raw_os_error(2);
-        let error = apply("/x", Err(missing), &mut Settings::defaults()).unwrap_err();
+        let error = apply(
+            "/x",
+            Err(missing),
+            &mut Settings::defaults(),
+            &mut Vec::new(),
+        )
+        .unwrap_err();
         assert_eq!(
             error,
             FileError::Invalid("open /x: no such file or directory".to_owned())

@@ -26,6 +26,7 @@ mod secrets;
 mod settings;
 mod startup;
 mod table;
+mod unknown_keys;
 mod validate;
 
 pub use architecture::check_architecture;

@@ -125,7 +125,7 @@ fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Co
     }
     let mut settings = Settings::defaults();
     let mut occurrences = match config_file(input, &arguments) {
-        Some(path) => apply_file(&path, input, &mut settings)?,
+        Some(path) => apply_file(&path, input, &mut settings, records)?,
         None => apply_environment(input, &mut settings, records)?,
     };
     occurrences.extend(command_line::parse(input.args, &mut settings)?.removed);
@@ -171,9 +171,10 @@ fn configure(
         return Err(format!("{} is not a valid flag", go_compat::quote(&argument)).into());
     }
     let file = config_file(input, &settings);
+    let mut file_warnings = Vec::new();
     let occurrences = if let Some(path) = &file {
         settings = Settings::defaults();
-        apply_file(path, input, &mut settings)?
+        apply_file(path, input, &mut settings, &mut file_warnings)?
     } else {
         let mut occurrences = apply_environment(input, &mut settings, records)?;
         occurrences.extend(line.removed);
@@ -181,6 +182,7 @@ fn configure(
         occurrences
     };
     let early = records.len();
+    records.append(&mut file_warnings);
     records
         .extend(removed::resolve(&occurrences, &mut settings, is_valid).map_err(Failure::Usage)?);
     let log = log_config(&settings)?;
@@ -221,13 +223,14 @@ fn apply_file(
     path: &str,
     input: &Input<'_>,
     settings: &mut Settings,
+    records: &mut Vec<Record>,
 ) -> Result<Vec<Occurrence>, Failure> {
     settings.put(
         table::CONFIG_FILE.name,
         Value::Text(path.to_owned()),
         Origin::File,
     );
-    file::apply(path, (input.read_file)(path), settings).map_err(|error| match error {
+    file::apply(path, (input.read_file)(path), settings, records).map_err(|error| match error {
         FileError::Invalid(text) => Failure::Invalid(text),
         FileError::Plain(text) => Failure::Plain(text, 1),
         FileError::Panic(text) => Failure::Plain(text, 2),

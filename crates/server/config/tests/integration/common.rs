@@ -21,6 +21,9 @@ pub struct Observed {
 /// Makes etcd exit after it has accepted all other options.
 pub const LATE_FAILURE: &str = "--auto-compaction-retention=abc";
 
+/// A warning that etcd does not log.
+pub const UNKNOWN_KEY: &str = "ignored unknown key in the configuration file";
+
 pub const VERSION: Version<'_> = Version {
     release: api::RELEASE,
     commit: "c",
@@ -113,16 +116,23 @@ pub fn run_stele(etcd: &Path, (args, variables): Case<'_>) -> Outcome {
 }
 
 pub fn observe(outcome: &Outcome) -> Observed {
+    let is_shared = |record: &&Record| record.message() != UNKNOWN_KEY;
     match outcome {
         Outcome::Run(start) => Observed {
             code: 0,
             plain: String::new(),
-            lines: start.early.iter().chain(&start.late).map(as_json).collect(),
+            lines: start
+                .early
+                .iter()
+                .chain(&start.late)
+                .filter(is_shared)
+                .map(as_json)
+                .collect(),
         },
         Outcome::Exit(exit) => Observed {
             code: exit.code,
             plain: exit.stderr.lines().next().unwrap_or_default().to_owned(),
-            lines: exit.records.iter().map(as_json).collect(),
+            lines: exit.records.iter().filter(is_shared).map(as_json).collect(),
         },
     }
 }

@@ -4,6 +4,7 @@ mod common;
 
 mod any_input;
 mod every_flag;
+mod file_keys;
 mod real_etcd;
 mod removed_options;
 mod seeds;

@@ -1,0 +1,109 @@
+//! Unknown keys in a configuration file, and the spellings of the options that etcd lacks.
+
+use config::{Config, Input, Kind, Outcome, Section};
+use serde_json::Value as Json;
+
+use crate::common::{UNKNOWN_KEY, VERSION, as_json};
+
+/// Returns the configuration and its warnings about keys, which are equal in an embedded server.
+fn load(text: &str) -> Result<(Config, Vec<Json>), String> {
+    let args = ["etcd", "--config-file=c.yaml"].map(str::to_owned);
+    let read_file = |_: &str| Ok(text.into());
+    let input = |args| Input {
+        args,
+        variables: &[],
+        read_file: &read_file,
+        version: VERSION,
+    };
+    let (_, embedded) = config::parse_embedded(&input(&args[1..]))?;
+    let Outcome::Run(start) = config::parse(&input(&args)) else {
+        panic!("{text}");
+    };
+    let [warnings, embedded] = [start.late, embedded].map(|records| {
+        let warnings = records.iter().filter(|one| one.message() == UNKNOWN_KEY);
+        warnings.map(as_json).collect::<Vec<_>>()
+    });
+    assert_eq!(warnings, embedded);
+    Ok((start.config, warnings))
+}
+
+#[test]
+fn an_unknown_key_is_logged_with_the_nearest_name_and_without_its_value() {
+    for (key, nearest) in [
+        ("backup_url", "backup-url"),
+        ("backupUrl", "backup-url"),
+        ("ETCD_BACKUP_URL", "backup-url"),
+        ("backup", "backup-url"),
+        (
+            "backup-encryption-recipients",
+            "backup-encryption-recipient",
+        ),
+        ("backup-recipient", "backup-encryption-recipient"),
+        ("client-transport-securty", "client-transport-security"),
+        ("cert-file", "client-transport-security.cert-file"),
+        ("peer-cert-file", "peer-transport-security.cert-file"),
+        (
+            "peer-transport-security.certfile",
+            "peer-transport-security.cert-file",
+        ),
+        ("peer-transport-security.backup-url", "backup-url"),
+        (
+            "discovery-config.client.auth.pasword",
+            "discovery-config.client.auth.password",
+        ),
+        ("zzzzzz", ""),
+    ] {
+        let nest = |inner, name| format!("{{{name}: {inner}}}");
+        let text = key.rsplit('.').fold("hunter2".to_owned(), nest);
+        let (_, warnings) = load(&text).unwrap();
+        let [warning] = &warnings[..] else {
+            panic!("{text}: {warnings:?}");
+        };
+        assert_eq!(warning["key"], key);
+        assert_eq!(warning["did-you-mean"].as_str().unwrap_or(""), nearest);
+        assert!(!warning.to_string().contains("hunter2"));
+    }
+    assert_eq!(load("{password:hunter2}").unwrap().1[0]["key"], "password");
+    let (_, warnings) = load("raft-read-timeout: 1").unwrap();
+    assert_eq!(
+        warnings[0]["hint"],
+        "--raft-read-timeout cannot be set in a file"
+    );
+}
+
+#[test]
+fn known_and_removed_keys_cause_no_such_warning() {
+    let text = "NAME: a\nwal-dir:\nenable-v2: false\nsocket-options:\n\
+                client-transport-security: &tls {Auto-TLS: false}\n\
+                peer-transport-security: {<<: *tls}";
+    assert_eq!(load(text).unwrap().1, [] as [Json; 0]);
+}
+
+#[test]
+fn own_durations_take_a_unit_or_nanoseconds() {
+    for flag in config::flags().filter(|f| f.section == Section::Own && f.kind == Kind::Duration) {
+        let name = flag.name;
+        let [unit, nanos] =
+            ["30s", "30000000000"].map(|text| load(&format!("{name}: {text}")).unwrap().0);
+        assert_eq!(format!("{unit:?}"), format!("{nanos:?}"));
+        assert_eq!(unit.origin(name), config::Origin::File);
+        let error = load(&format!("{name}: 7d")).unwrap_err();
+        assert!(error.contains(name) && error.contains("7d"), "{error}");
+    }
+}
+
+#[test]
+fn a_release_needs_no_quotes() {
+    for text in ["act-as-release: 3.6", "act-as-release: '3.6'"] {
+        assert_eq!(load(text).unwrap().0.act_as_release, "3.6");
+    }
+}
+
+#[test]
+fn recipients_are_a_list_or_a_string_and_count_as_set_if_blank() {
+    for (text, expected) in [("[a, b]", "a b"), ("a,b", "a b"), ("", "")] {
+        let (config, _) = load(&format!("backup-encryption-recipient: {text}")).unwrap();
+        assert_eq!(config.backup.recipients.join(" "), expected);
+        assert!(config.backup.is_recipient_set);
+    }
+}
