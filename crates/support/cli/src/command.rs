@@ -31,6 +31,8 @@ pub struct Command {
     pub(crate) flags: Vec<Spec>,
     pub(crate) shared: Vec<Spec>,
     pub(crate) commands: Vec<Command>,
+    forwarders: Vec<Command>,
+    pub(crate) keeps_unknown_flags: bool,
     pub(crate) retired: Vec<(&'static str, &'static str)>,
     pub(crate) valid_args: &'static [&'static str],
     pub(crate) arity: Option<usize>,
@@ -51,6 +53,8 @@ impl Command {
             flags: Vec::new(),
             shared: Vec::new(),
             commands: Vec::new(),
+            forwarders: Vec::new(),
+            keeps_unknown_flags: false,
             retired: Vec::new(),
             valid_args: &[],
             arity: None,
@@ -92,6 +96,15 @@ impl Command {
     /// Adds a subcommand. Suggestions use the order of addition; listings are sorted by name.
     pub fn command(mut self, command: Command) -> Self {
         self.commands.push(command);
+        self
+    }
+
+    /// Adds a subcommand that hands its work to another binary. Unknown long flags stay among its
+    /// arguments, in order. It is not listed and needs its full name, so it changes neither the
+    /// help nor the abbreviations of its siblings.
+    pub fn forwarder(mut self, mut command: Command) -> Self {
+        command.keeps_unknown_flags = true;
+        self.forwarders.push(command);
         self
     }
 
@@ -143,7 +156,8 @@ impl Command {
 
     /// Finds a subcommand by its name or by a unique prefix.
     pub(crate) fn find(&self, word: &str) -> Option<&Command> {
-        if let Some(exact) = self.commands.iter().find(|command| command.name() == word) {
+        let mut all = self.commands.iter().chain(&self.forwarders);
+        if let Some(exact) = all.find(|command| command.name() == word) {
             return Some(exact);
         }
         let mut matches = self

@@ -59,10 +59,13 @@ impl Command {
             flags: Flags::new(specs(&path)),
             args: Vec::new(),
             dash: None,
+            keeps_unknown_flags: path[path.len() - 1].keeps_unknown_flags,
         };
         match parser.run(&rest).and_then(|()| parser.check(&path)) {
             Ok(()) => {
-                let Parser { flags, args, dash } = parser;
+                let Parser {
+                    flags, args, dash, ..
+                } = parser;
                 Ok(Parsed {
                     path,
                     flags,
@@ -138,6 +141,7 @@ struct Parser {
     flags: Flags,
     args: Vec<Vec<u8>>,
     dash: Option<usize>,
+    keeps_unknown_flags: bool,
 }
 
 impl Parser {
@@ -172,10 +176,13 @@ impl Parser {
         }
         let equals = body.iter().position(|&byte| byte == b'=');
         let name = text(&body[..equals.unwrap_or(body.len())]);
-        let spec = self
-            .flags
-            .find(|spec| spec.name == name)
-            .ok_or_else(|| format!("unknown flag: --{name}"))?;
+        let Some(spec) = self.flags.find(|spec| spec.name == name) else {
+            if !self.keeps_unknown_flags {
+                return Err(format!("unknown flag: --{name}"));
+            }
+            self.args.push(arg.to_vec());
+            return Ok(());
+        };
         let value = match equals {
             Some(at) => &body[at + 1..],
             None if spec.is_switch() => b"true",

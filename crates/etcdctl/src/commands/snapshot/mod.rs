@@ -1,5 +1,6 @@
 //! `etcdctl snapshot`.
 
+mod offline;
 mod part;
 mod stream;
 
@@ -53,11 +54,8 @@ pub(super) fn command() -> Command {
         .examples(EXAMPLES)
         .run(online(save)),
     )
-    .retired("status", "Use `etcdutl snapshot status FILE` instead.")
-    .retired(
-        "restore",
-        "Use `etcdutl snapshot restore FILE --data-dir DIR` instead.",
-    )
+    .forwarder(offline::status())
+    .forwarder(offline::restore())
 }
 
 async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
