@@ -273,6 +273,13 @@ impl Core {
         }
     }
 
+    /// Asks the leader to transfer leadership to this member, if it is a follower.
+    pub fn request_leadership(&mut self) {
+        if self.node.raft.state == StateRole::Follower && self.may_campaign() {
+            self.node.transfer_leader(self.config.id);
+        }
+    }
+
     /// Reports that messages to member `id` were lost.
     pub fn report_unreachable(&mut self, id: u64) {
         if id == self.node.raft.leader_id {

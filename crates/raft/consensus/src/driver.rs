@@ -282,6 +282,7 @@ impl Driver {
             Control::ApplySurveyed(survey) => self.core.apply_surveyed(&survey),
             Control::ResumeVoting => self.core.resume_voting(),
             Control::CompactTo(index) => self.core.compact_to(index),
+            Control::RequestLeadership => self.core.request_leadership(),
             Control::Transfer(to) => self.core.transfer_leader(to),
             Control::Campaign => self.core.campaign(),
             Control::AdvanceTicks(ticks) => self.core.advance_election_ticks(ticks),

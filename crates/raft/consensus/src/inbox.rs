@@ -32,6 +32,7 @@ pub(crate) enum Control {
     ApplySurveyed(ApplySurvey),
     CompactTo(u64),
     Transfer(u64),
+    RequestLeadership,
     Campaign,
     AdvanceTicks(u32),
     SnapshotSent {

@@ -331,6 +331,11 @@ impl Node {
         self.control(Control::Transfer(to))
     }
 
+    /// Asks the leader to transfer leadership to this member. The request may be lost.
+    pub fn request_leadership(&self) -> Result<(), Stopped> {
+        self.control(Control::RequestLeadership)
+    }
+
     /// Campaigns as soon as possible, without waiting for the election timeout. Used by a sole
     /// voter at startup.
     pub fn campaign(&self) -> Result<(), Stopped> {
