@@ -38,6 +38,29 @@ fn host_port(url: &str) -> &str {
 }
 
 #[tokio::test]
+async fn ready_cluster_with_an_auth_file_rejects_anonymous_clients() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("auth.yaml");
+    std::fs::write(
+        &file,
+        "users: [{name: root, no-password: true, roles: [root]}]",
+    )
+    .unwrap();
+    let builder = Builder::test().set("initial-auth-file", file.to_str().unwrap());
+    let cluster = builder.start_cluster(3).await.unwrap();
+    for member in cluster.members() {
+        let error = member
+            .client()
+            .await
+            .unwrap()
+            .range(get("k"))
+            .await
+            .unwrap_err();
+        assert!(error.is(&client::api::Error::UserEmpty), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn cluster_survives_its_leader_and_takes_it_back() {
     let mut cluster = Cluster::start(3).await.unwrap();
     let client = cluster.client().await.unwrap();

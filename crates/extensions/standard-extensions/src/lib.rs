@@ -8,6 +8,7 @@ use auto_join::AutoJoin;
 use backup_writer::{BackupEnvironment, BackupWriter};
 use bootstrap::{Marker, StartError};
 use config::Config;
+use initial_auth::{InitialAuth, Seed};
 use integrity::{Integrity, Powers, Scrubber};
 use member::extension::Host;
 
@@ -21,6 +22,8 @@ pub struct Settings {
     pub backup: Option<BackupEnvironment>,
     /// What the start has recorded, if the member has `--auto-join`.
     pub auto_join: Option<auto_join::Record>,
+    /// The content of `--initial-auth-file`, if the member has that flag.
+    pub seed: Option<Seed>,
 }
 
 impl Settings {
@@ -33,6 +36,7 @@ impl Settings {
             defrag: DefragPolicy::new(config),
             backup: BackupEnvironment::from_config(config)?,
             auto_join: None,
+            seed: None,
         })
     }
 }
@@ -45,6 +49,8 @@ pub struct Standard {
     pub backups: Arc<BackupWriter>,
     /// Decides what follows a removal, if the member has `--auto-join`.
     pub auto_join: Option<Arc<AutoJoin>>,
+    /// Whether clients may have to wait until authentication is set up.
+    pub awaits_auth: bool,
 }
 
 /// Adds the extensions to a member.
@@ -93,9 +99,15 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
             host.reconfigure(),
         ))
     });
+    let awaits_auth = settings.seed.is_some_and(|seed| {
+        let (setup, transfer) = (host.auth_setup(), host.leader_transfer());
+        let extension = InitialAuth::new(seed, host.view(), host.inspector(), setup, transfer);
+        host.add(extension).is_pending()
+    });
     Standard {
         defrag,
         backups,
         auto_join,
+        awaits_auth,
     }
 }

@@ -77,6 +77,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         auth_token: s.text(table::AUTH_TOKEN),
         bcrypt_cost: s.unsigned(table::BCRYPT_COST),
         auth_token_ttl: Duration::from_secs(s.unsigned(table::AUTH_TOKEN_TTL)),
+        initial_auth_file: s.text(table::INITIAL_AUTH_FILE),
         enable_pprof: s.flag(table::ENABLE_PPROF),
         enable_console: s.flag(table::ENABLE_CONSOLE),
         fast_failover: s.flag(table::FAST_FAILOVER),

@@ -111,6 +111,8 @@ pub struct Config {
     pub bcrypt_cost: u64,
     /// `--auth-token-ttl`
     pub auth_token_ttl: Duration,
+    /// `--initial-auth-file`; empty means none.
+    pub initial_auth_file: String,
     /// `--enable-pprof`
     pub enable_pprof: bool,
     /// `--enable-console`.

@@ -125,6 +125,11 @@ impl Permissions {
         self.revision
     }
 
+    /// Returns whether a user exists.
+    pub fn has_user(&self, name: &str) -> bool {
+        self.users.get(name.as_bytes()).is_some()
+    }
+
     /// Checks that the caller may read `key`, or the range up to `range_end` in etcd's notation:
     /// empty for the key alone, or one zero byte for all keys from `key` on.
     pub fn is_range_permitted(

@@ -8,6 +8,7 @@ use auto_join::{Arrival, Record};
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, StartError};
 use config::Config;
 use disk::Fs;
+use initial_auth::Seed;
 use member::{DiskObserver, Event};
 use metrics::{Metrics, TlsMetrics};
 use peer_transport::Dialer;
@@ -32,6 +33,7 @@ pub(super) struct Prepared {
     pub ready_file: Option<ReadyFile>,
     /// With `--auto-join`: the member's record, and the server of its ports until it runs.
     pub auto_join: Option<(Record, StandIn)>,
+    pub seed: Option<Seed>,
 }
 
 impl Prepared {
@@ -48,6 +50,7 @@ impl Prepared {
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         // Reject malformed flags of extensions before a new member is bootstrapped.
         standard_extensions::Settings::from_config(&configured)?;
+        let seed = read_seed(&configured, wal::exists(fs.as_ref(), &dirs.wal))?;
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         let max_connections = process::connection_limit()?;
@@ -93,6 +96,7 @@ impl Prepared {
             metrics,
             ready_file,
             auto_join: record.zip(stand_in),
+            seed,
         })
     }
 }
@@ -118,6 +122,21 @@ fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
         );
     }
     Ok(address)
+}
+
+/// Reads `--initial-auth-file`. A member with data rarely needs it, so a password file that was
+/// deleted after the first start must not keep that member down.
+fn read_seed(config: &Config, has_data: bool) -> Result<Option<Seed>, StartError> {
+    let path = &config.initial_auth_file;
+    let seed = (!path.is_empty()).then(|| initial_auth::read(path.as_ref()));
+    if let Some(Err(error)) = &seed {
+        let (message, error) = ("invalid --initial-auth-file", error.to_string());
+        if !has_data {
+            return Err(StartError::Fatal { message, error });
+        }
+        tracing::warn!(error, "{message}");
+    }
+    Ok(seed)
 }
 
 /// The inputs that decide how a member bootstraps.

@@ -22,6 +22,7 @@ use super::ports::{MetricsPort, PeerPort};
 use super::prepare::{Prepared, cores, failed};
 use super::ready_file::ReadyFile;
 use super::reload::Reloader;
+use super::stand_in::StandIn;
 use super::telemetry::{self, Tracing};
 use super::{Addresses, Options, peer_tls};
 
@@ -37,6 +38,8 @@ pub struct RunningServer {
     metrics: Arc<Metrics>,
     endpoints: Arc<Endpoints<Member>>,
     clients: Clients,
+    /// Serves the client ports until authentication is set up.
+    stand_in: Option<StandIn>,
     /// Unix socket files of peer ports, which are removed on drop.
     files: Vec<SocketFile>,
     reloader: Reloader,
@@ -66,6 +69,7 @@ impl RunningServer {
             metrics,
             ready_file,
             auto_join,
+            seed,
         } = Prepared::open(configured, options, events, abort)?;
         let (record, stand_in) = auto_join.unzip();
         let tracing = telemetry::start_tracing(&config, &metrics)?;
@@ -75,7 +79,7 @@ impl RunningServer {
             metrics: &metrics,
             events,
         };
-        let (threaded, sources, auto_join) = start_member(&inputs, boot, record)?;
+        let (threaded, extensions) = start_member(&inputs, boot, record, seed)?;
         drop(stand_in);
         peer_tls::warn_if_rejected(&ports.peer_files, &config, &threaded.member);
 
@@ -90,6 +94,10 @@ impl RunningServer {
             config.request_timeout(),
             telemetry::debug_options(&config),
         );
+        endpoints.set_awaits_auth(extensions.awaits_auth);
+        let stand_in = extensions
+            .awaits_auth
+            .then(|| StandIn::awaiting_auth(&ports));
         log_tls(&config, &ports);
         let auth = Arc::clone(threaded.member.auth_view());
         let mut server = Self {
@@ -100,12 +108,13 @@ impl RunningServer {
             abort: abort.clone(),
             metrics,
             endpoints,
-            clients: Clients::new(ports.clients, max_connections, sources),
+            clients: Clients::new(ports.clients, max_connections, extensions.sources),
+            stand_in: stand_in.transpose().map_err(failed)?,
             files: Vec::new(),
             reloader: Reloader::start(ports.watched, auth).map_err(failed)?,
             tracing,
             ready_file,
-            auto_join,
+            auto_join: extensions.auto_join,
             has_chosen_ports: !ports.chosen.is_empty(),
         };
         server
@@ -156,6 +165,8 @@ impl RunningServer {
     /// Starts serving clients, once the member has published itself or has found no leader. Later
     /// calls do nothing.
     pub fn serve_clients(&mut self) -> io::Result<()> {
+        self.stand_in = None;
+        self.endpoints.set_awaits_auth(false);
         self.clients.serve(&Shared {
             config: &self.config,
             member: &self.threaded.member,
@@ -222,6 +233,7 @@ impl RunningServer {
         let config = self.config;
         log_shutdown(&config, "closing etcd server");
         drop(self.ready_file);
+        drop(self.stand_in);
         self.threads.stop(config.request_timeout());
         if let Some((_, running)) = self.tracing {
             running.stop();
@@ -240,26 +252,36 @@ impl RunningServer {
     }
 }
 
-/// Starts the member with its extensions, and returns what those offer to clients.
+/// What the extensions offer to the server and its clients.
+struct Extensions {
+    sources: console::Sources,
+    auto_join: Option<Arc<AutoJoin>>,
+    awaits_auth: bool,
+}
+
+/// Starts the member with its extensions.
 fn start_member(
     inputs: &Inputs<'_>,
     boot: Boot,
     auto_join: Option<auto_join::Record>,
-) -> Result<(ThreadedMember, console::Sources, Option<Arc<AutoJoin>>), StartError> {
+    seed: Option<initial_auth::Seed>,
+) -> Result<(ThreadedMember, Extensions), StartError> {
     let config = inputs.config;
     in_flight::set_budget(MemoryBudget::new(config.memory_budget_bytes).bytes());
     let settings = standard_extensions::Settings {
         auto_join,
+        seed,
         ..standard_extensions::Settings::from_config(config)?
     };
-    let (threaded, (auto_join, sources)) = ThreadedMember::start(inputs, boot, |host| {
+    let (threaded, extensions) = ThreadedMember::start(inputs, boot, |host| {
         let standard = standard_extensions::assemble(host, settings);
-        (
-            standard.auto_join.clone(),
-            super::clients::sources(host, standard, config),
-        )
+        Extensions {
+            auto_join: standard.auto_join.clone(),
+            awaits_auth: standard.awaits_auth,
+            sources: super::clients::sources(host, standard, config),
+        }
     })?;
     log_addresses(&threaded.member, config);
     log_open_overview(&threaded.member, config);
-    Ok((threaded, sources, auto_join))
+    Ok((threaded, extensions))
 }

@@ -1,4 +1,5 @@
-//! The ports of a process that runs no member: one that waits to join, or that was removed.
+//! The ports of a process that runs no member: one that waits to join, or that was removed. Also the
+//! client ports of a member that waits for `--initial-auth-file`.
 //!
 //! Client ports speak only HTTP/1 meanwhile. A gRPC client that could connect would send its share
 //! of requests here, instead of to the running members.
@@ -20,6 +21,22 @@ use super::reload::POLL_INTERVAL;
 
 /// How long a name lookup in progress may delay the end of the stand-in.
 const STOP_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The bodies that say why a process is not ready: of `/health`, and of any other path.
+#[derive(Clone, Copy)]
+struct Unready {
+    health: &'static str,
+    other: &'static str,
+}
+
+const NOT_A_MEMBER: Unready = Unready {
+    health: r#"{"health":"false","reason":"NOT A MEMBER"}"#,
+    other: "not a member of a cluster\n",
+};
+const AWAITING_AUTH: Unready = Unready {
+    health: r#"{"health":"false","reason":"AUTH NOT SET UP"}"#,
+    other: "authentication is not set up yet\n",
+};
 
 /// Serves duplicates of a server's listeners until it is dropped.
 pub(super) struct StandIn {
@@ -43,7 +60,26 @@ impl StandIn {
     /// Starts serving health checks on the client and metrics ports.
     pub fn serve_health(&self, ports: &Ports) -> io::Result<()> {
         let clients = ports.clients.iter().map(|client| &client.port);
-        for port in clients.chain(ports.metrics.iter().map(|metrics| &metrics.port)) {
+        let all = clients.chain(ports.metrics.iter().map(|metrics| &metrics.port));
+        self.serve(ports, all, NOT_A_MEMBER)
+    }
+
+    /// Starts serving only health checks, and only on the client ports.
+    pub fn awaiting_auth(ports: &Ports) -> io::Result<Self> {
+        let runtime = PeerRuntime::start(1)?;
+        let stand_in = Self { runtime };
+        let clients = ports.clients.iter().map(|client| &client.port);
+        stand_in.serve(ports, clients, AWAITING_AUTH)?;
+        Ok(stand_in)
+    }
+
+    fn serve<'a>(
+        &self,
+        ports: &Ports,
+        served: impl Iterator<Item = &'a net::Port>,
+        unready: Unready,
+    ) -> io::Result<()> {
+        for port in served {
             let acceptor: Arc<dyn Acceptor> = match port.security {
                 Security::Plain | Security::Both(_) => Arc::new(PlainAcceptor),
                 Security::Tls(_) => Arc::new(TlsAcceptor(self.http1_tls(ports)?)),
@@ -54,7 +90,8 @@ impl StandIn {
                     peer_transport::Listener::Unix(socket.listener().try_clone()?)
                 }
             };
-            self.runtime.stand_in(listener, acceptor, health)?;
+            let respond = move |path: &str, query: &str| health(path, query, unready);
+            self.runtime.stand_in(listener, acceptor, respond)?;
         }
         Ok(())
     }
@@ -88,19 +125,13 @@ impl Drop for StandIn {
 }
 
 /// Responds as a process that is alive, so that no probe restarts it, but not ready.
-fn health(path: &str, query: &str) -> RouteResponse {
+fn health(path: &str, query: &str, unready: Unready) -> RouteResponse {
     let is_liveness = query.split('&').any(|pair| pair == "serializable=true");
     let (status, body) = match path {
         "/health" if is_liveness => (StatusCode::OK, r#"{"health":"true","reason":""}"#),
-        "/health" => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            r#"{"health":"false","reason":"NOT A MEMBER"}"#,
-        ),
+        "/health" => (StatusCode::SERVICE_UNAVAILABLE, unready.health),
         _ if path == "/livez" || path.starts_with("/livez/") => (StatusCode::OK, "ok\n"),
-        _ => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "not a member of a cluster\n",
-        ),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, unready.other),
     };
     routes::respond(status, body)
 }

@@ -32,6 +32,7 @@ pub struct Command {
     pub(crate) shared: Vec<Spec>,
     pub(crate) commands: Vec<Command>,
     pub(crate) retired: Vec<(&'static str, &'static str)>,
+    needs_full_name: bool,
     pub(crate) valid_args: &'static [&'static str],
     pub(crate) arity: Option<usize>,
     pub(crate) bare_usage: bool,
@@ -52,6 +53,7 @@ impl Command {
             shared: Vec::new(),
             commands: Vec::new(),
             retired: Vec::new(),
+            needs_full_name: false,
             valid_args: &[],
             arity: None,
             bare_usage: false,
@@ -141,6 +143,12 @@ impl Command {
         &self.shared
     }
 
+    /// Rejects abbreviations of this command, so that those of an older sibling stay unique.
+    pub fn full_name_only(mut self) -> Self {
+        self.needs_full_name = true;
+        self
+    }
+
     /// Finds a subcommand by its name or by a unique prefix.
     pub(crate) fn find(&self, word: &str) -> Option<&Command> {
         if let Some(exact) = self.commands.iter().find(|command| command.name() == word) {
@@ -149,7 +157,7 @@ impl Command {
         let mut matches = self
             .commands
             .iter()
-            .filter(|command| command.name().starts_with(word));
+            .filter(|command| !command.needs_full_name && command.name().starts_with(word));
         matches.next().filter(|_| matches.next().is_none())
     }
 

@@ -345,6 +345,7 @@ fn extension_settings(
         },
         backup: (start.backup_store).map(|store| crate::backups::environment(store, random)),
         auto_join,
+        seed: None,
     }
 }
 

@@ -1,8 +1,8 @@
 //! Help output normalization: drops the prose, and keeps the layout, the commands and each flag's
 //! name, type and default.
 
-/// The start of the line that lists `check migration`, which etcd does not have.
-const OWN_COMMAND: &str = "  migration ";
+/// The starts of the lines that list `check migration`, `auth apply` and `auth export`, which etcd does not have.
+const OWN_COMMANDS: [&str; 3] = ["  migration ", "  apply ", "  export "];
 /// The flags of `get` and `watch` that etcd does not have.
 const OWN_FLAGS: [&str; 3] = ["--decode", "--emit-manifests", "--namespace"];
 
@@ -33,7 +33,8 @@ pub(super) fn without_prose(text: &str) -> String {
         }
         // `etcdctl options` introduces its list with a sentence.
         let is_prose = at < usage || heading == "Examples:" || line.ends_with(" command:");
-        if (is_prose || line.starts_with(OWN_COMMAND) || is_own_flag(line)) && !is_error {
+        let is_own_command = OWN_COMMANDS.iter().any(|start| line.starts_with(start));
+        if (is_prose || is_own_command || is_own_flag(line)) && !is_error {
             continue;
         }
         kept.push(if is_completion {

@@ -9,6 +9,7 @@
 // The name under which the example in `clients::client` imports the crate.
 extern crate client as stele_client;
 
+mod auth_file;
 mod auto_join;
 mod backups;
 mod clients;

@@ -1,17 +1,17 @@
 //! `etcdctl auth`.
 
+mod file;
+
 use api::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
     AuthUserGrantRoleRequest,
 };
+use auth_file::ROOT;
 use cli::{Command, Failure};
 use client::{Client, Error};
 
 use super::arguments::exactly;
 use crate::{Ctl, online};
-
-/// Name of the superuser and of its role.
-const ROOT: &str = "root";
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -39,6 +39,8 @@ pub(super) fn command() -> Command {
         )
         .run(online(status)),
     )
+    .command(file::apply_command())
+    .command(file::export_command())
 }
 
 async fn enable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

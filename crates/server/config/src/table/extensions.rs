@@ -83,6 +83,12 @@ flags![
         "true",
         "Elect a new leader as soon as the old one refuses connections, and turn away clients that retry on other members while this one cannot serve. Turning this off gives etcd's timeouts.",
     ),
+    INITIAL_AUTH_FILE = extension(
+        "initial-auth-file",
+        Kind::Text,
+        "",
+        "YAML file with the users and roles of a new cluster, which serves no client until authentication is enabled. An existing cluster is not changed.",
+    ),
     INTEGRITY_REPORT_ONLY = extension(
         "integrity-report-only",
         Kind::Bool,

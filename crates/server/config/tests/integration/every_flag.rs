@@ -35,6 +35,7 @@ const EXCLUDED: &[&str] = &[
     "enable-console",
     "enable-console-edit",
     "fast-failover",
+    "initial-auth-file",
     "integrity-report-only",
     "memory-budget-bytes",
     "serve-without-leader",

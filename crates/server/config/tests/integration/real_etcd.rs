@@ -472,6 +472,7 @@ const EXTENSIONS: &[&str] = &[
     "enable-console",
     "enable-console-edit",
     "fast-failover",
+    "initial-auth-file",
     "integrity-report-only",
     "memory-budget-bytes",
     "serve-without-leader",

@@ -1,5 +1,7 @@
 //! `/health`: a single verdict for load balancers.
 
+use std::sync::atomic::Ordering;
+
 use api::Error;
 use api::etcdserverpb as pb;
 use http::StatusCode;
@@ -59,6 +61,10 @@ impl<F: Frontend> Endpoints<F> {
         // A liveness probe must not get the member killed while it installs a large snapshot.
         if serializable && self.member.is_rebuilding() {
             return Ok(());
+        }
+        if !serializable && self.awaits_auth.load(Ordering::Acquire) {
+            let reason = "authentication is not set up yet";
+            return Err(Error::other(api::Code::Unavailable, reason));
         }
         let request = pb::RangeRequest {
             key: vec![0].into(),

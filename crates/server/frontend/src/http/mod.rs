@@ -20,6 +20,7 @@ pub mod reply;
 mod routes;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use collect::collect;
@@ -43,6 +44,7 @@ pub struct Endpoints<F> {
     debug: DebugOptions,
     /// Logs the first request for the v2 API.
     v2_hint: std::sync::Once,
+    awaits_auth: AtomicBool,
 }
 
 impl<F: Frontend> Endpoints<F> {
@@ -65,6 +67,12 @@ impl<F: Frontend> Endpoints<F> {
             request_timeout,
             debug,
             v2_hint: std::sync::Once::new(),
+            awaits_auth: AtomicBool::new(false),
         })
+    }
+
+    /// Sets whether readiness checks fail because authentication is not set up yet.
+    pub fn set_awaits_auth(&self, awaits_auth: bool) {
+        self.awaits_auth.store(awaits_auth, Ordering::Release);
     }
 }

@@ -6,8 +6,8 @@ use apply::StateMachine;
 use bootstrap::Marker;
 
 use super::{
-    AlarmControl, Defragmenter, Extension, Inspector, LeaderTransfer, MarkerFile, MemberView,
-    Peers, Quarantine, Reconfigure, Repair, Shutdown, Storage, Worker,
+    AlarmControl, AuthSetup, Defragmenter, Extension, Inspector, LeaderTransfer, MarkerFile,
+    MemberView, Peers, Quarantine, Reconfigure, Repair, Shutdown, Storage, Worker,
 };
 use crate::Member;
 
@@ -96,6 +96,11 @@ impl<'a> Host<'a> {
     /// Returns the handle for disarming alarms.
     pub fn alarm_control(&self) -> AlarmControl {
         AlarmControl(Arc::clone(self.member))
+    }
+
+    /// Returns the handle for creating the first users and roles.
+    pub fn auth_setup(&self) -> AuthSetup {
+        AuthSetup(Arc::clone(self.member))
     }
 
     /// Returns the handle for changing the membership.

@@ -19,8 +19,8 @@ use primitives::Mutex;
 pub use self::host::Host;
 pub use self::peers::Peers;
 pub use self::powers::{
-    AlarmControl, Defragmenter, LeaderTransfer, MarkerFile, Quarantine, Reconfigure, Repair,
-    Shutdown,
+    AlarmControl, AuthSetup, Defragmenter, LeaderTransfer, MarkerFile, Quarantine, Reconfigure,
+    Repair, Shutdown,
 };
 pub use self::view::{DatabaseFile, Inspector, MemberView, Storage};
 pub use crate::corruption::{Condition, Findings};
@@ -31,6 +31,11 @@ pub use apply::Fingerprint;
 pub trait Extension: Send + Sync + 'static {
     /// Spawns the extension's tasks. No entry has been applied yet.
     fn start(self: Arc<Self>) {}
+
+    /// Completes once the member may publish itself and serve clients. It votes meanwhile.
+    fn before_serving(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// Returns the peer routes that the extension serves.
     fn routes(&self) -> &'static [Route] {
@@ -131,6 +136,13 @@ impl Extensions {
     pub fn notify(&self, call: fn(&dyn Extension)) {
         for extension in self.iter() {
             call(&*extension);
+        }
+    }
+
+    /// Waits until all extensions let the member serve clients.
+    pub async fn before_serving(&self) {
+        for extension in self.iter().collect::<Vec<_>>() {
+            extension.before_serving().await;
         }
     }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmMember, AlarmRequest, alarm_request::AlarmAction};
+use auth::{AuthOp, AuthResponse, Permissions};
 use bootstrap::{Marker, StartError};
 use bytes::Bytes;
 use member_api::{Caller, Cluster as _, Maintenance as _};
@@ -28,6 +29,34 @@ impl AlarmControl {
             alarm: alarm.alarm,
         };
         Ok(!self.0.alarm(request).await?.alarms.is_empty())
+    }
+}
+
+/// Sets up authentication in a new cluster.
+pub struct AuthSetup(pub(super) Arc<Member>);
+
+impl AuthSetup {
+    /// Returns the users and the state of authentication, as of one entry.
+    pub fn permissions(&self) -> Arc<Permissions> {
+        self.0.auth.permissions_owned()
+    }
+
+    /// Proposes a request as the leader of `term`. It names no user, and so has no effect once
+    /// authentication is enabled.
+    pub async fn propose(&self, term: u64, op: AuthOp) -> Result<AuthResponse, api::Error> {
+        self.0.auth_as_leader(term, &Caller::Anonymous, op).await
+    }
+
+    /// Like [`AuthSetup::propose`], but on behalf of root.
+    pub async fn propose_as_root(&self, term: u64, op: AuthOp) -> Result<AuthResponse, api::Error> {
+        self.0.auth_as_leader(term, &Caller::Root, op).await
+    }
+
+    /// Fails the start of the server.
+    pub fn fail(&self, error: String) {
+        let message = "failed to set up authentication";
+        self.0
+            .notify(Event::Fatal(StartError::Fatal { message, error }));
     }
 }
 
@@ -62,7 +91,7 @@ impl Defragmenter {
     }
 }
 
-/// Transfers this member's leadership.
+/// Transfers leadership from or to this member.
 pub struct LeaderTransfer(pub(super) consensus::Node);
 
 impl LeaderTransfer {
@@ -70,6 +99,11 @@ impl LeaderTransfer {
     pub fn start(&self, to: u64) {
         // A stopped node is no longer the leader anyway.
         let _ = self.0.transfer_leader(to);
+    }
+
+    /// Asks the leader for a transfer to this member. The request may be lost.
+    pub fn request(&self) {
+        let _ = self.0.request_leadership();
     }
 }
 

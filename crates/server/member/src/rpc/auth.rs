@@ -73,14 +73,7 @@ impl Auth for Member {
         if let Some(status) = crate::compat::gate::local_auth_status(self, &op).await? {
             return Ok(status);
         }
-        if !self.proposer.baseline.has_password_hashes() {
-            // Old releases do not support hashes in the log. Every member, this one included,
-            // hashes the logged password itself.
-            clear_password_hash(&mut op);
-        } else if let Some(password) = op.take_password() {
-            let hash = self.hash_password(password).await?;
-            op.set_hash(&hash);
-        }
+        self.prepare_password(&mut op).await?;
         Ok(expect_response!(
             self.propose_for(caller, Op::Auth(op)).await?,
             Auth
@@ -145,6 +138,32 @@ impl Member {
                 Identity::AfterIndex(_) => self.runtime.sleep(TOKEN_POLL_INTERVAL).await,
             }
         }
+    }
+
+    /// Proposes an operation if this member is the leader of `term`, and waits until it is applied.
+    pub(crate) async fn auth_as_leader(
+        &self,
+        term: u64,
+        caller: &Caller,
+        mut op: AuthOp,
+    ) -> Result<AuthResponse, Error> {
+        self.prepare_password(&mut op).await?;
+        let info = self.identify(caller).await?;
+        let proposed = self.proposer.propose(info, Op::Auth(op), Some(term));
+        Ok(expect_response!(proposed.await?, Auth))
+    }
+
+    /// Gives an operation's password the form in which it is logged.
+    async fn prepare_password(&self, op: &mut AuthOp) -> Result<(), Error> {
+        if !self.proposer.baseline.has_password_hashes() {
+            // Old releases do not support hashes in the log. Every member, this one included,
+            // hashes the logged password itself.
+            clear_password_hash(op);
+        } else if let Some(password) = op.take_password() {
+            let hash = self.hash_password(password).await?;
+            op.set_hash(&hash);
+        }
+        Ok(())
     }
 
     async fn hash_password(&self, password: String) -> Result<String, Error> {

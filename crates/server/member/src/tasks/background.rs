@@ -81,6 +81,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     let auto_join = config.auto_join;
     if config.serve_without_leader {
         member.spawn(|member| async move {
+            member.extensions.before_serving().await;
             if crate::serving::lacks_leader(&member, auto_join).await {
                 member.notify(Event::Leaderless);
             }
@@ -201,6 +202,7 @@ async fn publish(member: &Arc<Member>, config: &Config) -> bool {
             client_urls,
         }),
     };
+    member.extensions.before_serving().await;
     failpoint::pass_async!(beforePublishing);
     loop {
         let result = tokio::select! {

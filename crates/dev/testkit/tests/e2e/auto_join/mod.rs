@@ -17,13 +17,13 @@ const TIMEOUT: Duration = Duration::from_mins(3);
 const WAITING: &str = "waiting to form or join a cluster";
 
 /// The addresses of members that need not have started yet.
-struct Site {
+pub struct Site {
     ports: Vec<Option<(Port, Port)>>,
     urls: Vec<String>,
 }
 
 impl Site {
-    fn new(count: usize, scheme: &str) -> Self {
+    pub fn new(count: usize, scheme: &str) -> Self {
         let ports: Vec<_> = (0..count)
             .map(|_| (Port::reserve(), Port::reserve()))
             .collect();
@@ -35,13 +35,13 @@ impl Site {
     }
 
     /// Returns `--initial-cluster` with the first `count` members.
-    fn list(&self, count: usize) -> String {
+    pub fn list(&self, count: usize) -> String {
         let listed = self.urls[..count].iter().enumerate();
         let listed: Vec<String> = listed.map(|(at, url)| format!("m{at}={url}")).collect();
         format!("--initial-cluster={}", listed.join(","))
     }
 
-    fn spawn_as(&mut self, binary: &Path, at: usize, args: &[&str]) -> Server {
+    pub fn spawn_as(&mut self, binary: &Path, at: usize, args: &[&str]) -> Server {
         let (client, peer) = self.ports[at].take().unwrap();
         let mut builder = Server::builder(binary);
         if self.urls[at].starts_with("https") {
@@ -117,7 +117,7 @@ fn members(server: &Server) -> Vec<(String, String, bool)> {
 }
 
 /// Kills a member and deletes its data.
-fn wipe(server: &mut Server) {
+pub fn wipe(server: &mut Server) {
     server.kill();
     std::fs::remove_dir_all(server.data_dir()).unwrap();
 }

@@ -55,6 +55,7 @@ macro_rules! pages {
 
 pages! {
     getting_started: "docs/getting-started.md",
+    auth_file: "docs/operating/auth-file.md",
     backup_restore: "docs/operating/backup-restore.md",
     clustering: "docs/operating/clustering.md",
     corruption: "docs/operating/corruption.md",

@@ -1,0 +1,123 @@
+//! `etcdctl auth apply` and `auth export`, against Stele and etcd.
+
+use std::path::PathBuf;
+
+use testkit::{Server, Version, interop, need, own};
+
+use super::{FAST_HASHES, Files, ROOT, assert_fails, run, status};
+
+fn apply(server: &Server, files: &Files, flags: &[&str]) -> String {
+    run(
+        server,
+        &[&[ROOT, "auth", "apply", &files.path()], flags].concat(),
+    )
+    .ok()
+}
+
+fn start(binary: PathBuf, files: &Files) -> Server {
+    let server = Server::builder(binary).arg(FAST_HASHES).start().unwrap();
+    apply(&server, files, &[]);
+    let again = run(&server, &["auth", "apply", &files.path()]);
+    assert!(again.err().contains("Authentication is not enabled"));
+    assert_eq!(again.ok(), "No changes\n");
+    // This abbreviation is older than `export`.
+    assert_eq!(
+        run(&server, &["auth", "e"]).ok(),
+        "Authentication Enabled\n"
+    );
+    server
+}
+
+#[test]
+fn apply_writes_only_differences_and_removes_only_on_request() {
+    let (ann, bob) = (Files::with_user("ann"), Files::with_user("bob"));
+    let server = start(own::etcd(), &ann);
+    let before = status(&server);
+    assert_eq!(apply(&server, &ann, &["--prune"]), "No changes\n");
+    assert!(apply(&server, &bob, &["--prune", "--dry-run"]).ends_with("to make: 6\n"));
+    assert_fails(
+        &run(&server, &["--user=ann:other", "auth", "apply", &bob.path()]),
+        "permission denied",
+    );
+    for (user, problem) in [
+        ("{name: new}", "is new"),
+        (
+            "{name: ann, no-password: true}",
+            "was created with a password",
+        ),
+    ] {
+        let bad = Files::new(format!("roles: [{{name: r}}]\nusers: [{user}]"));
+        assert_fails(
+            &run(&server, &[ROOT, "auth", "apply", &bad.path()]),
+            problem,
+        );
+    }
+    assert_eq!(status(&server), before);
+
+    assert!(apply(&server, &bob, &[]).contains("skipped without --prune: delete user \"ann\""));
+    run(&server, &["--user=ann:other", "put", "ann/k", "v"]).ok();
+    run(&server, &["--user=bob:other", "put", "bob/k", "v"]).ok();
+
+    // Root changes its own password, and keeps its role.
+    let only_root = Files::new("users: [{name: root, password-file: other}]");
+    apply(&server, &only_root, &["--prune"]);
+    assert_eq!(
+        run(&server, &["--user=root:other", "auth", "export"]).ok(),
+        "users:\n  - name: \"root\"\n    roles: [\"root\"]\nroles: []\n"
+    );
+}
+
+/// Every kind of range, and names that need quoting, as `auth export` prints them.
+const EXPORTED: &str = r#"users:
+  - name: "a: \"b\" #\n\x1b\u2028é"
+    no-password: true
+    roles: ["007", "null"]
+  - name: "root"
+    roles: ["root"]
+roles:
+  - name: "007"
+    permissions: []
+  - name: "null"
+    permissions:
+      - {access: read, prefix: ""}
+      - {access: write, key: "a"}
+      - {access: readwrite, prefix: "a"}
+      - {access: read, key: "a", range-end: "c\x00"}
+      - {access: write, from-key: "~"}
+      - {access: read, prefix: "/gA=", base64: true}
+"#;
+
+fn export_round_trips(binary: PathBuf) {
+    let root = "name: \"root\"\n";
+    let files = Files::new(EXPORTED.replace(root, &format!("{root}    password-file: secret\n")));
+    let server = start(binary, &files);
+    let export = || run(&server, &[ROOT, "auth", "export"]).ok();
+    assert_eq!(export(), EXPORTED);
+    assert_eq!(
+        apply(&server, &Files::new(EXPORTED), &["--prune"]),
+        "No changes\n"
+    );
+
+    // A plain grant would leave the write access, because another range starts at the same key.
+    let narrowed = EXPORTED.replace("readwrite", "read");
+    apply(&server, &Files::new(&narrowed), &[]);
+    assert_eq!(export(), narrowed);
+
+    let pruned = narrowed
+        .replace("\"007\", ", "")
+        .replace("      - {access: write, key: \"a\"}\n", "");
+    for (flag, expected) in [("--prune=false", &narrowed), ("--prune", &pruned)] {
+        apply(&server, &Files::new(&pruned), &[flag]);
+        assert_eq!(export(), *expected);
+    }
+}
+
+#[test]
+fn export_prints_what_was_applied() {
+    export_round_trips(own::etcd());
+}
+
+#[test]
+fn export_prints_what_was_applied_to_etcd() {
+    export_round_trips(need!(interop::etcd(Version::V37)));
+}

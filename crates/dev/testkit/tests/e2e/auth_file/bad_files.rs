@@ -1,0 +1,85 @@
+//! A bad file gets an error with its line, before anything changes.
+
+use testkit::{Server, own, wait};
+
+use super::{Files, assert_fails, run, status};
+
+const BAD_USERS: &[(&str, &str)] = &[
+    ("{name: b, password: hunter2}", "unknown field `password`"),
+    ("{name: b, name: c}", "duplicate"),
+    ("{name: b, roles: ]}", ""),
+    ("{name: a}", "listed twice"),
+    ("{name: ''}", "a name must have"),
+    ("{name: stele-initial-auth}", "reserved"),
+    ("{name: b}", "needs password-file or no-password"),
+    ("{name: b, roles: [typo]}", "not defined"),
+    (
+        "{name: b, password-file: secret, no-password: true}",
+        "excludes",
+    ),
+    ("{name: b, password-file: missing}", "os error 2"),
+    ("{name: b, password-file: blank}", "is empty"),
+    ("{name: b, password-file: long}", "exceeds 72 bytes"),
+    ("{name: b, password-file: auth.yaml}", "more than one line"),
+    ("{name: b, password-file: /dev/zero}", "too large"),
+];
+
+const BAD_PERMISSIONS: &[(&str, &str)] = &[
+    ("{access: all, key: b}", "unknown variant"),
+    ("{key: b}", "missing field `access`"),
+    ("{access: read, prefix: }", "expected one of"),
+    ("{access: read, key: b, prefix: true}", "expected one of"),
+    ("{access: read, key: ''}", "empty"),
+    ("{access: read, key: b, range-end: a}", "greater"),
+    ("{access: read, key: '?', base64: true}", "invalid base64"),
+    ("{access: write, key: a}", "twice"),
+];
+
+#[test]
+fn apply_names_the_line_and_changes_nothing() {
+    let server = Server::fresh(own::etcd());
+    let before = status(&server);
+    let check = |content: &[u8], line: u32, problem: &str| {
+        let files = Files::new(content);
+        files.write("blank", "\n");
+        files.write("long", "hunter2".repeat(11));
+        let output = run(&server, &["auth", "apply", "--prune", &files.path()]);
+        assert_fails(&output, &format!("auth.yaml: line {line}: "));
+        assert_fails(&output, problem);
+        assert!(!output.err().contains("hunter2"));
+    };
+    for (user, problem) in BAD_USERS {
+        check(
+            format!("users:\n- {{name: a, no-password: true}}\n- {user}\n").as_bytes(),
+            3,
+            problem,
+        );
+    }
+    for (permission, problem) in BAD_PERMISSIONS {
+        let role = "roles:\n- name: r\n  permissions:\n  - {access: read, key: a}";
+        check(format!("{role}\n  - {permission}\n").as_bytes(), 5, problem);
+    }
+    check(b"users:\n- name: \xff\n", 2, "invalid UTF-8");
+    check(b"hunter2", 1, "");
+    check(b"", 1, "");
+    assert_eq!(status(&server), before);
+}
+
+#[test]
+fn a_new_member_exits_before_it_creates_data() {
+    for root in [
+        "{name: root, no-password: true}",
+        "{name: root, roles: [root]}",
+        "{name: root, password: hunter2}",
+    ] {
+        let files = Files::new(format!("users:\n- {root}\n"));
+        let mut server = Server::builder(own::etcd()).arg(files.flag()).spawn();
+        assert_eq!(server.wait_exit(wait::TIMEOUT).unwrap().code(), Some(1));
+        let log = server.log();
+        assert!(
+            log.contains("auth.yaml: line 2: ") && !log.contains("hunter2"),
+            "{log}"
+        );
+        assert!(!server.data_dir().join("member").exists());
+    }
+}

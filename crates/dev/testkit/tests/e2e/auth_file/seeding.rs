@@ -1,0 +1,268 @@
+//! `--initial-auth-file` through crashes and elections, and the clusters that it must not change.
+
+use std::path::Path;
+use std::time::Duration;
+
+use testkit::ports::Port;
+use testkit::{Etcdctl, Server, Version, interop, need, own, wait, web};
+
+use super::{FAST_HASHES, Files, ROOT, assert_fails, retry, run, status};
+use crate::auto_join::{Site, wipe};
+
+/// Stalls the seeding at its first password, after [`ROLES_EXIST`].
+const STALL: &str = "--bcrypt-cost=31";
+const ROLES_EXIST: &str = "granted/updated a permission";
+const NOT_SEEDED: &str = "--initial-auth-file applies only to a new cluster";
+
+fn spawn(args: &[&str]) -> Server {
+    Server::builder(own::etcd())
+        .arg(FAST_HASHES)
+        .args(args)
+        .spawn()
+}
+
+fn spawn_member(site: &mut Site, at: usize, args: &[&str]) -> Server {
+    site.spawn_as(&own::etcd(), at, &[&[FAST_HASHES], args].concat())
+}
+
+/// Checks that the member has exactly the content of one [`Files::with_user`], and returns that user.
+fn seeded_user(server: &mut Server) -> String {
+    server.wait_ready().unwrap();
+    assert_fails(
+        &run(server, &["get", "k", "--consistency=s"]),
+        "user name is empty",
+    );
+    let users = retry(server, &[ROOT, "user", "list"]);
+    let name = users.lines().next().unwrap();
+    assert_eq!(users, format!("{name}\nroot\n"));
+    assert_eq!(retry(server, &[ROOT, "role", "list"]), users);
+    retry(
+        server,
+        &[&format!("--user={name}:other"), "get", &format!("{name}/k")],
+    );
+    name.to_owned()
+}
+
+fn assert_alive_and_unready(endpoint: &str) {
+    let paths = ["/livez", "/health?serializable=true", "/readyz", "/health"];
+    assert_eq!(
+        paths.map(|path| web::get(endpoint, path).status),
+        [200, 200, 503, 503]
+    );
+}
+
+fn assert_closed(server: &Server) {
+    let endpoint = server.endpoint();
+    assert_alive_and_unready(&endpoint);
+    assert_eq!(
+        web::send(&endpoint, "POST", "/v3/kv/range", &[]).status,
+        503
+    );
+    assert_eq!(web::get(&endpoint, "/console/").status, 503);
+    let get = [
+        "get",
+        "k",
+        "--consistency=s",
+        "--command-timeout=1s",
+        "--dial-timeout=1s",
+    ];
+    assert_fails(&run(server, &get), "deadline exceeded");
+    assert!(!server.log().contains("ready to serve client requests"));
+}
+
+#[test]
+fn only_liveness_probes_pass_while_the_leader_seeds() {
+    let (files, port) = (Files::with_user("ann"), Port::reserve());
+    let metrics = format!("127.0.0.1:{}", port.number());
+    let listen = format!("--listen-metrics-urls=http://{metrics}");
+    let mut server = spawn(&[&files.flag(), &listen, "--enable-console", STALL]);
+    server.wait_for_log(ROLES_EXIST);
+    assert_closed(&server);
+    assert_alive_and_unready(&metrics);
+
+    server.remove_arg(STALL);
+    server.respawn();
+    assert_eq!(seeded_user(&mut server), "ann");
+    assert_eq!(web::get(&metrics, "/readyz").status, 200);
+}
+
+#[test]
+fn a_member_without_a_leader_serves_only_once_it_is_seeded() {
+    let (files, mut site) = (Files::with_user("ann"), Site::new(3, "http"));
+    let hasty = "--election-timeout=100";
+    let mut first = spawn_member(
+        &mut site,
+        0,
+        &[&files.flag(), "--heartbeat-interval=20", hasty],
+    );
+    first.wait_for_log("serving peer traffic");
+    assert_closed(&first);
+
+    first.remove_arg(hasty);
+    first.respawn();
+    let mut second = spawn_member(&mut site, 1, &[&files.flag()]);
+    assert_eq!(seeded_user(&mut first), "ann");
+    second.kill();
+    first.respawn();
+    first.wait_for_log("found no leader");
+    assert_fails(
+        &run(&first, &["get", "k", "--consistency=s"]),
+        "user name is empty",
+    );
+}
+
+#[test]
+fn a_crash_after_any_step_ends_with_one_whole_file() {
+    let (old, new) = (Files::with_user("ann"), Files::with_user("bob"));
+    for step in [
+        "starting local member",
+        "added a user",
+        ROLES_EXIST,
+        "granted a role",
+        "enabled authentication",
+        "deleted a user",
+    ] {
+        let builder = Server::builder(own::etcd()).args(&[FAST_HASHES, &old.flag()]);
+        let mut server = builder.slow_syncs(Duration::from_millis(10)).spawn();
+        server.wait_for_log(step);
+        server.kill();
+        let was_enabled = server.log().contains("enabled authentication");
+        server.syncs().clear();
+        server.add_arg(&new.flag());
+        server.respawn();
+        assert!(seeded_user(&mut server) == "ann" || !was_enabled, "{step}");
+    }
+}
+
+#[test]
+fn another_leader_replaces_a_partial_seed_with_its_own_file() {
+    let (names, mut site) = (["ann", "bob", "cat"], Site::new(3, "http"));
+    let files = names.map(Files::with_user);
+    let mut servers = [0, 1, 2].map(|at| spawn_member(&mut site, at, &[&files[at].flag(), STALL]));
+    let log = servers[0].wait_for_log(ROLES_EXIST);
+    let is_seeding = |name: &&str| log.contains(&format!(r#""role-name":"{name}""#));
+    let old = names.iter().position(is_seeding).unwrap();
+    for server in &mut servers {
+        server.wait_for_log(ROLES_EXIST);
+        server.remove_arg(STALL);
+    }
+    servers.iter_mut().for_each(Server::kill);
+    servers.swap(0, old);
+    servers[1..].iter_mut().for_each(Server::respawn);
+    let user = seeded_user(&mut servers[1]);
+    assert_ne!(user, names[old]);
+    servers[0].respawn();
+    assert_eq!(seeded_user(&mut servers[0]), user);
+}
+
+#[test]
+fn auto_join_seeds_once_although_auth_is_disabled_and_a_volume_is_lost() {
+    let (files, mut site) = (Files::with_user("ann"), Site::new(3, "http"));
+    let mut servers =
+        [0, 1, 2].map(|at| spawn_member(&mut site, at, &[&files.flag(), "--auto-join"]));
+    for server in &mut servers {
+        assert_eq!(seeded_user(server), "ann");
+    }
+    retry(&servers[0], &[ROOT, "auth", "disable"]);
+    let before = status(&servers[0]);
+    wipe(&mut servers[2]);
+    servers[2].respawn();
+    assert_eq!(status(&servers[2]), before);
+    servers[2].wait_for_log(NOT_SEEDED);
+}
+
+fn seeds_beside(binary: &Path) {
+    let (files, mut site) = (Files::with_user("ann"), Site::new(3, "http"));
+    let mut servers = Vec::from([0, 1].map(|at| site.spawn_as(binary, at, &[])));
+    retry(&servers[0], &["get", "k"]);
+    servers.push(spawn_member(&mut site, 2, &[&files.flag()]));
+    for server in &mut servers {
+        server.wait_for_log("deleted a user");
+        assert_eq!(seeded_user(server), "ann");
+    }
+}
+
+#[test]
+fn a_half_seeded_cluster_that_was_put_to_use_waits_for_the_operator() {
+    let (files, mut site) = (Files::with_user("ann"), Site::new(2, "http"));
+    let (flag, alone) = (files.flag(), site.list(1));
+    let mut open = spawn_member(&mut site, 0, &["--auto-join", &alone, &flag, STALL]);
+    open.wait_for_log(ROLES_EXIST);
+    open.remove_arg(STALL);
+    open.remove_arg(&flag);
+    open.restart().unwrap();
+    retry(&open, &["put", "k", "v"]);
+    let new = spawn_member(&mut site, 1, &["--auto-join", &flag]);
+    new.wait_for_log(ROLES_EXIST);
+    new.wait_for_log("serving peer traffic");
+    assert_closed(&new);
+
+    retry(&open, &["auth", "apply", &files.path()]);
+    retry(&open, &[ROOT, "auth", "enable"]);
+    assert_eq!(retry(&new, &[ROOT, "get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn an_initial_member_seeds_although_the_leader_lacks_the_flag() {
+    seeds_beside(&own::etcd());
+}
+
+#[test]
+fn an_initial_member_seeds_although_the_leader_is_etcd() {
+    seeds_beside(&need!(interop::etcd(Version::V37)));
+}
+
+#[test]
+fn the_flag_changes_no_cluster_that_has_served_even_without_writes() {
+    let (files, mut site) = (Files::with_user("ann"), Site::new(2, "http"));
+    let alone = site.list(1);
+    let mut old = spawn_member(&mut site, 0, &["--auto-join", &alone]);
+    let before = status(&old);
+    old.add_arg(&files.flag());
+    old.respawn();
+    old.wait_for_log(NOT_SEEDED);
+    let new = spawn_member(&mut site, 1, &["--auto-join", &files.flag()]);
+    assert_eq!(status(&new), before);
+}
+
+#[test]
+fn a_restored_cluster_is_not_seeded() {
+    let files = Files::with_user("ann");
+    let flag = files.flag();
+    for (arg, command) in [
+        (&*flag, [ROOT, "auth", "disable"]),
+        (FAST_HASHES, ["put", "k", "v"]),
+    ] {
+        let mut server = spawn(&[arg]);
+        server.wait_ready().unwrap();
+        retry(&server, &command);
+        let (before, snapshot) = (status(&server), format!("{}.db", files.path()));
+        retry(&server, &["snapshot", "save", &snapshot]);
+        wipe(&mut server);
+        let dir = format!("--data-dir={}", server.data_dir().display());
+        Etcdctl::offline(own::etcdutl()).ok(&["snapshot", "restore", &snapshot, &dir]);
+        server.add_arg(&flag);
+        server.respawn();
+        server.wait_for_log(NOT_SEEDED);
+        assert_eq!(status(&server), before);
+    }
+}
+
+#[test]
+fn a_member_with_data_needs_a_valid_file_only_to_seed() {
+    let files = Files::with_user("ann");
+    let mut seeded = spawn(&[&files.flag()]);
+    seeded.wait_ready().unwrap();
+    let mut interrupted = spawn(&[&files.flag(), STALL]);
+    interrupted.wait_for_log(ROLES_EXIST);
+    files.write("other", "");
+
+    interrupted.respawn();
+    assert_eq!(
+        interrupted.wait_exit(wait::TIMEOUT).unwrap().code(),
+        Some(1)
+    );
+    seeded.respawn();
+    assert_eq!(seeded_user(&mut seeded), "ann");
+    seeded.wait_for_log("auth.yaml: line 3: ");
+}

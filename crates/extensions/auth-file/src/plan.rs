@@ -1,0 +1,179 @@
+//! The plan: the requests that make a cluster match a file.
+
+use api::authpb::{Permission, UserAddOptions, permission::Type};
+use api::etcdserverpb as pb;
+use auth::AuthOp;
+use bytes::Bytes;
+use go_compat::quote;
+
+use crate::print::permission;
+use crate::{Accounts, AuthFile, Error, Login, ROOT, User, access_by_range};
+
+/// One request of a plan.
+pub struct Change {
+    /// The request, which may contain a password.
+    pub op: AuthOp,
+    /// What the request does, for the operator.
+    pub description: String,
+    /// Whether it removes something that the file does not list.
+    pub is_pruning: bool,
+}
+
+#[derive(Default)]
+struct Plan(Vec<Change>);
+
+impl AuthFile {
+    /// Returns the changes that turn `current` into this file. Pruning comes last, so that a client
+    /// whose permission moves to another role keeps its access. It never locks root out.
+    pub fn plan(&self, current: &Accounts) -> Result<Vec<Change>, Error> {
+        let (wanted, mut plan) = (&self.accounts, Plan::default());
+        for (name, permissions) in &wanted.roles {
+            let old = current.roles.get(name).map(Vec::as_slice);
+            if old.is_none() {
+                let op = AuthOp::RoleAdd(pb::AuthRoleAddRequest { name: name.clone() });
+                plan.push(op, format!("add role {}", quote(name)));
+            }
+            plan.set_permissions(name, permissions, old.unwrap_or_default());
+        }
+        for (name, user) in &wanted.users {
+            let old = current.users.get(name);
+            plan.set_login(name, &user.login, old.map(|old| &old.login))
+                .map_err(|problem| self.user_error(name, problem))?;
+            plan.set_roles(name, user, old);
+        }
+        for name in current.users.keys() {
+            if name != ROOT && !wanted.users.contains_key(name) {
+                let op = AuthOp::UserDelete(pb::AuthUserDeleteRequest { name: name.clone() });
+                plan.push(op, format!("delete user {}", quote(name)))
+                    .is_pruning = true;
+            }
+        }
+        for role in current.roles.keys() {
+            if !wanted.roles.contains_key(role) {
+                let op = AuthOp::RoleDelete(pb::AuthRoleDeleteRequest { role: role.clone() });
+                plan.push(op, format!("delete role {}", quote(role)))
+                    .is_pruning = true;
+            }
+        }
+        plan.0.sort_by_key(|change| change.is_pruning);
+        Ok(plan.0)
+    }
+}
+
+impl Plan {
+    fn push(&mut self, op: AuthOp, description: String) -> &mut Change {
+        let (at, is_pruning) = (self.0.len(), false);
+        self.0.push(Change {
+            op,
+            description,
+            is_pruning,
+        });
+        &mut self.0[at]
+    }
+
+    fn set_permissions(&mut self, role: &str, wanted: &[Permission], stored: &[Permission]) {
+        let (mut old, mut grants) = (access_by_range(stored), Vec::new());
+        for ((key, end), access) in access_by_range(wanted) {
+            match old.remove(&(key, end)) {
+                Some(had) if had == access => {}
+                Some(had) => {
+                    // If ranges share a start key, a grant may add to the old access instead of replacing it.
+                    let shares_key = stored.iter().filter(|it| it.key == key).count() > 1;
+                    if shares_key && access != Type::Readwrite {
+                        self.revoke(role, had, key, end);
+                    }
+                    self.grant(role, access, key, end);
+                }
+                None => grants.push((access, key, end)),
+            }
+        }
+        // New ranges follow, because they could make a start key shared.
+        for (access, key, end) in grants {
+            self.grant(role, access, key, end);
+        }
+        for ((key, end), access) in old {
+            self.revoke(role, access, key, end).is_pruning = true;
+        }
+    }
+
+    fn grant(&mut self, role: &str, access: Type, key: &Bytes, end: &Bytes) {
+        let perm = Some(Permission {
+            perm_type: access as i32,
+            key: key.clone(),
+            range_end: end.clone(),
+        });
+        let (name, what) = (role.to_owned(), permission(access, key, end));
+        let op = AuthOp::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name, perm });
+        self.push(op, format!("grant {what} to role {}", quote(role)));
+    }
+
+    fn revoke(&mut self, role: &str, access: Type, key: &Bytes, end: &Bytes) -> &mut Change {
+        let op = AuthOp::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
+            role: role.to_owned(),
+            key: key.clone(),
+            range_end: end.clone(),
+        });
+        let what = permission(access, key, end);
+        self.push(op, format!("revoke {what} from role {}", quote(role)))
+    }
+
+    fn set_login(
+        &mut self,
+        name: &str,
+        new: &Login,
+        old: Option<&Login>,
+    ) -> Result<(), &'static str> {
+        match (new, old) {
+            (Login::Password(password), None) => self.add_user(name, Some(password)),
+            (Login::NoPassword, None) => self.add_user(name, None),
+            (_, None) => return Err("is new, and needs password-file or no-password"),
+            (Login::Password(password), Some(Login::OtherPassword)) => {
+                let op = AuthOp::UserChangePassword(pb::AuthUserChangePasswordRequest {
+                    name: name.to_owned(),
+                    password: password.clone(),
+                    ..Default::default()
+                });
+                self.push(op, format!("change the password of user {}", quote(name)));
+            }
+            (Login::Password(_), Some(Login::NoPassword)) => {
+                return Err(
+                    "was created without a password; to change that, delete the user first",
+                );
+            }
+            (Login::NoPassword, Some(Login::Password(_) | Login::OtherPassword)) => {
+                return Err("was created with a password; to change that, delete the user first");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_user(&mut self, name: &str, password: Option<&str>) {
+        let no_password = password.is_none();
+        let op = AuthOp::UserAdd(pb::AuthUserAddRequest {
+            name: name.to_owned(),
+            password: password.unwrap_or_default().to_owned(),
+            options: Some(UserAddOptions { no_password }),
+            ..Default::default()
+        });
+        self.push(op, format!("add user {}", quote(name)));
+    }
+
+    fn set_roles(&mut self, name: &str, wanted: &User, old: Option<&User>) {
+        let old = old.map(|old| old.roles.clone()).unwrap_or_default();
+        for role in wanted.roles.difference(&old).cloned() {
+            let description = format!("grant role {} to user {}", quote(&role), quote(name));
+            let user = name.to_owned();
+            let op = AuthOp::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role });
+            self.push(op, description);
+        }
+        for role in old.difference(&wanted.roles).cloned() {
+            let description = format!("revoke role {} from user {}", quote(&role), quote(name));
+            let name = name.to_owned();
+            let op = AuthOp::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role });
+            if !op.removes_root() {
+                self.push(op, description).is_pruning = true;
+            }
+        }
+    }
+}
