@@ -34,6 +34,7 @@ pub struct Command {
     forwarders: Vec<Command>,
     pub(crate) keeps_unknown_flags: bool,
     pub(crate) retired: Vec<(&'static str, &'static str)>,
+    needs_full_name: bool,
     pub(crate) valid_args: &'static [&'static str],
     pub(crate) arity: Option<usize>,
     pub(crate) bare_usage: bool,
@@ -56,6 +57,7 @@ impl Command {
             forwarders: Vec::new(),
             keeps_unknown_flags: false,
             retired: Vec::new(),
+            needs_full_name: false,
             valid_args: &[],
             arity: None,
             bare_usage: false,
@@ -154,6 +156,12 @@ impl Command {
         &self.shared
     }
 
+    /// Rejects abbreviations of this command, so that those of an older sibling stay unique.
+    pub fn full_name_only(mut self) -> Self {
+        self.needs_full_name = true;
+        self
+    }
+
     /// Finds a subcommand by its name or by a unique prefix.
     pub(crate) fn find(&self, word: &str) -> Option<&Command> {
         let mut all = self.commands.iter().chain(&self.forwarders);
@@ -163,7 +171,7 @@ impl Command {
         let mut matches = self
             .commands
             .iter()
-            .filter(|command| command.name().starts_with(word));
+            .filter(|command| !command.needs_full_name && command.name().starts_with(word));
         matches.next().filter(|_| matches.next().is_none())
     }
 
