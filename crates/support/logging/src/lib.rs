@@ -38,4 +38,5 @@ pub use go_compat::GoDuration;
 pub use level::Level;
 pub use record::Record;
 pub use redact::{REDACTED, redact_login, redact_variable};
+pub use rotate::RotatingFile;
 pub use value::{Hex, Json, Value};

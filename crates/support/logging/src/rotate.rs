@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,36 +17,67 @@ use crate::{Rotation, timestamp};
 
 /// A log file that is renamed to `<name>-<time><extension>` before it would exceed its size limit.
 #[derive(Debug)]
-pub(crate) struct RotatingFile {
+pub struct RotatingFile {
     path: PathBuf,
     rotation: Rotation,
     file: File,
     size: u64,
+    has_partial_line: bool,
     cleaning: Arc<AtomicBool>,
 }
 
 impl RotatingFile {
-    pub(crate) fn open(path: PathBuf, rotation: Rotation) -> io::Result<Self> {
+    /// Opens the file for appending, and creates it and its directory if necessary.
+    pub fn open(path: PathBuf, rotation: Rotation) -> io::Result<Self> {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
         let file = open_append(&path)?;
         let size = file.metadata()?.len();
+        let mut last = [b'\n'];
+        if size > 0 {
+            // A log need not be readable.
+            let _ = File::open(&path).and_then(|file| file.read_at(&mut last, size - 1));
+        }
         Ok(Self {
             path,
             rotation,
             file,
             size,
+            has_partial_line: last[0] != b'\n',
             cleaning: Arc::default(),
         })
     }
 
-    pub(crate) fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
-        if self.size > 0 && self.size + line.len() as u64 > self.rotation.max_size {
+    /// Returns whether the file ended within a line when it was opened, or after the last
+    /// [`Self::write`].
+    pub fn has_partial_line(&self) -> bool {
+        self.has_partial_line
+    }
+
+    /// Writes a prefix of `lines`, and returns its length. The file is rotated only between lines.
+    pub fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        if !self.has_partial_line {
+            self.make_room(lines.len());
+        }
+        let length = self.file.write(lines)?;
+        self.size += length as u64;
+        if let Some(&last) = lines[..length].last() {
+            self.has_partial_line = last != b'\n';
+        }
+        Ok(length)
+    }
+
+    fn make_room(&mut self, length: usize) {
+        if self.size > 0 && self.size + length as u64 > self.rotation.max_size {
             // If rotation fails, keep writing to the current file: an oversized log is better than
             // none.
             let _ = self.rotate(Timestamp::now());
         }
+    }
+
+    pub(crate) fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
+        self.make_room(line.len());
         self.file.write_all(line)?;
         self.size += line.len() as u64;
         Ok(())
@@ -54,7 +85,16 @@ impl RotatingFile {
 
     fn rotate(&mut self, now: Timestamp) -> io::Result<()> {
         let backups = Backups::of(&self.path, self.rotation);
-        fs::rename(&self.path, backups.name(now))?;
+        // Two rotations within a millisecond must not get the same name.
+        let mut at = now;
+        while backups.name(at).exists() {
+            at += SignedDuration::from_millis(1);
+        }
+        match fs::rename(&self.path, backups.name(at)) {
+            // A file that was deleted or moved would otherwise grow without a limit.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result?,
+        }
         self.file = open_append(&self.path)?;
         self.size = 0;
         if self.cleaning.swap(true, Ordering::AcqRel) {
