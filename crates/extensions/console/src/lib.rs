@@ -27,11 +27,11 @@ use frontend::http::reply::{self, Reply};
 use frontend::http::{Mount, drain};
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use member::extension::{Inspector, MemberView, Peers};
-use member_api::{Backup, Caller, Frontend};
+use member_api::{Auditor, Backup, Caller, Frontend};
 use net::Incoming;
 use tokio::sync::Semaphore;
 
-use crate::api::Survey;
+use crate::api::{Audit, Survey};
 use crate::graphs::Graphs;
 pub use crate::reporter::{CertificateFiles, Reporter};
 use crate::wire::Failure;
@@ -85,6 +85,8 @@ pub struct Sources {
     pub peers: Peers,
     /// The sizes of all members, and the growth of this one.
     pub space: Arc<AutoDefrag>,
+    /// The audit log, if it is on.
+    pub audit: Option<Arc<dyn Auditor>>,
     /// The state of the backups.
     pub backups: Arc<dyn Backup>,
     /// The client activity, syncs and certificates of all members.
@@ -139,10 +141,13 @@ impl<F: Frontend> Console<F> {
         let certificate = net::secured(request)
             .filter(|_| self.options.requires_certificates)
             .map(|secured| secured.common_name.clone().unwrap_or_default());
-        let call = self.call(&route, &caller, certificate.as_deref(), request.body_mut());
+        let audit = Audit::begin(&self.sources, &route, &caller, request);
+        let body = request.body_mut();
+        let call = self.call(&route, &caller, certificate.as_deref(), body, &audit);
         let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
-        let response = response.map_err(|_| ::api::Error::Timeout)??;
-        Ok(reply::json(response.to_string()))
+        let response = response.unwrap_or_else(|_| Err(::api::Error::Timeout.into()));
+        audit.finish(&response);
+        Ok(reply::json(response?.to_string()))
     }
 
     /// Returns the request's credentials. As in gRPC, a token takes precedence over a certificate.

@@ -37,6 +37,20 @@ impl Failure {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
     }
 
+    /// Returns the failure for the audit log. Only etcd's own messages are kept: that of a malformed
+    /// request may quote a password or a value.
+    pub fn redacted(&self) -> api::Status {
+        let code = match self.status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Code::PermissionDenied,
+            status if status.is_client_error() => Code::FailedPrecondition,
+            _ => Code::Unknown,
+        };
+        let other = || api::Error::other(code, self.status.to_string());
+        api::Error::from_text(&self.message)
+            .unwrap_or_else(other)
+            .into()
+    }
+
     pub fn into_reply(self) -> Reply {
         let mut reply = reply::json(json!({ "error": self.message }).to_string());
         *reply.status_mut() = self.status;

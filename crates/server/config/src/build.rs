@@ -114,6 +114,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         auto_defrag_interval: duration(s.nanos(table::AUTO_DEFRAG_INTERVAL)),
         auto_join: s.flag(table::AUTO_JOIN),
         auto_promote_learners: s.flag(table::AUTO_PROMOTE_LEARNERS),
+        audit: crate::AuditConfig::from_settings(s),
         backup: crate::BackupConfig::from_settings(s),
         integrity_report_only: s.flag(table::INTEGRITY_REPORT_ONLY),
         memory_budget_bytes: s.unsigned(table::MEMORY_BUDGET_BYTES),

@@ -167,6 +167,8 @@ pub struct Config {
     pub auto_join: bool,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
+    /// The audit log, if it is on.
+    pub audit: Option<crate::AuditConfig>,
     /// Continuous backups.
     pub backup: crate::BackupConfig,
     /// `--integrity-report-only`.

@@ -9,6 +9,7 @@
 //! checks whether a path exists.
 
 mod architecture;
+mod audit;
 mod backup;
 mod build;
 mod command_line;
@@ -29,6 +30,7 @@ mod table;
 mod validate;
 
 pub use architecture::check_architecture;
+pub use audit::AuditConfig;
 pub use backup::BackupConfig;
 pub use compaction::AutoCompaction;
 pub use config::{

@@ -44,6 +44,7 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
         other => return Err(format!("unknown auto-compaction-mode {}", quote(other))),
     }
     check_tracing(s)?;
+    crate::audit::validate(s)?;
     crate::backup::validate(s)?;
     check_gates(s, records)?;
     for flag in [table::COMPACT_HASH_CHECK_TIME, table::AUTO_DEFRAG_INTERVAL] {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Request, Version, header};
-use member_api::Frontend;
+use member_api::{Connection, Frontend};
 use net::{Handler, Incoming, Prepared};
 
 use crate::grpc::{ResponseBody, ResponseFuture, Services};
@@ -89,6 +89,9 @@ impl<F: Frontend> Handler for ClientHandler<F> {
                 Arc::clone(services).call(request, self.remote)
             }
             (_, Some(endpoints)) => {
+                if let Some(remote) = self.remote {
+                    request.extensions_mut().insert(remote);
+                }
                 if let Some(mount) = &self.mount
                     && mount.serves(request.uri().path())
                 {
@@ -96,9 +99,6 @@ impl<F: Frontend> Handler for ClientHandler<F> {
                 }
                 let (endpoints, filter) = (Arc::clone(endpoints), Arc::clone(&self.filter));
                 let gateway = self.gateway.clone();
-                if let Some(remote) = self.remote {
-                    request.extensions_mut().insert(remote);
-                }
                 Box::pin(async move { endpoints.handle_client(request, &filter, gateway).await })
             }
             (None, None) => Box::pin(std::future::ready(reply::not_found())),
@@ -119,6 +119,14 @@ impl<F: Frontend> Handler for ClientHandler<F> {
             }
             _ => Err(Box::new(headers)),
         }
+    }
+}
+
+/// Returns where a request to the gateway or to a [`Mount`] comes from.
+pub fn connection<B>(request: &Request<B>) -> Connection {
+    Connection {
+        address: request.extensions().get().copied(),
+        certificate: net::secured(request).and_then(|secured| secured.verified_name.clone()),
     }
 }
 

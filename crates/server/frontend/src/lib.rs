@@ -13,4 +13,4 @@ pub mod grpc;
 mod handler;
 pub mod http;
 
-pub use handler::{ClientHandler, MetricsHandler, is_grpc, is_urgent};
+pub use handler::{ClientHandler, MetricsHandler, connection, is_grpc, is_urgent};

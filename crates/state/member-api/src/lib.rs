@@ -8,6 +8,7 @@
 //!
 //! A dropped future means that the client is gone.
 
+mod audit;
 mod auth;
 mod caller;
 mod cluster;
@@ -21,6 +22,7 @@ mod partial;
 mod state;
 
 pub use apply::{Partial, Rest};
+pub use audit::{AuditEntry, AuditedCall, Auditor, Connection};
 pub use auth::Auth;
 pub use caller::{Caller, Requirement};
 pub use cluster::Cluster;

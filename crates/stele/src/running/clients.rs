@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use audit::AuditLog;
 use config::{Config, TlsConfig};
 use console::{CertificateFiles, Console, Reporter, Sources};
 use frontend::ClientHandler;
@@ -63,6 +64,7 @@ impl Clients {
         let settings = Settings {
             tracer: server.tracer.cloned(),
             activity: Some(Arc::clone(activity) as _),
+            audit: self.sources.audit.clone(),
             backup: Some(Arc::clone(&self.sources.backups)),
             ..settings(config)
         };
@@ -115,7 +117,12 @@ impl Clients {
 }
 
 /// Adds the extension that reports to consoles, and returns what the client ports read.
-pub(super) fn sources(host: &mut Host<'_>, standard: Standard, config: &Config) -> Sources {
+pub(super) fn sources(
+    host: &mut Host<'_>,
+    standard: Standard,
+    audit: Option<Arc<AuditLog>>,
+    config: &Config,
+) -> Sources {
     let files = |tls: &TlsConfig| CertificateFiles {
         certificate: tls.cert_file.clone(),
         client_certificate: tls.client_cert_file.clone(),
@@ -133,6 +140,7 @@ pub(super) fn sources(host: &mut Host<'_>, standard: Standard, config: &Config) 
         inspector: host.inspector(),
         peers: host.peers(),
         space: standard.defrag,
+        audit: audit.map(|log| log as _),
         backups: standard.backups,
         reporter: host.add(reporter),
     }
@@ -151,6 +159,7 @@ fn settings(config: &Config) -> Settings {
         warning_unary_duration: config.warning_unary_request_duration,
         tracer: None,
         activity: None,
+        audit: None,
         backup: None,
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
+use audit::AuditLog;
 use auto_join::AutoJoin;
 use bootstrap::{Boot, StartError};
 use config::Config;
@@ -41,6 +42,7 @@ pub struct RunningServer {
     files: Vec<SocketFile>,
     reloader: Reloader,
     tracing: Option<Tracing>,
+    audit_writer: Option<audit::Writer>,
     ready_file: Option<ReadyFile>,
     auto_join: Option<Arc<AutoJoin>>,
     /// Whether the kernel chose any of the ports.
@@ -58,6 +60,8 @@ impl RunningServer {
         events: &Sender<Event>,
         abort: &CancellationToken,
     ) -> Result<Self, StartError> {
+        // First, so that a wrong path fails before a new member is bootstrapped.
+        let audit_output = configured.audit.as_ref().map(open_audit_log).transpose()?;
         let Prepared {
             config,
             ports,
@@ -75,7 +79,19 @@ impl RunningServer {
             metrics: &metrics,
             events,
         };
-        let (threaded, sources, auto_join) = start_member(&inputs, boot, record)?;
+        let (
+            threaded,
+            Extensions {
+                sources,
+                auto_join,
+                audit,
+            },
+        ) = start_member(&inputs, boot, record)?;
+        let audit_writer = audit
+            .zip(audit_output)
+            .map(|(log, output)| audit::Writer::start(&log, output))
+            .transpose()
+            .map_err(failed)?;
         drop(stand_in);
         peer_tls::warn_if_rejected(&ports.peer_files, &config, &threaded.member);
 
@@ -104,6 +120,7 @@ impl RunningServer {
             files: Vec::new(),
             reloader: Reloader::start(ports.watched, auth).map_err(failed)?,
             tracing,
+            audit_writer,
             ready_file,
             auto_join,
             has_chosen_ports: !ports.chosen.is_empty(),
@@ -232,6 +249,7 @@ impl RunningServer {
             tracing::info!(address = url.host, "stopping serving peer traffic");
         }
         stop_member(self.threaded);
+        drop(self.audit_writer);
         for url in &config.listen_peer_urls {
             tracing::info!(address = url.host, "stopped serving peer traffic");
         }
@@ -240,26 +258,45 @@ impl RunningServer {
     }
 }
 
-/// Starts the member with its extensions, and returns what those offer to clients.
+fn open_audit_log(config: &config::AuditConfig) -> Result<audit::Output, StartError> {
+    audit::Output::open(config).map_err(|error| {
+        let (path, cause) = (&config.output, go_compat::os_error(&error));
+        failed(format!("cannot open --audit-log {path}: {cause}"))
+    })
+}
+
+/// What the extensions offer to clients and to the server.
+struct Extensions {
+    sources: console::Sources,
+    auto_join: Option<Arc<AutoJoin>>,
+    audit: Option<Arc<AuditLog>>,
+}
+
+/// Starts the member with its extensions.
 fn start_member(
     inputs: &Inputs<'_>,
     boot: Boot,
     auto_join: Option<auto_join::Record>,
-) -> Result<(ThreadedMember, console::Sources, Option<Arc<AutoJoin>>), StartError> {
+) -> Result<(ThreadedMember, Extensions), StartError> {
     let config = inputs.config;
     in_flight::set_budget(MemoryBudget::new(config.memory_budget_bytes).bytes());
     let settings = standard_extensions::Settings {
         auto_join,
         ..standard_extensions::Settings::from_config(config)?
     };
-    let (threaded, (auto_join, sources)) = ThreadedMember::start(inputs, boot, |host| {
+    let (threaded, extensions) = ThreadedMember::start(inputs, boot, |host| {
         let standard = standard_extensions::assemble(host, settings);
-        (
-            standard.auto_join.clone(),
-            super::clients::sources(host, standard, config),
-        )
+        let audit = config
+            .audit
+            .clone()
+            .map(|audit| host.add(AuditLog::new(audit, host.view(), host.inspector())));
+        Extensions {
+            auto_join: standard.auto_join.clone(),
+            sources: super::clients::sources(host, standard, audit.clone(), config),
+            audit,
+        }
     })?;
     log_addresses(&threaded.member, config);
     log_open_overview(&threaded.member, config);
-    Ok((threaded, sources, auto_join))
+    Ok((threaded, extensions))
 }

@@ -27,6 +27,12 @@ pub struct OwnMetrics {
     pub spans_dropped: IntCounter,
     /// Spans exported to the collector.
     pub spans_sent: IntCounter,
+    /// Audit records, including those that were dropped.
+    pub audit_records: IntCounter,
+    /// Audit records dropped because their queue was full.
+    pub audit_records_dropped: IntCounter,
+    /// Failed writes to the audit log.
+    pub audit_write_failures: IntCounter,
     /// Automatic defragmentations that completed.
     pub auto_defrags: IntCounter,
     /// Automatic defragmentations that failed or were aborted.
@@ -78,6 +84,18 @@ impl OwnMetrics {
                 "Spans dropped because the collector did not accept them.",
             ),
             spans_sent: counter("tracing_spans_sent_total", "Spans sent to the collector."),
+            audit_records: counter(
+                "audit_records_total",
+                "Audit records, including those that were dropped.",
+            ),
+            audit_records_dropped: counter(
+                "audit_records_dropped_total",
+                "Audit records dropped because the output was too slow or kept failing.",
+            ),
+            audit_write_failures: counter(
+                "audit_write_failures_total",
+                "Failed writes to the audit log. Each is retried.",
+            ),
             auto_defrags: counter(
                 "auto_defrag_total",
                 "Automatic defragmentations that completed.",

@@ -74,6 +74,8 @@ pub struct Secured {
     /// The common name of the client's verified certificate, if `--client-cert-auth` is set. A
     /// request without a token runs as that user, except through the JSON gateway.
     pub common_name: Option<Arc<str>>,
+    /// The same name regardless of that flag, for the audit log. It grants nothing.
+    pub verified_name: Option<Arc<str>>,
 }
 
 /// Returns the TLS identity of a request's connection, or `None` for plaintext.
@@ -122,11 +124,16 @@ impl Tls {
         let ends = raw.ends();
         let accepted = self.server.accept(raw, &ends).await?;
         let identity = accepted.identity;
-        let common_name = (self.client_cert_auth && identity.is_verified())
+        let verified_name = identity
+            .is_verified()
             .then(|| Arc::from(identity.common_name.as_str()));
+        let common_name = verified_name.clone().filter(|_| self.client_cert_auth);
         Ok(Stream {
             kind: Kind::Tls(Box::new(accepted.stream)),
-            secured: Some(Arc::new(Secured { common_name })),
+            secured: Some(Arc::new(Secured {
+                common_name,
+                verified_name,
+            })),
             permit: None,
             resets_on_drop: None,
         })

@@ -14,7 +14,7 @@ use crate::wire::{Binary, Failure, Response};
 
 #[derive(Deserialize)]
 pub(super) struct Put {
-    key: Binary,
+    pub key: Binary,
     value: Binary,
     /// The revision of the value to replace; 0 for a new key.
     mod_revision: i64,
@@ -22,7 +22,7 @@ pub(super) struct Put {
 
 #[derive(Deserialize)]
 pub(super) struct Delete {
-    key: Binary,
+    pub key: Binary,
     mod_revision: i64,
 }
 

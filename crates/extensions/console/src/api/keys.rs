@@ -26,7 +26,7 @@ const MAX_DECODING_TIME: Duration = Duration::from_millis(200);
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Listing {
-    prefix: Binary,
+    pub prefix: Binary,
     /// The `next` of the previous page.
     from: Binary,
     /// What a search looks for.
@@ -37,7 +37,7 @@ pub(super) struct Listing {
 
 #[derive(Deserialize)]
 pub(super) struct History {
-    key: Binary,
+    pub key: Binary,
     /// The revision that ends the page.
     revision: Option<i64>,
 }
@@ -45,7 +45,7 @@ pub(super) struct History {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Changes {
-    prefix: Binary,
+    pub prefix: Binary,
     /// The `next` of the previous response; without it, the changes start now.
     from: Option<i64>,
 }

@@ -1,5 +1,6 @@
 //! The JSON routes below `/console/api/`.
 
+mod audit;
 mod edit;
 mod keys;
 mod largest;
@@ -13,8 +14,14 @@ use member_api::{Caller, Frontend, Requirement};
 use net::Incoming;
 use serde_json::json;
 
+pub(crate) use audit::Audit;
 pub(crate) use overview::Survey;
 
+use self::audit::{key, prefix, user};
+use self::edit::{Delete, Put};
+use self::keys::{Changes, History, Listing};
+use self::session::Login;
+use self::value::Lookup;
 use crate::Console;
 use crate::wire::{Failure, Response, read};
 
@@ -32,33 +39,49 @@ impl<F: Frontend> Console<F> {
         caller: &Caller,
         certificate: Option<&str>,
         body: &mut Incoming,
+        audit: &Audit,
     ) -> Response {
         match route {
             "session" => return Ok(self.session(caller, certificate).await),
             // Anyone can learn this from `/health`, and the sign-in page needs it.
             "quorum" => return Ok(json!({ "has_leader": self.leader().await != 0 })),
-            "login" => return self.login(read(body, MAX_BODY_BYTES).await?).await,
+            "login" => {
+                let request = audit.read(body, MAX_BODY_BYTES, |r: &Login| user(&r.name));
+                return self.login(request.await?).await;
+            }
             "top" | "access" => self.member.authorize(caller, Requirement::Root).await?,
             _ => self.member.authorize(caller, Requirement::User).await?,
         }
         match route {
             "overview" => self.overview(caller).await,
             "children" => {
-                self.children(caller, read(body, MAX_BODY_BYTES).await?)
-                    .await
+                let request = audit.read(body, MAX_BODY_BYTES, |r: &Listing| prefix(&r.prefix));
+                self.children(caller, request.await?).await
             }
-            "search" => self.search(caller, read(body, MAX_BODY_BYTES).await?).await,
-            "value" => self.value(caller, read(body, MAX_BODY_BYTES).await?).await,
+            "search" => {
+                let request = audit.read(body, MAX_BODY_BYTES, |r: &Listing| prefix(&r.prefix));
+                self.search(caller, request.await?).await
+            }
+            "value" => {
+                let request = audit.read(body, MAX_BODY_BYTES, |r: &Lookup| key(&r.key));
+                self.value(caller, request.await?).await
+            }
             "history" => {
-                self.history(caller, read(body, MAX_BODY_BYTES).await?)
-                    .await
+                let request = audit.read(body, MAX_BODY_BYTES, |r: &History| key(&r.key));
+                self.history(caller, request.await?).await
             }
             "changes" => {
-                self.changes(caller, read(body, MAX_BODY_BYTES).await?)
-                    .await
+                let request = audit.read(body, MAX_BODY_BYTES, |r: &Changes| prefix(&r.prefix));
+                self.changes(caller, request.await?).await
             }
-            "put" => self.put(caller, read(body, MAX_EDIT_BYTES).await?).await,
-            "delete" => self.delete(caller, read(body, MAX_BODY_BYTES).await?).await,
+            "put" => {
+                let request = audit.read(body, MAX_EDIT_BYTES, |r: &Put| key(&r.key));
+                self.put(caller, request.await?).await
+            }
+            "delete" => {
+                let request = audit.read(body, MAX_BODY_BYTES, |r: &Delete| key(&r.key));
+                self.delete(caller, request.await?).await
+            }
             "leases" => self.leases(caller, read(body, MAX_BODY_BYTES).await?).await,
             "watchers" => self.watchers(caller).await,
             "top" => self.top(read(body, MAX_BODY_BYTES).await?).await,

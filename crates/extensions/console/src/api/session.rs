@@ -13,7 +13,7 @@ use crate::wire::Response;
 
 #[derive(Deserialize)]
 pub(super) struct Login {
-    name: String,
+    pub name: String,
     password: String,
 }
 

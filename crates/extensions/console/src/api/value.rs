@@ -19,7 +19,7 @@ const MAX_NAME_CHARACTERS: usize = 128;
 
 #[derive(Deserialize)]
 pub(super) struct Lookup {
-    key: Binary,
+    pub key: Binary,
     /// The revision that wrote the value; without it, the current value.
     revision: Option<i64>,
     /// Whether to send the value of a Kubernetes Secret.

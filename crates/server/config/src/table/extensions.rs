@@ -10,6 +10,36 @@ flags![
         "Minor release to act as, from '3.2' to '3.7'. The cluster version stays there, so members can return to that release.\n\
          Empty means the newest.",
     ),
+    AUDIT_LOG = extension(
+        "audit-log",
+        Kind::Text,
+        "",
+        "File that gets a JSON line for each change, login, denial and administrative call; or 'stdout' or 'stderr'. Empty disables the audit log.",
+    ),
+    AUDIT_LOG_EXCLUDE_USERS = extension(
+        "audit-log-exclude-users",
+        Kind::TextList,
+        "",
+        "Comma-separated users or certificate names whose reads and writes the audit log omits. Their logins, denials and administration are still recorded.",
+    ),
+    AUDIT_LOG_MAXBACKUP = extension(
+        "audit-log-maxbackup",
+        Kind::Unsigned,
+        "10",
+        "Number of rotated audit log files to keep. 0 keeps all.",
+    ),
+    AUDIT_LOG_MAXSIZE = extension(
+        "audit-log-maxsize",
+        Kind::Unsigned,
+        "100",
+        "Size in MiB at which the audit log file is rotated.",
+    ),
+    AUDIT_LOG_READS = extension(
+        "audit-log-reads",
+        Kind::Bool,
+        "false",
+        "Also record reads and new watchers. Has no effect without --audit-log.",
+    ),
     AUTO_DEFRAG = extension(
         "auto-defrag",
         Kind::Bool,

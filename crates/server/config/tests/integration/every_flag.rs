@@ -23,6 +23,11 @@ use crate::common::{
 const EXCLUDED: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
+    "audit-log",
+    "audit-log-exclude-users",
+    "audit-log-maxbackup",
+    "audit-log-maxsize",
+    "audit-log-reads",
     "auto-defrag",
     "auto-defrag-interval",
     "auto-join",

@@ -460,6 +460,11 @@ const INEXACT_HELP: &[&str] = &[
 const EXTENSIONS: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
+    "audit-log",
+    "audit-log-exclude-users",
+    "audit-log-maxbackup",
+    "audit-log-maxsize",
+    "audit-log-reads",
     "auto-defrag",
     "auto-defrag-interval",
     "auto-join",

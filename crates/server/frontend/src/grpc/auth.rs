@@ -2,7 +2,8 @@
 
 use api::etcdserverpb as pb;
 use auth::{AuthOp, AuthResponse};
-use member_api::Frontend;
+use member_api::method::Method;
+use member_api::{Caller, Frontend, Requirement};
 use prost::Message as _;
 use tonic::Status;
 
@@ -21,6 +22,7 @@ macro_rules! operations {
                 tally: &Tally,
             ) -> Result<pb::$response, Status> {
                 let request: pb::$request = self.receive(call, tally).await?;
+                self.identify_for_audit(call, tally).await?;
                 match self.member.auth(&call.caller(), AuthOp::$op(request)).await? {
                     AuthResponse::$op(mut response) => {
                         response.header = Some(self.member.header());
@@ -53,6 +55,20 @@ operations! {
 }
 
 impl<F: Frontend> Services<F> {
+    /// Names the user of a call that may invalidate its own token. A lagging member first waits for
+    /// the token's login, as the call would anyway.
+    async fn identify_for_audit(&self, call: &mut Call, tally: &Tally) -> Result<(), Status> {
+        if let Some(entry) = &tally.audit_entry
+            && let Method::AuthDisable | Method::UserDelete | Method::UserChangePassword =
+                call.method
+            && let caller @ Caller::Token(_) = call.caller()
+        {
+            self.member.authorize(&caller, Requirement::User).await?;
+            entry.identify();
+        }
+        Ok(())
+    }
+
     /// Issues a token. The call's own credentials are ignored.
     pub(super) async fn authenticate(
         &self,

@@ -10,7 +10,7 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
 use member_api::method::{Kind, Method};
-use member_api::{Caller, Entrant};
+use member_api::{AuditedCall, Caller, Connection, Entrant};
 use net::{Incoming, Secured};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
@@ -26,6 +26,8 @@ pub struct CallHead {
     authority: Option<Authority>,
     headers: HeaderMap,
     caller: Caller,
+    /// The name in the client's certificate, even if it is not the caller's credential.
+    certificate: Option<Arc<str>>,
     requires_leader: bool,
     /// Whether the call came through the JSON gateway.
     is_json: bool,
@@ -45,6 +47,7 @@ impl CallHead {
         let head = Self::from_headers(method, parts.headers, common_name);
         Self {
             encoding,
+            certificate: secured.and_then(|secured| secured.verified_name.clone()),
             authority: parts.uri.into_parts().authority,
             ..head
         }
@@ -63,6 +66,7 @@ impl CallHead {
             method,
             encoding: Encoding::Identity,
             authority: None,
+            certificate: None,
             caller: caller(&headers, common_name),
             requires_leader: leader.is_some_and(|value| value == "true"),
             is_json: false,
@@ -110,9 +114,11 @@ impl Call {
         headers: HeaderMap,
         timeout: Option<Duration>,
         messages: Messages,
+        certificate: Option<Arc<str>>,
     ) -> Self {
         let head = CallHead {
             is_json: true,
+            certificate,
             ..CallHead::from_headers(method, headers, None)
         };
         Self::from_parts(Arc::new(head), timeout, messages)
@@ -173,6 +179,19 @@ impl Call {
     /// Returns the caller's credentials, from the headers or the client certificate.
     pub fn caller(&self) -> Caller {
         self.head.caller.clone()
+    }
+
+    /// Describes the call for the audit log.
+    pub fn audited(&self) -> AuditedCall {
+        AuditedCall {
+            method: self.method,
+            via: if self.head.is_json { "json" } else { "grpc" },
+            caller: self.caller(),
+            connection: Connection {
+                address: self.remote,
+                certificate: self.head.certificate.clone(),
+            },
+        }
     }
 
     /// Returns the value of a header, provided that it occurs exactly once.

@@ -172,6 +172,10 @@ impl<F: Frontend> Services<F> {
         let mut last = None;
         loop {
             let response = self.recipe_range(&caller, queue.first()).await;
+            if let Err(cause) = &response {
+                // The client's error would hide a denial.
+                out.tally.audit(|entry| entry.finish(Some(cause)));
+            }
             let response = response.map_err(|_| closed_early())?;
             if !std::mem::replace(&mut is_pinned, true) {
                 // Only now: the first read has checked the token, including its auth revision.

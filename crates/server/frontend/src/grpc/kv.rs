@@ -39,10 +39,11 @@ impl<F: Frontend> Services<F> {
     /// unless it may have written.
     fn body(
         &self,
-        partial: Partial<impl HasPairs>,
+        partial: Partial<impl HasPairs + 'static>,
         tally: &Tally,
         read: Option<&Call>,
     ) -> Result<ResponseBody, Status> {
+        tally.audit(|entry| entry.response(&partial.response));
         if partial.rest == Rest::None && partial.response.encoded_len() <= CHUNK_BYTES {
             let encoded = frame::encode(&partial.response);
             tally.sent(encoded.len() - frame::HEADER_BYTES);

@@ -12,7 +12,9 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode, header};
 use member_api::method::{self, Method};
-use member_api::{ActivityRecorder, Backup, Frontend};
+use member_api::{
+    ActivityRecorder, AuditEntry, AuditedCall, Auditor, Backup, Connection, Frontend,
+};
 use metrics::{Metrics, slowlog};
 use net::{Incoming, Prepared, VARYING_HEADER};
 use prost::Message;
@@ -47,6 +49,8 @@ pub struct Settings {
     pub tracer: Option<Arc<otlp::Tracer>>,
     /// The extension that records calls and serves Top.
     pub activity: Option<Arc<dyn ActivityRecorder>>,
+    /// The audit log (`--audit-log`).
+    pub audit: Option<Arc<dyn Auditor>>,
     /// The extension that serves the Backup service.
     pub backup: Option<Arc<dyn Backup>>,
 }
@@ -131,12 +135,12 @@ impl<F: Frontend> Services<F> {
         timeout: Option<Duration>,
         messages: LocalMessages,
         upload: Upload,
-        remote: Option<SocketAddr>,
+        remote: Connection,
     ) -> Response<ResponseBody> {
         let mut messages = Messages::local(messages, self.settings.max_receive_bytes());
         messages.upload = upload;
-        let mut call = Call::local(method, headers, timeout, messages);
-        call.set_remote(remote);
+        let mut call = Call::local(method, headers, timeout, messages, remote.certificate);
+        call.set_remote(remote.address);
         self.dispatch(Box::new(call)).await
     }
 
@@ -236,13 +240,14 @@ impl<F: Frontend> Services<F> {
 
     /// Runs a unary method under the client's timeout, records its metrics and encodes its response
     /// in one buffer.
-    pub(super) async fn unary<M: Message>(
+    pub(super) async fn unary<M: Message + 'static>(
         &self,
         call: Box<Call>,
         work: impl AsyncFnOnce(&mut Call, &Tally) -> Result<M, Status>,
     ) -> Response<ResponseBody> {
         let encode = async |call: &mut Call, tally: &Tally| {
             let message = work(call, tally).await?;
+            tally.audit(|entry| entry.response(&message));
             frame::check_sendable(message.encoded_len())?;
             let encoded = frame::encode(&message);
             tally.sent(encoded.len() - frame::HEADER_BYTES);
@@ -266,9 +271,16 @@ impl<F: Frontend> Services<F> {
         finish(result, &tally)
     }
 
+    /// Starts an audit entry, if the audit log is on.
+    #[inline]
+    pub(crate) fn audit(&self, call: impl FnOnce() -> AuditedCall) -> Option<Box<dyn AuditEntry>> {
+        Some(self.settings.audit.clone()?.begin(call()))
+    }
+
     /// Records the start of a call, and traces it if tracing is enabled.
     fn begin(&self, call: &Call) -> Tally {
-        let tally = Tally::start(Arc::clone(&self.metrics), call.method);
+        let mut tally = Tally::start(Arc::clone(&self.metrics), call.method);
+        tally.audit_entry = self.audit(|| call.audited());
         match &self.settings.tracer {
             Some(tracer) => tally.traced(trace::call(tracer, call)),
             None => tally,
@@ -368,13 +380,14 @@ impl<F: Frontend> Services<F> {
         let bytes = std::mem::take(&mut call.request);
         let length = bytes.len();
         let overhead = decoded_size::overhead(call.method, &bytes, self.settings.max_txn_ops)?;
-        let request = if overhead > 0 {
+        let request: M = if overhead > 0 {
             call.messages.reserve_decoded(length, overhead).await?;
             frame::decode(&bytes)?
         } else {
             call.request = bytes;
             frame::decode(&call.request)?
         };
+        tally.audit(|entry| entry.request(&request));
         let needs = needs(&request);
         self.check_member_state(call, needs, "unary")?;
         if needs == Needs::Cluster
@@ -505,7 +518,9 @@ pub(super) async fn single_message<M: Message + Default + 'static>(
     tally: &Tally,
 ) -> Result<M, Status> {
     read_single(call, tally).await?;
-    frame::decode(&call.request)
+    let request: M = frame::decode(&call.request)?;
+    tally.audit(|entry| entry.request(&request));
+    Ok(request)
 }
 
 /// Reads the single request message into [`Call::request`].

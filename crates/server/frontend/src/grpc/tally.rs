@@ -1,9 +1,10 @@
-//! Per-call metrics and tracing state.
+//! Per-call metrics, tracing and audit state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Instant;
 
+use member_api::AuditEntry;
 use member_api::method::Method;
 use metrics::Metrics;
 use metrics::slowlog::ResponseSummary;
@@ -25,6 +26,8 @@ pub struct Tally {
     response: (AtomicUsize, AtomicI64, AtomicBool),
     /// The call's span, if it is traced.
     span: Option<Box<Mutex<Span>>>,
+    /// The call's entry, if the audit log is on.
+    pub audit_entry: Option<Box<dyn AuditEntry>>,
 }
 
 impl Tally {
@@ -38,6 +41,7 @@ impl Tally {
             ended: AtomicBool::new(false),
             response: Default::default(),
             span: None,
+            audit_entry: None,
         }
     }
 
@@ -45,6 +49,14 @@ impl Tally {
     pub fn traced(mut self, span: Option<Span>) -> Self {
         self.span = span.map(|span| Box::new(Mutex::new(span)));
         self
+    }
+
+    /// Updates the call's audit entry, if it has one.
+    #[inline]
+    pub fn audit(&self, update: impl FnOnce(&dyn AuditEntry)) {
+        if let Some(entry) = &self.audit_entry {
+            update(&**entry);
+        }
     }
 
     /// Starts a child span if the call is traced.
@@ -75,6 +87,7 @@ impl Tally {
     pub fn end(&self, failure: Option<&Status>) {
         let code = failure.map_or(Code::Ok, Status::code);
         self.ended.store(true, Ordering::Relaxed);
+        self.audit(|entry| entry.finish(failure));
         if let Some(span) = &self.span {
             let name = CODE_NAMES.get(code as usize).copied();
             let mut span = span.lock();
@@ -114,6 +127,8 @@ impl Tally {
 impl Drop for Tally {
     fn drop(&mut self) {
         if !*self.ended.get_mut() {
+            // Dropping the entry records the cancellation.
+            self.audit_entry = None;
             self.end(Some(&Status::cancelled("")));
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::Error;
 use api::etcdserverpb as pb;
 use http::Response;
-use member_api::{Caller, Frontend, Requirement};
+use member_api::{AuditEntry, Caller, Frontend, Requirement};
 use pb::watch_request::RequestUnion;
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Code, Status};
@@ -65,7 +65,8 @@ impl<F: Frontend> Services<F> {
             match request {
                 Ok(Some((request, length))) => {
                     tally.received(length);
-                    if let Some(reason) = self.denial_reason(&caller, &request).await {
+                    let entry = self.audit(|| call.audited());
+                    if let Some(reason) = self.denial_reason(&caller, &request, entry).await {
                         // Reject through the hub, so that responses to earlier requests are sent
                         // first.
                         control.reject(reason).map_err(|_| Error::Stopped)?;
@@ -92,8 +93,13 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Returns the rejection reason if the caller may not read the keys of a new watcher. The
-    /// permission is checked only at creation.
-    async fn denial_reason(&self, caller: &Caller, request: &pb::WatchRequest) -> Option<String> {
+    /// permission is checked only at creation, which `entry` records.
+    async fn denial_reason(
+        &self,
+        caller: &Caller,
+        request: &pb::WatchRequest,
+        entry: Option<Box<dyn AuditEntry>>,
+    ) -> Option<String> {
         let Some(RequestUnion::CreateRequest(create)) = &request.request_union else {
             return None;
         };
@@ -102,7 +108,12 @@ impl<F: Frontend> Services<F> {
             return None;
         }
         let need = Requirement::Watch(&create.key, &create.range_end);
-        let error = self.member.authorize(caller, need).await.err()?;
+        let error = self.member.authorize(caller, need).await.err();
+        if let Some(entry) = entry {
+            entry.request(create);
+            entry.finish(error.clone().map(Status::from).as_ref());
+        }
+        let error = error?;
         let (code, text) = (error.code(), error.text());
         Some(format!("rpc error: code = {code:?} desc = {text}"))
     }

@@ -589,6 +589,7 @@ impl TestServer {
             watch_progress_interval: Duration::from_millis(200),
             warning_unary_duration: Duration::from_millis(300),
             tracer: None,
+            audit: None,
             activity: Some(Arc::new(activity::Activity::new(now))),
             backup: None,
         };

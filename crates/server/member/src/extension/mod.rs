@@ -51,6 +51,10 @@ pub trait Extension: Send + Sync + 'static {
     /// Called when the leader's database has replaced this member's, before the next entry.
     fn database_replaced(&self) {}
 
+    /// Called on the leader when it has revoked an expired lease. Without a revision, the outcome of
+    /// that proposal is unknown.
+    fn lease_expired(&self, _id: i64, _revision: Option<i64>) {}
+
     /// Returns the errors that Status reports after those of the core.
     fn status_errors(&self) -> Vec<String> {
         Vec::new()
@@ -128,7 +132,7 @@ impl Extensions {
     }
 
     /// Calls each extension, in the order in which they were added.
-    pub fn notify(&self, call: fn(&dyn Extension)) {
+    pub fn notify(&self, call: impl Fn(&(dyn Extension + 'static))) {
         for extension in self.iter() {
             call(&*extension);
         }

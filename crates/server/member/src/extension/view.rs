@@ -210,6 +210,11 @@ impl Inspector {
         self.0.auth.enabled()
     }
 
+    /// Returns the user that `caller` identifies, without waiting.
+    pub fn user_name(&self, caller: &Caller) -> Option<Arc<str>> {
+        member_api::Inspect::user_name(&*self.0, caller)
+    }
+
     /// Returns the keys that `caller` may read, after catching up if that is possible.
     pub async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, api::Error> {
         self.0.readable_keys(caller).await

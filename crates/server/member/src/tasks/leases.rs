@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use api::Error;
 use api::etcdserverpb as pb;
-use apply::Op;
+use apply::{Op, Response};
 use config::{Config, Feature};
 use futures_util::{StreamExt as _, stream};
 
 use crate::Member;
+use crate::rpc::kv::expect_response;
 
 /// Maximum number of revocations of one scan that are in flight. Client writes can pass between them.
 const MAX_CONCURRENT_REVOCATIONS: usize = 128;
@@ -63,13 +64,25 @@ async fn revoke(member: &Member, id: i64) {
         return;
     };
     let op = Op::LeaseRevoke(pb::LeaseRevokeRequest { id });
+    let report = |revision| {
+        member
+            .extensions
+            .notify(|extension| extension.lease_expired(id, revision));
+    };
     match member.propose_as_leader(term, op).await {
-        Ok(_) => member.metrics.server.lease_expired.inc(),
-        Err(Error::LeaseNotFound | Error::Stopped) => {}
+        Ok(response) => {
+            member.metrics.server.lease_expired.inc();
+            let header = expect_response!(response, LeaseRevoke).header;
+            report(header.map(|header| header.revision));
+        }
+        Err(Error::LeaseNotFound) => {}
+        Err(Error::Stopped) => report(None),
         Err(error) => {
             tracing::warn!("lease-id" = format!("{id:016x}"), %error, "failed to revoke lease");
             if matches!(error, Error::NotLeader | Error::TooManyRequests) {
                 member.lessor().requeue_expired(&[id], member.now());
+            } else {
+                report(None);
             }
         }
     }

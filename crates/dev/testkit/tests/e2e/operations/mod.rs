@@ -1,5 +1,6 @@
-//! Tests of what Stele adds for operators: automatic maintenance and inspection.
+//! Tests of what Stele adds for operators: automatic maintenance, inspection and auditing.
 
+mod audit;
 mod auto_defrag;
 mod console;
 mod du;

@@ -14,14 +14,13 @@ mod response;
 mod socket;
 
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::json_gateway::{Route, Schema};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use member_api::method::{Kind, Method as Rpc};
-use member_api::{Caller, Frontend, Requirement};
+use member_api::{AuditedCall, Caller, Connection, Frontend, Requirement};
 use net::Incoming;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
@@ -87,6 +86,17 @@ impl<F: Frontend> Gateway<F> {
             .authorize(&anonymous, Requirement::User)
             .await
             .err()?;
+        let route = path.splitn(3, '/').nth(2).and_then(::json_gateway::route);
+        if let Some(method) = route.and_then(|route| Rpc::of(route.method))
+            && let Some(entry) = self.services.audit(|| AuditedCall {
+                method,
+                via: "json",
+                caller: anonymous,
+                connection: crate::connection(request),
+            })
+        {
+            entry.finish(Some(&Status::unauthenticated(MESSAGE)));
+        }
         Some(reply::error(StatusCode::BAD_REQUEST, MESSAGE))
     }
 
@@ -118,7 +128,7 @@ impl<F: Frontend> Gateway<F> {
         let (method, headers) = (effective_method(request), request.headers());
         let length = headers.get(header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
-        let remote = request.extensions().get().copied();
+        let remote = crate::connection(request);
         self.respond(
             route,
             &method,
@@ -136,7 +146,7 @@ impl<F: Frontend> Gateway<F> {
         route: Option<&'static Route>,
         method: &Method,
         headers: &HeaderMap,
-        remote: Option<SocketAddr>,
+        remote: Connection,
         mut body: RequestBody,
         style: ErrorStyle,
     ) -> Reply {
@@ -163,7 +173,7 @@ impl<F: Frontend> Gateway<F> {
         route: &'static Route,
         metadata: Metadata,
         body: RequestBody,
-        remote: Option<SocketAddr>,
+        remote: Connection,
         style: ErrorStyle,
     ) -> Result<Reply, Status> {
         let Metadata { headers, timeout } = metadata;

@@ -15,7 +15,7 @@ use http_body::Body as _;
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use member_api::Frontend;
+use member_api::{Connection, Frontend};
 use net::Incoming;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tungstenite::handshake::derive_accept_key;
@@ -62,7 +62,7 @@ pub(super) fn accept<F: Frontend>(
         let value = HeaderValue::from_static(BEARER);
         fields.insert(header::SEC_WEBSOCKET_PROTOCOL, value);
     }
-    let remote = request.extensions().get().copied();
+    let remote = crate::connection(request);
     let upgrade = hyper::upgrade::on(request);
     tokio::spawn(threads::task(serve(
         gateway, upgrade, headers, remote, route, style,
@@ -158,7 +158,7 @@ async fn serve<F: Frontend>(
     gateway: Arc<Gateway<F>>,
     upgrade: OnUpgrade,
     headers: HeaderMap,
-    remote: Option<std::net::SocketAddr>,
+    remote: Connection,
     route: Option<&'static Route>,
     style: ErrorStyle,
 ) {

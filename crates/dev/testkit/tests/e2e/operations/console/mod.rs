@@ -46,7 +46,7 @@ impl Api {
         api
     }
 
-    fn signed_in(&self, name: &str) -> Self {
+    pub fn signed_in(&self, name: &str) -> Self {
         let login = self.ok("login", json!({ "name": name, "password": "secret" }));
         self.with(&[
             "-H",
@@ -85,7 +85,7 @@ impl Api {
         (status.parse().unwrap(), serde_json::from_str(body).unwrap())
     }
 
-    fn status(&self, route: &str, request: Value) -> u16 {
+    pub fn status(&self, route: &str, request: Value) -> u16 {
         self.call(route, request).0
     }
 
@@ -111,15 +111,15 @@ pub(super) fn names(list: &Value, field: &str) -> Vec<String> {
 }
 
 /// The files of a cluster that requires client certificates, and of its client `ann`.
-struct MutualTls {
+pub(super) struct MutualTls {
     _dir: tempfile::TempDir,
-    ca: String,
-    client: CertPair,
+    pub ca: String,
+    pub client: CertPair,
     server_flags: Vec<String>,
 }
 
 impl MutualTls {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let (dir, issuer) = (tempfile::tempdir().unwrap(), Ca::new("authority"));
         let ca = issuer.write(dir.path(), "ca.crt");
         let [server, client] = ["server", "ann"].map(|name| issuer.issue(dir.path(), name, name));
@@ -136,11 +136,11 @@ impl MutualTls {
         }
     }
 
-    fn server_flags(&self) -> Vec<&str> {
+    pub fn server_flags(&self) -> Vec<&str> {
         self.server_flags.iter().map(String::as_str).collect()
     }
 
-    fn etcdctl(&self, url: &str) -> Etcdctl {
+    pub fn etcdctl(&self, url: &str) -> Etcdctl {
         let mut etcdctl = Etcdctl::new(own::etcdctl(), url);
         let CertPair { cert, key, .. } = &self.client;
         for (name, path) in [("CACERT", &self.ca), ("CERT", cert), ("KEY", key)] {
@@ -149,7 +149,7 @@ impl MutualTls {
         etcdctl
     }
 
-    fn api(&self, server: &Server) -> Api {
+    pub fn api(&self, server: &Server) -> Api {
         let CertPair { cert, key, .. } = &self.client;
         Api::new(server).with(&["--cacert", &self.ca, "--cert", cert, "--key", key])
     }

@@ -55,6 +55,7 @@ macro_rules! pages {
 
 pages! {
     getting_started: "docs/getting-started.md",
+    audit: "docs/operating/audit.md",
     backup_restore: "docs/operating/backup-restore.md",
     clustering: "docs/operating/clustering.md",
     corruption: "docs/operating/corruption.md",

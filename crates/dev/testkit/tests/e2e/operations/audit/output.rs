@@ -1,0 +1,168 @@
+//! Rotation, and outputs that hang, fail or are invalid.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, Seek as _};
+use std::os::unix::fs::PermissionsExt as _;
+
+use rustix::fs::{CWD, Mode};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+use serde_json::json;
+use testkit::grpc::Clients;
+use testkit::{Server, own, wait};
+
+use super::{Log, metric, parse, put, txn};
+
+/// Makes a write whose record has about 330 kB, and returns its revision.
+async fn write_large_record(server: &Server) -> i64 {
+    let key = |index| [&[index][..], &[0xff; 511]].concat();
+    let request = txn((0..128).map(|index| put(key(index))));
+    let response = Clients::new(&server.url()).kv.txn(request).await;
+    response.unwrap().into_inner().header.unwrap().revision
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_output_blocks_nothing_and_the_gap_is_counted() {
+    let log = Log::new();
+    rustix::fs::mkfifoat(CWD, &log.path, Mode::RWXU).unwrap();
+    let mut server = log.server(&[]).start().unwrap();
+    while metric(&server, "stele_audit_records_dropped_total") < 3 {
+        assert!(
+            write_large_record(&server).await < 100,
+            "the queue is unbounded"
+        );
+    }
+    let lines = io::BufReader::new(File::open(&log.path).unwrap()).lines();
+    for (line, sequence) in lines.zip(1..) {
+        let record = &parse(&(line.unwrap() + "\n"))[0];
+        if record["method"] == "AuditGap" {
+            assert_eq!(record["dropped"], 3);
+            assert_eq!(record["seq"], sequence + 3);
+            break;
+        }
+        assert_eq!(record["seq"], sequence);
+    }
+    for _ in 0..4 {
+        write_large_record(&server).await;
+    }
+    server.stop();
+    assert!(
+        server
+            .log()
+            .contains("stopped before the last audit records were written")
+    );
+}
+
+#[test]
+fn a_full_disk_and_a_partial_last_line_damage_no_record() {
+    // The limit on file sizes stands in for the full disk, so the log must be the largest file.
+    const HOLE_BYTES: u64 = 1 << 30;
+    let log = Log::new();
+    File::create(&log.path)
+        .unwrap()
+        .set_len(HOLE_BYTES)
+        .unwrap();
+    let mut server = log.server(&["--audit-log-maxsize=2000"]).start().unwrap();
+    let (pid, original) = (
+        Pid::from_raw(server.pid().unwrap() as i32),
+        getrlimit(Resource::Fsize),
+    );
+    let current = Some(HOLE_BYTES + 300);
+    prlimit(
+        pid,
+        Resource::Fsize,
+        Rlimit {
+            current,
+            ..original
+        },
+    )
+    .unwrap();
+    let etcdctl = server.etcdctl(own::etcdctl());
+    etcdctl.ok(&["put", &"a".repeat(300), "v"]);
+    server.wait_for_log("failed to write the audit log");
+    assert!(metric(&server, "stele_audit_write_failures_total") > 0);
+    etcdctl.ok(&["del", "b"]);
+    prlimit(pid, Resource::Fsize, original).unwrap();
+    server.wait_for_log("resumed writing the audit log");
+    server.stop();
+
+    let mut file = File::open(&log.path).unwrap();
+    file.seek(io::SeekFrom::Start(HOLE_BYTES)).unwrap();
+    let records = parse(
+        io::read_to_string(file)
+            .unwrap()
+            .strip_prefix('\n')
+            .unwrap(),
+    );
+    let methods: Vec<_> = records.iter().map(|record| &record["method"]).collect();
+    assert_eq!(methods[..3], ["AuditStarted", "Put", "DeleteRange"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotation_keeps_the_newest_records_in_private_files() {
+    let log = Log::new();
+    let server = log
+        .server(&["--audit-log-maxsize=1", "--audit-log-maxbackup=1"])
+        .start()
+        .unwrap();
+    let files = || -> Vec<_> {
+        let entries = fs::read_dir(log.dir.path()).unwrap();
+        entries.map(|entry| entry.unwrap().path()).collect()
+    };
+    // A file holds three such records. A cleanup that overlaps a rotation is completed by the next.
+    let mut revision = 0;
+    while revision < 9 || revision % 3 != 0 || files().len() > 2 {
+        assert!(revision < 100, "old files are not deleted");
+        revision = write_large_record(&server).await;
+        let end = format!("\"revision\":{revision}}}\n");
+        let written = || {
+            fs::read_to_string(&log.path)
+                .ok()
+                .filter(|text| text.ends_with(&end))
+        };
+        wait::until(wait::TIMEOUT, written).unwrap();
+    }
+    let mut revisions = Vec::new();
+    for file in files() {
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0);
+        let records = parse(&fs::read_to_string(file).unwrap());
+        revisions.extend(
+            records
+                .iter()
+                .filter_map(|record| record["revision"].as_i64()),
+        );
+    }
+    revisions.sort_unstable();
+    assert_eq!(revisions, [4, 3, 2, 1, 0].map(|age| revision - age));
+}
+
+#[test]
+fn the_log_can_be_on_standard_output_or_in_a_new_data_directory() {
+    let server = Server::builder(own::etcd())
+        .arg("--audit-log=stdout")
+        .start()
+        .unwrap();
+    server.wait_for_log(r#""method":"AuditStarted""#);
+
+    let mut log = Log::new();
+    let data_dir = log.dir.path().join("data");
+    log.path = data_dir.join("audit.log");
+    let _server = log.server(&[]).data_dir(data_dir).start().unwrap();
+    log.expect(&json!({ "method": "AuditStarted" }));
+}
+
+#[test]
+fn bad_flags_fail_before_the_member_is_created() {
+    let log = Log::new();
+    let data_dir = log.dir.path().join("data");
+    let directory = format!("--audit-log={}", log.dir.path().display());
+    for (flag, message) in [
+        (directory.as_str(), "cannot open --audit-log"),
+        ("--audit-log=true", "--audit-log must be a file"),
+        ("--audit-log-maxsize=0", "must be at least 1"),
+    ] {
+        let mut server = log.server(&[flag]).data_dir(&data_dir).spawn();
+        assert!(!server.wait_exit(wait::TIMEOUT).unwrap().success());
+        assert!(server.log().contains(message), "{}", server.log());
+        assert!(!data_dir.exists());
+    }
+}

@@ -1,0 +1,108 @@
+//! The `audit` thread, which writes the queue to the output.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+use crate::queue::Queue;
+use crate::{AuditLog, Output};
+
+/// Time between two writes, and between the retries of a failed one.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a stop waits for an output that hangs.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Capacity that a buffer keeps after a burst.
+const KEPT_BUFFER_BYTES: usize = 256 << 10;
+
+/// The running thread. Dropping this writes the remaining records and stops it.
+pub struct Writer {
+    queue: Arc<Queue>,
+    stop: Sender<()>,
+    /// Receives whether the last records were written.
+    flushed: Receiver<bool>,
+}
+
+impl Writer {
+    /// Starts to write the records of `log`.
+    pub fn start(log: &AuditLog, output: Output) -> io::Result<Self> {
+        let ((stop, stopped), (done, flushed)) = (channel(), channel());
+        let queue = Arc::clone(&log.queue);
+        let flusher = Flusher {
+            queue: Arc::clone(&queue),
+            batch: if output.has_partial_line() { "\n" } else { "" }.to_owned(),
+            written: 0,
+            output,
+        };
+        let subscriber = tracing::dispatcher::get_default(Clone::clone);
+        // Not `threads::spawn`: a server waits for the threads of its group, and an output can hang.
+        std::thread::Builder::new()
+            .name("audit".to_owned())
+            .spawn(move || {
+                let _subscriber = tracing::dispatcher::set_default(&subscriber);
+                done.send(flusher.run(&stopped))
+            })?;
+        Ok(Self {
+            queue,
+            stop,
+            flushed,
+        })
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.queue.push(&self.queue.record("AuditStopped"));
+        if self.stop.send(()).is_err() || self.flushed.recv_timeout(STOP_TIMEOUT) != Ok(true) {
+            tracing::warn!("stopped before the last audit records were written");
+        }
+    }
+}
+
+struct Flusher {
+    queue: Arc<Queue>,
+    output: Output,
+    batch: String,
+    /// The length of the prefix of `batch` that the output has.
+    written: usize,
+}
+
+impl Flusher {
+    fn run(mut self, stopped: &Receiver<()>) -> bool {
+        let mut was_failing = false;
+        while stopped.recv_timeout(FLUSH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let result = self.flush();
+            if let Err(error) = &result {
+                self.queue.metrics.own.audit_write_failures.inc();
+                if !was_failing {
+                    tracing::warn!(%error, "failed to write the audit log; retrying");
+                }
+            } else if was_failing {
+                tracing::info!("resumed writing the audit log");
+            }
+            was_failing = result.is_err();
+        }
+        self.flush().is_ok()
+    }
+
+    /// Completes a batch that has failed before it takes the next. A full disk thus tears no line,
+    /// and only the queue drops records.
+    fn flush(&mut self) -> io::Result<()> {
+        self.write_batch()?;
+        self.queue.swap(&mut self.batch);
+        self.write_batch()
+    }
+
+    fn write_batch(&mut self) -> io::Result<()> {
+        while self.written < self.batch.len() {
+            match self.output.write(&self.batch.as_bytes()[self.written..])? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                length => self.written += length,
+            }
+        }
+        self.written = 0;
+        self.batch.clear();
+        self.batch.shrink_to(KEPT_BUFFER_BYTES);
+        Ok(())
+    }
+}
