@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
+use audit::AuditLog;
 use auto_join::AutoJoin;
 use bootstrap::{Boot, StartError};
 use config::Config;
@@ -44,6 +45,7 @@ pub struct RunningServer {
     files: Vec<SocketFile>,
     reloader: Reloader,
     tracing: Option<Tracing>,
+    audit_writer: Option<audit::Writer>,
     ready_file: Option<ReadyFile>,
     auto_join: Option<Arc<AutoJoin>>,
     /// Whether the kernel chose any of the ports.
@@ -61,6 +63,8 @@ impl RunningServer {
         events: &Sender<Event>,
         abort: &CancellationToken,
     ) -> Result<Self, StartError> {
+        // First, so that a wrong path fails before a new member is bootstrapped.
+        let audit_output = configured.audit.as_ref().map(open_audit_log).transpose()?;
         let Prepared {
             config,
             ports,
@@ -80,6 +84,12 @@ impl RunningServer {
             events,
         };
         let (threaded, extensions) = start_member(&inputs, boot, record, seed)?;
+        let audit_writer = extensions
+            .audit
+            .zip(audit_output)
+            .map(|(log, output)| audit::Writer::start(&log, output))
+            .transpose()
+            .map_err(failed)?;
         drop(stand_in);
         peer_tls::warn_if_rejected(&ports.peer_files, &config, &threaded.member);
 
@@ -113,6 +123,7 @@ impl RunningServer {
             files: Vec::new(),
             reloader: Reloader::start(ports.watched, auth).map_err(failed)?,
             tracing,
+            audit_writer,
             ready_file,
             auto_join: extensions.auto_join,
             has_chosen_ports: !ports.chosen.is_empty(),
@@ -244,6 +255,7 @@ impl RunningServer {
             tracing::info!(address = url.host, "stopping serving peer traffic");
         }
         stop_member(self.threaded);
+        drop(self.audit_writer);
         for url in &config.listen_peer_urls {
             tracing::info!(address = url.host, "stopped serving peer traffic");
         }
@@ -252,10 +264,18 @@ impl RunningServer {
     }
 }
 
-/// What the extensions offer to the server and its clients.
+fn open_audit_log(config: &config::AuditConfig) -> Result<audit::Output, StartError> {
+    audit::Output::open(config).map_err(|error| {
+        let (path, cause) = (&config.output, go_compat::os_error(&error));
+        failed(format!("cannot open --audit-log {path}: {cause}"))
+    })
+}
+
+/// What the extensions offer to clients and to the server.
 struct Extensions {
     sources: console::Sources,
     auto_join: Option<Arc<AutoJoin>>,
+    audit: Option<Arc<AuditLog>>,
     awaits_auth: bool,
 }
 
@@ -275,10 +295,15 @@ fn start_member(
     };
     let (threaded, extensions) = ThreadedMember::start(inputs, boot, |host| {
         let standard = standard_extensions::assemble(host, settings);
+        let audit = config
+            .audit
+            .clone()
+            .map(|audit| host.add(AuditLog::new(audit, host.view(), host.inspector())));
         Extensions {
             auto_join: standard.auto_join.clone(),
             awaits_auth: standard.awaits_auth,
-            sources: super::clients::sources(host, standard, config),
+            sources: super::clients::sources(host, standard, audit.clone(), config),
+            audit,
         }
     })?;
     log_addresses(&threaded.member, config);
