@@ -20,6 +20,9 @@ const WRITE_CHUNK_BYTES: usize = 512 << 10;
 /// Bytes that backups leave free on the member's own file systems, besides room for a copy of the
 /// database: for WAL segments and for the database to grow.
 const RESERVED_BYTES: u64 = 256 << 20;
+/// Backups leave a quarter of the inodes of those file systems free, within these bounds. A member
+/// has a few dozen files.
+const RESERVED_INODES: (u64, u64) = (64, 1024);
 /// The format nests no deeper, and the limit ends a cycle of links.
 const MAX_DEPTH: usize = 3;
 
@@ -61,6 +64,13 @@ fn unmounted(error: &Error, dir: &Path) -> Error {
         "{error}; mount the backup volume, or create {} to continue without the earlier backups",
         dir.display()
     ))
+}
+
+/// Returns the number of reserved inodes if no others are free. A file system without a limit, such
+/// as Btrfs, reports a total of 0.
+fn reached_inode_reserve(total: u64, free: u64) -> Option<u64> {
+    let reserve = (total / 4).clamp(RESERVED_INODES.0, RESERVED_INODES.1);
+    (total > 0 && free <= reserve).then_some(reserve)
 }
 
 impl Directory {
@@ -128,20 +138,26 @@ impl Directory {
         is_shared(&dirs.wal).then_some(RESERVED_BYTES)
     }
 
-    /// Fails if writing `bytes` would leave too little space for the member, which a full disk
-    /// stops.
+    /// Fails if writing `bytes` would leave too little space or too few inodes for the member,
+    /// which a full disk stops.
     fn check_space(&self, bytes: u64) -> Result<(), Error> {
         let Some(reserve) = self.reserve() else {
             return Ok(());
         };
-        if self.fs.free_space(&self.root).unwrap_or(u64::MAX) < reserve.saturating_add(bytes) {
-            return Err(Error::Store(format!(
-                "{} is on the member's own file system, where backups leave {} free",
-                self.root.display(),
-                go_compat::human_bytes(reserve)
-            )));
-        }
-        Ok(())
+        let free = self.fs.free_space(&self.root).unwrap_or(u64::MAX);
+        let reserved = if free < reserve.saturating_add(bytes) {
+            go_compat::human_bytes(reserve)
+        } else if let Ok(stats) = rustix::fs::statvfs(&self.root)
+            && let Some(inodes) = reached_inode_reserve(stats.f_files, stats.f_favail)
+        {
+            format!("{inodes} inodes")
+        } else {
+            return Ok(());
+        };
+        Err(Error::Store(format!(
+            "{} is on the member's own file system, where backups leave {reserved} free",
+            self.root.display()
+        )))
     }
 
     /// Returns the entries of `dir`, which need not exist.

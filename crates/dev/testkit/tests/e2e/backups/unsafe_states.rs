@@ -1,6 +1,7 @@
 //! States in which backups are not safe: each is reported, and none is made worse.
 
 use serde_json::Value;
+use testkit::inject::tmpfs::Tmpfs;
 use testkit::{Cluster, Server, files, own, scrape, wait};
 
 use super::{Backup, IDENTITY, back_up, ctl, wait_for_metric};
@@ -76,6 +77,36 @@ fn no_member_recreates_an_unmounted_directory() {
     assert!(!dir.exists());
     std::fs::rename(&away, &dir).unwrap();
     assert_eq!(back_up(&cluster.servers[0], &[])["history"], history);
+}
+
+#[test]
+fn backups_leave_the_member_the_inodes_that_it_needs() {
+    let volume = testkit::need!(Tmpfs::mount(1024));
+    let set_inodes = |count: u32| {
+        let mut mount = std::process::Command::new("mount");
+        mount
+            .arg(format!("-oremount,nr_inodes={count}"))
+            .arg(volume.path());
+        assert!(mount.status().unwrap().success());
+    };
+    set_inodes(100);
+    let backup = Backup::directory_in(tempfile::tempdir_in(volume.path()).unwrap());
+    let mut server = backup
+        .member()
+        .data_dir(backup.path("data"))
+        .start()
+        .unwrap();
+    back_up(&server, &[]);
+    let is_refused = || {
+        ctl(&server).run(["put", "k", "v"]);
+        let output = ctl(&server).run(["backup", "now"]);
+        output.err().contains("leave 64 inodes free").then_some(())
+    };
+    wait::until(wait::TIMEOUT, is_refused).unwrap();
+    server.restart().unwrap();
+    ctl(&server).ok(&["put", "k", "w", "--command-timeout=30s"]);
+    set_inodes(1000);
+    back_up(&server, &[]);
 }
 
 #[test]
