@@ -80,6 +80,7 @@ pub(crate) fn environment(store: &Arc<Memory>, random: [u64; 3]) -> BackupEnviro
             audit_interval: ms(700),
             grace: ms(300),
             stall_timeout: ms(400),
+            peer_wait: ms(600),
             ..Settings::new(ms(150), ms(retention), ms(3000))
         },
         seed,

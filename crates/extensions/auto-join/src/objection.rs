@@ -104,8 +104,8 @@ fn start_listing(store: BackupStore, runtime: &dyn Runtime) -> Option<Arc<Mutex<
     let slot = Arc::new(Mutex::new(None));
     let result = Arc::clone(&slot);
     let list = move || {
-        let histories = History::list_all(store.as_ref()).map_err(|error| error.to_string());
-        *result.lock() = Some(histories.map(|histories| !histories.is_empty()));
+        let exists = History::exists(store.as_ref()).map_err(|error| error.to_string());
+        *result.lock() = Some(exists);
     };
     runtime.spawn_blocking("backup", Box::new(list)).ok()?;
     Some(slot)

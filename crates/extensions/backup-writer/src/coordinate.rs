@@ -20,6 +20,8 @@ pub(super) struct Poll {
     pub reports: Vec<Report>,
     /// Whether the leader and every other connected member have responded.
     is_complete: bool,
+    /// The members that have not responded.
+    silent: Vec<u64>,
 }
 
 impl Poll {
@@ -29,9 +31,14 @@ impl Poll {
         let requests = others.iter().map(|peer| ask(member, peers, peer, REPORT));
         let responses = futures_util::future::join_all(requests).await;
         let is_needed = |id| id == member.leader() || peers.active_since(id).is_some();
-        let mut all = others.iter().zip(&responses);
+        let failed = others
+            .iter()
+            .zip(&responses)
+            .filter(|(_, response)| response.is_err());
+        let silent: Vec<u64> = failed.map(|(peer, _)| peer.id).collect();
         Self {
-            is_complete: all.all(|(peer, response)| response.is_ok() || !is_needed(peer.id)),
+            is_complete: !silent.iter().copied().any(is_needed),
+            silent,
             reports: responses.into_iter().flatten().flatten().collect(),
         }
     }
@@ -135,10 +142,13 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
     let suspects = suspects(member, poll);
     let mut shared = backups.shared();
     shared.suspects.extend(suspects);
-    // A member that has not responded may know the history.
+    shared.awaited.clear();
     if shared.lineage.is_none() && is_writer && is_current && poll.is_complete {
-        let ancestor = shared.ancestor;
-        shared.start_history(member, ancestor.as_ref(), "the data directory has none");
+        // A member that has not responded may know the history.
+        shared.awaited.clone_from(&poll.silent);
+        if poll.silent.is_empty() {
+            shared.start_first_history(member);
+        }
     }
     // If the writer died before its peers knew the history, they would start another one.
     let lineage = shared.lineage;
@@ -147,8 +157,8 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
     shared
         .unannounced_since
         .take_if(|since| is_known || started > *since + limit);
-    // A member that has never been up to date has nothing to write, and must not claim the role.
-    let is_writer = is_writer && (shared.current_at.is_some() || lineage.is_some());
+    // Without a history, claiming the role would keep the leader from starting one.
+    let is_writer = is_writer && lineage.is_some();
     if is_writer != shared.is_writer {
         tracing::info!(writer = is_writer, "changed backup role");
         member.metrics.backup.writer.set(is_writer.into());
@@ -194,6 +204,12 @@ fn suspects(member: &MemberView, poll: &Poll) -> Vec<u64> {
 }
 
 impl Shared {
+    /// Starts the history of a cluster that has none.
+    pub(super) fn start_first_history(&mut self, member: &MemberView) {
+        let ancestor = self.ancestor;
+        self.start_history(member, ancestor.as_ref(), "the data directory has none");
+    }
+
     /// Starts a new history for data that belonged to `parent`.
     pub(super) fn start_history(
         &mut self,

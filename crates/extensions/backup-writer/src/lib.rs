@@ -2,6 +2,7 @@
 //! these tasks give it the time, the peers and threads.
 //!
 //! * `coordinate` chooses the writer and the history together with the peers.
+//! * `first_history` waits for unreachable members that may have started a history.
 //! * `write` drives the writer, and limits the space that its views pin.
 //! * `health` reports problems, and detects a store that hangs or trickles.
 //! * `marker` keeps the history across restarts.
@@ -12,6 +13,7 @@
 
 mod coordinate;
 mod environment;
+mod first_history;
 mod health;
 mod marker;
 mod requests;
@@ -141,6 +143,8 @@ struct Shared {
     lineage: Option<Lineage>,
     /// The history from which the data came, until the cluster has its own.
     ancestor: Option<Lineage>,
+    /// The members that do not respond, while only they keep this one from starting a history.
+    awaited: Vec<u64>,
     /// When this member created `lineage`, until its peers know it.
     unannounced_since: Option<Duration>,
     /// The history in the marker file.
@@ -202,6 +206,7 @@ impl Backups {
             ids: Ids::new(&env.seed),
             lineage: None,
             ancestor: None,
+            awaited: Vec::new(),
             unannounced_since: None,
             recorded: None,
             unrecordable: None,

@@ -10,6 +10,7 @@ use backup::write::{Lineage, Outcome, Progress, Round, Settings, Writer, WriterP
 use member::extension::MemberView;
 use primitives::Mutex;
 
+use super::first_history::PeerWait;
 use super::{Backups, coordinate, marker};
 
 /// While clients write, a full copy is limited to this rate, as snapshots are.
@@ -31,7 +32,12 @@ struct Driver {
     state: WriterState,
     /// Whether the writer has worked since it last resigned.
     is_active: bool,
+    peer_wait: PeerWait,
     next_round: Duration,
+    /// The duration of the longest step of upkeep since the last round.
+    longest_upkeep: Duration,
+    /// Whether the last call has completed a round.
+    has_just_saved: bool,
     /// The start of the round in progress, if the member was up to date then.
     round_started: Option<Duration>,
     /// The last request that the round in progress satisfies.
@@ -41,9 +47,11 @@ struct Driver {
 }
 
 #[derive(Clone, Copy)]
+#[allow(clippy::struct_excessive_bools)] // They are independent facts.
 struct WriterState {
     is_busy: bool,
     can_begin: bool,
+    needs_round: bool,
     was_copying: bool,
     progress: Progress,
 }
@@ -53,6 +61,7 @@ impl WriterState {
         Self {
             is_busy: writer.is_busy(),
             can_begin: writer.can_begin(),
+            needs_round: writer.needs_round(),
             was_copying: writer.was_copying(),
             progress: writer.progress(),
         }
@@ -80,7 +89,10 @@ pub(super) async fn run(backups: Arc<Backups>) {
         state: WriterState::of(&writer),
         writer: Arc::new(Mutex::new(writer)),
         is_active: false,
+        peer_wait: PeerWait::default(),
         next_round: Duration::ZERO,
+        longest_upkeep: Duration::ZERO,
+        has_just_saved: false,
         round_started: None,
         round_request: 0,
         consecutive_failures: 0,
@@ -109,9 +121,18 @@ impl Driver {
         };
         self.is_active = true;
         let now = self.member.now();
-        let is_due = is_requested || now >= self.next_round;
-        if self.state.can_begin && (self.backups.is_urgent.swap(false, Ordering::AcqRel) || is_due)
-        {
+        // A round begins early if another step of upkeep would make it late.
+        let lead = if self.state.is_busy {
+            self.longest_upkeep
+        } else {
+            Duration::ZERO
+        };
+        let is_due = is_requested || self.state.needs_round || now + lead >= self.next_round;
+        // Other work advances even if each round takes a whole interval.
+        let owes_step = std::mem::take(&mut self.has_just_saved) && self.state.is_busy;
+        let can_begin = self.state.can_begin && !owes_step;
+        if can_begin && (self.backups.is_urgent.swap(false, Ordering::AcqRel) || is_due) {
+            self.longest_upkeep = Duration::ZERO;
             self.begin(lineage).await;
         } else if self.state.is_busy {
             self.step(lineage).await;
@@ -142,6 +163,7 @@ impl Driver {
             (self.next_round, self.consecutive_failures) = (Duration::ZERO, 0);
             self.round_request = self.backups.shared().status.completed;
         }
+        self.peer_wait.check(&self.backups).await;
         self.rest(self.backups.wake.notified()).await;
     }
 
@@ -189,8 +211,12 @@ impl Driver {
     async fn step(&mut self, lineage: Lineage) {
         let (started, applied) = (self.member.now(), self.member.applied());
         let uploaded = self.state.progress.uploaded_bytes;
+        let is_between_rounds = self.state.can_begin;
         let outcome = self.call(Writer::step).await;
         let took = self.member.now().saturating_sub(started);
+        if is_between_rounds && self.state.progress.uploaded_bytes == uploaded {
+            self.longest_upkeep = self.longest_upkeep.max(took);
+        }
         self.conclude(outcome, lineage).await;
         if self.state.was_copying && self.state.is_busy && self.member.applied() != applied {
             let bytes = self.state.progress.uploaded_bytes - uploaded;
@@ -282,10 +308,12 @@ impl Driver {
         if std::mem::take(&mut self.consecutive_failures) > 0 {
             tracing::info!("backups work again");
         }
-        self.next_warning = Duration::ZERO;
+        (self.next_warning, self.has_just_saved) = (Duration::ZERO, true);
         let mut shared = self.backups.shared();
         shared.saved_at = shared.saved_at.max(self.round_started);
-        if self.round_started.is_some() || shared.is_closing {
+        // A request also waits for the audit of an adopted chain, which ends with another round.
+        let is_audited = self.state.progress.full.is_some();
+        if self.round_started.is_some() && is_audited || shared.is_closing {
             shared.status.completed = self.round_request;
         }
         shared.status.error.clear();

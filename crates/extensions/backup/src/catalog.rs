@@ -1,6 +1,6 @@
 //! The catalog: what a listing says about the histories in a store.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::format::{self, MAX_MANIFEST_BYTES};
 use crate::store::{Child, Object, Store};
@@ -8,6 +8,9 @@ use crate::{Digest, Error, Id, Kind, Line, Manifest, Name, Origin};
 
 /// Number of unknown manifests that are read to find out whether a newer release wrote them.
 const MAX_UNKNOWN_CHECKED: usize = 4;
+/// The end of a history has at least this many manifests, so that it includes competing branches.
+/// Those are short, because every writer returns to the main line in each round.
+const MIN_END_MANIFESTS: usize = 100;
 
 /// A manifest in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +22,7 @@ pub struct Entry {
     pub is_complete: bool,
 }
 
-/// The backups of one cluster, from its creation or restore on.
+/// The backups of one cluster, from its creation or restore on, or some consecutive groups of them.
 #[derive(Clone, Debug)]
 pub struct History {
     /// Its random ID.
@@ -44,6 +47,16 @@ impl History {
         Ok(all)
     }
 
+    /// Returns whether any history has a manifest. This lists only their ends.
+    pub fn exists(store: &dyn Store) -> Result<bool, Error> {
+        for id in history_ids(store)? {
+            if !Self::list_end(store, id)?.entries.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the highest revision in any history.
     pub fn highest_revision(store: &dyn Store) -> Result<i64, Error> {
         let mut highest = 0;
@@ -61,7 +74,38 @@ impl History {
     pub fn list(store: &dyn Store, id: Id) -> Result<Self, Error> {
         // Manifests first: they are written last, so all their pieces are in the second listing.
         let manifests = list_groups(store, &format::manifest_dir(id))?;
-        let mut pieces = list_groups(store, &format::data_dir(id))?;
+        let pieces = list_groups(store, &format::data_dir(id))?;
+        Self::from_objects(store, id, manifests, pieces)
+    }
+
+    /// Lists one group of a history.
+    pub(crate) fn list_group(store: &dyn Store, id: Id, group: u64) -> Result<Self, Error> {
+        let (manifests, pieces) = group_objects(store, id, group)?;
+        Self::from_objects(store, id, manifests, pieces)
+    }
+
+    /// Lists the last groups of a history, usually one or two.
+    pub(crate) fn list_end(store: &dyn Store, id: Id) -> Result<Self, Error> {
+        let (mut groups, mut manifests) = groups(store, &format::manifest_dir(id))?;
+        let (mut pieces, mut count) = (Vec::new(), 0);
+        while let Some(group) = groups.pop_last().filter(|_| count < MIN_END_MANIFESTS) {
+            let (listed, data) = group_objects(store, id, group)?;
+            count += (listed
+                .iter()
+                .filter_map(|object| Name::parse(id, &object.name)))
+            .count();
+            manifests.extend(listed);
+            pieces.extend(data);
+        }
+        Self::from_objects(store, id, manifests, pieces)
+    }
+
+    fn from_objects(
+        store: &dyn Store,
+        id: Id,
+        manifests: Vec<Object>,
+        mut pieces: Vec<Object>,
+    ) -> Result<Self, Error> {
         pieces.retain(|piece| format::own_sequence(id, &piece.name).is_some());
         let mut uploaded: HashMap<Id, u64> = HashMap::new();
         for piece in &pieces {
@@ -102,6 +146,12 @@ impl History {
         self.entries
             .iter()
             .filter(|entry| entry.name.kind != Kind::Full)
+    }
+
+    /// Returns the complete full copies other than starts, by the ID of their predecessor.
+    pub(crate) fn copies_by_predecessor(&self) -> HashMap<Digest, Name> {
+        let copies = (self.entries.iter()).filter(|e| e.is_complete && e.name.kind == Kind::Full);
+        copies.map(|e| (e.name.previous, e.name)).collect()
     }
 
     /// Returns the ends of all branches, that of the main line first. There are several after two
@@ -194,21 +244,44 @@ impl History {
     }
 }
 
-fn history_ids(store: &dyn Store) -> Result<Vec<Id>, Error> {
+pub(crate) fn history_ids(store: &dyn Store) -> Result<Vec<Id>, Error> {
     let dirs = store.children("")?.into_iter().filter(|child| child.is_dir);
     Ok(dirs.filter_map(|dir| dir.name.parse().ok()).collect())
 }
 
-/// Lists all objects below `dir`, with one call for each group, so that no call's duration grows
-/// with the history. Files outside the groups are not part of the format, and get no size.
-fn list_groups(store: &dyn Store, dir: &str) -> Result<Vec<Object>, Error> {
-    let mut objects = Vec::new();
+/// Returns the groups in `dir`, and the files next to them. Those are not part of the format, and
+/// get no size.
+pub(crate) fn groups(store: &dyn Store, dir: &str) -> Result<(BTreeSet<u64>, Vec<Object>), Error> {
+    let (mut groups, mut files) = (BTreeSet::new(), Vec::new());
     for Child { name, is_dir } in store.children(dir)? {
-        if !is_dir {
-            objects.push(Object { name, bytes: 0 });
-        } else if format::is_group(&name) {
-            objects.extend(store.list(&name, "")?);
+        if is_dir {
+            groups.extend(format::parse_group(&name));
+        } else {
+            files.push(Object { name, bytes: 0 });
         }
+    }
+    Ok((groups, files))
+}
+
+/// Lists the manifests of a group, and then its pieces.
+fn group_objects(
+    store: &dyn Store,
+    id: Id,
+    group: u64,
+) -> Result<(Vec<Object>, Vec<Object>), Error> {
+    let list = |dir: &str| store.list(&format::group_dir(dir, group), "");
+    Ok((
+        list(&format::manifest_dir(id))?,
+        list(&format::data_dir(id))?,
+    ))
+}
+
+/// Lists all objects below `dir`, with one call for each group, so that no call's duration grows
+/// with the history.
+fn list_groups(store: &dyn Store, dir: &str) -> Result<Vec<Object>, Error> {
+    let (groups, mut objects) = groups(store, dir)?;
+    for group in groups {
+        objects.extend(store.list(&format::group_dir(dir, group), "")?);
     }
     Ok(objects)
 }

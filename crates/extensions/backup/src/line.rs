@@ -73,11 +73,7 @@ pub struct Line(Vec<Node>);
 
 impl Line {
     pub(crate) fn new(history: &History, tip: Option<&Name>) -> Self {
-        let copies = history
-            .entries
-            .iter()
-            .filter(|e| e.is_complete && e.name.kind == Kind::Full);
-        let copies: HashMap<Digest, Name> = copies.map(|e| (e.name.previous, e.name)).collect();
+        let copies = history.copies_by_predecessor();
         let mut nodes: Vec<Node> = Vec::new();
         for (entry, is_linked) in path_to(history, tip).into_iter().rev() {
             let (copy, inside) = match entry.name.kind {
@@ -174,15 +170,6 @@ impl Line {
     fn steps(&self, base: usize, last: usize) -> Vec<Name> {
         let increments = (base + 1..=last).map(|at| self.name(at));
         self.0[base].copy.into_iter().chain(increments).collect()
-    }
-
-    /// Returns a full copy and the increments that are restored from it.
-    pub(crate) fn chain_of(&self, copy: &Name) -> Vec<Name> {
-        let Some(base) = self.0.iter().position(|node| node.copy == Some(*copy)) else {
-            return Vec::new();
-        };
-        let last = self.0.iter().rposition(|node| node.inside == Some(base));
-        self.steps(base, last.unwrap_or(base))
     }
 
     /// Returns, for each span, the manifests that contain all its changes.

@@ -15,6 +15,7 @@ pub(crate) use manifest::{Content, MAX_MANIFEST_BYTES, Piece};
 pub use manifest::{FORMAT, Manifest, Origin, Point};
 pub use name::{Kind, Name};
 pub(crate) use name::{
-    data_dir, is_group, manifest_dir, may_be_manifest, own_sequence, parse_piece, sequence_prefix,
+    data_dir, group_dir, group_of, manifest_dir, may_be_manifest, own_sequence, parse_group,
+    parse_piece, sequence_prefix,
 };
 pub use time::{Time, format_time};

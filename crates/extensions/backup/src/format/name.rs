@@ -112,7 +112,17 @@ pub(crate) fn data_dir(history: Id) -> String {
 
 /// Returns the common start of the names in `dir` that have this sequence number. Names sort by it.
 pub(crate) fn sequence_prefix(dir: &str, sequence: u64) -> String {
-    format!("{dir}/{:09}/{sequence:012}", sequence / SEQUENCES_PER_DIR)
+    format!("{}/{sequence:012}", group_dir(dir, group_of(sequence)))
+}
+
+/// Returns the number of the group that holds the objects with this sequence number.
+pub(crate) fn group_of(sequence: u64) -> u64 {
+    sequence / SEQUENCES_PER_DIR
+}
+
+/// Returns the directory of a group in `dir`.
+pub(crate) fn group_dir(dir: &str, group: u64) -> String {
+    format!("{dir}/{group:09}")
 }
 
 /// Returns the sequence number with which the name of a file begins.
@@ -138,9 +148,10 @@ pub(crate) fn parse_piece(history: Id, object: &str) -> Option<Id> {
     upload.parse().ok().filter(|_| is_number(number, 6))
 }
 
-/// Returns whether a directory is one of the groups of manifests or pieces.
-pub(crate) fn is_group(dir: &str) -> bool {
-    is_number(file_name(dir), 9)
+/// Returns the number of a group of manifests or pieces, or `None` for any other directory.
+pub(crate) fn parse_group(dir: &str) -> Option<u64> {
+    let name = file_name(dir);
+    name.parse().ok().filter(|_| is_number(name, 9))
 }
 
 /// Returns whether an object may be a manifest of any format. Hidden files such as `._NAME`, which

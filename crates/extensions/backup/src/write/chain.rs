@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::Lineage;
+use super::trace::{Base, Trace};
 use super::witness::{Capture, Relation};
 use crate::store::Store;
-use crate::{
-    ClockReading, Digest, Error, History, Kind, Manifest, Name, Origin, Point, Target, format,
-};
+use crate::{ClockReading, Digest, Error, History, Kind, Manifest, Name, Origin, Point, format};
+
+/// Maximum number of older branches that one round compares. The next audit finds the others again.
+const MAX_UNVERIFIED: usize = 8;
 
 /// The last start or increment of the main line.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +36,8 @@ pub(super) struct Chain {
     pub head: Option<Head>,
     /// The first moment of the history, if it is known.
     pub origin: Option<Origin>,
-    /// The full copy from which the head is restored. `None` if it cannot be restored.
-    pub base: Option<Name>,
+    /// The full copy from which the head is restored.
+    pub base: Base,
     /// The size of the increments since `base`, in bytes.
     pub bytes_since_base: u64,
     /// Whether a full copy after `base` is damaged.
@@ -51,18 +53,21 @@ pub(super) struct Chain {
     pub authors: BTreeSet<u64>,
     /// The manifests with at least the head's sequence number.
     recent: BTreeSet<Digest>,
-    /// The foreign files among the manifests at the last audit.
+    /// The foreign files among the last manifests.
     strays: Vec<String>,
-    /// The tips that are known to be in the member's past.
-    verified: BTreeSet<Digest>,
+    /// The sequence numbers and IDs of the tips that are in the member's past, or unreadable.
+    verified: BTreeSet<(u64, Digest)>,
+    /// The tips that an audit has found, and that the next round compares.
+    unverified: Vec<Name>,
     /// The tips that were ahead of the member at the last comparison.
     ahead: BTreeSet<Digest>,
 }
 
 impl Chain {
-    /// Returns whether the store still ends as the writer left it. This lists only a few objects.
+    /// Returns whether the store still ends as the writer left it, and no branch awaits a
+    /// comparison. This lists only a few objects.
     pub fn is_unchanged(&self, store: &dyn Store) -> Result<bool, Error> {
-        let Some(Head { name: head, .. }) = self.head else {
+        let Some(Head { name: head, .. }) = self.head.filter(|_| self.unverified.is_empty()) else {
             return Ok(false);
         };
         let dir = format::manifest_dir(head.history);
@@ -76,9 +81,18 @@ impl Chain {
         Ok(ids.is_some_and(|ids| ids.contains(&head.id) && ids.is_subset(&self.recent)))
     }
 
-    /// Compares every branch of `history` with the database, and continues from the main line if
-    /// they all are in its past. `is_current` means that the member has applied everything that was
-    /// committed when the previous call returned.
+    /// Notes the tip of a branch that leaves the newest chain.
+    pub fn note_branch(&mut self, tip: Name) {
+        if self.unverified.len() < MAX_UNVERIFIED
+            && !self.verified.contains(&(tip.sequence, tip.id))
+        {
+            self.unverified.push(tip);
+        }
+    }
+
+    /// Compares every branch at the end of a `history` with the database, and continues from the
+    /// main line if they all are in its past. `is_current` means that the member has applied
+    /// everything that was committed when the previous call returned.
     pub fn adopt(
         &mut self,
         history: &History,
@@ -89,17 +103,21 @@ impl Chain {
     ) -> Result<Verdict, Error> {
         let tips = history.tips();
         let (mut ahead, mut last) = (BTreeSet::new(), None);
-        for (number, tip) in tips.iter().enumerate() {
-            if number > 0 && self.verified.contains(&tip.id) {
+        for tip in tips.iter().chain(&self.unverified) {
+            let (key, is_main) = ((tip.sequence, tip.id), tips.first() == Some(tip));
+            if !is_main && self.verified.contains(&key) {
                 continue;
             }
             let manifest = match Manifest::read(store, tip) {
-                Err(error) if error.damaged_object().is_some() => continue,
+                Err(error) if error.damaged_object().is_some() => {
+                    self.verified.insert(key);
+                    continue;
+                }
                 manifest => manifest?,
             };
             // No quota limits this view, so it must not wait for the store.
             match Capture::take(source)?.relate(source, lineage, &manifest)? {
-                Relation::Past => drop(self.verified.insert(tip.id)),
+                Relation::Past => drop(self.verified.insert(key)),
                 Relation::Ahead if is_current && self.ahead.contains(&tip.id) => {
                     return Ok(Verdict::Forked(
                         "the backup has changes that the cluster lacks",
@@ -112,10 +130,10 @@ impl Chain {
                     ));
                 }
             }
-            last = last.or((number == 0).then_some(manifest));
+            last = last.or(is_main.then_some(manifest));
         }
-        self.verified
-            .retain(|id| tips.iter().any(|tip| tip.id == *id));
+        let base = self.base.copy().map_or(0, |base| base.sequence);
+        (self.verified).retain(|(at, id)| *at > base || tips.iter().any(|tip| tip.id == *id));
         self.ahead = ahead;
         if !self.ahead.is_empty() {
             return Ok(Verdict::Ahead);
@@ -124,23 +142,29 @@ impl Chain {
             Some(manifest) => Some(manifest.encrypted),
             None => history.is_encrypted(store)?.or(self.is_encrypted),
         };
+        self.unverified.clear();
+        let recorded = last.as_ref().and_then(|manifest| manifest.origin);
+        self.origin = recorded.or(history.origin()).or(self.origin);
+        if self.origin.is_none() && !tips.is_empty() {
+            // Earlier releases did not record it.
+            self.origin = History::list_group(store, history.id, 0)?.origin();
+        }
         self.follow(history, tips.first(), last.as_ref());
         Ok(Verdict::Own)
     }
 
     /// Makes `tip` the head. `manifest` is its content, or `None` if that is corrupt.
     fn follow(&mut self, history: &History, tip: Option<&Name>, manifest: Option<&Manifest>) {
-        self.base = None;
+        let known_base = std::mem::take(&mut self.base);
         self.strays.clone_from(&history.strays);
         // If the store was emptied, the old head stays, so that the next start records a gap.
         let Some(tip) = tip else { return };
-        if self.head.is_none_or(|head| head.name != *tip) {
+        let is_new = self.head.is_none_or(|head| head.name != *tip);
+        if is_new {
             self.is_adopted = true;
             self.authors
                 .extend(manifest.map(|manifest| manifest.member.0));
         }
-        let recorded = manifest.and_then(|manifest| manifest.origin);
-        self.origin = recorded.or(history.origin()).or(self.origin);
         let unknown_clock = self.head.map(|head| head.clock).unwrap_or_default();
         self.head = Some(Head {
             name: *tip,
@@ -152,26 +176,31 @@ impl Chain {
             .iter()
             .filter(|entry| entry.name.sequence >= tip.sequence);
         self.recent = recent.map(|entry| entry.name.id).collect();
-        if let (Some(_), Ok(plan)) = (manifest, history.line().plan(Target::Latest)) {
-            self.base = plan.steps.first().copied();
-            self.bytes_since_base = plan.steps.iter().skip(1).map(|step| step.bytes).sum();
-            let encrypted = history.encrypted_uploads();
-            self.needs_key = (plan.steps.iter()).any(|step| encrypted.contains(&step.upload));
+        if manifest.is_some() {
+            let mut trace = Trace::new(tip);
+            trace.advance(history);
+            if trace.base == Base::Untraced && !is_new {
+                self.base = known_base;
+            } else {
+                self.set_base(&trace, 0);
+            }
         }
-        let base = self.base.map_or(0, |base| base.sequence);
-        self.has_damaged_copy = history.entries.iter().any(|entry| {
-            entry.name.kind == Kind::Full && entry.name.sequence > base && !entry.is_complete
-        });
+    }
+
+    /// Records the result of a trace, since whose start increments of `added_bytes` were written.
+    pub fn set_base(&mut self, trace: &Trace, added_bytes: u64) {
+        (self.base, self.bytes_since_base) = (trace.base, trace.bytes.saturating_add(added_bytes));
+        (self.needs_key, self.has_damaged_copy) = (trace.needs_key, trace.has_damaged_copy);
     }
 
     /// Records a manifest that the writer has stored. `bytes_since` is the size of the increments
     /// that have followed a full copy's state.
     pub fn add(&mut self, name: Name, manifest: &Manifest, bytes_since: u64) {
         if name.kind == Kind::Increment {
-            self.bytes_since_base += name.bytes;
+            self.bytes_since_base = self.bytes_since_base.saturating_add(name.bytes);
             self.needs_key |= manifest.encrypted;
         } else {
-            (self.base, self.bytes_since_base) = (Some(name), bytes_since);
+            (self.base, self.bytes_since_base) = (Base::Copy(name), bytes_since);
             self.authors.clear();
             (self.has_damaged_copy, self.needs_key) = (false, manifest.encrypted);
         }

@@ -4,7 +4,27 @@ use std::collections::VecDeque;
 
 use crate::format::piece;
 use crate::store::Store;
-use crate::{Error, Manifest, Name};
+use crate::{Digest, Error, History, Manifest, Name};
+
+/// Number of damaged manifests that are remembered. Older ones are read again before they are used.
+const MAX_DAMAGED: usize = 1024;
+
+/// The manifests that are corrupt, or have a missing or corrupt piece.
+#[derive(Debug, Default)]
+pub(super) struct Damage(VecDeque<Digest>);
+
+impl Damage {
+    pub fn insert(&mut self, manifest: Digest) {
+        self.0.truncate(MAX_DAMAGED - 1);
+        self.0.push_front(manifest);
+    }
+
+    /// Marks the damage in a listing.
+    pub fn mark(&self, mut listing: History) -> History {
+        listing.exclude(|id| self.0.contains(&id));
+        listing
+    }
+}
 
 /// Reads manifests and their pieces, one object per step.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::clocks::micros;
-use crate::{History, Id, Name, Target, Time, format};
+use crate::{History, Line, Name, Time, format};
 
 /// A forward jump of the wall clock is believed at once if it is below this part of the retention.
 const BELIEVED_JUMP_DIVISOR: u32 = 4;
@@ -21,10 +21,10 @@ pub(super) struct Window {
 
 impl Window {
     /// Returns the oldest time that must stay restorable, or `None` to keep everything. The first
-    /// call compares the clock with the end of `history`.
+    /// call compares the clock with the time of the `last_backup`.
     pub fn start(
         &mut self,
-        history: &History,
+        last_backup: Option<Time>,
         wall: Time,
         uptime: Duration,
         retention: Duration,
@@ -32,15 +32,10 @@ impl Window {
         if retention.is_zero() {
             return None;
         }
-        let last_backup = || {
-            history
-                .tips()
-                .first()
-                .map_or(wall, |tip| tip.time.min(wall))
-        };
+        let last_backup = last_backup.map_or(wall, |time| time.min(wall));
         let zero = *self
             .zero
-            .get_or_insert_with(|| last_backup().sub_micros(micros(uptime)));
+            .get_or_insert_with(|| last_backup.sub_micros(micros(uptime)));
         let limit = zero
             .add_micros(micros(uptime))
             .add_micros(micros(retention / BELIEVED_JUMP_DIVISOR));
@@ -61,42 +56,32 @@ impl Window {
     }
 }
 
-/// What retention may delete.
-pub(super) struct Obsolete {
-    /// The objects, in order: all manifests before any piece, and the oldest first. An interrupted
-    /// deletion then leaves nothing that seems restorable but is not.
-    pub objects: Vec<String>,
-    /// The oldest full copy that stays, and its increments up to the next one. The objects are
-    /// redundant only if these are intact. Empty if only abandoned uploads are deleted.
-    pub kept_chain: Vec<Name>,
+/// Returns the last full copy in the listing of one `group` that is no newer than `oldest_time`,
+/// and certainly on the line to `head`. A copy on another branch cannot restore that line.
+pub(super) fn last_expired_copy(group: &History, head: &Name, oldest_time: Time) -> Option<Name> {
+    let names = group.nodes().map(|node| &node.name);
+    let names: Vec<&Name> = names
+        .filter(|name| name.sequence < head.sequence || *name == head)
+        .collect();
+    // Every line passes through a manifest that is the only one with its sequence number.
+    let mut by_sequence = names.chunk_by(|a, b| a.sequence == b.sequence);
+    let anchor = by_sequence.rfind(|names| names.len() == 1)?[0];
+    let line = Line::new(group, Some(anchor));
+    line.full_copies()
+        .rfind(|copy| copy.time <= oldest_time)
+        .copied()
 }
 
-/// Returns what can be deleted so that every moment since `oldest_time` stays restorable, and the
-/// latest, however old it is. `abandoned` are uploads of this writer that never got a manifest.
-pub(super) fn obsolete(history: &History, oldest_time: Option<Time>, abandoned: &[Id]) -> Obsolete {
-    let line = history.line();
-    let is_old_enough = |time: Time| oldest_time.is_some_and(|oldest| time <= oldest);
-    let kept = line.full_copies().rfind(|copy| is_old_enough(copy.time));
-    // A history that is damaged at its end keeps everything until it has a new full copy.
-    let kept = kept.filter(|_| line.plan(Target::Latest).is_ok());
-    let first_kept = kept.map_or(0, |copy| copy.sequence);
+/// Returns the objects before the sequence number `first_kept`, in the order of deletion: all
+/// manifests before any piece, and the oldest first. An interrupted deletion then leaves nothing
+/// that seems restorable but is not.
+pub(super) fn before(group: &History, first_kept: u64) -> Vec<String> {
     let is_old =
-        |name: &String| format::own_sequence(history.id, name).is_some_and(|n| n < first_kept);
-    let is_abandoned = |name: &String| {
-        format::parse_piece(history.id, name).is_some_and(|id| abandoned.contains(&id))
-    };
-
-    let entries = history.entries.iter().map(|entry| &entry.name);
-    let entries = entries.filter(|name| name.sequence < first_kept);
-    let mut objects: Vec<String> = entries.map(Name::object).collect();
-    objects.extend(history.strays.iter().filter(|name| is_old(name)).cloned());
-    let manifests = objects.len();
-    let pieces = history.pieces.iter().map(|piece| &piece.name);
-    objects.extend((pieces.filter(|name| is_old(name) || is_abandoned(name))).cloned());
-    objects[manifests..].sort_unstable();
-    let kept = kept.filter(|_| objects.iter().any(is_old));
-    Obsolete {
-        kept_chain: kept.map(|copy| line.chain_of(copy)).unwrap_or_default(),
-        objects,
-    }
+        |name: &String| format::own_sequence(group.id, name).is_some_and(|n| n < first_kept);
+    group
+        .objects()
+        .into_iter()
+        .flatten()
+        .filter(is_old)
+        .collect()
 }

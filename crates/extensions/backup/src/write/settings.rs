@@ -50,7 +50,7 @@ pub struct Settings {
     pub min_bytes_between_fulls: u64,
     /// A piece ends after this many uncompressed bytes.
     pub piece_bytes: usize,
-    /// The time between two complete listings, which find damage and prune.
+    /// The time between two audits, which find damage and prune.
     pub audit_interval: Duration,
     /// How long compacted records are kept for a backup that lags.
     pub hold: Duration,
@@ -60,6 +60,9 @@ pub struct Settings {
     pub grace: Duration,
     /// The writer of an overdue backup hands over once its store has delayed it for this long.
     pub stall_timeout: Duration,
+    /// How long the first history waits for members that do not respond. It exceeds the 30 seconds
+    /// for which the DNS of Kubernetes caches a restarted pod's old address.
+    pub peer_wait: Duration,
 }
 
 impl Settings {
@@ -94,6 +97,7 @@ impl Settings {
             poll_interval: interval.clamp(Duration::from_millis(100), Duration::from_secs(2)),
             grace,
             stall_timeout: grace.max(Duration::from_secs(10)),
+            peer_wait: Duration::from_secs(45),
         }
     }
 

@@ -97,6 +97,23 @@ fn a_fork_stops_both_writers_and_is_never_restored_by_a_guess() {
 }
 
 #[test]
+fn an_audit_finds_a_fork_that_arrives_before_the_head() {
+    let memory = Memory::default();
+    let (mut a, client, mut b) = twins(&memory);
+    a.put("k", "other", 0);
+    client.set_fault(Fault::LatePuts);
+    assert!(a.back_up(false).is_err());
+    for value in ["2", "3"] {
+        b.put("k", value, 0);
+        b.save();
+    }
+    memory.deliver_late_puts();
+    b.tick(100 * SECOND);
+    b.save();
+    assert!(matches!(b.back_up(false), Ok(Outcome::Forked(_))));
+}
+
+#[test]
 fn retention_keeps_its_window_and_the_last_chain() {
     let memory = Arc::new(Memory::default());
     let (second, window) = (Duration::from_secs(1), Duration::from_secs(100));

@@ -5,6 +5,7 @@
 
 mod clocks;
 mod histories;
+mod long_histories;
 mod restores;
 mod retention;
 mod rig;

@@ -301,6 +301,9 @@ impl Rig {
                 .filter(|step| *step != Outcome::Working)
                 .unwrap_or(outcome);
         }
+        if self.writer.needs_round() {
+            return self.back_up(false);
+        }
         Ok(outcome)
     }
 

@@ -50,11 +50,16 @@ impl Store for Troubled {
         if let Some(clock) = self.clock.get().filter(|_| dir.contains("/data")) {
             clock.fetch_add(100 * SECOND, Ordering::SeqCst);
         }
-        self.memory.list(dir, after)
+        let call = if after.is_empty() {
+            "list group"
+        } else {
+            "list end"
+        };
+        self.enter(call)?.list(dir, after)
     }
 
     fn children(&self, dir: &str) -> Result<Vec<Child>, Error> {
-        self.enter("children")?.children(dir)
+        self.memory.children(dir)
     }
 
     fn delete(&self, names: &[String]) -> Result<(), Error> {
@@ -114,11 +119,11 @@ fn a_start_that_is_given_up_leaves_no_pieces_and_is_repeated_ever_later() {
 }
 
 #[test]
-fn increments_go_on_while_the_complete_listing_fails() {
+fn increments_go_on_while_audits_fail() {
     let store = Arc::new(Troubled::default());
     let mut rig = Rig::new("a", Arc::clone(&store) as _, settings());
     rig.save();
-    store.refuse("children");
+    store.refuse("list group");
     rig.put("k", "v", 0);
     rig.save();
     // A writer that has not compared the history yet must not append.

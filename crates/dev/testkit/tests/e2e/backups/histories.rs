@@ -104,6 +104,43 @@ async fn one_member_backs_up_a_cluster_that_etcd_leads() {
     );
 }
 
+fn turn_on(backup: &Backup, server: &mut Server) {
+    backup.flags().iter().for_each(|flag| server.add_arg(flag));
+    server.restart().unwrap();
+}
+
+#[test]
+fn a_rolling_update_gives_one_history_although_its_writer_is_unreachable() {
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    let [first, others @ ..] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
+    turn_on(&backup, first);
+    let history = back_up(first, &[])["history"].clone();
+    first.kill();
+    turn_on(&backup, &mut others[0]);
+    others[0].wait_for_log("waiting for members that may have started a backup history");
+    turn_on(&backup, &mut others[1]);
+    first.restart().unwrap();
+    for server in &cluster.servers {
+        assert_eq!(back_up(server, &[])["history"], history);
+    }
+    backup.run("restore", &["--output=out.db"]).ok();
+}
+
+#[test]
+fn a_lost_member_does_not_prevent_the_first_backup() {
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    cluster.servers[2].kill();
+    for server in &mut cluster.servers[..2] {
+        turn_on(&backup, server);
+    }
+    back_up(&cluster.servers[0], &[]);
+    backup.run("restore", &["--output=out.db"]).ok();
+}
+
 #[test]
 fn members_that_were_restored_differently_get_different_cluster_ids() {
     let backup = Backup::directory();

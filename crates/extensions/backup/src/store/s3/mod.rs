@@ -247,11 +247,11 @@ impl Store for S3 {
         self.each_page(query, |page| {
             found.extend(page.contents.iter().filter_map(|object| {
                 let (name, bytes) = (self.name(&prefix, &object.key)?, object.size);
-                Some(Object { name, bytes })
+                // Some servers ignore the offset.
+                (*name > *after).then_some(Object { name, bytes })
             }));
         })?;
-        // Some servers ignore the offset, or repeat objects across pages.
-        found.retain(|object| *object.name > *after);
+        // Some servers repeat objects across pages.
         found.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         found.dedup_by(|a, b| a.name == b.name);
         Ok(found)

@@ -1,147 +1,248 @@
-//! Audits: complete listings of the history, which find damage and obsolete objects.
+//! Audits: listings of the newest chain, which find damage. They take one group per step, between
+//! the increments. An increment waits only for a listing of the history's end.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::upkeep::MAX_SAMPLED_MANIFESTS;
 use super::{Round, Writer};
 use crate::write::chain::{Chain, Verdict};
-use crate::write::retention::{self, Window};
-use crate::{Error, History, Id, Time};
+use crate::write::pruner::Scope;
+use crate::write::retention::Window;
+use crate::write::trace::{Base, Trace};
+use crate::{Error, History, Id, Name, Time, format};
 
-/// Number of abandoned uploads that are remembered. Older ones stay until retention removes them.
-const MAX_ABANDONED: usize = 64;
-/// Increments wait for an audit, so the pause after one is at least this many times its duration.
+/// The pause after an audit is at least this many times the duration of its listings, which leaves
+/// time for other work.
 const PAUSE_PER_DURATION: u32 = 10;
+
+/// An audit in progress.
+#[derive(Debug)]
+struct Audit {
+    head: Name,
+    trace: Trace,
+    /// The chain's `bytes_since_base` at `head`.
+    bytes_at_head: u64,
+    /// The sequence number at which the samples continue.
+    sample_from: u64,
+    /// The first manifests of the chain from there on, oldest first.
+    samples: VecDeque<Name>,
+    may_prune: bool,
+    /// The duration of its listings.
+    took: Duration,
+}
 
 /// The schedule of the audits.
 #[derive(Debug, Default)]
 pub(super) struct Audits {
-    /// When the next one is due. `None` means that nothing may be written before one succeeds.
-    next: Option<Duration>,
+    /// Whether the end of the history was found to be this cluster's.
+    is_own: bool,
+    /// Whether a listing has shown a manifest of a newer release.
+    has_newer_format: bool,
+    /// When the next one is due.
+    next: Duration,
+    current: Option<Audit>,
     window: Window,
-    /// The uploads of this writer that never got a manifest.
-    abandoned: Vec<Id>,
 }
 
 impl Audits {
-    /// Makes the next audit due.
-    pub fn hasten(&mut self) {
-        self.next = self.next.and(Some(Duration::ZERO));
+    pub fn is_busy(&self) -> bool {
+        self.current.is_some()
     }
 
-    pub fn note_abandoned(&mut self, upload: Id) {
-        if self.abandoned.len() == MAX_ABANDONED {
-            self.abandoned.remove(0);
-        }
-        self.abandoned.push(upload);
+    /// Drops the audit in progress, because the chain has changed, and makes the next one due.
+    pub fn restart(&mut self) {
+        (self.current, self.next) = (None, Duration::ZERO);
     }
 }
 
 impl Writer {
-    /// Forgets the result of the last audit.
+    /// Forgets the results of all listings.
     pub(super) fn invalidate_audit(&mut self) {
-        self.audits.next = None;
+        (self.audits.is_own, self.audits.has_newer_format) = (false, false);
+        self.audits.restart();
         self.upkeep.clear();
     }
 
-    fn list_history(&mut self, id: Id) -> Result<History, Error> {
-        let mut history = History::list(self.parts.store.as_ref(), id)?;
-        self.upkeep.exclude_damage(&mut history);
-        Ok(history)
-    }
-
     pub(super) fn is_audit_due(&self) -> bool {
-        self.audits.next.is_none_or(|due| due <= self.now())
+        !self.audits.is_busy() && self.audits.next <= self.now()
     }
 
-    fn schedule_audit(&mut self, last_started: Duration) {
-        let now = self.now();
-        let pause = now.saturating_sub(last_started) * PAUSE_PER_DURATION;
-        self.audits.next = Some(now + pause.max(self.parts.settings.audit_interval));
+    fn schedule_audit(&mut self, took: Duration) {
+        let pause = (took * PAUSE_PER_DURATION).max(self.parts.settings.audit_interval);
+        self.audits.next = self.now() + pause;
     }
 
-    /// Returns whether the writer may append. Lists the end of the history, and all of it if that
-    /// has changed or an audit is due.
+    /// Returns whether the writer may append, and begins an audit if one is due.
     pub(super) fn check_history(&mut self, round: &Round) -> Result<Verdict, Error> {
-        let is_unchanged =
-            self.audits.next.is_some() && self.chain.is_unchanged(self.parts.store.as_ref())?;
-        if is_unchanged && !self.is_audit_due() {
-            return Ok(Verdict::Own);
+        let newer = Verdict::Forked("a newer release wrote the backup");
+        let verdict = if self.audits.has_newer_format {
+            Ok(newer)
+        } else if self.audits.is_own && self.chain.is_unchanged(self.parts.store.as_ref())? {
+            Ok(Verdict::Own)
+        } else {
+            match self.adopt_end(round) {
+                Err(Error::NewerFormat { .. }) => Ok(newer),
+                verdict => verdict,
+            }
+        };
+        if !matches!(verdict, Ok(Verdict::Own)) {
+            self.invalidate_audit();
+        } else if self.is_audit_due() {
+            let head = self.chain.head.map(|head| head.name);
+            self.begin_audit(round.lineage.history, head, round.is_current);
         }
-        let started = self.now();
-        match self.audit(round) {
-            Ok(Verdict::Own) => {}
-            Err(Error::NewerFormat { .. }) => {
-                self.invalidate_audit();
-                return Ok(Verdict::Forked("a newer release wrote the backup"));
-            }
-            // An increment needs only the end of the history.
-            Err(error @ Error::Store(_)) if is_unchanged => {
-                tracing::warn!(%error, "failed to list the backups");
-            }
-            other => {
-                self.invalidate_audit();
-                return other;
-            }
-        }
-        self.schedule_audit(started);
-        Ok(Verdict::Own)
+        verdict
     }
 
-    /// Lists the whole history, checks that it is this cluster's, and finds what to delete.
-    fn audit(&mut self, round: &Round) -> Result<Verdict, Error> {
-        let history = self.list_history(round.lineage.history)?;
+    /// Lists the end of the history, and continues from there if it is this cluster's.
+    fn adopt_end(&mut self, round: &Round) -> Result<Verdict, Error> {
         let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
-        let before = self.chain.head.map(|head| head.name);
-        let verdict =
-            self.chain
-                .adopt(&history, store, source, &round.lineage, round.is_current)?;
+        let end = (self.upkeep.damage).mark(History::list_end(store, round.lineage.history)?);
+        let state = |chain: &Chain| (chain.head.map(|head| head.name), chain.base);
+        let before = state(&self.chain);
+        let verdict = (self.chain).adopt(&end, store, source, &round.lineage, round.is_current)?;
         if verdict != Verdict::Own {
             return Ok(verdict);
         }
-        if self.chain.head.map(|head| head.name) != before || self.chain.base.is_none() {
+        let (head, base) = state(&self.chain);
+        if head != before.0 || base == Base::Missing {
             // The copy's predecessor may be on another branch now.
             self.abandon_copy();
+            let first = end.entries.first().filter(|_| base != Base::Missing);
+            let group = first.map_or(0, |entry| format::group_of(entry.name.sequence));
+            self.upkeep.pruner.distrust_from(group);
         }
-        if let Some((end, _)) = self.progress().head {
-            self.parts.journal.saved(end);
+        if (head, base) != before {
+            self.audits.restart();
+        }
+        if let Some((point, _)) = self.progress().head {
+            self.parts.journal.saved(point);
         }
         // The window must see the history before this writer's clock has added to it.
-        let oldest_time = self.oldest_time(&history);
-        if round.is_current {
-            self.find_garbage(&history, oldest_time);
-        }
-        self.upkeep.plan_samples(&history);
+        self.oldest_time();
+        self.audits.is_own = true;
         Ok(Verdict::Own)
     }
 
-    /// Finds what to delete while an upload keeps failing, because the store may be full.
+    /// Begins an audit while an upload keeps failing, because the store may be full.
     pub(super) fn audit_while_stuck(&mut self) {
         let Some(lineage) = self.lineage else { return };
         let started = self.now();
-        let listed = self.list_history(lineage.history);
         let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
-        // The writer's own chain must stay as the upload found it.
-        let is_own = |history: &History| {
-            let verdict = Chain::default().adopt(history, store, source, &lineage, false);
-            matches!(verdict, Ok(Verdict::Own))
-        };
+        // The writer's own head must stay as the upload found it.
+        let mut chain = Chain::default();
+        let verdict = History::list_end(store, lineage.history)
+            .and_then(|end| chain.adopt(&end, store, source, &lineage, false));
+        self.schedule_audit(self.now().saturating_sub(started));
         // The upload reports a store that cannot be reached.
-        if let Some(history) = listed.ok().filter(is_own) {
-            let oldest_time = self.oldest_time(&history);
-            self.find_garbage(&history, oldest_time);
+        if matches!(verdict, Ok(Verdict::Own)) {
+            self.begin_audit(lineage.history, chain.head.map(|head| head.name), true);
         }
-        self.schedule_audit(started);
     }
 
-    fn oldest_time(&mut self, history: &History) -> Option<Time> {
+    fn begin_audit(&mut self, history: Id, head: Option<Name>, may_prune: bool) {
+        let Some(head) = head else {
+            return self.upkeep.pruner.begin(history, None);
+        };
+        self.audits.current = Some(Audit {
+            head,
+            trace: Trace::new(&head),
+            bytes_at_head: self.chain.bytes_since_base,
+            sample_from: self.upkeep.next_sampled(self.chain.base.copy()),
+            samples: VecDeque::new(),
+            may_prune,
+            took: Duration::ZERO,
+        });
+    }
+
+    /// Lists the next older group of the newest chain.
+    pub(super) fn step_audit(&mut self) -> Result<(), Error> {
+        let Some(mut audit) = self.audits.current.take() else {
+            return Ok(());
+        };
+        let (started, entered_at) = (self.now(), audit.trace.sequence());
+        let (store, group) = (self.parts.store.as_ref(), format::group_of(entered_at));
+        let listed = History::list_group(store, audit.head.history, group);
+        audit.took += self.now().saturating_sub(started);
+        let part = match listed {
+            Ok(part) => self.upkeep.damage.mark(part),
+            Err(error) => return self.audit_failed(error, audit.took),
+        };
+        let chain = audit.trace.advance(&part);
+        let passed = audit.trace.sequence() + 1..=entered_at;
+        for tip in part.tips() {
+            if passed.contains(&tip.sequence) && !chain.contains(&tip) {
+                self.chain.note_branch(tip);
+            }
+        }
+        for name in chain
+            .iter()
+            .filter(|name| name.sequence >= audit.sample_from)
+        {
+            audit.samples.truncate(MAX_SAMPLED_MANIFESTS - 1);
+            audit.samples.push_front(*name);
+        }
+        if audit.trace.base == Base::Untraced {
+            self.audits.current = Some(audit);
+        } else {
+            self.finish_audit(audit);
+        }
+        Ok(())
+    }
+
+    fn audit_failed(&mut self, error: Error, took: Duration) -> Result<(), Error> {
+        match error {
+            Error::NewerFormat { .. } => {
+                self.invalidate_audit();
+                self.audits.has_newer_format = true;
+            }
+            // An earlier audit has seen the whole chain.
+            Error::Store(_) if self.chain.base != Base::Untraced => {
+                tracing::warn!(%error, "failed to list the backups");
+            }
+            _ => return Err(error),
+        }
+        self.schedule_audit(took);
+        Ok(())
+    }
+
+    fn finish_audit(&mut self, audit: Audit) {
+        self.schedule_audit(audit.took);
+        let (chain, head, base) = (&mut self.chain, audit.head, audit.trace.base.copy());
+        // A start stays due, because the database may lack the records after the head.
+        if chain.base != Base::Missing {
+            let before = (chain.base, chain.has_damaged_copy);
+            let added = chain.bytes_since_base.saturating_sub(audit.bytes_at_head);
+            chain.set_base(&audit.trace, added);
+            self.needs_round |= (chain.base, chain.has_damaged_copy) != before;
+        }
+        if let Some(base) = base {
+            self.upkeep.plan_samples(base, audit.samples.into());
+            (self.upkeep).start_sample(self.now(), self.parts.settings.audit_interval);
+        } else {
+            // A history that is damaged at its end keeps everything until it has a new full copy.
+            self.upkeep.clear();
+            if self.copy.is_some() {
+                self.abandon_copy();
+            }
+        }
+        let scope = self
+            .oldest_time()
+            .zip(base)
+            .map(|(oldest_time, base)| Scope {
+                oldest_time,
+                head,
+                base,
+            });
+        if audit.may_prune {
+            self.upkeep.pruner.begin(head.history, scope);
+        }
+    }
+
+    fn oldest_time(&mut self) -> Option<Time> {
         let (wall, uptime) = (self.parts.journal.now(), self.now());
-        self.audits
-            .window
-            .start(history, wall, uptime, self.parts.settings.retention)
-    }
-
-    fn find_garbage(&mut self, history: &History, oldest_time: Option<Time>) {
-        let obsolete = retention::obsolete(history, oldest_time, &self.audits.abandoned);
-        self.upkeep.plan_deletions(history, obsolete);
+        let last_backup = self.chain.head.map(|head| head.name.time);
+        (self.audits.window).start(last_backup, wall, uptime, self.parts.settings.retention)
     }
 }

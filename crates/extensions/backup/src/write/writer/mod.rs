@@ -1,7 +1,7 @@
 //! The writer: a state machine that decides what to upload next.
 //!
-//! Its owner calls [`Writer::begin`] once per interval, and [`Writer::step`] while
-//! [`Writer::is_busy`]. Each call blocks for a few requests to the store.
+//! Its owner calls [`Writer::begin`] once per interval and when [`Writer::needs_round`], and
+//! [`Writer::step`] while [`Writer::is_busy`]. Each call blocks for a few requests to the store.
 
 mod audit;
 mod prepare;
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use self::audit::Audits;
 use self::upkeep::Upkeep;
 use super::chain::{Chain, Head, Verdict};
+use super::trace::Base;
 use super::upload::{self, Upload};
 use super::witness::Capture;
 use super::{Clock, Ids, Journal, Lineage, Settings};
@@ -71,7 +72,8 @@ pub struct Round {
 pub enum Outcome {
     /// Work remains, or a full copy has made progress.
     Working,
-    /// Everything that the member had applied at the last [`Writer::begin`] is restorable.
+    /// Everything that the member had applied at the last [`Writer::begin`] is restorable. Until
+    /// [`Progress::full`] is known, that relies on the previous writer for the older increments.
     Saved,
     /// Nothing can be written until the member is up to date. The next round should follow soon.
     Waiting,
@@ -87,7 +89,7 @@ pub enum Outcome {
 pub struct Progress {
     /// The newest restorable state, and its time.
     pub head: Option<(Point, Time)>,
-    /// The revision and the time of the newest full copy.
+    /// The revision and the time of the newest full copy, once the chain has been listed back to it.
     pub full: Option<(i64, Time)>,
     /// The number of full copies written.
     pub fulls: u64,
@@ -114,6 +116,7 @@ struct Backoff {
 }
 
 /// Writes the backups of one member.
+#[allow(clippy::struct_excessive_bools)] // They are independent facts.
 pub struct Writer {
     parts: WriterParts,
     ids: Ids,
@@ -127,6 +130,10 @@ pub struct Writer {
     backoff: Option<Backoff>,
     /// The start or increment in progress.
     next: Option<Upload>,
+    /// When the last round began.
+    began_at: Duration,
+    /// Whether an audit has changed what that round knew.
+    needs_round: bool,
     /// Whether the last step of `next` has failed.
     is_stuck: bool,
     /// When that step ended.
@@ -134,8 +141,8 @@ pub struct Writer {
     copy: Option<Copy>,
     /// Whether the last step belonged to `copy`.
     was_copying: bool,
-    /// Whether the last step belonged to the pruning of old backups.
-    was_pruning: bool,
+    /// Whether the last step belonged to an audit or to pruning.
+    was_upkeep: bool,
     counts: Progress,
 }
 
@@ -152,19 +159,29 @@ impl Writer {
             next_copy: Duration::ZERO,
             backoff: None,
             next: None,
+            began_at: Duration::ZERO,
+            needs_round: false,
             is_stuck: false,
             stepped_at: Duration::ZERO,
             copy: None,
             was_copying: false,
-            was_pruning: false,
+            was_upkeep: false,
             counts: Progress::default(),
         }
     }
 
     /// Returns whether [`Writer::step`] has work.
     pub fn is_busy(&self) -> bool {
-        let has_upkeep = self.upkeep.has_garbage() || self.upkeep.has_sample();
-        self.next.is_some() || self.copy.is_some() || has_upkeep
+        self.next.is_some() || self.copy.is_some() || self.has_upkeep() || self.upkeep.has_sample()
+    }
+
+    fn has_upkeep(&self) -> bool {
+        self.audits.is_busy() || self.upkeep.pruner.is_busy()
+    }
+
+    /// Returns whether an audit has a result that should not wait for the next interval.
+    pub fn needs_round(&self) -> bool {
+        self.needs_round
     }
 
     /// Returns whether the last round is over. A full copy may still be in progress.
@@ -179,10 +196,14 @@ impl Writer {
 
     /// Returns the state of the backup.
     pub fn progress(&self) -> Progress {
-        let head = self.chain.head.filter(|_| self.chain.base.is_some());
+        let head = self.chain.head.filter(|_| self.chain.base != Base::Missing);
         Progress {
             head: head.map(|head| (head.end, head.name.time)),
-            full: self.chain.base.map(|base| (base.revision, base.time)),
+            full: self
+                .chain
+                .base
+                .copy()
+                .map(|base| (base.revision, base.time)),
             ..self.counts
         }
     }
@@ -205,7 +226,7 @@ impl Writer {
             self.resign();
             self.lineage = Some(round.lineage);
         }
-        self.was_copying = false;
+        (self.was_copying, self.needs_round, self.began_at) = (false, false, self.now());
         // Also if nothing has changed: the backup is only safe while the store still has it.
         match self.check_history(round)? {
             Verdict::Own => {}
@@ -261,7 +282,7 @@ impl Writer {
             .or(round.was_encrypted.then_some(true));
         let is_encrypted = match (known, round.lineage.parent) {
             // A new history holds the same secrets as its parent.
-            (None, Some(parent)) => match History::list(store, parent) {
+            (None, Some(parent)) => match History::list_end(store, parent) {
                 Err(Error::NewerFormat { .. }) => None,
                 parent => parent?
                     .is_encrypted(store)?
@@ -285,13 +306,17 @@ impl Writer {
                     .is_zero()
                 && self.chain.is_encrypted == Some(self.parts.settings.encrypts())
         };
-        let is_restorable = self.chain.base.is_some() && self.chain.head.is_some_and(is_saved);
+        let is_restorable =
+            self.chain.base != Base::Missing && self.chain.head.is_some_and(is_saved);
         is_restorable && !round.is_forced && !self.is_copy_due(round)
     }
 
     fn is_copy_due(&self, round: &Round) -> bool {
-        let (Some(base), Some(head), None) = (self.chain.base, self.chain.head, &self.copy) else {
+        let (Some(head), None) = (self.chain.head, &self.copy) else {
             return false;
+        };
+        let Some(base) = self.chain.base.copy() else {
+            return round.wants_full;
         };
         let settings = &self.parts.settings;
         let age = self.parts.journal.now().micros_since(base.time);
@@ -312,7 +337,7 @@ impl Writer {
 
     /// Returns the head if an increment can follow it.
     fn continuable_head(&self) -> Result<Option<Head>, Error> {
-        let Some(head) = self.chain.head.filter(|_| self.chain.base.is_some()) else {
+        let Some(head) = self.chain.head.filter(|_| self.chain.base != Base::Missing) else {
             return Ok(None);
         };
         Ok(upload::view_after(&self.parts, head.end.revision)?.map(|_| head))

@@ -2,6 +2,7 @@
 
 use super::{Backoff, Copy, Outcome, Writer};
 use crate::write::chain::Head;
+use crate::write::trace::Base;
 use crate::write::upload::{Step, Upload};
 use crate::{Error, Kind, Manifest, Name, format_time};
 
@@ -9,8 +10,8 @@ use crate::{Error, Kind, Manifest, Name, format_time};
 const MAX_COPY_FAILURES: u32 = 5;
 
 impl Writer {
-    /// Stores the next object, or does some upkeep. Increments, a full copy and pruning take turns,
-    /// so that none of them starves.
+    /// Stores the next object, or does some upkeep. Increments, a full copy and upkeep take turns,
+    /// so that none of them starves, but upkeep never delays an increment that can be on time.
     pub fn step(&mut self) -> Result<Outcome, Error> {
         if self.is_stuck && self.is_audit_due() {
             self.audit_while_stuck();
@@ -18,10 +19,16 @@ impl Writer {
         let has_upload = self.next.is_some() || self.copy.is_some();
         // A failing upload may need the space, so pruning gets longer turns.
         let is_urgent = self.is_stuck && self.now() < self.stepped_at + self.parts.settings.grace;
-        let may_prune = is_urgent || !has_upload || !self.was_pruning;
-        self.was_pruning = may_prune && self.upkeep.has_garbage();
-        if self.was_pruning {
-            return self.prune().map(|()| Outcome::Working);
+        let is_late = self.now().saturating_sub(self.began_at) > self.parts.settings.interval;
+        let has_turn = !self.was_upkeep && (self.next.is_none() || self.is_stuck || is_late);
+        self.was_upkeep = (is_urgent || !has_upload || has_turn) && self.has_upkeep();
+        if self.was_upkeep {
+            let done = if self.audits.is_busy() {
+                self.step_audit()
+            } else {
+                self.prune()
+            };
+            return done.map(|()| Outcome::Working);
         }
         if !has_upload && self.upkeep.has_sample() {
             return self.sample().map(|()| Outcome::Working);
@@ -49,12 +56,15 @@ impl Writer {
                 if let Some(upload) = self.next.take() {
                     self.published(name, &upload.manifest);
                 }
-                return Ok(Outcome::Saved);
+                // An audit may have found meanwhile that the chain is broken.
+                if self.chain.base != Base::Missing {
+                    return Ok(Outcome::Saved);
+                }
             }
             Ok(Step::Lost) if is_start => return Err(self.give_up_start(outgrown())),
             Ok(Step::Lost) => {
                 self.abandon_uploads();
-                self.chain.base = None;
+                self.chain.base = Base::Missing;
                 return Ok(Outcome::Waiting);
             }
             // The pinned view keeps a corrupt record even after its repair.
@@ -74,6 +84,8 @@ impl Writer {
                 self.counts.uploaded_bytes += bytes;
             }
             Ok(Step::Published(name)) => {
+                // The copy replaces the audit that a request may be waiting for.
+                self.needs_round |= self.chain.base == Base::Untraced;
                 self.chain
                     .add(name, &copy.upload.manifest, copy.bytes_since);
                 self.copy = None;
@@ -135,7 +147,9 @@ impl Writer {
             return;
         }
         // The next audit deletes what this call leaves, and what a failed put delivers late.
-        self.audits.note_abandoned(upload.manifest.upload);
+        self.upkeep
+            .pruner
+            .note_abandoned(upload.manifest.sequence, upload.manifest.upload);
         if let Err(error) = self.parts.store.delete(&pieces) {
             tracing::debug!(%error, "failed to delete an abandoned upload");
         }
@@ -169,7 +183,7 @@ impl Writer {
         self.parts.journal.set_copy(None);
         self.counts.fulls += 1;
         self.backoff = None;
-        self.audits.hasten();
+        self.audits.restart();
         tracing::info!(
             history = %name.history,
             revision = name.revision,

@@ -1,16 +1,16 @@
-//! Upkeep: deletes obsolete backups once the chain that replaces them has been read, and reads
-//! samples of the newest chain. A listing cannot show that an object is corrupt.
+//! Upkeep: runs the pruner, and reads samples of the newest chain. A listing cannot show that an
+//! object is corrupt.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::Writer;
-use crate::write::readback::ReadBack;
-use crate::write::retention::Obsolete;
-use crate::{Digest, Error, History, Name, Target};
+use crate::write::pruner::Pruner;
+use crate::write::readback::{Damage, ReadBack};
+use crate::write::trace::Base;
+use crate::{Error, Name};
 
-/// Maximum number of objects that one step deletes.
-const MAX_DELETIONS_PER_STEP: usize = 200;
+/// Maximum number of manifests that one audit queues for the samples.
+pub(super) const MAX_SAMPLED_MANIFESTS: usize = 1000;
 /// A sample of the newest chain ends after this many bytes.
 const SAMPLE_BYTES: u64 = 4 << 20;
 /// Each object in a sample counts as at least this many bytes, which limits the requests.
@@ -21,80 +21,43 @@ const PAUSE_PER_DURATION: u32 = 20;
 /// The work that audits have found.
 #[derive(Debug, Default)]
 pub(super) struct Upkeep {
-    /// The objects to delete, in order, once `proof` is complete.
-    garbage: VecDeque<String>,
-    /// The full copy that makes `garbage` redundant.
-    kept: Option<Name>,
-    /// The rest of its chain that has not been read yet.
-    proof: ReadBack,
-    /// The last full copy whose chain was read. A locked bucket refuses the same deletions again
-    /// and again.
-    proven: Option<Name>,
-    /// The full copy of the newest chain, and the part of that chain that no sample has covered.
+    pub pruner: Pruner,
+    pub damage: Damage,
+    /// The full copy of the newest chain, and the part of that chain that is sampled next.
     sampled: (Option<Name>, ReadBack),
+    /// The sequence number after that part, or 0 if it is the last.
+    next_sampled: u64,
     /// The bytes that the current sample may still read.
     sample_bytes: u64,
     next_sample: Duration,
-    /// The manifests that are corrupt, or have a missing or corrupt piece.
-    damaged: BTreeSet<Digest>,
 }
 
 impl Upkeep {
     /// Forgets all work.
     pub fn clear(&mut self) {
-        *self = Self {
-            damaged: std::mem::take(&mut self.damaged),
-            next_sample: self.next_sample,
-            ..Self::default()
-        };
-    }
-
-    pub fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty()
+        self.pruner.reset();
+        (self.sampled, self.sample_bytes) = ((None, ReadBack::default()), 0);
     }
 
     pub fn has_sample(&self) -> bool {
         self.sample_bytes > 0 && self.sampled.1.pending().is_some()
     }
 
-    /// Marks the known damage in a new listing.
-    pub fn exclude_damage(&mut self, history: &mut History) {
-        let listed: BTreeSet<Digest> = history.entries.iter().map(|entry| entry.name.id).collect();
-        self.damaged.retain(|id| listed.contains(id));
-        history.exclude(|id| self.damaged.contains(&id));
-    }
-
-    /// Schedules deletions, unless earlier ones are still in progress and justified. Replacing
-    /// those could keep a slow proof from ever completing.
-    pub fn plan_deletions(&mut self, history: &History, obsolete: Obsolete) {
-        let line = history.line();
-        let is_intact = |kept: Name| {
-            line.full_copies().any(|copy| *copy == kept) && line.plan(Target::Latest).is_ok()
-        };
-        if self.has_garbage() && self.kept.is_none_or(is_intact) {
-            return;
-        }
-        self.garbage = obsolete.objects.into();
-        self.kept = obsolete.kept_chain.first().copied();
-        let is_proven = self.kept == self.proven;
-        self.proof = ReadBack::new(if is_proven {
-            Vec::new()
+    /// Returns the sequence number at which the samples of the chain from `base` continue.
+    pub fn next_sampled(&self, base: Option<Name>) -> u64 {
+        if base.is_some() && self.sampled.0 == base {
+            self.next_sampled
         } else {
-            obsolete.kept_chain
-        });
-        if self.has_garbage() {
-            let objects = self.garbage.len();
-            tracing::info!(history = %history.id, objects, "deleting old backups");
+            0
         }
     }
 
-    /// Starts the next pass over the newest chain, if the last one is complete or outdated.
-    pub fn plan_samples(&mut self, history: &History) {
-        let plan = history.line().plan(Target::Latest);
-        let chain = plan.map(|plan| plan.steps).unwrap_or_default();
-        let base = chain.first().copied();
-        if self.sampled.0 != base || self.sampled.1.pending().is_none() {
-            self.sampled = (base, ReadBack::new(chain));
+    /// Queues the next `part` of the chain from `base`, if the last one is complete or outdated.
+    pub fn plan_samples(&mut self, base: Name, part: Vec<Name>) {
+        if self.sampled.0 != Some(base) || self.sampled.1.pending().is_none() {
+            let last = part.get(MAX_SAMPLED_MANIFESTS - 1);
+            self.next_sampled = last.map_or(0, |name| name.sequence + 1);
+            self.sampled = (Some(base), ReadBack::new(part));
         }
     }
 
@@ -107,21 +70,11 @@ impl Upkeep {
 }
 
 impl Writer {
-    /// Reads the next object of the kept chain or, after the last, deletes a few obsolete ones.
+    /// Runs one step of the pruner.
     pub(super) fn prune(&mut self) -> Result<(), Error> {
         let (upkeep, store) = (&mut self.upkeep, self.parts.store.as_ref());
-        let reading = upkeep.proof.pending();
-        let result = if reading.is_some() {
-            upkeep.proof.step(store).map(drop)
-        } else {
-            upkeep.proven = upkeep.kept.or(upkeep.proven);
-            let count = upkeep.garbage.len().min(MAX_DELETIONS_PER_STEP);
-            store.delete(&upkeep.garbage.drain(..count).collect::<Vec<_>>())
-        };
-        if result.is_err() || upkeep.garbage.is_empty() {
-            upkeep.garbage = VecDeque::new();
-        }
-        if let Err(error) = result {
+        let reading = upkeep.pruner.reading();
+        if let Err(error) = upkeep.pruner.step(store, &upkeep.damage) {
             self.fail_if_damaged(reading, &error)?;
             // A locked bucket refuses deletions, and the backups are complete without them.
             tracing::warn!(%error, "failed to delete old backups");
@@ -156,9 +109,16 @@ impl Writer {
     fn fail_if_damaged(&mut self, reading: Option<Name>, error: &Error) -> Result<(), Error> {
         match reading {
             Some(name) if error.damaged_object().is_some() => {
-                self.upkeep.damaged.insert(name.id);
-                self.upkeep.clear();
-                self.audits.hasten();
+                self.upkeep.damage.insert(name.id);
+                self.invalidate_audit();
+                if self
+                    .chain
+                    .base
+                    .copy()
+                    .is_some_and(|base| base.sequence <= name.sequence)
+                {
+                    self.chain.base = Base::Untraced;
+                }
                 Err(error.clone())
             }
             _ if matches!(error, Error::Cancelled) => Err(Error::Cancelled),
