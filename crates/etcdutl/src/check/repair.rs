@@ -25,7 +25,7 @@ pub(super) fn apply(
         Repair::TruncateWal => {
             wal::repair(fs.as_ref(), &findings.dirs.wal)?;
             Ok(
-                "truncated the WAL after its last complete record; the old segment is kept as *.wal.broken"
+                "truncated the WAL after its last complete record; the old segment is kept as *.wal.broken, as far as the disk has room"
                     .to_owned(),
             )
         }

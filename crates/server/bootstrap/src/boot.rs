@@ -158,6 +158,12 @@ impl Bootstrap<'_> {
             // `etcdutl recover`, or a start that was cut short, may have logged the removals.
             identity.start.forced_out = identity.membership.conf_state().voters;
         }
+        if identity.wal.wants_snapshot() {
+            let applied = backend.position().map_or(0, |position| position.index);
+            identity
+                .snapshot_at
+                .get_or_insert(applied.saturating_add(1));
+        }
         tracing::info!("bootstrap successfully");
         let peers = match origin {
             Origin::Restart => identity.membership.members().cloned().collect(),

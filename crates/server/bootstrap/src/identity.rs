@@ -80,6 +80,7 @@ impl Files<'_> {
             is_always_needed: |entry| {
                 membership::is_read_at_startup(entry) || compat::alarms::request_of(entry).is_some()
             },
+            makes_room: self.bootstrap.config.max_wals > 0,
             no_sync: self.bootstrap.config.unsafe_no_fsync,
             observer: Arc::clone(&self.bootstrap.observers.wal),
             applied: backend.position().map_or(0, |p| p.index),

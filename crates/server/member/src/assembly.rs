@@ -208,6 +208,7 @@ impl<'a> Loaded<'a> {
         let signals = Arc::new(Signals::default());
         let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
         let (to_applier, apply) = scheduling::apply_thread(settings.raft.shortcuts);
+        let wal_min_free_bytes = log.wal.min_free_bytes();
         let wiring = Wiring {
             log: Box::new(WalStore::new(log.wal, log.snapshotter.clone())),
             transport: Box::new(RaftTransport(Arc::clone(&env.network))),
@@ -247,6 +248,7 @@ impl<'a> Loaded<'a> {
         let space = Arc::new(Space {
             quota: state.quota,
             disk_reserve_bytes: settings.disk_reserve_bytes,
+            wal_min_free_bytes,
             defrags: Mutex::new(0),
             backend: Arc::clone(&state.backend),
             files: log.files.clone(),

@@ -1,5 +1,6 @@
 //! Disk space and the quota: defragmentation, and the release of pinned views.
 
+use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -18,6 +19,8 @@ pub(crate) struct Space {
     pub quota: Quota,
     /// Free disk space that a copy of the database must leave.
     pub disk_reserve_bytes: u64,
+    /// See [`wal::Wal::min_free_bytes`].
+    pub wal_min_free_bytes: u64,
     /// Number of defragmentations that are running or waiting.
     pub defrags: Mutex<u32>,
     pub backend: Arc<Backend>,
@@ -28,10 +31,7 @@ pub(crate) struct Space {
 
 impl Space {
     /// Runs a manual or automatic defragmentation, and shows it to extensions and in the metrics.
-    pub fn defragment(
-        &self,
-        work: impl FnOnce() -> Result<(), backend::Error>,
-    ) -> Result<(), backend::Error> {
+    pub fn defragment<E>(&self, work: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         let count = |change: i32| {
             let mut defrags = self.defrags.lock();
             *defrags = defrags.saturating_add_signed(change);
@@ -44,6 +44,38 @@ impl Space {
         }
         count(-1);
         result
+    }
+
+    /// Runs a manual defragmentation, which is throttled if it has a `budget`. It fails rather than
+    /// take the disk space that the log and the commits need. Blocks.
+    pub fn defragment_manually(
+        &self,
+        budget: Option<backend::ThrottleBudget>,
+    ) -> Result<(), String> {
+        self.defragment(|| {
+            // The copy of a running defragmentation would count against this one.
+            drop(self.backend.maintenance());
+            let length = self.backend.size_in_use();
+            self.check_disk(length)?;
+            let throttle = budget.map(|budget| RefCell::new(self.backend.throttle(length, budget)));
+            let shortage = OnceCell::new();
+            let result = self.backend.defrag_despite_readers(&|copied| {
+                if let Some(throttle) = &throttle {
+                    throttle.borrow_mut().on_progress(copied);
+                }
+                if let Err(reason) = self.check_disk(0) {
+                    shortage.get_or_init(|| reason);
+                }
+                shortage.get().is_none()
+            });
+            result.map_err(|error| shortage.into_inner().unwrap_or_else(|| error.to_string()))
+        })
+    }
+
+    /// Returns whether the WAL should give up the segments that it can.
+    pub fn is_wal_disk_short(&self) -> bool {
+        let Files { fs, dirs } = &self.files;
+        wal::purge::is_short(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes)
     }
 
     /// Returns the time and space that a database copy starting now may spend on throttling.

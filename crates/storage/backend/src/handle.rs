@@ -1,6 +1,5 @@
 //! Shared backend handle for reads and maintenance.
 
-use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -80,7 +79,7 @@ impl Backend {
     }
 
     /// Returns the latest values of `keys`, in the same order. Like [`Backend::get`] for each key,
-    /// but all values come from the same state.
+    /// but all values come from the same state, and the kernel reads ahead in the file.
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         bucket: Bucket,
@@ -310,14 +309,9 @@ impl Backend {
         defrag::run(&self.shared, &|_| true, LongReads::Ignore)
     }
 
-    /// Like [`Backend::defrag`], but rate-limited by a [`Throttle`].
-    pub fn defrag_throttled(&self, budget: ThrottleBudget) -> Result<(), Error> {
-        let throttle = RefCell::new(self.throttle(self.size_in_use(), budget));
-        let on_progress = |copied| {
-            throttle.borrow_mut().on_progress(copied);
-            true
-        };
-        defrag::run(&self.shared, &on_progress, LongReads::Ignore)
+    /// Like [`Backend::defrag_while`], but replaces the file even if it has long readers.
+    pub fn defrag_despite_readers(&self, on_progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
+        defrag::run(&self.shared, on_progress, LongReads::Ignore)
     }
 
     /// Returns a throttle for a copy of about `length` bytes that starts now.

@@ -29,6 +29,8 @@ pub struct Options {
     pub preallocation: Preallocation,
     /// Skips all syncs (`--unsafe-no-fsync`). A machine crash can then lose acknowledged writes.
     pub no_sync: bool,
+    /// Deletes released segments while disk space is short; see [`crate::purge::make_room`].
+    pub makes_room: bool,
     /// Receives durations and sizes.
     pub observer: Arc<dyn Observer>,
     /// Index of the last entry applied to the database. A log that ends before it is stale, and
@@ -49,6 +51,7 @@ impl Default for Options {
             segment_size: SEGMENT_SIZE,
             preallocation: Preallocation::default(),
             no_sync: false,
+            makes_room: false,
             observer: Arc::new(NoObserver),
             applied: 0,
             accepts_stale: false,

@@ -3,7 +3,9 @@
 //! The server runs this every 30 seconds and follows etcd's rule: for each kind of file, those with
 //! the lowest names are deleted until the configured number remains. The pass stops at a locked
 //! segment, because a running member needs that one and all later ones.
+//! [`make_room`] goes below that number.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use disk::{Fs, LockKind, OpenOptions};
@@ -15,6 +17,50 @@ use crate::error::WithPath;
 /// kept. Returns the deleted paths.
 pub fn segments(fs: &dyn Fs, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, Error> {
     remove(fs, &surplus(fs, dir, ".wal", keep)?, true)
+}
+
+/// Returns whether the disk of `dir` is known to have less than `min_free` bytes free.
+pub fn is_short(fs: &dyn Fs, dir: &Path, min_free: u64) -> bool {
+    min_free > 0 && fs.free_space(dir).is_ok_and(|free| free < min_free)
+}
+
+/// Deletes the oldest segments until `min_free` bytes are free or a locked segment is next.
+///
+/// The WAL must be open for writing, because only its locks protect the segments that are needed.
+/// Errors are logged: they leave the log intact.
+pub fn make_room(fs: &dyn Fs, dir: &Path, min_free: u64) {
+    while is_short(fs, dir, min_free) {
+        match remove_oldest_segment(fs, dir) {
+            Ok(Some(path)) => {
+                tracing::warn!(path = %path.display(), "disk space is low; purged a WAL segment early");
+            }
+            Ok(None) => return,
+            Err(error) => {
+                tracing::error!(%error, "failed to purge files");
+                return;
+            }
+        }
+    }
+}
+
+/// Durably deletes the oldest segment, unless it is locked or the only one.
+fn remove_oldest_segment(fs: &dyn Fs, dir: &Path) -> Result<Option<PathBuf>, Error> {
+    for path in surplus(fs, dir, ".wal", 1)? {
+        let removed = fs.open(&path, OpenOptions::write()).and_then(|file| {
+            file.try_lock(LockKind::OpenFileWrite)?;
+            fs.remove_file(&path)
+        });
+        match removed {
+            // A concurrent purge was faster.
+            Err(e) if e.kind() == ErrorKind::NotFound => continue,
+            Err(e) if e.kind() == ErrorKind::WouldBlock => break,
+            removed => removed.at(&path)?,
+        }
+        // If a crash restored this segment but not the next, the gap would prevent the start.
+        fs.sync_dir(dir).at(dir)?;
+        return Ok(Some(path));
+    }
+    Ok(None)
 }
 
 /// Deletes the oldest `.snap` and `.snap.db` files until `keep` of each kind remain

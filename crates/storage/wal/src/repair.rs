@@ -1,5 +1,6 @@
 //! Repair of a torn WAL tail.
 
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use disk::{File, Fs, LockKind, OpenOptions};
@@ -11,10 +12,13 @@ use crate::names::list_segments;
 use crate::reader::{Decoder, Source};
 
 /// Size of one read and write when copying a segment.
-const COPY_CHUNK_BYTES: usize = 1 << 20;
+const COPY_CHUNK_BYTES: usize = 64 << 10;
+/// The copy of the intact records may take this fraction of the free disk space.
+const FREE_SPACE_DIVISOR: u64 = 4;
 
 /// Truncates the last segment after its last complete record, if it ends inside a record. A copy of
-/// the original is kept as `<name>.broken`. Does nothing if the segment ends cleanly.
+/// the original is kept as `<name>.broken`, as far as the disk has room. Does nothing if the
+/// segment ends cleanly.
 ///
 /// Any other corruption, such as a wrong checksum or length that a torn write cannot explain, is an
 /// error. It may affect acknowledged entries, so the operator must decide what to do.
@@ -24,7 +28,7 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
     let path = dir.join(name);
     let file = fs.open(&path, OpenOptions::write()).at(&path)?;
     match file.try_lock(LockKind::OpenFileWrite) {
-        Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => return Err(Error::Locked),
+        Err(e) if e.kind() == ErrorKind::WouldBlock => return Err(Error::Locked),
         other => other.at(&path)?,
     }
     tracing::info!(path = %path.display(), "repairing");
@@ -52,7 +56,7 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
             position,
         });
     }
-    save_broken_copy(fs, file.as_ref(), &path)?;
+    save_broken_copy(fs, file.as_ref(), &path, position)?;
     file.set_len(decoder.valid_offset()).at(&path)?;
     file.sync_all().at(&path)?;
     tracing::info!(path = %path.display(), error = %torn, "repaired");
@@ -65,7 +69,7 @@ const MAX_SEARCH_BYTES: u64 = 128 << 20;
 /// Returns whether the claimed length of the frame at `position` spans further records. In that
 /// case the length word is corrupt rather than torn, and truncating the log there would discard
 /// acknowledged entries.
-fn spans_later_records(file: &dyn File, position: u64) -> std::io::Result<bool> {
+fn spans_later_records(file: &dyn File, position: u64) -> io::Result<bool> {
     let start = position + LENGTH_WORD_BYTES as u64;
     let size = file.len()?;
     if start >= size {
@@ -105,25 +109,51 @@ fn frame_at(bytes: &[u8]) -> Option<(Record<'_>, usize)> {
         .then_some((record, LENGTH_WORD_BYTES + length + padding))
 }
 
-/// Copies the torn segment to `<name>.broken` for later inspection.
-fn save_broken_copy(fs: &dyn Fs, file: &dyn File, path: &Path) -> Result<(), Error> {
+/// Copies the segment to `<name>.broken` for later inspection. No start reads the copy, so on a
+/// tight disk it has only the bytes from `torn_at` on, and on a full one it is omitted.
+fn save_broken_copy(fs: &dyn Fs, file: &dyn File, path: &Path, torn_at: u64) -> Result<(), Error> {
     let mut name = path.as_os_str().to_owned();
     name.push(".broken");
     let copy_path = PathBuf::from(name);
+    let free = fs.free_space(&disk::parent(path)).unwrap_or(u64::MAX);
+    let start = if torn_at <= free / FREE_SPACE_DIVISOR {
+        0
+    } else {
+        torn_at
+    };
+    match copy_sparsely(fs, file, start, &copy_path) {
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+            ) =>
+        {
+            tracing::warn!(path = %path.display(), %error, "no room for a copy of the torn WAL segment");
+            let _ = fs.remove_file(&copy_path);
+            Ok(())
+        }
+        copied => copied.at(&copy_path),
+    }
+}
+
+/// Copies the bytes from `offset` on to the same offsets of a new file. Chunks of zeros become holes.
+fn copy_sparsely(fs: &dyn Fs, file: &dyn File, mut offset: u64, to: &Path) -> io::Result<()> {
     let options = OpenOptions {
         truncate: true,
         ..OpenOptions::create()
     };
-    let copy = fs.open(&copy_path, options).at(&copy_path)?;
-    let mut chunk = vec![0; COPY_CHUNK_BYTES];
-    let mut offset = 0;
+    let copy = fs.open(to, options)?;
+    let (mut chunk, zeros) = (vec![0; COPY_CHUNK_BYTES], vec![0; COPY_CHUNK_BYTES]);
     loop {
-        let n = file.read_at(&mut chunk, offset).at(path)?;
+        let n = file.read_at(&mut chunk, offset)?;
         if n == 0 {
             break;
         }
-        copy.write_all_at(&chunk[..n], offset).at(&copy_path)?;
+        if chunk[..n] != zeros[..n] {
+            copy.write_all_at(&chunk[..n], offset)?;
+        }
         offset += n as u64;
     }
-    copy.sync_all().at(&copy_path)
+    copy.set_len(offset)?;
+    copy.sync_all()
 }

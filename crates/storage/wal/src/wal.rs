@@ -17,10 +17,10 @@ use crate::names::{SegmentName, is_preallocated, was_interrupted};
 use crate::pipeline::Pipeline;
 use crate::reader::{Decoder, Source};
 use crate::replay::{OpenSegment, Recovered, Replay, TailPolicy, open_segments};
-use crate::{Error, Options, WalSnapshot, repair};
+use crate::{Error, Options, WalSnapshot, purge, repair};
 
 /// Free disk space, in segments, that [`Wal::retain_after`] leaves in addition to as much as it
-/// retains. It covers the writes until released segments are purged.
+/// retains. It covers the writes until released segments are purged. With less, space is short.
 const SPARE_SEGMENTS: u64 = 4;
 
 /// A WAL that is open for writing. All segments from the one at which it was opened stay locked
@@ -187,6 +187,10 @@ impl Wal {
             put_initial_records(&mut appender, metadata.as_deref(), &state);
             appender.sync()?;
         }
+        // Only now is the snapshot record known to be durable. The pipeline needs the room.
+        if replay.matched && options.applied >= start.index {
+            make_room_at_start(fs.as_ref(), dir, min_free_bytes(&options));
+        }
         let pipeline = Pipeline::start(Arc::clone(&fs), dir, &options)?;
         let wal = Self {
             fs,
@@ -320,6 +324,23 @@ impl Wal {
     pub fn release_to(&mut self, index: u64) {
         self.released_to = index;
         self.release();
+        self.make_room();
+    }
+
+    /// Returns the free disk space below which released segments are deleted at once, or 0 without
+    /// [`Options::makes_room`].
+    pub fn min_free_bytes(&self) -> u64 {
+        min_free_bytes(&self.options)
+    }
+
+    /// Returns whether disk space is short, and a snapshot could release a segment.
+    pub fn wants_snapshot(&self) -> bool {
+        self.segments.len() > 1
+            && purge::is_short(self.fs.as_ref(), &self.dir, self.min_free_bytes())
+    }
+
+    fn make_room(&self) {
+        purge::make_room(self.fs.as_ref(), &self.dir, self.min_free_bytes());
     }
 
     /// Exempts the entries after `index` from [`Wal::release_to`] until the next call, but only
@@ -405,6 +426,9 @@ impl Wal {
         self.appender.sync()?;
         self.needs_sync = false;
 
+        // The disk may have no room for the retained segments any more.
+        self.release();
+        self.make_room();
         let prepared = self.pipeline.take()?;
         let seq = self.segments[self.segments.len() - 1].name.seq;
         let name = SegmentName {
@@ -429,8 +453,6 @@ impl Wal {
             "frames are aligned"
         );
         self.segments.push(OpenSegment { name, source });
-        // The disk may have no room for the retained segments any more.
-        self.release();
         Ok(())
     }
 
@@ -463,6 +485,24 @@ impl Wal {
             self.pipeline.mark_unclean();
         }
         result
+    }
+}
+
+fn min_free_bytes(options: &Options) -> u64 {
+    if options.makes_room {
+        SPARE_SEGMENTS.saturating_mul(options.segment_size)
+    } else {
+        0
+    }
+}
+
+/// Frees the space that the previous process has left allocated, if the disk is short of it.
+fn make_room_at_start(fs: &dyn Fs, dir: &Path, min_free: u64) {
+    if purge::is_short(fs, dir, min_free) {
+        // The pipeline begins with `0.tmp`, and would reuse this file only after the next cut.
+        let unused = fs.open(&dir.join("1.tmp"), OpenOptions::write());
+        let _ = unused.and_then(|file| file.set_len(0));
+        purge::make_room(fs, dir, min_free);
     }
 }
 

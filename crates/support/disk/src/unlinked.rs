@@ -75,6 +75,8 @@ pub(crate) fn on_close(file: &File) {
     };
     if metadata.nlink() == 0
         && metadata.len() > TRUNCATE_STEP_BYTES
+        // On a tight disk, the caller may need the space as soon as the file is closed.
+        && fstatvfs(file).is_ok_and(|stats| has_headroom(free_bytes(&stats), metadata.len()))
         && let Ok(file) = file.try_clone()
     {
         threads::local::<Truncation>().push(file, metadata.len());

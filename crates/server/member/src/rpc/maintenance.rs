@@ -77,7 +77,6 @@ impl Maintenance for Member {
 
     async fn defragment(&self, deadline: Option<Instant>) -> Result<(), api::Error> {
         tracing::info!("starting defragment");
-        let backend = Arc::clone(&self.backend);
         let (serving, stop_serving) = (
             Arc::clone(&self.serving),
             self.limits.stop_serving_on_defrag,
@@ -104,13 +103,7 @@ impl Maintenance for Member {
                 serving.set_suspended(true);
             }
             // Do not throttle while the member reports NOT_SERVING, so that it serves again sooner.
-            let result = space.defragment(|| {
-                if stop_serving {
-                    backend.defrag()
-                } else {
-                    backend.defrag_throttled(throttle_budget)
-                }
-            });
+            let result = space.defragment_manually((!stop_serving).then_some(throttle_budget));
             match &result {
                 Ok(()) => tracing::info!("finished defragment"),
                 Err(error) => tracing::warn!(%error, "failed to defragment"),

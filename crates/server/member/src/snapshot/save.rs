@@ -4,6 +4,7 @@
 //! in the database, which must be committed up to the snapshot's index first.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::raftpb::{ConfState, Snapshot, SnapshotMetadata};
 use apply::{SnapshotPlan, StateMachine};
@@ -15,6 +16,9 @@ use crate::Member;
 /// etcd takes an in-memory snapshot after this many entries. Stele's needs no member list, but
 /// dashboards use the metrics that etcd updates when it builds one.
 const ENTRIES_PER_MEMORY_SNAPSHOT: u64 = 100;
+/// Size of the applied entries between two checks of the WAL's disk: an eighth of a segment, so
+/// that one segment is released well before the next is full.
+const BYTES_PER_DISK_CHECK: usize = 8_000_000;
 
 /// Decides when a snapshot is due and writes it in the background.
 pub struct Snapshots {
@@ -22,6 +26,10 @@ pub struct Snapshots {
     /// Index at which etcd would have taken its last in-memory snapshot.
     last_memory_snapshot: u64,
     writer: Arc<Writer>,
+    /// Size of the entries that were applied since the last check of the WAL's disk.
+    unchecked_bytes: usize,
+    /// Set by a check that has found disk space short.
+    is_disk_short: Arc<AtomicBool>,
 }
 
 impl Snapshots {
@@ -32,6 +40,8 @@ impl Snapshots {
             plan: SnapshotPlan::new(interval_entries, last, required_at),
             last_memory_snapshot: last,
             writer: Arc::default(),
+            unchecked_bytes: 0,
+            is_disk_short: Arc::default(),
         }
     }
 
@@ -43,6 +53,22 @@ impl Snapshots {
     /// Counts an applied entry of this size towards the next snapshot.
     pub fn add_entry(&mut self, bytes: usize) {
         self.plan.add_entry(bytes);
+        self.unchecked_bytes += bytes;
+    }
+
+    /// Forces snapshots while disk space is short, because only a snapshot releases WAL segments.
+    /// The check runs on another thread, so its result applies to a later batch.
+    fn force_if_disk_is_short(&mut self, member: &Member) {
+        if self.is_disk_short.load(Ordering::Relaxed) {
+            self.is_disk_short.store(false, Ordering::Relaxed);
+            self.plan.force();
+        }
+        if self.unchecked_bytes >= BYTES_PER_DISK_CHECK {
+            self.unchecked_bytes = 0;
+            let (space, is_short) = (Arc::clone(&member.space), Arc::clone(&self.is_disk_short));
+            let check = async move { is_short.store(space.is_wal_disk_short(), Ordering::Relaxed) };
+            member.runtime.spawn(Box::pin(check));
+        }
     }
 
     /// Returns the index of the last snapshot.
@@ -64,6 +90,7 @@ impl Snapshots {
         conf_state: &ConfState,
         applied: u64,
     ) {
+        self.force_if_disk_is_short(member);
         let due = self.plan.is_due(applied);
         let position = machine.position_at(applied).filter(|_| due);
         // A forced snapshot cannot be deferred to the next batch, because an idle cluster has none.

@@ -273,7 +273,7 @@ async fn purge(member: Arc<Member>, keep: Retention) {
     }
     while !member.is_stopping() {
         let (fs, dirs) = (Arc::clone(&member.files.fs), dirs.clone());
-        let applied = member.applied();
+        let (applied, min_free) = (member.applied(), member.space.wal_min_free_bytes);
         let purge = move || {
             // Both run even if one fails: the WAL would fill the disk.
             let snapshots = wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots, applied);
@@ -281,6 +281,8 @@ async fn purge(member: Arc<Member>, keep: Retention) {
             for error in [snapshots, segments].into_iter().filter_map(Result::err) {
                 tracing::error!(%error, "failed to purge files");
             }
+            // The WAL does this as it grows, but other files can fill the disk too.
+            wal::purge::make_room(fs.as_ref(), &dirs.wal, min_free);
         };
         match member.runtime.blocking("purge", purge).await {
             Ok(()) | Err(api::Error::Stopped) => {}

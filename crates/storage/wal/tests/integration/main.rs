@@ -12,3 +12,4 @@ mod hostile;
 mod read_back;
 mod roundtrip;
 mod rules;
+mod tight_disk;

@@ -28,7 +28,7 @@ fn repetitions(long: usize) -> usize {
 }
 
 /// Moves a member's data directory to `mount` and restarts the member.
-fn move_to(server: &mut Server, mount: &Tmpfs) {
+pub(super) fn move_to(server: &mut Server, mount: &Tmpfs) {
     server.stop();
     let (old, new) = (server.data_dir().to_path_buf(), mount.path().join("data"));
     files::copy_dir(&old, &new);

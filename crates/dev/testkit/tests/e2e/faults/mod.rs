@@ -19,5 +19,6 @@ mod refusals;
 mod request_ids;
 mod sigkill;
 mod succession;
+mod tight_disks;
 mod upstream_bugs;
 mod watch_memory;

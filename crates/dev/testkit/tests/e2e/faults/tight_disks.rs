@@ -1,0 +1,177 @@
+//! Members on small volumes: they free WAL segments in time, lose no acknowledged write, and leave a
+//! directory on which etcd starts.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+
+use disk::{Fs as _, OpenOptions, RealFs};
+use testkit::grpc::Clients;
+use testkit::inject::tmpfs::Tmpfs;
+use testkit::{Cluster, Server, Version, files, interop, need, own, wait};
+
+const PURGED_EARLY: &str = "purged a WAL segment early";
+
+fn start(mount: &Tmpfs, args: &[&str]) -> Server {
+    let builder = Server::builder(own::etcd()).data_dir(mount.path().join("data"));
+    let server = builder.args(args).start().unwrap();
+    // The free space is stable only once the next segment is preallocated.
+    let next = server.data_dir().join("member/wal/0.tmp");
+    let is_allocated = || (fs::metadata(&next).ok()?.len() == wal::SEGMENT_SIZE).then_some(());
+    wait::until(wait::TIMEOUT, is_allocated).unwrap();
+    server
+}
+
+/// Fills the volume with a foreign file, except for `mebibytes`.
+fn leave_free(mount: &Tmpfs, mebibytes: u64) {
+    let filler = RealFs
+        .open(&mount.path().join("filler"), OpenOptions::create())
+        .unwrap();
+    filler.set_len(0).unwrap();
+    let free = RealFs.free_space(mount.path()).unwrap();
+    filler.allocate(free - (mebibytes << 20)).unwrap();
+}
+
+fn segments(server: &Server) -> usize {
+    let entries = fs::read_dir(server.data_dir().join("member/wal")).unwrap();
+    let paths = entries.map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.extension() == Some("wal".as_ref()))
+        .count()
+}
+
+/// Repeats a request that may time out on a busy machine.
+async fn retry<T>(mut request: impl AsyncFnMut() -> Result<T, tonic::Status>) -> T {
+    let begin = std::time::Instant::now();
+    loop {
+        match request().await {
+            Ok(response) => return response,
+            Err(error) => assert!(begin.elapsed() < wait::TIMEOUT, "{error}"),
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+}
+
+/// For each number, adds a small key to the database and 1 MB to the WAL.
+async fn write(server: &Server, numbers: std::ops::Range<u32>) {
+    let (mut clients, absent) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    for number in numbers {
+        retry(async || clients.delete(&absent).await).await;
+        retry(async || clients.put(&number.to_string(), "v").await).await;
+    }
+}
+
+async fn assert_written(server: &Server, count: u32) {
+    let mut clients = Clients::new(&server.url());
+    for number in 0..count {
+        let (found, _) = retry(async || clients.get(&number.to_string(), 0).await).await;
+        assert!(found.is_some(), "key {number} is lost");
+    }
+}
+
+/// Without timed commits, the newest writes are only in the WAL at each kill.
+#[tokio::test]
+async fn member_writes_more_than_its_volume_holds_and_etcd_starts_after_a_kill() {
+    let real = need!(interop::etcd(Version::V37));
+    let mount = need!(Tmpfs::mount(220));
+    let mut server = start(&mount, &["--backend-batch-interval=1h"]);
+    for (from, to) in [(0, 65), (65, 137), (137, 290)] {
+        server.kill();
+        server.restart().unwrap();
+        write(&server, from..to).await;
+    }
+    server.wait_for_log(PURGED_EARLY);
+    server.wait_storage_version();
+    write(&server, 290..292).await;
+    server.kill();
+    mount.resize(400);
+    server.restart_as(real).unwrap();
+    assert_written(&server, 292).await;
+}
+
+#[tokio::test]
+async fn start_on_a_full_volume_frees_segments_unless_all_must_be_kept() {
+    let mount = need!(Tmpfs::mount(300));
+    let mut server = start(&mount, &["--max-wals=0", "--snapshot-count=10"]);
+    write(&server, 0..140).await;
+    server.kill();
+    server.restart().unwrap();
+    server.kill();
+    assert_eq!(segments(&server), 3);
+    leave_free(&mount, 0);
+    server.set_args(&[]);
+    server.restart().unwrap();
+    write(&server, 140..141).await;
+    wait::until(wait::TIMEOUT, || (segments(&server) == 1).then_some(())).unwrap();
+    server.kill();
+    server.restart().unwrap();
+    assert_written(&server, 141).await;
+}
+
+/// Raft's log still lists the entries that the follower needs, but neither memory nor the WAL of
+/// any member has them.
+#[tokio::test]
+async fn follower_gets_a_snapshot_if_its_entries_were_purged() {
+    let mounts = [need!(Tmpfs::mount(220)), need!(Tmpfs::mount(220))];
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--memory-budget-bytes=67108864"]);
+    for (server, mount) in cluster.servers.iter_mut().zip(&mounts) {
+        super::disruptions::move_to(server, mount);
+    }
+    cluster.assert_same_history().await;
+    cluster.servers[2].kill();
+    write(&cluster.servers[0], 0..110).await;
+    for server in &cluster.servers[..2] {
+        server.wait_for_log(PURGED_EARLY);
+    }
+    cluster.servers[2].restart().unwrap();
+    assert_written(&cluster.servers[2], 110).await;
+    cluster.assert_same_history().await;
+}
+
+/// Appends the first sectors of a record of 8,000 bytes.
+fn tear_tail(server: &Server) {
+    let path = files::last_wal(server.data_dir());
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let (mut end, mut word) = (0, [0; 8]);
+    loop {
+        file.read_exact_at(&mut word, end).unwrap();
+        match u64::from_le_bytes(word) % (1 << 56) {
+            0 => break,
+            length => end += 8 + length.next_multiple_of(8),
+        }
+    }
+    let frame = [&8000_u64.to_le_bytes()[..], &[b'x'; 2000]].concat();
+    file.write_all_at(&frame, end).unwrap();
+}
+
+#[tokio::test]
+async fn torn_tail_is_repaired_without_room_for_a_copy() {
+    for free in [40, 4, 0] {
+        let mount = need!(Tmpfs::mount(200));
+        let mut server = start(&mount, &[]);
+        write(&server, 0..6).await;
+        server.kill();
+        tear_tail(&server);
+        leave_free(&mount, free);
+        server.respawn();
+        server.wait_for_log("repaired WAL");
+        let copy = files::last_wal(server.data_dir()).with_extension("wal.broken");
+        assert_eq!(copy.exists(), free > 0);
+        // The database cannot grow on a full volume.
+        if free > 0 {
+            assert_written(&server, 6).await;
+        }
+    }
+}
+
+#[test]
+fn manual_defragmentation_leaves_room_for_the_log() {
+    let mount = need!(Tmpfs::mount(300));
+    let server = start(&mount, &[]);
+    leave_free(&mount, 90);
+    let etcdctl = server.etcdctl(own::etcdctl());
+    let defrag = ["defrag", "--command-timeout=60s", "--dial-timeout=60s"];
+    let error = etcdctl.run(defrag).err();
+    assert!(error.contains("not enough disk space"), "{error}");
+    mount.resize(500);
+    etcdctl.ok(&defrag);
+}

@@ -1,0 +1,84 @@
+//! Deletion of segments while disk space is short.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use api::raftpb::HardState;
+use disk::testing::RecordingFs;
+use wal::{Options, Preallocation, Wal};
+
+use crate::common::{METADATA, entry, segment_names, small_segments, snapshot};
+
+const LAST: u64 = 80;
+
+fn options(makes_room: bool, applied: u64) -> Options {
+    Options {
+        makes_room,
+        applied,
+        no_sync: true,
+        ..small_segments(Preallocation::OnDemand)
+    }
+}
+
+/// Writes five segments, and then the record of a snapshot at `index`.
+fn write(disk: &Arc<RecordingFs>, dir: &Path, index: u64) -> Wal {
+    let mut wal = Wal::create(disk.clone(), dir, METADATA, options(true, 0)).unwrap();
+    for commit in 1..=LAST {
+        let state = HardState {
+            term: 1,
+            vote: 1,
+            commit,
+        };
+        wal.save(Some(&state), &[entry(1, commit, 1000)]).unwrap();
+    }
+    wal.save_snapshot(&snapshot(1, index)).unwrap();
+    wal
+}
+
+#[test]
+fn full_disk_keeps_every_entry_after_the_snapshot() {
+    // The range includes both sides of a segment boundary.
+    for index in 25..45 {
+        let root = tempfile::tempdir().unwrap();
+        let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
+        let dir = root.path().join("wal");
+        disk.set_free_space(0);
+        let mut wal = write(&disk, &dir, index);
+        let before = segment_names(&dir);
+        assert_eq!(
+            wal.read(1..LAST + 1, usize::MAX).unwrap().len() as u64,
+            LAST
+        );
+        wal.release_to(index);
+        let after = segment_names(&dir);
+        assert!(after.len() < before.len() && before.ends_with(&after));
+        let needed = wal.read(index + 1..LAST + 1, usize::MAX).unwrap();
+        assert_eq!(needed.len() as u64, LAST - index);
+        drop(wal);
+        // The first start may delete a further segment.
+        for _ in 0..2 {
+            let start = wal::newest_snapshot(disk.as_ref(), &dir).unwrap().unwrap();
+            let (_, log) = Wal::open(disk.clone(), &dir, &start, options(true, index)).unwrap();
+            assert_eq!(log.entries, needed);
+        }
+    }
+}
+
+#[test]
+fn start_deletes_segments_only_if_space_is_short_and_the_database_covers_them() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
+    let dir = root.path().join("wal");
+    drop(write(&disk, &dir, 60));
+    let count = segment_names(&dir).len();
+    let deletes = |free, index, options| {
+        disk.set_free_space(free);
+        Wal::open(disk.clone(), &dir, &snapshot(1, index), options).unwrap();
+        segment_names(&dir).len() < count
+    };
+    assert!(!deletes(1 << 20, 60, options(true, 60)));
+    assert!(!deletes(0, 60, options(false, 60)));
+    assert!(!deletes(0, 60, options(true, 59)));
+    assert!(!deletes(0, 70, options(true, 70)), "no such snapshot");
+    assert!(deletes(0, 60, options(true, 60)));
+}
