@@ -45,6 +45,7 @@ mod restore;
 mod revision;
 mod rows;
 mod scrubber;
+mod seen_records;
 mod shortlist;
 mod span;
 mod state;

@@ -161,7 +161,7 @@ impl Hold {
             Holding::Pinned(pinned) => ValueSource::Frozen(pinned.view.clone()),
             Holding::Released => return Err(Error::Closed),
         };
-        let loaded = rows::load(store, epoch, &values, rows);
+        let loaded = rows::load(store, epoch, &values, rows, rows::Extent::Batch);
         let loaded = store.unless_replaced(loaded, &values, epoch)?;
         loaded.ok_or(Error::Closed)
     }

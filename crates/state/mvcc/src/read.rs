@@ -251,7 +251,7 @@ impl Store {
         values: &ValueSource,
         rows: &mut [Row],
     ) -> Result<(), Error> {
-        let loaded = rows::load(self, epoch, values, rows)?;
+        let loaded = rows::load(self, epoch, values, rows, rows::Extent::Whole)?;
         self.offer_to_cache(rows, loaded);
         Ok(())
     }

@@ -11,6 +11,16 @@ use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 /// Maximum number of values per lookup in the backend's uncommitted batches, during which writes
 /// are blocked.
 const MAX_VALUES_PER_LOOKUP: usize = 256;
+/// Maximum number of values that a read loads without read-ahead.
+const MAX_POINT_READS: usize = 16;
+
+/// How much of a read its rows are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    Whole,
+    /// One batch of a long response. Read-ahead serves the next ones, however few rows it has.
+    Batch,
+}
 
 /// One key of the result.
 #[derive(Clone, Debug)]
@@ -93,6 +103,7 @@ pub(crate) fn load(
     epoch: u64,
     values: &ValueSource,
     rows: &mut [Row],
+    extent: Extent,
 ) -> Result<Vec<usize>, Error> {
     let mut corrupt = None;
     let missing: Vec<usize> = (0..rows.len()).filter(|i| rows[*i].kv.is_none()).collect();
@@ -100,6 +111,7 @@ pub(crate) fn load(
     let view = newest
         .filter(|_| missing.len() > MAX_VALUES_PER_LOOKUP)
         .map(|newest| values.view_until(newest));
+    let is_point_read = extent == Extent::Whole && missing.len() <= MAX_POINT_READS;
     for chunk in missing.chunks(MAX_VALUES_PER_LOOKUP) {
         let keys: Vec<_> = chunk
             .iter()
@@ -107,6 +119,10 @@ pub(crate) fn load(
             .collect();
         let found = match &view {
             Some(view) => view.get_many(Bucket::Key, &keys)?,
+            None if is_point_read => {
+                let found = keys.iter().map(|key| values.get(key));
+                found.collect::<Result<_, _>>()?
+            }
             None => values.get_many(&keys)?,
         };
         for (i, value) in chunk.iter().zip(found) {

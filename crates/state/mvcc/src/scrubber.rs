@@ -5,6 +5,8 @@ use std::ops::ControlFlow;
 use backend::View;
 
 use crate::image::{MAX_MAPPED_BYTES, ScanState, each_record};
+use crate::seen_records::SeenRecords;
+use crate::state::State;
 use crate::{Error, Revision, Verifier};
 
 /// Maximum number of records verified per step.
@@ -29,8 +31,12 @@ struct Pass {
     next: Vec<u8>,
     /// The epoch of the database that the pass reads.
     epoch: u64,
-    /// The compacted revision when the pass began.
-    compacted: i64,
+    /// The last compaction that had finished when the pass began.
+    finished: i64,
+    /// The current revision when the pass began.
+    current: i64,
+    /// The records up to `current` that the pass has read.
+    seen: SeenRecords,
     /// The pass did not begin at the first record.
     is_partial: bool,
     /// Number of records that match the index.
@@ -53,13 +59,15 @@ impl Scrubber {
     }
 
     /// Begins a new pass if the last one is complete or the database has been replaced.
-    fn begin(&mut self, epoch: u64, compacted: i64, current: i64) {
+    fn begin(&mut self, state: &State, finished: i64) {
+        let (epoch, compacted, current) = (state.epoch, state.compacted, state.current);
         if !self.pass.next.is_empty() && self.pass.epoch == epoch {
             return;
         }
         self.pass = Pass {
             epoch,
-            compacted,
+            finished,
+            current,
             ..Pass::default()
         };
         if let Some(offset) = self.offset.take() {
@@ -91,9 +99,14 @@ impl Verifier<'_> {
             // The database is being replaced.
             return Ok(false);
         }
-        scrubber.begin(state.epoch, state.compacted, state.current);
-        let backend = state.backend.clone();
+        scrubber.begin(&state, finished);
+        let (backend, records) = (state.backend.clone(), state.revisions);
         drop(state);
+        let pass = &mut scrubber.pass;
+        if pass.next.is_empty() {
+            // Allocated without the lock. A partial pass needs no filter.
+            pass.seen = SeenRecords::new(records, finished);
+        }
         let view = backend.view().with_checked_reads();
         let step = self.scrub_step(&view, scrubber, finished, should_continue);
         if scrubber.read >= MAX_MAPPED_BYTES {
@@ -132,6 +145,9 @@ impl Verifier<'_> {
             }
             records += 1;
             bytes += key.len() + value.len();
+            if Revision::parse(key).is_ok_and(|(revision, _)| revision.main <= pass.current) {
+                pass.seen.insert(key, crc32c::crc32c(value));
+            }
             self.queue_record(&mut scan, pass.epoch, key, value)?;
             Ok(ControlFlow::Continue(()))
         })?;
@@ -145,7 +161,7 @@ impl Verifier<'_> {
         }
         let is_complete = pass.next.is_empty() && !pass.is_partial;
         let is_inconsistent = (scan.has_unknown && finished == self.0.compact_revision())
-            || (is_complete && self.may_lack_records(pass, finished)?);
+            || (is_complete && self.may_lack_records(pass)?);
         if is_inconsistent && !pass.is_conclusive {
             pass.is_conclusive = true;
             // Only a comparison against one consistent image is conclusive.
@@ -154,14 +170,27 @@ impl Verifier<'_> {
         Ok(is_complete)
     }
 
-    /// Returns whether the pass saw fewer records than the index has, or a compaction has
-    /// invalidated the count.
-    fn may_lack_records(self, pass: &Pass, finished: i64) -> Result<bool, Error> {
+    /// Returns whether the index has records that the pass did not see.
+    fn may_lack_records(self, pass: &Pass) -> Result<bool, Error> {
         let mut indexed = 0;
         self.0.each_entry(pass.epoch, &mut |entry| {
             indexed += entry.len_until(pass.last);
         })?;
-        let is_unchanged = [finished, self.0.compact_revision()] == [pass.compacted; 2];
-        Ok(!is_unchanged || pass.matched < indexed)
+        if pass.matched < indexed || self.0.compact_revision() == pass.finished {
+            return Ok(pass.matched < indexed);
+        }
+        // A compaction has invalidated the count.
+        let mut is_lacking = false;
+        self.0.each_entry(pass.epoch, &mut |entry| {
+            for (change, tombstone) in entry.changes() {
+                let revision = change.revision();
+                is_lacking |= revision.main <= pass.current
+                    && revision <= pass.last
+                    && pass
+                        .seen
+                        .lacks(revision.key(tombstone).as_ref(), change.checksum);
+            }
+        })?;
+        Ok(is_lacking)
     }
 }

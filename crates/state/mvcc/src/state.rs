@@ -117,6 +117,13 @@ pub(crate) enum ValueSource {
 }
 
 impl ValueSource {
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, backend::Error> {
+        match self {
+            Self::Live(backend) => backend.get(Bucket::Key, key.as_ref()),
+            Self::Frozen(view) => view.get(Bucket::Key, key.as_ref()),
+        }
+    }
+
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         keys: &[K],

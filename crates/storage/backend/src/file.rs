@@ -16,9 +16,10 @@ pub(crate) fn borrow<'t>(
     Ok(bucket.get(key)?)
 }
 
-/// Returns a copy of the value of `key` in `tx`.
+/// Returns a copy of the value of `key` in `tx`. Reads no more pages from the disk than it needs.
 pub(crate) fn get(tx: &bbolt::ReadTx, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
-    Ok(borrow(tx, bucket, key)?.map(Bytes::copy_from_slice))
+    let value = tx.get_without_read_ahead(bucket.name().as_bytes(), key)?;
+    Ok(value.map(Bytes::copy_from_slice))
 }
 
 /// A key and its value.

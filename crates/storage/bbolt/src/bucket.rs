@@ -60,11 +60,29 @@ impl<'a> Bucket<'a> {
         element_in(&self.leaf(key)?, key)
     }
 
+    /// Like [`Bucket::element`], but reads only the pages that it needs from the disk.
+    pub(crate) fn element_without_read_ahead(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<Element<'a>>, Error> {
+        let leaf = self.descend(key, |node| self.space.view_without_read_ahead(node))?;
+        let element = element_in(&leaf, key)?;
+        Ok(element.inspect(|element| self.space.request_element(&leaf, element)))
+    }
+
     /// Returns the leaf in which `key` belongs.
     fn leaf(&self, key: &[u8]) -> Result<View<'a>, Error> {
+        self.descend(key, |node| self.space.view(node))
+    }
+
+    fn descend(
+        &self,
+        key: &[u8],
+        open: impl Fn(NodeRef<'a>) -> Result<View<'a>, Error>,
+    ) -> Result<View<'a>, Error> {
         let mut node = self.root;
         for _ in 0..MAX_DEPTH {
-            let view = self.space.view(node)?;
+            let view = open(node)?;
             if view.is_leaf() {
                 return Ok(view);
             }

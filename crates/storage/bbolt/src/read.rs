@@ -10,7 +10,7 @@ use crate::bucket::{Bucket, BucketNames};
 use crate::check::{self, CheckError};
 use crate::db::DbInner;
 use crate::error::Error;
-use crate::format::Meta;
+use crate::format::{ELEMENT_BUCKET, Meta};
 use crate::space::{NodeRef, Space};
 
 /// A read transaction: a state of the database that later commits do not affect. Clones share the
@@ -83,6 +83,22 @@ impl ReadTx {
     /// Returns a top-level bucket.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket<'_>>, Error> {
         self.root().bucket(name)
+    }
+
+    /// Returns the value of `key` in a top-level bucket. Unlike [`Bucket::get`], this reads only the
+    /// pages that it needs from the disk, at the cost of about one system call.
+    pub fn get_without_read_ahead(
+        &self,
+        bucket: &[u8],
+        key: &[u8],
+    ) -> Result<Option<&[u8]>, Error> {
+        let bucket = self.root().element_without_read_ahead(bucket)?;
+        let Some(bucket) = bucket.filter(|it| it.flags & ELEMENT_BUCKET != 0) else {
+            return Ok(None);
+        };
+        let element = Bucket::from_value(self.space(), bucket)?.element_without_read_ahead(key)?;
+        let element = element.filter(|it| it.flags & ELEMENT_BUCKET == 0);
+        Ok(element.map(|it| it.value))
     }
 
     /// Returns the names of the top-level buckets in ascending order.

@@ -11,6 +11,11 @@ use crate::page::{Element, Location, Page};
 
 /// Number of bytes that checked reads prefault at once.
 const PREFAULT_WINDOW_BYTES: u64 = 64 << 10;
+/// Size of the largest node that a point read requests as a whole. Of a larger one, it requests the
+/// keys and one value.
+const MAX_REQUESTED_NODE_BYTES: usize = 32 << 10;
+/// Maximum number of keys requested from a larger node. bbolt splits a node that has more.
+const MAX_REQUESTED_KEYS: usize = 4;
 
 /// Everything a transaction can see: the pages of its state of the file and, in a write transaction,
 /// the nodes it has changed.
@@ -176,6 +181,33 @@ impl<'a> Space<'a> {
             (0, _) => self.mapped(location.offset, len as u64).unwrap_or(&[]),
             (_, Some(nodes)) => nodes.arena.get(location, len),
             (_, None) => &[],
+        }
+    }
+
+    /// Like [`Space::view`], but first [requests](Map::request) what a search of the node reads.
+    pub(crate) fn view_without_read_ahead(&self, node: NodeRef<'a>) -> Result<View<'a>, Error> {
+        let NodeRef::Page(id) = node else {
+            return self.view(node);
+        };
+        let offset = id.saturating_mul(self.page_size);
+        self.map.request(offset, self.page_size);
+        let page = self.page(id)?;
+        if page.len() > MAX_REQUESTED_NODE_BYTES {
+            for index in 0..page.count().min(MAX_REQUESTED_KEYS) {
+                let (key, location) = page.key(index)?;
+                self.map.request(location.offset, key.len() as u64);
+            }
+        } else if page.len() > self.page_size() {
+            self.map.request(offset, page.len() as u64);
+        }
+        Ok(View::Page(page))
+    }
+
+    /// Requests an element of `leaf`, unless [`Space::view_without_read_ahead`] has done so.
+    pub(crate) fn request_element(&self, leaf: &View<'a>, element: &Element<'a>) {
+        if matches!(leaf, View::Page(page) if page.len() > MAX_REQUESTED_NODE_BYTES) {
+            let len = element.key.len() + element.value.len();
+            self.map.request(element.location.offset, len as u64);
         }
     }
 

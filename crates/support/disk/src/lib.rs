@@ -8,11 +8,13 @@
 
 mod ownership;
 mod real;
+mod recent;
 pub mod testing;
 mod unlinked;
 mod write_behind;
 
 use std::io;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -147,7 +149,8 @@ pub struct Map {
     inner: memmap2::MmapRaw,
     /// Keeps the file in use while it is mapped, because an unlinked file is truncated once it is
     /// unused.
-    _file: Arc<real::SharedFile>,
+    file: Arc<real::SharedFile>,
+    requested: recent::RecentRanges,
 }
 
 /// Number of mapped bytes released per system call. Other threads that allocate memory block during
@@ -201,6 +204,15 @@ impl Map {
                 let start = self.as_ptr().add(start);
                 libc::madvise(start.cast_mut().cast(), len, libc::MADV_DONTNEED);
             }
+        }
+    }
+
+    /// Starts reading exactly this range into the page cache. An access to an uncached page would
+    /// otherwise read the device's whole read-ahead window around it. Errors are ignored.
+    pub fn request(&self, offset: u64, len: u64) {
+        if len > 0 && self.requested.insert(offset, len) {
+            let advice = rustix::fs::Advice::WillNeed;
+            let _ = rustix::fs::fadvise(&**self.file, offset, NonZeroU64::new(len), advice);
         }
     }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rustix::fs::{CWD, FallocateFlags, FlockOperation, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
+use crate::recent::RecentRanges;
 use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, unlinked};
 
 /// The operating system's file system.
@@ -195,7 +196,8 @@ impl File for RealFile {
         options.len(len);
         Ok(Map {
             inner: options.map_raw_read_only(&**self.0)?,
-            _file: Arc::clone(&self.0),
+            file: Arc::clone(&self.0),
+            requested: RecentRanges::new(),
         })
     }
 }

@@ -624,6 +624,46 @@ fn scrubber_finds_missing_record() {
     assert!(matches!(found, Err(Error::CorruptRecord(_))), "{found:?}");
 }
 
+#[test]
+fn scrubber_stays_throttled_and_finds_a_missing_record_across_a_compaction() {
+    for loses_record in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = Member::open(dir.path());
+        let first = member.put("first", "1");
+        for number in 0..600 {
+            member.put(&format!("key-{}", number / 2), "v");
+        }
+        let last = member.delete("key-7", "");
+        if loses_record {
+            let key = mvcc::Revision::new(first, 0).key(false);
+            let lost = backend::Op::Delete {
+                bucket: backend::Bucket::Key,
+                key: bytes::Bytes::copy_from_slice(key.as_ref()),
+            };
+            member.backend.background(vec![lost]).wait().unwrap();
+        }
+        let (store, mut scrubber) = (member.store.clone(), Scrubber::default());
+        let mut step = || {
+            let records = std::cell::Cell::new(0);
+            let is_complete = store.verifier().scrub(&mut scrubber, &|| {
+                records.set(records.get() + 1);
+                true
+            })?;
+            assert!(records.get() < 150, "one step read {records:?} records");
+            Ok(is_complete)
+        };
+        let mut result: Result<bool, Error> = step();
+        member.compact(last).unwrap();
+        while matches!(result, Ok(false)) {
+            result = step();
+        }
+        match result {
+            Err(Error::CorruptRecord(revision)) if loses_record => assert_eq!(revision.main, first),
+            result => assert!(result.unwrap() && !loses_record),
+        }
+    }
+}
+
 /// Current reads, historical reads and event reads all detect the corruption.
 #[test]
 fn corrupt_record_is_never_served() {
