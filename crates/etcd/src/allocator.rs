@@ -72,6 +72,20 @@ unsafe fn release_pages(block: *mut u8, size: usize) {
     }
 }
 
+/// Runs before mimalloc's constructor. By `main`, the heap would already have several huge pages.
+// SAFETY: the section holds pointers to C functions, and this one needs nothing of Rust's runtime.
+#[unsafe(link_section = ".init_array.00098")]
+#[used]
+static DISABLE_HUGE_PAGES: extern "C" fn() = disable_huge_pages;
+
+/// Turns transparent huge pages off for the process. With the system setting `always`, one live
+/// block keeps 2 MiB resident. mimalloc's `no_thp` only keeps it from requesting them.
+extern "C" fn disable_huge_pages() {
+    let (disable, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+    // SAFETY: the call takes only integers. If a sandbox rejects it, the heap is merely larger.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, unused, unused, unused) };
+}
+
 /// Interval between calls to the allocator's collection.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 /// How much more often it runs while clients hold much memory. It then also returns memory that has

@@ -134,7 +134,8 @@ impl Builder {
             .set("initial-advertise-peer-urls", urls)
     }
 
-    /// Sets the number of threads that serve clients. 0, the default, means one per core.
+    /// Sets the number of threads that serve clients. 0, the default, means one per core, up to the
+    /// option `max-cores`.
     pub fn client_threads(mut self, count: usize) -> Self {
         self.options.client_threads = NonZeroUsize::new(count);
         self

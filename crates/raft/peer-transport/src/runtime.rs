@@ -35,9 +35,8 @@ impl PeerRuntime {
         })
     }
 
-    /// Returns the default thread count: half the cores, between one and four.
-    pub fn default_threads() -> usize {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    /// Returns the thread count for `cores` cores: half of them, between one and four.
+    pub fn threads_for(cores: usize) -> usize {
         (cores / 2).clamp(1, 4)
     }
 

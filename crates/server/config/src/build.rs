@@ -116,6 +116,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         auto_promote_learners: s.flag(table::AUTO_PROMOTE_LEARNERS),
         backup: crate::BackupConfig::from_settings(s),
         integrity_report_only: s.flag(table::INTEGRITY_REPORT_ONLY),
+        max_cores: s.unsigned(table::MAX_CORES),
         memory_budget_bytes: s.unsigned(table::MEMORY_BUDGET_BYTES),
         serve_without_leader: s.flag(table::SERVE_WITHOUT_LEADER),
         ready_file: s.text(table::READY_FILE),

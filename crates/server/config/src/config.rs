@@ -171,6 +171,8 @@ pub struct Config {
     pub backup: crate::BackupConfig,
     /// `--integrity-report-only`.
     pub integrity_report_only: bool,
+    /// `--max-cores`; 0 means all.
+    pub max_cores: u64,
     /// `--memory-budget-bytes`; 0 means a share of the available memory.
     pub memory_budget_bytes: u64,
     /// `--serve-without-leader`.

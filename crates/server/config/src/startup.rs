@@ -16,7 +16,7 @@ impl Config {
     /// names and order, and then Stele's version.
     ///
     /// `member_initialized` says whether a WAL exists. `local_address` is the source address for
-    /// peer connections, or empty. `cpus` is the number of available CPUs, all of which are used.
+    /// peer connections, or empty. `cpus` is the number of available CPUs.
     pub fn startup_record(
         &self,
         version: &Version<'_>,

@@ -39,17 +39,14 @@ pub(super) struct Clients {
     waiting: Vec<ClientPort>,
     /// Ports that are served, but are not logged until the member is ready.
     unannounced: Vec<ServedPort>,
-    /// Maximum number of connections per port.
-    max_connections: usize,
     sources: Sources,
 }
 
 impl Clients {
-    pub fn new(waiting: Vec<ClientPort>, max_connections: usize, sources: Sources) -> Self {
+    pub fn new(waiting: Vec<ClientPort>, sources: Sources) -> Self {
         Self {
             waiting,
             unannounced: Vec::new(),
-            max_connections,
             sources,
         }
     }
@@ -85,9 +82,11 @@ impl Clients {
             let (member, sources) = (Arc::clone(server.member), self.sources.clone());
             Console::start(member, sources, console_options(config))
         });
+        // By now the threads and the WAL have opened their descriptors.
+        let max_connections = process::connection_limit().map_err(io::Error::other)?;
         for ClientPort { port, traffic } in std::mem::take(&mut self.waiting) {
             let connection = net::Options {
-                max_connections: self.max_connections,
+                max_connections,
                 limit_tls_pings: traffic == Traffic::Grpc,
                 ..connection_options(config)
             };

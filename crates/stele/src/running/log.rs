@@ -9,7 +9,6 @@ use member::Member;
 
 use super::addresses::url_strings;
 use super::ports::Ports;
-use super::prepare::cores;
 use super::{Addresses, Options};
 
 /// Logs whether this is a new member, with etcd's two messages.
@@ -37,7 +36,8 @@ pub(super) fn log_configuration(
     from: Option<IpAddr>,
 ) {
     let from = from.map_or_else(String::new, |address| address.to_string());
-    logging::emit(&config.startup_record(&options.version, initialized, &from, cores()));
+    let cores = process::cores(0);
+    logging::emit(&config.startup_record(&options.version, initialized, &from, cores));
 }
 
 pub(super) fn log_bound(addresses: &Addresses) {

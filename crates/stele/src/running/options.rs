@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 pub struct Options {
     /// The version in the startup log line.
     pub version: config::Version<'static>,
-    /// Number of threads for client connections; `None` means one per core.
+    /// Number of threads for client connections; `None` means one per core, up to `--max-cores`.
     pub client_threads: Option<NonZeroUsize>,
     /// Size of a WAL segment; `None` means etcd's.
     pub wal_segment_bytes: Option<u64>,

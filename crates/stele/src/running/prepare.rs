@@ -25,8 +25,6 @@ pub(super) struct Prepared {
     /// The configuration, with the bound ports in place of port 0.
     pub config: Config,
     pub ports: Ports,
-    /// Maximum number of connections per client port.
-    pub max_connections: usize,
     pub boot: Boot,
     pub metrics: Arc<Metrics>,
     pub ready_file: Option<ReadyFile>,
@@ -50,7 +48,7 @@ impl Prepared {
         standard_extensions::Settings::from_config(&configured)?;
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
-        let max_connections = process::connection_limit()?;
+        process::connection_limit()?;
         telemetry::log(&configured);
         if !wal::exists(fs.as_ref(), &dirs.wal) {
             port_zero::check_new_member(&configured)?;
@@ -88,7 +86,6 @@ impl Prepared {
         Ok(Self {
             config,
             ports,
-            max_connections,
             boot,
             metrics,
             ready_file,
@@ -99,10 +96,6 @@ impl Prepared {
 
 pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error.to_string())
-}
-
-pub(super) fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Runs the configuration checks that are not part of flag parsing. Returns the source address for

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::clients::{Clients, Shared, connection_options};
 use super::log::{log_addresses, log_bound, log_open_overview, log_shutdown, log_tls};
 use super::ports::{MetricsPort, PeerPort};
-use super::prepare::{Prepared, cores, failed};
+use super::prepare::{Prepared, failed};
 use super::ready_file::ReadyFile;
 use super::reload::Reloader;
 use super::telemetry::{self, Tracing};
@@ -61,7 +61,6 @@ impl RunningServer {
         let Prepared {
             config,
             ports,
-            max_connections,
             boot,
             metrics,
             ready_file,
@@ -80,7 +79,8 @@ impl RunningServer {
         peer_tls::warn_if_rejected(&ports.peer_files, &config, &threaded.member);
 
         let serving = CancellationToken::new();
-        let frontends = options.client_threads.map_or_else(cores, usize::from);
+        let cores = process::cores(config.max_cores);
+        let frontends = options.client_threads.map_or(cores, usize::from);
         let threads =
             Threads::start_abortable(frontends, serving.clone(), abort).map_err(failed)?;
         metrics.watch_runtimes(threads.runtimes());
@@ -100,7 +100,7 @@ impl RunningServer {
             abort: abort.clone(),
             metrics,
             endpoints,
-            clients: Clients::new(ports.clients, max_connections, sources),
+            clients: Clients::new(ports.clients, sources),
             files: Vec::new(),
             reloader: Reloader::start(ports.watched, auth).map_err(failed)?,
             tracing,

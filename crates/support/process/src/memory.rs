@@ -111,7 +111,10 @@ fn cgroup_limit(line: &str, read: ReadFile<'_>) -> Option<u64> {
     let (mount, files): (_, &[&str]) = if controllers.is_empty() {
         ("/sys/fs/cgroup", &["memory.max", "memory.high"])
     } else if controllers.split(',').any(|name| name == "memory") {
-        ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+        (
+            "/sys/fs/cgroup/memory",
+            &["memory.limit_in_bytes", "memory.stat"],
+        )
     } else {
         return None;
     };
@@ -120,10 +123,16 @@ fn cgroup_limit(line: &str, read: ReadFile<'_>) -> Option<u64> {
         let dir = Path::new(mount).join(group);
         files.iter().map(move |file| dir.join(file))
     });
+    paths.filter_map(|path| parse_limit(&read(&path)?)).min()
+}
+
+/// Parses a file that holds one limit, or the `memory.stat` of cgroup v1. Only the latter shows the
+/// limits of ancestors outside a container's mount.
+fn parse_limit(content: &str) -> Option<u64> {
+    let mut lines = content.lines();
+    let inherited = lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
     // An unlimited cgroup has the word "max", which does not parse.
-    paths
-        .filter_map(|path| read(&path)?.trim().parse().ok())
-        .min()
+    inherited.unwrap_or(content).trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -170,6 +179,23 @@ mod tests {
             (
                 "/sys/fs/cgroup/memory/memory.limit_in_bytes",
                 "1073741824\n",
+            ),
+        ];
+        assert_eq!(limit(&files), Some(GIB));
+    }
+
+    #[test]
+    fn container_with_cgroup_v1_inherits_the_limit_of_a_hidden_ancestor() {
+        let files = [
+            MEMINFO,
+            ("/proc/self/cgroup", "4:memory:/kubepods/pod/a\n"),
+            (
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "9223372036854771712\n",
+            ),
+            (
+                "/sys/fs/cgroup/memory/memory.stat",
+                "rss 4096\nhierarchical_memory_limit 1073741824\ntotal_rss 4096\n",
             ),
         ];
         assert_eq!(limit(&files), Some(GIB));

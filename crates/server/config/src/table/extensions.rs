@@ -89,6 +89,12 @@ flags![
         "false",
         "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, quarantine or stop this member.",
     ),
+    MAX_CORES = extension(
+        "max-cores",
+        Kind::Unsigned,
+        "6",
+        "Size the thread pools for clients, peers and passwords for at most this many cores; 0 means all. Each core takes about 5 MiB and four file descriptors.",
+    ),
     MEMORY_BUDGET_BYTES = extension(
         "memory-budget-bytes",
         Kind::Unsigned,

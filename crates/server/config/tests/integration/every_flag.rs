@@ -36,6 +36,7 @@ const EXCLUDED: &[&str] = &[
     "enable-console-edit",
     "fast-failover",
     "integrity-report-only",
+    "max-cores",
     "memory-budget-bytes",
     "serve-without-leader",
     "ready-file",

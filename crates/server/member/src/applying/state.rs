@@ -111,7 +111,7 @@ impl State {
             quota,
             extensions,
             auth,
-            passwords: password_pool(cost).map_err(failed)?,
+            passwords: password_pool(cost, process::cores(config.max_cores)).map_err(failed)?,
         })
     }
 }
@@ -161,11 +161,10 @@ fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
     TokenProvider::new(tokens, |path| std::fs::read(path)).map_err(failed)
 }
 
-fn password_pool(cost: Cost) -> std::io::Result<PasswordPool> {
+fn password_pool(cost: Cost, cores: usize) -> std::io::Result<PasswordPool> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)
         .map_err(|_| std::io::Error::other("failed to generate random bytes"))?;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     PasswordPool::start(PoolConfig::new(cores, cost, key))
 }
 

@@ -151,7 +151,8 @@ impl ThreadedMember {
             .enable_time()
             .build()
             .map_err(failed)?;
-        let peers = PeerRuntime::start(PeerRuntime::default_threads()).map_err(failed)?;
+        let cores = process::cores(inputs.config.max_cores);
+        let peers = PeerRuntime::start(PeerRuntime::threads_for(cores)).map_err(failed)?;
         let shortcuts = settings.raft.shortcuts;
         let sockets = inputs.sockets(&peers, &boot, shortcuts);
         let transport = sockets.transport.clone();

@@ -40,6 +40,7 @@ const PERIODS: &[&str] = &[
 const BACKUP_PERIODS: &[&str] = &["backup-full-interval", "backup-interval"];
 const UNSIGNED: &[&str] = &[
     "bootstrap-defrag-threshold-megabytes",
+    "max-cores",
     "max-snapshots",
     "max-wals",
     "memory-budget-bytes",

@@ -3,6 +3,7 @@
 mod auto_defrag;
 mod console;
 mod du;
+mod footprint;
 mod top;
 
 use serde_json::Value;

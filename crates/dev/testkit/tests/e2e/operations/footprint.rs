@@ -1,0 +1,162 @@
+//! A member's threads, descriptors and disk reads do not follow the size of its host.
+
+use std::fs::{self, File};
+use std::net::TcpStream;
+use std::process::Command;
+
+use tempfile::TempDir;
+use testkit::grpc::Clients;
+use testkit::{Builder, Server, Skip, need, own, wait};
+
+/// A library that shows a process 96 cores, and no cgroup that would limit them.
+const MANY_CORES: &str = r#"
+    #include <fcntl.h>
+    #include <string.h>
+    int sched_getaffinity(int pid, size_t size, char *set) {
+        memset(set, 0, size);
+        memset(set, 255, 12);
+        return 0;
+    }
+    int open64(const char *path, int flags, int mode) {
+        return openat(AT_FDCWD, strcmp(path, "/proc/self/cgroup") ? path : "", flags, mode);
+    }"#;
+
+fn on_large_host(dir: &TempDir) -> Result<Builder, Skip> {
+    fs::write(dir.path().join("cores.c"), MANY_CORES).unwrap();
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o", "cores.so", "cores.c"])
+        .current_dir(dir)
+        .status();
+    assert!(
+        compiled
+            .map_err(|_| Skip::new("needs a C compiler"))?
+            .success()
+    );
+    let library = dir.path().join("cores.so");
+    Ok(Server::builder(own::etcd()).env("LD_PRELOAD", library.to_str().unwrap()))
+}
+
+fn proc_entries(server: &Server, dir: &str) -> impl Iterator<Item = fs::DirEntry> {
+    fs::read_dir(format!("/proc/{}/{dir}", server.pid().unwrap()))
+        .unwrap()
+        .flatten()
+}
+
+/// Returns the number after `label` in a file of `/proc`.
+fn proc_number(path: &str, label: &str) -> Result<u64, Skip> {
+    let content = fs::read_to_string(path).unwrap_or_default();
+    let number = content
+        .lines()
+        .find_map(|line| line.strip_prefix(label)?.trim().parse().ok());
+    number.ok_or_else(|| Skip::new(format!("the kernel does not report {label}")))
+}
+
+#[test]
+fn thread_pools_are_bounded_on_a_large_host() {
+    let dir = TempDir::new().unwrap();
+    for (args, expected) in [(&[][..], [6, 3]), (&["--max-cores=20"], [20, 10])] {
+        let server = need!(on_large_host(&dir)).args(args).start().unwrap();
+        let count = |prefix| {
+            let names = proc_entries(&server, "task")
+                .flat_map(|task| fs::read_to_string(task.path().join("comm")));
+            names.filter(|name| name.starts_with(prefix)).count()
+        };
+        let counts = || ["frontend-", "passwords-"].map(count);
+        wait::until(wait::TIMEOUT, || (counts() == expected).then_some(()));
+        assert_eq!(counts(), expected);
+    }
+}
+
+#[test]
+fn huge_pages_are_off() {
+    let server = Server::fresh(own::etcd());
+    let status = format!("/proc/{}/status", server.pid().unwrap());
+    assert_eq!(need!(proc_number(&status, "THP_enabled:")), 0);
+}
+
+#[tokio::test]
+async fn connection_leak_leaves_descriptors_for_files_with_many_threads() {
+    let dir = TempDir::new().unwrap();
+    let server = need!(on_large_host(&dir))
+        .args(&["--max-cores=48", "--snapshot-count=5"])
+        .wrapper(&["prlimit", "--nofile=370:370"])
+        .start()
+        .unwrap();
+    let mut clients = Clients::new(&server.url());
+    clients.put("k", "v").await.unwrap();
+    let open = || proc_entries(&server, "fd").count();
+    let connect = |_| TcpStream::connect(server.endpoint()).unwrap();
+    let _leaked: Vec<_> = (0..130).map(connect).collect();
+    wait::until(wait::TIMEOUT, || (open() > 240).then_some(())).unwrap();
+    for _ in 0..20 {
+        clients.put("k", "v").await.unwrap();
+    }
+    assert!(open() < 300, "{} descriptors are open", open());
+}
+
+#[tokio::test]
+async fn compaction_does_not_wait_for_the_batch_interval() {
+    let args = ["--backend-batch-interval=1h", "--compaction-batch-limit=5"];
+    let server = Server::builder(own::etcd()).args(&args).start().unwrap();
+    let (mut clients, mut revision) = (Clients::new(&server.url()), 0);
+    for _ in 0..20 {
+        revision = clients.put("k", "v").await.unwrap();
+    }
+    clients.compact(revision, false).await.unwrap();
+    server.wait_for_log("finished scheduled compaction");
+}
+
+/// Returns the bytes that a lookup of `key` reads from the disk when nothing is cached.
+fn cold_read_bytes(db: &bbolt::Db, file: &File, key: u32) -> Result<u64, Skip> {
+    let read = || proc_number("/proc/thread-self/io", "read_bytes:");
+    let tx = db.read().unwrap();
+    tx.release_memory();
+    rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    let before = read()?;
+    let value = tx.get_without_read_ahead(b"key", &key.to_be_bytes());
+    assert_eq!(value.unwrap().unwrap(), [key as u8; 2000]);
+    match read()? - before {
+        0 => Err(Skip::new("the target directory is not on a local disk")),
+        bytes => Ok(bytes),
+    }
+}
+
+#[test]
+fn cold_lookup_reads_a_few_pages() {
+    let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = dir.path().join("db");
+    let open = || {
+        bbolt::Db::open(
+            std::sync::Arc::new(disk::RealFs),
+            &path,
+            bbolt::Options::default(),
+        )
+        .unwrap()
+    };
+    let db = open();
+    let mut tx = db.write().unwrap();
+    let mut bucket = tx.create_bucket_if_missing(b"key").unwrap();
+    for key in 0..2000_u32 {
+        // In the second half, some values have large neighbours.
+        let len = if key > 1000 && key % 100 == 0 {
+            500_000
+        } else {
+            2000
+        };
+        bucket
+            .put(&key.to_be_bytes(), &vec![key as u8; len])
+            .unwrap();
+    }
+    tx.commit().unwrap();
+    drop(db);
+    for keys in [[301, 501, 701], [1301, 1501, 1701]] {
+        // The minimum excludes reads of this binary's code and of file system metadata.
+        let mut pages = u64::MAX;
+        for key in keys {
+            let db = open();
+            let bytes = need!(cold_read_bytes(&db, &File::open(&path).unwrap(), key));
+            pages = pages.min(bytes / u64::from(db.page_size()));
+        }
+        assert!(pages <= 16, "{pages} pages");
+    }
+}
