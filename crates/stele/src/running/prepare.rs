@@ -26,8 +26,6 @@ pub(super) struct Prepared {
     /// The configuration, with the bound ports in place of port 0.
     pub config: Config,
     pub ports: Ports,
-    /// Maximum number of connections per client port.
-    pub max_connections: usize,
     pub boot: Boot,
     pub metrics: Arc<Metrics>,
     pub ready_file: Option<ReadyFile>,
@@ -53,7 +51,7 @@ impl Prepared {
         let seed = read_seed(&configured, wal::exists(fs.as_ref(), &dirs.wal))?;
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
-        let max_connections = process::connection_limit()?;
+        process::connection_limit()?;
         telemetry::log(&configured);
         if !wal::exists(fs.as_ref(), &dirs.wal) {
             port_zero::check_new_member(&configured)?;
@@ -91,7 +89,6 @@ impl Prepared {
         Ok(Self {
             config,
             ports,
-            max_connections,
             boot,
             metrics,
             ready_file,
@@ -103,10 +100,6 @@ impl Prepared {
 
 pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error.to_string())
-}
-
-pub(super) fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Runs the configuration checks that are not part of flag parsing. Returns the source address for

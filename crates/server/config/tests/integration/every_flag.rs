@@ -42,6 +42,7 @@ const EXCLUDED: &[&str] = &[
     "fast-failover",
     "initial-auth-file",
     "integrity-report-only",
+    "max-cores",
     "memory-budget-bytes",
     "serve-without-leader",
     "ready-file",

@@ -479,6 +479,7 @@ const EXTENSIONS: &[&str] = &[
     "fast-failover",
     "initial-auth-file",
     "integrity-report-only",
+    "max-cores",
     "memory-budget-bytes",
     "serve-without-leader",
     "ready-file",
