@@ -56,14 +56,16 @@ impl Space {
             // The copy of a running defragmentation would count against this one.
             drop(self.backend.maintenance());
             let length = self.backend.size_in_use();
-            self.check_disk(length)?;
+            // A small copy is the way out of a nearly full disk, so it may use part of the reserve.
+            let reserve = self.disk_reserve_bytes.min(self.free_bytes() / 4 * 3);
+            self.check_free(length.saturating_add(reserve))?;
             let throttle = budget.map(|budget| RefCell::new(self.backend.throttle(length, budget)));
             let shortage = OnceCell::new();
             let result = self.backend.defrag_despite_readers(&|copied| {
                 if let Some(throttle) = &throttle {
                     throttle.borrow_mut().on_progress(copied);
                 }
-                if let Err(reason) = self.check_disk(0) {
+                if let Err(reason) = self.check_free(reserve) {
                     shortage.get_or_init(|| reason);
                 }
                 shortage.get().is_none()
@@ -91,14 +93,22 @@ impl Space {
 
     /// Fails unless the disk has room for `bytes` more of the copy, and for the log.
     pub fn check_disk(&self, bytes: u64) -> Result<(), String> {
-        let needed = bytes.saturating_add(self.disk_reserve_bytes);
-        match self.files.fs.free_space(&self.files.dirs.snap) {
-            Ok(free) if free < needed => Err(format!(
+        self.check_free(bytes.saturating_add(self.disk_reserve_bytes))
+    }
+
+    /// Returns the free disk space. It is unlimited on file systems that do not report it.
+    fn free_bytes(&self) -> u64 {
+        let Files { fs, dirs } = &self.files;
+        fs.free_space(&dirs.snap).unwrap_or(u64::MAX)
+    }
+
+    fn check_free(&self, needed: u64) -> Result<(), String> {
+        match self.free_bytes() {
+            free if free < needed => Err(format!(
                 "not enough disk space: {} are free, and the copy and the log need {}",
                 human_bytes(free),
                 human_bytes(needed)
             )),
-            // Some file systems do not report their free space.
             _ => Ok(()),
         }
     }

@@ -163,15 +163,21 @@ async fn torn_tail_is_repaired_without_room_for_a_copy() {
     }
 }
 
-#[test]
-fn manual_defragmentation_leaves_room_for_the_log() {
+#[tokio::test]
+async fn manual_defragmentation_on_a_tight_disk_makes_only_a_small_copy() {
     let mount = need!(Tmpfs::mount(300));
     let server = start(&mount, &[]);
-    leave_free(&mount, 90);
+    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    for number in 0..10 {
+        retry(async || clients.put(&number.to_string(), &value).await).await;
+    }
     let etcdctl = server.etcdctl(own::etcdctl());
     let defrag = ["defrag", "--command-timeout=60s", "--dial-timeout=60s"];
+    // An auth change commits the database.
+    etcdctl.ok(&["role", "add", "any", defrag[1], defrag[2]]);
+    leave_free(&mount, 20);
     let error = etcdctl.run(defrag).err();
     assert!(error.contains("not enough disk space"), "{error}");
-    mount.resize(500);
+    leave_free(&mount, 90);
     etcdctl.ok(&defrag);
 }
