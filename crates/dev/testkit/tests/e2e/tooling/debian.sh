@@ -47,6 +47,7 @@ start() {
   setsid chroot --userspec=etcd:etcd / /usr/bin/etcd $DAEMON_ARGS </dev/null >>/test/etcd.log 2>&1 &
   echo $! >/test/pid
 }
+echo "$*" >>/test/calls
 case " $* " in
   *" is-enabled "*) [ -e /test/enabled ] && echo enabled ;;
   *" is-active "*) is_running ;;
@@ -149,7 +150,35 @@ replace_purge_and_roll_back() {
 # Runs the package's script as for a first installation, without a service.
 reconfigure() {
   touch /var/lib/misc/stele.installing
-  "$(dpkg-query --control-path stele postinst)" configure
+  run_script postinst configure
+}
+
+run_script() { "$(dpkg-query --control-path stele "$1")" "${@:2}"; }
+
+obey_the_policy_and_never_wait_for_a_quorum() {
+  : >calls
+  run_script postinst configure 0.0.1
+  reconfigure
+  [ "$(grep -c start calls)" = 2 ] && [ "$(grep start calls | grep -c -e --no-block)" = 2 ] || exit 1
+  expect_member stele
+
+  printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
+  chmod +x /usr/sbin/policy-rc.d
+  expect_only_enabling
+  rm /usr/sbin/policy-rc.d
+  # An image build.
+  rm -r /run/systemd/system
+  expect_only_enabling
+  mkdir /run/systemd/system
+}
+
+# Upgrades, removes and installs.
+expect_only_enabling() {
+  : >calls
+  run_script postinst configure 0.0.1
+  run_script prerm remove
+  reconfigure
+  [ "$(grep -v daemon-reload calls | xargs)" = 'disable etcd.service enable etcd.service' ]
 }
 
 find_the_data_through_all_settings() {
@@ -160,7 +189,7 @@ find_the_data_through_all_settings() {
   mv /srv/data/member/wal /srv/wal
 
   echo 'DAEMON_ARGS=--data-dir /srv/data --wal-dir=/srv/wal' >/etc/default/etcd
-  "$(dpkg-query --control-path stele postinst)" configure 0.0.1
+  run_script postinst configure 0.0.1
   expect_setting 0
   reconfigure
   reconfigure
@@ -217,5 +246,6 @@ set -x
 install_systemctl
 publish_old_packages
 replace_purge_and_roll_back
+obey_the_policy_and_never_wait_for_a_quorum
 find_the_data_through_all_settings
 stay_stopped_if_the_data_cannot_be_found_or_read
