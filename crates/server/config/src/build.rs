@@ -113,6 +113,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         auto_defrag: s.flag(table::AUTO_DEFRAG),
         auto_defrag_interval: duration(s.nanos(table::AUTO_DEFRAG_INTERVAL)),
         auto_join: s.flag(table::AUTO_JOIN),
+        maintenance_mode: s.flag(table::MAINTENANCE_MODE),
         auto_promote_learners: s.flag(table::AUTO_PROMOTE_LEARNERS),
         backup: crate::BackupConfig::from_settings(s),
         integrity_report_only: s.flag(table::INTEGRITY_REPORT_ONLY),

@@ -165,6 +165,8 @@ pub struct Config {
     pub auto_defrag_interval: Duration,
     /// `--auto-join`
     pub auto_join: bool,
+    /// `--maintenance-mode`
+    pub maintenance_mode: bool,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
     /// Continuous backups.

@@ -14,6 +14,7 @@ mod default_host;
 mod initial_members;
 mod local_address;
 mod log;
+mod maintenance;
 mod options;
 mod peer_tls;
 mod port_zero;

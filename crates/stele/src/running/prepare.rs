@@ -45,6 +45,9 @@ impl Prepared {
         let local_address = check(&configured)?;
         let dirs = DataDir::new(&configured.data_dir, configured.wal_dir.as_deref());
         let fs = dirs.file_system();
+        if configured.maintenance_mode {
+            match super::maintenance::idle(&configured, fs.as_ref(), &dirs, abort)? {}
+        }
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         // Reject malformed flags of extensions before a new member is bootstrapped.
         standard_extensions::Settings::from_config(&configured)?;

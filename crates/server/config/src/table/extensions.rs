@@ -89,6 +89,12 @@ flags![
         "false",
         "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, quarantine or stop this member.",
     ),
+    MAINTENANCE_MODE = extension(
+        "maintenance-mode",
+        Kind::Bool,
+        "false",
+        "Run no member and only respond to health checks, as alive but unready, so that etcdutl can work on the data directory in this container.",
+    ),
     MEMORY_BUDGET_BYTES = extension(
         "memory-budget-bytes",
         Kind::Unsigned,

@@ -36,6 +36,7 @@ const EXCLUDED: &[&str] = &[
     "enable-console-edit",
     "fast-failover",
     "integrity-report-only",
+    "maintenance-mode",
     "memory-budget-bytes",
     "serve-without-leader",
     "ready-file",

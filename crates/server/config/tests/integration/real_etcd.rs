@@ -473,6 +473,7 @@ const EXTENSIONS: &[&str] = &[
     "enable-console-edit",
     "fast-failover",
     "integrity-report-only",
+    "maintenance-mode",
     "memory-budget-bytes",
     "serve-without-leader",
     "ready-file",

@@ -3,6 +3,7 @@
 
 mod forcing;
 mod forming;
+mod maintenance;
 mod removal;
 mod replacing;
 
