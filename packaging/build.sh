@@ -186,6 +186,16 @@ layers() {
   platforms+=(--platform "$arch" "$work/base.tar.gz" "$work/top.tar.gz")
 }
 
+# The archive that `helm package` would make, but reproducible. It names the image if that is published.
+chart() {
+  local folder=$scratch/chart/stele
+  install -D -m 644 -t "$folder" LICENSE
+  cp -r --no-preserve=mode "$here/helm/stele/." "$folder"
+  [[ $STELE_IMAGE == localhost/* ]] || sed -i "s|^  repository: \"\"|  repository: \"$STELE_IMAGE\"|" "$folder/values.yaml"
+  pack "$made/stele-$version.tgz" "$scratch/chart" stele
+}
+
+chart
 platforms=()
 for arch in "${architectures[@]}"; do
   machine=${arch/amd64/x86_64}

@@ -1,7 +1,7 @@
 # The manual is docs/operating/helm.md in Stele's repository.
 
 image:
-  # Required. It may include a tag or a digest.
+  # Required if empty here. It may include a tag or a digest.
   repository: ""
   # Defaults to the chart's appVersion.
   tag: ""
@@ -17,6 +17,12 @@ replicas: 3
 # half the time for which the cluster's DNS caches a record, or restarted members may be unable to find each other.
 readinessDelaySeconds: 15
 
+# With OnDelete, a pod takes on a change only when you delete it.
+updateStrategy: RollingUpdate
+
+# Pods that are created from now on leave their data closed, for etcdutl, and stay unready. Implies OnDelete.
+maintenance: false
+
 # `existing` forbids forming a new cluster, so that empty members wait for a restore.
 initialClusterState: new
 
@@ -24,7 +30,10 @@ initialClusterState: new
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Kubernetes does not let an upgrade change these.
+# Services and policies select pods by fullnameOverride too. Set both for each alias of this chart in a parent chart.
+selectByName: false
+
+# A plain upgrade cannot change these. The manual has a procedure for growing the volumes.
 persistence:
   # Twice the quota, which defaults to 2 GiB, plus the WAL.
   size: 8Gi
@@ -38,6 +47,21 @@ resources:
     memory: 1Gi
   limits:
     memory: 1Gi
+
+# The users and roles of a new cluster, which then starts with authentication. An existing cluster ignores them.
+auth:
+  # An existing Secret with the key auth.yaml and its password files, which is mounted at /etc/etcd/auth.
+  secretName: ""
+  # More Secrets with passwords, each mounted at /etc/etcd/passwords/NAME.
+  passwordSecrets: []
+
+# Admits only members to the peer port. The lists have the format of a NetworkPolicy's `from`.
+networkPolicy:
+  enabled: false
+  # Empty admits the pods of the release's namespace.
+  clients: []
+  # Empty admits all sources.
+  metrics: []
 
 # The chart generates each certificate and its CA, unless you set secretName or issuerRef.
 tls:
@@ -104,9 +128,14 @@ priorityClassName: ""
 
 podAnnotations: {}
 podLabels: {}
-# An existing service account, for example one with access to the backup bucket.
+# The pods' service account, for example one with access to the backup bucket.
 serviceAccountName: ""
-# Set runAsUser, runAsGroup and fsGroup to null if the platform assigns them.
+serviceAccount:
+  # Creates the account. Its name defaults to that of the StatefulSet.
+  create: false
+  annotations: {}
+# true omits the IDs 65534 below, so that the platform assigns them. auto does that for a new release on OpenShift.
+openShift: auto
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65534

@@ -10,22 +10,30 @@ groups:
         annotations:
           summary: No member reports metrics. The members are down, or wait to form a cluster or for a restore.
       - alert: EtcdNoLeader
-        expr: max by (job) (etcd_server_has_leader{job=~".+"}) == 0
+        expr: max by (namespace, job) (etcd_server_has_leader{job=~".+"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader and accepts no writes."
       - alert: EtcdMembersMissing
         expr: >-
-          max by (job) (sum by (job, instance) (etcd_network_known_peers{job=~".+"}))
-          - count by (job) (etcd_server_has_leader{job=~".+"} == 1 unless etcd_server_is_learner{job=~".+"} == 1) > 0
+          max by (namespace, job) (sum by (namespace, job, instance) (etcd_network_known_peers{job=~".+"}))
+          - count by (namespace, job)
+          (etcd_server_has_leader{job=~".+"} == 1 unless etcd_server_is_learner{job=~".+"} == 1) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} members that are down, cut off or still learners."
+      - alert: EtcdInstanceOutsideCluster
+        # A process without a member fails its scrapes, and after a removal no peer counts it as missing.
+        expr: up{job=~".+"} == 0 and on (namespace, job) etcd_server_has_leader{job=~".+"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs no member: it was removed, waits to join, is in maintenance or is down."
       - alert: EtcdFrequentLeaderChanges
         # A rolling restart can move the leadership once per member.
-        expr: max by (job) (increase(etcd_server_leader_changes_seen_total{job=~".+"}[15m])) > 7
+        expr: max by (namespace, job) (increase(etcd_server_leader_changes_seen_total{job=~".+"}[15m])) > 7
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -74,7 +82,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is corrupt and serves no data. Replace it."
       - alert: EtcdMemberStoppedOnCorruption
-        expr: max by (job, member_id) (stele_member_given_up_timestamp_seconds{job=~".+"})
+        expr: max by (namespace, job, member_id) (stele_member_given_up_timestamp_seconds{job=~".+"})
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.member_id }} of {{ $labels.job }} detected corruption and stopped. Replace it."
@@ -91,7 +99,8 @@ groups:
         annotations:
           summary: "A TLS file of the {{ $labels.port }} port of {{ $labels.instance }} expires within 14 days."
       - alert: EtcdBackupStale
-        expr: min by (job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1) > 300
+        expr: >-
+          min by (namespace, job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1) > 300
         for: 5m
         labels: {severity: critical}
         annotations:

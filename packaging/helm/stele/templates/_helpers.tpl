@@ -1,12 +1,26 @@
+{{/*
+`helm upgrade --reuse-values` keeps the defaults of the installed chart, so a value that an earlier chart lacked may be
+missing. Write `(.Values.auth).secretName`, and let a missing value act as the default.
+*/}}
+
 {{/* The name of the StatefulSet. Kubernetes derives a label from it that leaves room for 52 characters. */}}
 {{- define "stele.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-stele" .Release.Name) (regexMatch "stele|etcd" .Release.Name) -}}
 {{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
+{{/* The StatefulSet's selector, which can never change. All aliases in a parent chart have the same. */}}
 {{- define "stele.selector" -}}
 app.kubernetes.io/name: stele
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{/* The selector of everything else that refers to the pods. */}}
+{{- define "stele.podSelector" -}}
+{{ include "stele.selector" . }}
+{{- if .Values.selectByName }}
+stele/cluster: {{ include "stele.name" . | quote }}
+{{- end }}
 {{- end -}}
 
 {{- define "stele.labels" -}}
@@ -31,6 +45,42 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- else -}}
 {{ $repository }}:{{ .Chart.AppVersion }}
 {{- end -}}
+{{- end -}}
+
+{{/* Empty for the namespace's default account. */}}
+{{- define "stele.serviceAccountName" -}}
+{{- if .Values.serviceAccountName -}}
+{{ .Values.serviceAccountName }}
+{{- else if (.Values.serviceAccount).create -}}
+{{ include "stele.name" . }}
+{{- end -}}
+{{- end -}}
+
+{{/* A pod in maintenance never becomes ready, so a rolling update would stop one member and then stall. */}}
+{{- define "stele.updateStrategy" -}}
+{{- if .Values.maintenance }}OnDelete{{ else }}{{ .Values.updateStrategy | default "RollingUpdate" }}{{ end -}}
+{{- end -}}
+
+{{/*
+The pods' security context. Takes a list of the root context and the installed StatefulSet. OpenShift assigns the IDs,
+and rejects the chart's. A release that has run with them there has an exemption, and its files belong to that user.
+*/}}
+{{- define "stele.podSecurityContext" -}}
+{{- $root := first . -}}
+{{- $context := $root.Values.podSecurityContext | default dict -}}
+{{- $assignsIds := $root.Values.openShift -}}
+{{- if not (kindIs "bool" $assignsIds) -}}
+{{- $user := dig "spec" "template" "spec" "securityContext" "runAsUser" 0 (last .) -}}
+{{- $hasRun := and $user (dig "status" "replicas" 0 (last .)) -}}
+{{- $isDefault := eq (int $context.runAsUser) 65534 -}}
+{{- $assignsIds = and ($root.Capabilities.APIVersions.Has "security.openshift.io/v1") $isDefault (not $hasRun) -}}
+{{- end -}}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if and $assignsIds (eq (int (get $context .)) 65534) -}}
+{{- $context = omit $context . -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $context -}}
 {{- end -}}
 
 {{/* The domain of the headless service, in which every pod has its name. */}}
@@ -91,6 +141,9 @@ Require a certificate for this cluster's names instead. That is only as strict a
 - --client-cert-auth
 {{- end }}
 {{- end }}
+{{- if (.Values.auth).secretName }}
+- --initial-auth-file=/etc/etcd/auth/auth.yaml
+{{- end }}
 - --auto-compaction-mode={{ .Values.compaction.mode }}
 - --auto-compaction-retention={{ include "stele.text" .Values.compaction.retention }}
 {{- if .Values.autoDefrag }}
@@ -111,6 +164,9 @@ Require a certificate for this cluster's names instead. That is only as strict a
 {{- if .Values.console.edit }}
 - --enable-console-edit
 {{- end }}
+{{- end }}
+{{- if .Values.maintenance }}
+- --maintenance-mode
 {{- end }}
 {{- range .Values.extraArgs }}
 - {{ quote . }}

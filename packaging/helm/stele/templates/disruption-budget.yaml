@@ -12,5 +12,5 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "stele.selector" . | nindent 6 }}
+    matchLabels: {{- include "stele.podSelector" . | nindent 6 }}
 {{- end }}

@@ -10,7 +10,7 @@ metadata:
   labels: {{- toYaml $labels | nindent 4 }}
 spec:
   selector:
-    matchLabels: {{- include "stele.selector" . | nindent 6 }}
+    matchLabels: {{- include "stele.podSelector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: metrics
       relabelings:
@@ -30,7 +30,18 @@ metadata:
   labels: {{- toYaml $labels | nindent 4 }}
 {{- /* The operator names a PodMonitor's job NAMESPACE/NAME. */}}
 {{- $job := printf `job="%s/%s"` .Release.Namespace $name }}
-spec: {{- .Files.Get "monitoring/alerts.yaml" | replace `job=~".+"` $job | fromYaml | toYaml | nindent 2 }}
+{{- $members := .Files.Get "monitoring/alerts.yaml" | replace `job=~".+"` $job | fromYaml }}
+{{- $claims := printf `namespace="%s",persistentvolumeclaim=~"data-%s-[0-9]+"` .Release.Namespace $name }}
+{{- $volumes := .Files.Get "monitoring/volume-alerts.yaml" | replace `persistentvolumeclaim=~".+"` $claims | fromYaml }}
+{{- $groups := concat $members.groups $volumes.groups }}
+{{- /* The operator routes alerts by this label, and an alert about absent series has none to inherit. */}}
+{{- range $groups }}
+{{- range .rules }}
+{{- $_ := set .labels "namespace" $.Release.Namespace }}
+{{- end }}
+{{- end }}
+spec:
+  groups: {{- toYaml $groups | nindent 4 }}
 {{- end }}
 {{- if .Values.monitoring.dashboard }}
 ---

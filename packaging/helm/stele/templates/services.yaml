@@ -1,3 +1,12 @@
+{{- if .Values.selectByName }}
+{{- range until (int .Values.replicas) }}
+{{- with (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "stele.name" $) .)).metadata }}
+{{- if not (dig "labels" "stele/cluster" "" .) }}
+{{- fail (printf "the services would lose %s; upgrade without selectByName first, and let all pods restart" .name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end -}}
 # For clients: the members that are ready.
 apiVersion: v1
 kind: Service
@@ -6,7 +15,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "stele.labels" . | nindent 4 }}
 spec:
-  selector: {{- include "stele.selector" . | nindent 4 }}
+  selector: {{- include "stele.podSelector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379, targetPort: client}
 ---
@@ -20,7 +29,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{- include "stele.selector" . | nindent 4 }}
+  selector: {{- include "stele.podSelector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379, targetPort: client}
     - {name: peer, port: 2380, targetPort: peer}

@@ -8,11 +8,21 @@
 {{- if and (hasPrefix "file:" .Values.backup.url) (not (or .Values.backup.claimName .Values.extraVolumeMounts)) }}
 {{- fail "a file: backup.url needs backup.claimName or extraVolumeMounts, because all members share the directory" }}
 {{- end }}
-{{- $secrets := dict }}
+{{- if and (.Values.auth).passwordSecrets (not (.Values.auth).secretName) }}
+{{- fail "auth.passwordSecrets needs auth.secretName, without which authentication stays off" }}
+{{- end }}
+{{- $secrets := list }}
 {{- range $role, $tls := dict "peer" .Values.tls.peer "server" .Values.tls.client }}
 {{- if $tls.enabled }}
-{{- $_ := set $secrets $role ($tls.secretName | default (printf "%s-%s" $name $role)) }}
+{{- $secret := $tls.secretName | default (printf "%s-%s" $name $role) }}
+{{- $secrets = append $secrets (dict "name" $secret "volume" (printf "%s-tls" $role) "dir" $role) }}
 {{- end }}
+{{- end }}
+{{- with (.Values.auth).secretName }}
+{{- $secrets = append $secrets (dict "name" . "volume" "auth" "dir" "auth") }}
+{{- end }}
+{{- range $at, $_ := (.Values.auth).passwordSecrets }}
+{{- $secrets = append $secrets (dict "name" . "volume" (printf "passwords-%d" $at) "dir" (printf "passwords/%s" .)) }}
 {{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -28,15 +38,18 @@ spec:
   # No member is ready until all have started. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: RollingUpdate
+    type: {{ include "stele.updateStrategy" . }}
+    {{- if eq (include "stele.updateStrategy" .) "RollingUpdate" }}
     # Without this, a pod that is deleted during an update returns with the old flags.
     rollingUpdate:
       partition: 0
+    {{- end }}
   selector:
     matchLabels: {{- include "stele.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "stele.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- $labels := set (include "stele.selector" . | fromYaml) "stele/cluster" $name }}
+      labels: {{- merge $labels .Values.podLabels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -44,8 +57,11 @@ spec:
       automountServiceAccountToken: false
       # A service named etcd would add ETCD_* variables, which the member reads as flags.
       enableServiceLinks: false
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
+      securityContext: {{- include "stele.podSecurityContext" (list . $installed) | nindent 8 }}
+      {{- with include "stele.serviceAccountName" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- range $key := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" }}
       {{- with get $.Values $key }}
       {{ $key }}: {{ toJson . }}
       {{- end }}
@@ -59,21 +75,21 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {{- include "stele.selector" . | nindent 18 }}
+                matchLabels: {{- include "stele.podSelector" . | nindent 18 }}
           {{- else }}
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
-                  matchLabels: {{- include "stele.selector" . | nindent 20 }}
+                  matchLabels: {{- include "stele.podSelector" . | nindent 20 }}
           {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {{- include "stele.selector" . | nindent 14 }}
+            matchLabels: {{- include "stele.podSelector" . | nindent 14 }}
       containers:
         - name: etcd
           image: {{ include "stele.image" . | quote }}
@@ -136,8 +152,8 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: data, mountPath: /var/lib/etcd}
-            {{- range $role, $_ := $secrets }}
-            - {name: {{ $role }}-tls, mountPath: /etc/etcd/{{ $role }}, readOnly: true}
+            {{- range $secrets }}
+            - {name: {{ .volume }}, mountPath: /etc/etcd/{{ .dir }}, readOnly: true}
             {{- end }}
             {{- if .Values.backup.claimName }}
             - {name: backups, mountPath: /backups}
@@ -147,10 +163,10 @@ spec:
             {{- end }}
       {{- if or $secrets .Values.backup.claimName .Values.extraVolumes }}
       volumes:
-        {{- range $role, $secret := $secrets }}
-        - name: {{ $role }}-tls
+        {{- range $secrets }}
+        - name: {{ .volume }}
           secret:
-            secretName: {{ quote $secret }}
+            secretName: {{ quote .name }}
             defaultMode: 288 # 0440
         {{- end }}
         {{- with .Values.backup.claimName }}

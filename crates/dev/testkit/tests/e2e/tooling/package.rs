@@ -185,6 +185,15 @@ fn check_archives(packages: &Path, root: &Path) {
     }
 }
 
+/// Checks that the chart's archive has the files that the tests of the chart install.
+fn check_chart(packages: &Path, root: &Path) {
+    let archive = packages.join(format!("stele-{VERSION}.tgz"));
+    run("tar", &["xzf", path_str(&archive)], root);
+    std::fs::remove_file(root.join("stele/LICENSE")).expect("the license is included");
+    let source = cache::workspace().join("packaging/helm");
+    run("diff", &["-r", path_str(&source), "."], root);
+}
+
 /// Unpacks the image into `root` and checks the result.
 fn check_image(archive: &Path, layout: &Path, root: &Path) {
     run("tar", &["xf", path_str(archive)], layout);
@@ -374,6 +383,7 @@ fn installed_packages_work_outside_the_checkout() {
     let packages = subdir("packages");
     package(&packages, &subdir("base"));
     check_archives(&packages, &subdir("archives"));
+    check_chart(&packages, &subdir("chart"));
     check_debian_package(&packages, &subdir("installed"));
     let image = find_by_suffix(&packages, "-image.tar");
     check_image(&image, &subdir("layout"), &subdir("unpacked"));

@@ -8,7 +8,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 use testkit::{Etcdctl, Skip, need, own, scrape};
 
-use super::{chart, items, text};
+use super::{IMAGE, chart, items, rendering, text};
+use crate::control_plane::Tools;
 
 fn read(file: &str) -> String {
     fs::read_to_string(chart().join("monitoring").join(file)).unwrap()
@@ -40,6 +41,24 @@ fn alerts_are_valid_and_fire_when_they_should() {
     )
     .unwrap();
     promtool.ok(&["check", "rules", "alerts.yaml"]);
+    promtool.ok(&["test", "rules", "test.yaml"]);
+}
+
+#[test]
+fn alerts_of_a_release_have_its_namespace_and_cover_its_pods_and_volumes() {
+    let (tools, dir) = (need!(Tools::install()), tempfile::tempdir().unwrap());
+    let promtool = need!(promtool(dir.path()));
+    let args = [
+        IMAGE,
+        "--namespace=shop",
+        "--show-only=templates/monitoring.yaml",
+    ];
+    let values = json!({"monitoring": {"podMonitor": true, "prometheusRule": true}});
+    let manifest = rendering::render(&tools, &args, &values);
+    let (_, rules) = manifest.rsplit_once("\nspec:\n").unwrap();
+    fs::write(dir.path().join("alerts.yaml"), rules).unwrap();
+    let cases = include_str!("release-alerts.test.yaml");
+    fs::write(dir.path().join("test.yaml"), cases).unwrap();
     promtool.ok(&["test", "rules", "test.yaml"]);
 }
 

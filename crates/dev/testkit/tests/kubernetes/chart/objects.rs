@@ -1,11 +1,12 @@
 //! The chart's objects on a real API server, without running pods.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use serde_json::{Value, json};
 use testkit::{Output, Server, need, own};
 
-use super::{IMAGE, enforce_restricted_pods, helm, items, text};
+use super::{IMAGE, chart, enforce_restricted_pods, helm, items, text};
 use crate::control_plane::{ApiServer, Tools, eventually};
 
 struct Namespace {
@@ -18,6 +19,13 @@ impl Namespace {
     fn apply(&self, release: &str, values: &Value) -> Output {
         let args = ["upgrade", "--install", "--reset-values", release, IMAGE];
         helm(&self.tools, self.api.home(), &args, values)
+    }
+
+    /// Runs a `helm` command that does not name the chart.
+    fn helm(&self, args: &[&str]) {
+        let mut command = self.tools.command("helm", self.api.home());
+        command.env("KUBECONFIG", self.api.kubeconfig()).args(args);
+        testkit::etcdctl::finish(command, &[]).ok();
     }
 
     fn get(&self, group: &str, path: &str) -> Value {
@@ -95,6 +103,9 @@ fn api_server_accepts_installations_and_upgrades() {
     peer_urls_cannot_change(&namespace);
     smallest_release_has_no_certificates(&namespace);
     every_value_takes_effect(&namespace);
+    aliases_select_only_their_own_pods(&namespace);
+    network_policy_admits_the_given_sources(&namespace);
+    running_release_keeps_its_user_on_openshift(&namespace);
 }
 
 fn generated_certificates_survive(namespace: &Namespace) {
@@ -109,10 +120,7 @@ fn generated_certificates_survive(namespace: &Namespace) {
     namespace.apply("etcd", &values).ok();
     assert_eq!(namespace.secrets("etcd"), first);
 
-    let mut uninstall = namespace.tools.command("helm", namespace.api.home());
-    uninstall.env("KUBECONFIG", namespace.api.kubeconfig());
-    uninstall.args(["uninstall", "etcd"]);
-    testkit::etcdctl::finish(uninstall, &[]).ok();
+    namespace.helm(&["uninstall", "etcd"]);
     namespace.apply("etcd", &values).ok();
     assert_eq!(namespace.secrets("etcd"), first);
 
@@ -188,13 +196,16 @@ fn every_value_takes_effect(namespace: &Namespace) {
         "podAnnotations": {"note": "text"},
         "podLabels": {"team": "storage"},
         "serviceAccountName": "backup-writer",
+        "serviceAccount": {"create": true, "annotations": {"role": "backups"}},
+        "auth": {"secretName": "users", "passwordSecrets": ["app.login"]},
     });
     namespace.apply("full", &values).ok();
     assert!(namespace.secrets("full").is_empty());
     let pod = namespace.admitted_pod("full-stele").to_string();
     let expected = "pull-secret own-tls full-stele-peer shared-claim --backup-url=file:///backups \
         --backup-retention=0 --auto-compaction-retention=1000000 --enable-console-edit --log-level=warn \
-        EXTRA_VARIABLE extra-files /extra nodeAffinity local-ssd dedicated-node system-cluster-critical backup-writer";
+        EXTRA_VARIABLE extra-files /extra nodeAffinity local-ssd dedicated-node system-cluster-critical backup-writer \
+        users app.login /etc/etcd/passwords/app.login";
     for word in expected.split(' ') {
         assert!(pod.contains(&format!("\"{word}\"")), "{word} in {pod}");
     }
@@ -202,6 +213,8 @@ fn every_value_takes_effect(namespace: &Namespace) {
         assert!(!pod.contains(word), "{word} in {pod}");
     }
 
+    let account = namespace.get("api/v1", "serviceaccounts/backup-writer");
+    assert_eq!(account["metadata"]["annotations"]["role"], "backups");
     let certificate = namespace.get("apis/cert-manager.io/v1", "certificates/full-stele-peer");
     let names = json!(["*.full-stele-members.default.svc.cluster.local"]);
     assert_eq!(certificate["spec"]["dnsNames"], names);
@@ -218,4 +231,106 @@ fn every_value_takes_effect(namespace: &Namespace) {
     }
     let dashboard = namespace.get("api/v1", "configmaps/full-stele-dashboard");
     serde_json::from_str::<Value>(text(&dashboard["data"]["stele.json"])).unwrap();
+}
+
+fn install_two_aliases(namespace: &Namespace) {
+    let parent = namespace.api.home().join("parent");
+    fs::create_dir_all(parent.join("charts")).unwrap();
+    std::os::unix::fs::symlink(chart(), parent.join("charts/stele")).unwrap();
+    let aliases = ["a", "b"].map(|alias| json!({"name": "stele", "version": "*", "alias": alias}));
+    let metadata =
+        json!({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": aliases});
+    fs::write(parent.join("Chart.yaml"), metadata.to_string()).unwrap();
+    let values = |name| {
+        json!({
+            "image": {"repository": "etcd"},
+            "fullnameOverride": name,
+            "selectByName": true,
+            "tls": {"peer": {"enabled": false}},
+            "networkPolicy": {"enabled": true},
+            "monitoring": {"podMonitor": true},
+        })
+    };
+    let values = json!({"a": values("a"), "b": values("b")});
+    fs::write(parent.join("values.yaml"), values.to_string()).unwrap();
+    namespace.helm(&["install", "parent", parent.to_str().unwrap()]);
+}
+
+fn aliases_select_only_their_own_pods(namespace: &Namespace) {
+    install_two_aliases(namespace);
+    let pods = ["a", "b"].map(|name| {
+        let set = namespace.get("apis/apps/v1", &format!("statefulsets/{name}"));
+        set["spec"]["template"]["metadata"]["labels"].clone()
+    });
+    for (group, path, field) in [
+        ("api/v1", "services/a", "/selector"),
+        ("api/v1", "services/a-members", "/selector"),
+        (
+            "apis/policy/v1",
+            "poddisruptionbudgets/a",
+            "/selector/matchLabels",
+        ),
+        (
+            "apis/monitoring.coreos.com/v1",
+            "podmonitors/a",
+            "/selector/matchLabels",
+        ),
+        (
+            "apis/networking.k8s.io/v1",
+            "networkpolicies/a",
+            "/podSelector/matchLabels",
+        ),
+    ] {
+        let object = namespace.get(group, path);
+        let selector = object["spec"].pointer(field).unwrap().as_object().unwrap();
+        let selects = |pod: &Value| selector.iter().all(|(key, value)| pod[key] == *value);
+        assert_eq!(pods.each_ref().map(selects), [true, false], "{path}");
+    }
+}
+
+fn network_policy_admits_the_given_sources(namespace: &Namespace) {
+    let source = |team| json!([{"namespaceSelector": {"matchLabels": {"team": team}}}]);
+    let policy = json!({"enabled": true, "clients": source("shop"), "metrics": source("ops")});
+    let values = json!({"networkPolicy": policy, "tls": {"peer": {"enabled": false}}});
+    namespace.apply("closed", &values).ok();
+    for (name, clients, metrics) in [
+        ("a", json!([{"podSelector": {}}]), Value::Null),
+        ("closed-stele", source("shop"), source("ops")),
+    ] {
+        let policy = namespace.get(
+            "apis/networking.k8s.io/v1",
+            &format!("networkpolicies/{name}"),
+        );
+        let members = json!([{"podSelector": policy["spec"]["podSelector"]}]);
+        let sources = |port: u16| -> Vec<&Value> {
+            let has_port =
+                |rule: &&Value| items(&rule["ports"]).iter().any(|it| it["port"] == port);
+            let rules = items(&policy["spec"]["ingress"]).iter().filter(has_port);
+            rules.map(|rule| &rule["from"]).collect()
+        };
+        assert_eq!(sources(2379), [&members, &clients]);
+        assert_eq!(sources(2380), [&members]);
+        assert_eq!(sources(2381), [&metrics]);
+    }
+}
+
+fn running_release_keeps_its_user_on_openshift(namespace: &Namespace) {
+    namespace.define("security.openshift.io", "SecurityContextConstraint");
+    // A release without pods is one whose IDs OpenShift has rejected.
+    for (pods, user) in [(3, json!(65534)), (0, Value::Null)] {
+        let status = json!({"status": {"replicas": pods}}).to_string();
+        let patch = [
+            "patch",
+            "statefulset/etcd",
+            "--subresource=status",
+            "-p",
+            &status,
+        ];
+        namespace.api.kubectl(&patch).ok();
+        namespace.apply("etcd", &json!({})).ok();
+        assert_eq!(
+            namespace.admitted_pod("etcd")["securityContext"]["runAsUser"],
+            user
+        );
+    }
 }

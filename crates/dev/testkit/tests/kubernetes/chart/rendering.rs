@@ -13,7 +13,7 @@ fn template(tools: &Tools, args: &[&str], values: &Value) -> Output {
 }
 
 /// Renders the chart without certificates, whose keys take long to generate.
-fn render(tools: &Tools, args: &[&str], values: &Value) -> String {
+pub fn render(tools: &Tools, args: &[&str], values: &Value) -> String {
     let args = [&["--set=tls.peer.enabled=false"], args].concat();
     template(tools, &args, values).ok()
 }
@@ -81,6 +81,13 @@ fn mistakes_in_values_are_rejected() {
         ("resources.limit.memory=2Gi", "'limit'"),
         ("backup.url=backups/etcd", "/backup/url"),
         ("backup.url=file:///backups", "needs backup.claimName"),
+        ("auth.passwordSecrets={app}", "needs auth.secretName"),
+        (
+            "serviceAccount.annotations.a=b",
+            "needs serviceAccount.create",
+        ),
+        // Without the unknown key, the selector would admit every pod.
+        ("networkPolicy.clients[0].podSelector.app=shop", "'app'"),
         ("backup.retention=7d", "/backup/retention"),
         // The server would read the default, 1h, as a number of revisions.
         ("compaction.mode=revision", "/compaction/retention"),
@@ -126,5 +133,27 @@ fn server_certificate_covers_the_short_names_of_members() {
     for suffix in ["", ".svc", ".svc.cluster.local"] {
         let name = format!(r#""*.etcd-members.ns{suffix}""#);
         assert!(manifest.contains(&name), "{name} in\n{manifest}");
+    }
+}
+
+#[test]
+fn openshift_assigns_the_ids_unless_the_values_choose_them() {
+    let tools = need!(Tools::install());
+    let openshift = [IMAGE, "--api-versions=security.openshift.io/v1"];
+    for (args, values, has_ids) in [
+        (&[IMAGE][..], json!({"openShift": true}), false),
+        (&openshift, json!({}), false),
+        (&openshift, json!({"openShift": false}), true),
+        (
+            &openshift,
+            json!({"podSecurityContext": {"runAsUser": 1000}}),
+            true,
+        ),
+    ] {
+        let manifest = render(&tools, args, &values);
+        for key in ["runAsUser:", "runAsGroup:", "fsGroup:"] {
+            assert_eq!(manifest.contains(key), has_ids, "{key} with {values}");
+        }
+        assert!(manifest.contains("runAsNonRoot: true"));
     }
 }

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use testkit::wait;
 
-use super::{Node, OBJECTS, container, network, pod_name};
+use super::{Node, OBJECTS, container, dns, network, pod_name};
 use crate::chart::{items, text};
 use crate::control_plane::{Connection, eventually};
 
@@ -40,6 +40,8 @@ impl Kubelet {
     /// Waits for the next poll. Returns false once the test has ended.
     fn pause(&self) -> bool {
         std::thread::sleep(POLL_INTERVAL);
+        let hosts = self.node.dir.path().join("root/etc/hosts");
+        self.node.dns.lock().publish(&hosts);
         !self.node.is_stopping.load(Ordering::Relaxed)
     }
 
@@ -82,7 +84,8 @@ impl Kubelet {
         let node = Arc::clone(&self.node);
         let dir = node.dir.path();
         let command = container::prepare(dir, self.ordinal, pod, &mut |path| self.get(path));
-        self.publish_name(pod);
+        let address = network::attach(self.ordinal);
+        let name = self.publish_name(pod, &address);
         let mut probes = Probes::new(pod, self.ordinal);
         *node.containers[self.ordinal].lock() = Some(self.start(&command));
         let mut reported = None;
@@ -103,7 +106,8 @@ impl Kubelet {
         }
         let process = node.containers[self.ordinal].lock().take();
         terminate(&mut process.unwrap(), pod);
-        node.set_host(&network::address(self.ordinal), None);
+        network::detach(self.ordinal, &address);
+        node.dns.lock().set(&name, None);
         fs::remove_file(dir.join(pod_name(self.ordinal))).unwrap();
         if !node.is_stopping.load(Ordering::Relaxed) {
             let only_this = json!({"uid": pod["metadata"]["uid"]});
@@ -112,19 +116,20 @@ impl Kubelet {
         }
     }
 
-    /// Gives the pod its DNS name, if a headless service publishes it while it is unready.
-    fn publish_name(&mut self, pod: &Value) {
+    /// Returns the pod's DNS name, which resolves if a headless service publishes it while unready.
+    fn publish_name(&mut self, pod: &Value, address: &str) -> String {
         let (host, domain) = (&pod["spec"]["hostname"], &pod["spec"]["subdomain"]);
         let service = &self.get(&format!("services/{}", text(domain)))["spec"];
         let mut selector = service["selector"].as_object().into_iter().flatten();
-        if service["clusterIP"] == "None"
+        let is_published = service["clusterIP"] == "None"
             && service["publishNotReadyAddresses"] == true
-            && selector.all(|(key, value)| pod["metadata"]["labels"][key] == *value)
-        {
-            let name = format!("{}.{}.default.svc.cluster.local", text(host), text(domain));
-            let address = network::address(self.ordinal);
-            self.node.set_host(&address, Some(&name));
-        }
+            && selector.all(|(key, value)| pod["metadata"]["labels"][key] == *value);
+        let name = format!("{}.{}.default.svc.cluster.local", text(host), text(domain));
+        self.node
+            .dns
+            .lock()
+            .set(&name, is_published.then_some(address));
+        name
     }
 
     fn start(&self, command: &[String]) -> Child {
@@ -184,10 +189,11 @@ impl Probes {
             let mut ports = items(&container["ports"]).iter();
             let port = ports.find(|port| port["name"] == spec["httpGet"]["port"]);
             let port = &port.unwrap()["containerPort"];
+            let delay = Duration::from_secs(spec["initialDelaySeconds"].as_u64().unwrap_or(0));
             Probe {
                 spec,
                 endpoint: format!("{}:{port}", network::address(ordinal)),
-                due: Instant::now(),
+                due: Instant::now() + delay / dns::SPEEDUP,
                 failures: 0,
                 has_passed: false,
             }

@@ -2,13 +2,13 @@
 //!
 //! The API server, the StatefulSet controller, `helm` and `kubectl` are real. This module supplies
 //! what a node would: `kubelet` follows the pod objects, `container` builds their environment, and
-//! `network` connects them. Cluster DNS is a hosts file, and a pod keeps its address.
+//! `network` connects them. Each new pod gets a new address, and `dns` lags behind.
 
 mod container;
+mod dns;
 mod kubelet;
 pub mod network;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -19,7 +19,7 @@ use std::thread::JoinHandle;
 use primitives::Mutex;
 use rustix::fs::Mode;
 use tempfile::TempDir;
-use testkit::{Output, Server, cache, certs, etcdctl, own};
+use testkit::{Output, Server, cache, etcdctl, own};
 
 use super::enforce_restricted_pods;
 use crate::control_plane::{ApiServer, Daemon, TIMEOUT, Tools};
@@ -37,8 +37,7 @@ struct Node {
     dir: TempDir,
     /// The process of each running pod. Its kubelet does not restart it while the lock is held.
     containers: [Mutex<Option<Child>>; MAX_PODS],
-    /// DNS names by address.
-    hosts: Mutex<BTreeMap<String, String>>,
+    dns: Mutex<dns::Dns>,
     restarts: AtomicUsize,
     is_stopping: AtomicBool,
 }
@@ -46,18 +45,6 @@ struct Node {
 impl Node {
     fn log(&self, ordinal: usize) -> PathBuf {
         self.dir.path().join(format!("{}.log", pod_name(ordinal)))
-    }
-
-    fn set_host(&self, address: &str, name: Option<&str>) {
-        let mut hosts = self.hosts.lock();
-        match name {
-            Some(name) => hosts.insert(address.to_owned(), name.to_owned()),
-            None => hosts.remove(address),
-        };
-        let line = |(address, name)| format!("{address} {name}\n");
-        let lines: Vec<String> = hosts.iter().map(line).collect();
-        let path = self.dir.path().join("root/etc/hosts");
-        certs::write_atomically(&path, lines.concat().as_bytes());
     }
 }
 
@@ -86,7 +73,7 @@ impl Runner {
         let node = Arc::new(Node {
             dir: TempDir::with_prefix("stele-node-").unwrap(),
             containers: Default::default(),
-            hosts: Mutex::default(),
+            dns: Mutex::default(),
             restarts: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
         });
@@ -124,7 +111,7 @@ impl Runner {
 
     /// Lets pods resolve `name` to [`network::HOST`].
     pub fn name_host(&self, name: &str) {
-        self.node.set_host(network::HOST, Some(name));
+        self.node.dns.lock().set(name, Some(network::HOST));
     }
 
     /// Kills a pod's container, and passes its data directory to `change` before it restarts.

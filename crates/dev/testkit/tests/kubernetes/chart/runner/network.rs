@@ -4,8 +4,9 @@
 //! mount and PID namespaces, which nothing outside can reach and which no process outlives.
 
 use std::io;
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use testkit::{Skip, etcdctl, guard, own, skip};
 
@@ -16,7 +17,8 @@ pub const HOST: &str = "10.0.0.1";
 /// Set in the restarted test.
 const MARKER: &str = "STELE_TEST_IS_ISOLATED";
 
-/// Returns the address of the pod with this ordinal.
+/// Returns the fixed address at which the test reaches the pods with this ordinal. Pods reach each
+/// other only at the addresses of [`attach`].
 pub fn address(ordinal: usize) -> String {
     format!("10.0.0.1{ordinal}")
 }
@@ -24,6 +26,34 @@ pub fn address(ordinal: usize) -> String {
 /// Returns the name of the network namespace of the pod with this ordinal.
 pub fn namespace(ordinal: usize) -> String {
     format!("pod{ordinal}")
+}
+
+/// Gives a pod an address that no pod has had.
+pub fn attach(ordinal: usize) -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(1);
+    let [high, low] = NEXT.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+    let address = Ipv4Addr::new(10, 1, high, low).to_string();
+    change_address(ordinal, "add", &address);
+    address
+}
+
+/// Takes a deleted pod's address away. Packets to it are dropped from then on.
+pub fn detach(ordinal: usize, address: &str) {
+    change_address(ordinal, "delete", address);
+}
+
+fn change_address(ordinal: usize, verb: &str, address: &str) {
+    let args = format!(
+        "-n {} address {verb} {address}/16 dev eth0",
+        namespace(ordinal)
+    );
+    assert!(
+        Command::new("ip")
+            .args(args.split(' '))
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 /// Returns a command that runs its arguments in new namespaces, once the network is set up.

@@ -1,5 +1,8 @@
 //! The procedures of `docs/operating/helm.md`, with their commands as printed, on running pods.
 
+mod recovery;
+mod upgrade;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
@@ -15,6 +18,9 @@ use super::monitoring;
 use super::runner::network::{self, isolated};
 use super::runner::{Runner, pod_name};
 use crate::control_plane::{Tools, eventually};
+
+/// Overrides the Secret of the manual's installation, for clients that do not log in.
+const WITHOUT_AUTH: &str = "--set auth.secretName=";
 
 fn is_long() -> bool {
     std::env::var_os("STELE_LONG").is_some()
@@ -44,11 +50,18 @@ fn etcdctl(runner: &Runner, ordinal: usize, args: &str) -> String {
     retry(runner, &format!("kubectl exec {pod} -- etcdctl {args}"))
 }
 
+/// Prepends the manual's definition of `ctl`, which also works while authentication is off.
+fn with_ctl(script: &str) -> String {
+    let [_, _, login, _] = manual("Install");
+    login + script
+}
+
 /// Installs the chart as the manual does, and returns Helm's output.
 fn install(runner: &Runner, flags: &str) -> String {
-    let [install, check] = manual("Install");
+    let [secret, install, _, check] = manual("Install");
+    runner.shell(&secret).ok();
     let output = runner.shell(&format!("{} {flags}", install.trim())).ok();
-    retry(runner, &check);
+    retry(runner, &with_ctl(&check));
     output
 }
 
@@ -125,6 +138,7 @@ impl Load {
 /// Changes the number of replicas, and returns the members' IDs.
 fn scale(runner: &Runner, from: usize, to: usize) -> Vec<String> {
     let ([up], [remove, down]) = (manual("Scale up"), manual("Scale down"));
+    let (remove, down) = (with_ctl(&remove), with_ctl(&down));
     for ordinal in (to..from).rev() {
         let pod = pod_name(ordinal);
         eventually("the removal of a member", || {
@@ -162,7 +176,7 @@ fn cluster_installs_restarts_and_scales() {
     let tools = need!(Tools::install());
     isolated(|| {
         let runner = Runner::start(&tools);
-        let notes = install(&runner, "");
+        let notes = install(&runner, WITHOUT_AUTH);
         let commands = notes.lines().filter(|line| line.starts_with("  kubectl "));
         let outputs: Vec<String> = commands.map(|line| retry(&runner, line)).collect();
         assert!(outputs.concat().contains("IS LEADER"), "{notes}");
@@ -192,7 +206,8 @@ fn failed_installation_is_repaired_by_deleting_pods() {
     let tools = need!(Tools::install());
     isolated(|| {
         let runner = Runner::start(&tools);
-        let [install, check] = manual("Install");
+        let [secret, install, _, check] = manual("Install");
+        runner.shell(&secret).ok();
         let broken = format!("{} --set extraArgs={{--no-such-flag}}", install.trim());
         runner.shell(&broken).ok();
         eventually("a container to exit", || {
@@ -201,7 +216,7 @@ fn failed_installation_is_repaired_by_deleting_pods() {
         runner.shell(&install.replace("install", "upgrade")).ok();
         wait_until_idle(2);
         runner.shell("kubectl delete pod etcd-0 etcd-1").ok();
-        retry(&runner, &check);
+        retry(&runner, &with_ctl(&check));
     });
 }
 
@@ -224,7 +239,7 @@ fn members_recover_from_lost_and_outdated_volumes() {
     let tools = need!(Tools::install());
     isolated(|| {
         let runner = Runner::start(&tools);
-        install(&runner, "");
+        install(&runner, WITHOUT_AUTH);
         let load = Load::start();
         let [replace] = manual("Replace a volume");
         assert_replaces_itself(&runner, 1, || drop(runner.shell(&replace).ok()));
@@ -274,7 +289,7 @@ fn provide_backup_store(runner: &Runner) -> S3Server {
     let line = |(name, value)| format!("{name}={value}\n");
     let lines: Vec<String> = variables.iter().map(line).collect();
 
-    let key = include_str!("../../backup-format-1/test.key");
+    let key = include_str!("../../../backup-format-1/test.key");
     let public = key.split_whitespace().find(|word| word.starts_with("age1"));
     let home = runner.api.home();
     fs::write(home.join("s3.env"), lines.concat()).unwrap();
@@ -290,7 +305,10 @@ fn cluster_with_client_tls_is_restored_from_its_backup() {
     isolated(|| {
         let runner = Runner::start(&tools);
         let _store = provide_backup_store(&runner);
-        install(&runner, "--set tls.client.enabled=true");
+        install(
+            &runner,
+            &format!("{WITHOUT_AUTH} --set tls.client.enabled=true"),
+        );
         let [back_up] = manual("Back up");
         runner.shell(&back_up).ok();
         etcdctl(&runner, 1, "put color blue");

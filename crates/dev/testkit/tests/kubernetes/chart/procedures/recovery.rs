@@ -1,0 +1,81 @@
+//! The manual's first example, with authentication, through a lost quorum.
+
+use testkit::need;
+
+use super::{install, manual, retry, wait_for_status, wait_until_idle, with_ctl};
+use crate::chart::runner::Runner;
+use crate::chart::runner::network::isolated;
+use crate::control_plane::{Tools, eventually};
+
+fn as_app(ordinal: usize, args: &str) -> String {
+    format!(
+        "kubectl get secret etcd-auth -o 'jsonpath={{.data.app-password}}' | base64 -d |
+           kubectl exec -i etcd-{ordinal} -- etcdctl --user app {args}"
+    )
+}
+
+/// Repeats a command while it times out, and asserts that it never succeeds.
+fn assert_denied(runner: &Runner, script: &str, reason: &str) {
+    eventually(reason, || {
+        let output = runner.shell(script);
+        assert_ne!(output.code, 0, "{script}");
+        output
+            .err()
+            .contains(reason)
+            .then_some(())
+            .ok_or(output.err())
+    });
+}
+
+fn assert_only_users_read_the_data(runner: &Runner) {
+    for ordinal in 0..3 {
+        let anonymous = format!("kubectl exec etcd-{ordinal} -- etcdctl get /app/color");
+        assert_denied(runner, &anonymous, "user name is empty");
+        let color = retry(runner, &as_app(ordinal, "get /app/color"));
+        assert!(color.ends_with("\nblue\n"), "{color}");
+    }
+}
+
+fn recover(runner: &Runner) {
+    let [enter, examine, apply, leave] = manual("Recover from a lost quorum");
+    runner.shell(&enter).ok();
+    (0..3).for_each(wait_until_idle);
+    let report = runner.shell(&examine).ok();
+    assert!(report.contains("committed up to"), "{report}");
+    let wrong_pod = runner.shell(&apply.replace("etcd-0", "etcd-1"));
+    assert_ne!(wrong_pod.code, 0, "{}", wrong_pod.out());
+    runner.shell(&apply).ok();
+    retry(runner, &with_ctl(&leave));
+}
+
+#[test]
+fn cluster_starts_with_its_users_and_recovers_from_two_lost_volumes() {
+    let tools = need!(Tools::install());
+    isolated(|| {
+        let runner = Runner::start(&tools);
+        let ctl = |script: &str| retry(&runner, &with_ctl(script));
+        install(&runner, "--set extraArgs={--bcrypt-cost=4}");
+        retry(&runner, &as_app(0, "put /app/color blue"));
+        assert_denied(&runner, &as_app(0, "put /other 1"), "permission denied");
+        assert_only_users_read_the_data(&runner);
+        let auth_status = ctl("ctl auth status");
+
+        let lose = "kubectl delete pvc data-etcd-1 data-etcd-2 --wait=false
+            kubectl delete pod etcd-1 etcd-2";
+        runner.shell(lose).ok();
+        (0..3).for_each(wait_until_idle);
+        recover(&runner);
+        let members = ctl("ctl member list");
+        assert_eq!(members.matches(", false\n").count(), 3, "{members}");
+
+        // The recovery does not repeat.
+        runner.shell("kubectl delete pod etcd-0").ok();
+        wait_for_status(0, "/readyz", 200);
+        assert_eq!(ctl("ctl member list"), members);
+        assert_only_users_read_the_data(&runner);
+        let [apply_unchanged] = manual("Change users");
+        ctl(&apply_unchanged);
+        assert_eq!(ctl("ctl auth status"), auth_status);
+        assert_eq!(runner.restarts(), 0);
+    });
+}
