@@ -479,6 +479,7 @@ const EXTENSIONS: &[&str] = &[
     "fast-failover",
     "initial-auth-file",
     "integrity-report-only",
+    "maintenance-mode",
     "max-cores",
     "memory-budget-bytes",
     "serve-without-leader",
