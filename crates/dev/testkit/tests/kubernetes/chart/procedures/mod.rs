@@ -215,7 +215,7 @@ fn failed_installation_is_repaired_by_deleting_pods() {
         });
         runner.shell(&install.replace("install", "upgrade")).ok();
         wait_until_idle(2);
-        runner.shell("kubectl delete pod etcd-0 etcd-1").ok();
+        runner.delete_pods("etcd-0 etcd-1");
         retry(&runner, &with_ctl(&check));
     });
 }

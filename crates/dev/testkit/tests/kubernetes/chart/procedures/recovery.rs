@@ -39,6 +39,10 @@ fn assert_only_users_read_the_data(runner: &Runner) {
 fn recover(runner: &Runner) {
     let [enter, examine, apply, leave] = manual("Recover from a lost quorum");
     runner.shell(&enter).ok();
+    eventually("all pods to be in maintenance", || {
+        let has_entered = |ordinal| runner.log(ordinal).contains("in maintenance mode");
+        (0..3).all(has_entered).then_some(()).ok_or(String::new())
+    });
     (0..3).for_each(wait_until_idle);
     let report = runner.shell(&examine).ok();
     assert!(report.contains("committed up to"), "{report}");
@@ -60,16 +64,16 @@ fn cluster_starts_with_its_users_and_recovers_from_two_lost_volumes() {
         assert_only_users_read_the_data(&runner);
         let auth_status = ctl("ctl auth status");
 
-        let lose = "kubectl delete pvc data-etcd-1 data-etcd-2 --wait=false
-            kubectl delete pod etcd-1 etcd-2";
+        let lose = "kubectl delete pvc data-etcd-1 data-etcd-2 --wait=false";
         runner.shell(lose).ok();
+        runner.delete_pods("etcd-1 etcd-2");
         (0..3).for_each(wait_until_idle);
         recover(&runner);
         let members = ctl("ctl member list");
         assert_eq!(members.matches(", false\n").count(), 3, "{members}");
 
         // The recovery does not repeat.
-        runner.shell("kubectl delete pod etcd-0").ok();
+        runner.delete_pods("etcd-0");
         wait_for_status(0, "/readyz", 200);
         assert_eq!(ctl("ctl member list"), members);
         assert_only_users_read_the_data(&runner);

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use testkit::{Output, Server, cache, etcdctl, own};
 
 use super::enforce_restricted_pods;
-use crate::control_plane::{ApiServer, Daemon, TIMEOUT, Tools};
+use crate::control_plane::{ApiServer, Daemon, TIMEOUT, Tools, eventually};
 use kubelet::Kubelet;
 use network::MAX_PODS;
 
@@ -107,6 +107,20 @@ impl Runner {
         command.stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         etcdctl::finish(command, &[])
+    }
+
+    /// Deletes pods together, and waits until they have stopped. `kubectl delete` can mistake a pod's
+    /// successor for it, and wait forever.
+    pub fn delete_pods(&self, names: &str) {
+        let get = "kubectl get pods -o 'jsonpath={..metadata.uid}'";
+        let old = self.shell(&format!("{get} {names}")).ok();
+        self.shell(&format!("kubectl delete pod {names} --wait=false"))
+            .ok();
+        eventually("the deletion of pods", || {
+            let now = self.shell(get);
+            let are_gone = now.code == 0 && !old.split(' ').any(|id| now.out().contains(id));
+            are_gone.then_some(()).ok_or(now.err())
+        });
     }
 
     /// Lets pods resolve `name` to [`network::HOST`].
