@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use cli::{Failure, Flag, Invocation};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::input::Lines;
 
@@ -92,14 +93,14 @@ impl EchoGuard {
                 previous
             })
         };
-        stty("-echo");
+        set_echo(false);
         Self { previous }
     }
 }
 
 impl Drop for EchoGuard {
     fn drop(&mut self) {
-        stty("echo");
+        set_echo(true);
         for (signal, previous) in SIGNALS.iter().zip(&self.previous) {
             // SAFETY: the action was installed before, and it outlives the call.
             unsafe { libc::sigaction(*signal, previous, std::ptr::null_mut()) };
@@ -119,10 +120,16 @@ extern "C" fn restore_and_exit(_: libc::c_int) {
     }
 }
 
-fn stty(mode: &str) {
-    // If `stty` is missing, the password is echoed but the prompt still works.
+/// Changes a terminal directly, because the container image has no `stty`.
+fn set_echo(is_on: bool) {
+    let stdin = std::io::stdin();
+    if let Ok(mut terminal) = tcgetattr(&stdin) {
+        terminal.local_modes.set(LocalModes::ECHO, is_on);
+        let _ = tcsetattr(&stdin, OptionalActions::Now, &terminal);
+        return;
+    }
     let _ = Command::new("stty")
-        .arg(mode)
+        .arg(if is_on { "echo" } else { "-echo" })
         .stdin(Stdio::inherit())
         .status();
 }

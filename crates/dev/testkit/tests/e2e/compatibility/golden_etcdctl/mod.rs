@@ -352,6 +352,28 @@ fn on_terminal(client: &Path, line: &str, dialogue: &[(&str, &str)]) -> String {
 }
 
 #[test]
+fn password_prompt_hides_its_input_without_stty() {
+    if Command::new("script").arg("--version").output().is_err() {
+        return skip::skipped(&Skip::new("`script` (util-linux) is missing"));
+    }
+    let server = Server::fresh(own::etcd());
+    let (client, endpoint) = (own::etcdctl(), server.endpoint());
+    let line = format!(
+        "PATH=/none {} --endpoints={endpoint} user add w",
+        client.display()
+    );
+    let dialogue = [
+        ("Password of w: ", "secret"),
+        ("password of w again for confirmation: ", "other secret"),
+    ];
+    let shown = on_terminal(Path::new("env"), &line, &dialogue);
+    assert!(
+        shown.contains("different") && !shown.contains("secret"),
+        "{shown}"
+    );
+}
+
+#[test]
 fn terminal_prompts_match_etcd() {
     if Command::new("script").arg("--version").output().is_err() {
         return skip::skipped(&Skip::new("`script` (util-linux) is missing"));
