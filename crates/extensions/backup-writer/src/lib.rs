@@ -284,7 +284,8 @@ impl Backups {
     async fn confirm_current(&self) -> bool {
         let member = &self.member;
         let started = member.now();
-        if member.leader() == 0 {
+        // A new cluster may still be creating its users, and a copy of that state would not serve.
+        if member.leader() == 0 || !member.is_published() {
             return false;
         }
         let read = member

@@ -249,6 +249,25 @@ fn a_restored_cluster_is_not_seeded() {
 }
 
 #[test]
+fn the_first_backup_holds_the_complete_setup() {
+    let (files, store) = (Files::with_user("ann"), tempfile::tempdir().unwrap());
+    let url = format!("file://{}", store.path().display());
+    // Slower hashes give a backup the time to begin during the setup.
+    let mut server = spawn(&[&files.flag(), "--backup-url", &url, "--bcrypt-cost=12"]);
+    server.wait_ready().unwrap();
+    retry(&server, &[ROOT, "backup", "now"]);
+    retry(&server, &[ROOT, "put", "k", "v"]);
+    retry(&server, &[ROOT, "backup", "now"]);
+    let before = status(&server);
+    wipe(&mut server);
+    let dir = format!("--data-dir={}", server.data_dir().display());
+    let restore = ["backup", "restore", &url, "--to-revision=1", &dir];
+    Etcdctl::offline(own::etcdutl()).ok(&restore);
+    server.respawn();
+    assert_eq!(status(&server), before);
+}
+
+#[test]
 fn a_member_with_data_needs_a_valid_file_only_to_seed() {
     let files = Files::with_user("ann");
     let mut seeded = spawn(&[&files.flag()]);
