@@ -128,12 +128,24 @@ impl AuthFile {
             self.error(lines.count() as u64, "invalid UTF-8")
         })?;
         // A snippet could show a password that was written into the file by mistake.
-        let options = serde_saphyr::options! { with_snippet: false, reject_unsupported_tags: true };
+        let options = serde_saphyr::options! {
+            with_snippet: false,
+            reject_unsupported_tags: true,
+            // Many users may share one list of roles. The absolute limits on aliases still apply.
+            budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+        };
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let message = error.render_with_formatter(&UserMessageFormatter);
             let problem = message
                 .rsplit_once(" at line ")
                 .map_or(&*message, |it| it.0);
+            // Without a space after its colon, a password is part of the field's name.
+            let problem = match problem.split_once(':') {
+                Some((start, _)) if start.starts_with("unknown field") => {
+                    &format!("{start}:...`; a colon needs a space after it")
+                }
+                _ => problem,
+            };
             self.error(error.location().map_or(1, |at| at.line()), problem)
         })
     }

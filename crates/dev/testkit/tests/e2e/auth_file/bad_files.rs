@@ -6,6 +6,7 @@ use super::{Files, assert_fails, run, status};
 
 const BAD_USERS: &[(&str, &str)] = &[
     ("{name: b, password: hunter2}", "unknown field `password`"),
+    ("{name: b, password:hunter2}", "needs a space"),
     ("{name: b, name: c}", "duplicate"),
     ("{name: b, roles: ]}", ""),
     ("{name: a}", "listed twice"),
