@@ -88,7 +88,9 @@ impl Entry {
             return;
         }
         self.resolve_user(progress);
-        let is_denied = error.is_some_and(|error| policy::is_denial(self.call.method, error));
+        let user = progress.user.as_deref();
+        let is_unknown = || user.is_some_and(|user| self.log.inspector.is_unknown_user(user));
+        let is_denied = error.is_some_and(|error| policy::is_denial(error, is_unknown));
         if !is_denied && !self.is_selected(progress) {
             return;
         }
@@ -155,8 +157,10 @@ impl AuditEntry for Entry {
         if is_read {
             progress.class = Class::Read;
         }
-        // A client could otherwise stay out of the log by keeping its stream open.
-        if self.call.method.info().kind == Kind::ServerStream && self.is_selected(progress) {
+        // A client could otherwise stay out of the log by keeping its call open.
+        let may_last = self.call.method.info().kind == Kind::ServerStream
+            || matches!(self.call.method, Method::Lock | Method::Campaign);
+        if may_last && self.is_selected(progress) {
             self.record(progress, "started", None);
         }
     }

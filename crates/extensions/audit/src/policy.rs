@@ -40,15 +40,13 @@ impl Class {
 }
 
 /// Returns whether an error rejects the caller's credentials or permissions.
-pub(crate) fn is_denial(method: Method, error: &Error) -> bool {
+pub(crate) fn is_denial(error: &Error, is_caller_unknown: impl FnOnce() -> bool) -> bool {
     match error {
         Error::AuthFailed | Error::NoPasswordUser | Error::UserEmpty | Error::AuthOldRevision => {
             true
         }
-        // Unless the request names a user, the unknown one is that of the client's certificate.
-        Error::UserNotFound => {
-            method == Method::UserList || !method.info().name.starts_with("User")
-        }
+        // The unknown user is either in the client's certificate or in its request.
+        Error::UserNotFound => is_caller_unknown(),
         _ => matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated),
     }
 }

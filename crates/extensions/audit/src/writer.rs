@@ -25,7 +25,8 @@ pub struct Writer {
 
 impl Writer {
     /// Starts to write the records of `log`.
-    pub fn start(log: &AuditLog, output: Output) -> io::Result<Self> {
+    pub fn start(log: &AuditLog, mut output: Output) -> io::Result<Self> {
+        output.recreate_if_missing()?;
         let ((stop, stopped), (done, flushed)) = (channel(), channel());
         let queue = Arc::clone(&log.queue);
         let flusher = Flusher {
@@ -94,6 +95,11 @@ impl Flusher {
     }
 
     fn write_batch(&mut self) -> io::Result<()> {
+        if !self.batch.is_empty() && self.output.recreate_if_missing()? {
+            tracing::warn!("the audit log was deleted or moved; continuing in a new file");
+            // The old file may have ended within a line.
+            self.written = 0;
+        }
         while self.written < self.batch.len() {
             match self.output.write(&self.batch.as_bytes()[self.written..])? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),

@@ -265,7 +265,7 @@ impl RunningServer {
 }
 
 fn open_audit_log(config: &config::AuditConfig) -> Result<audit::Output, StartError> {
-    audit::Output::open(config).map_err(|error| {
+    audit::Output::prepare(config).map_err(|error| {
         let (path, cause) = (&config.output, go_compat::os_error(&error));
         failed(format!("cannot open --audit-log {path}: {cause}"))
     })

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,6 +53,12 @@ impl RotatingFile {
     /// [`Self::write`].
     pub fn has_partial_line(&self) -> bool {
         self.has_partial_line
+    }
+
+    /// Returns whether the path still leads to the open file.
+    pub fn is_at_its_path(&self) -> bool {
+        let id = |found: io::Result<fs::Metadata>| found.ok().map(|it| (it.dev(), it.ino()));
+        id(self.path.metadata()).is_some_and(|at| Some(at) == id(self.file.metadata()))
     }
 
     /// Writes a prefix of `lines`, and returns its length. The file is rotated only between lines.

@@ -215,6 +215,12 @@ impl Inspector {
         member_api::Inspect::user_name(&*self.0, caller)
     }
 
+    /// Returns whether authentication is enabled and has no such user.
+    pub fn is_unknown_user(&self, name: &str) -> bool {
+        let permissions = self.0.auth.permissions();
+        permissions.enabled() && !permissions.has_user(name)
+    }
+
     /// Returns the keys that `caller` may read, after catching up if that is possible.
     pub async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, api::Error> {
         self.0.readable_keys(caller).await

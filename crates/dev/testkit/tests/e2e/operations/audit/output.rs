@@ -151,6 +151,25 @@ fn the_log_can_be_on_standard_output_or_in_a_new_data_directory() {
 }
 
 #[test]
+fn a_deleted_file_is_created_again() {
+    let log = Log::new();
+    let server = log.server(&[]).start().unwrap();
+    log.expect(&json!({ "method": "AuditStarted" }));
+    fs::remove_file(&log.path).unwrap();
+    server.etcdctl(own::etcdctl()).ok(&["put", "k", "v"]);
+    server.wait_for_log("the audit log was deleted or moved");
+    log.expect(&json!({ "method": "Put" }));
+}
+
+#[test]
+fn a_member_that_does_not_run_yet_leaves_no_file_in_the_way_of_a_restore() {
+    let log = Log::new();
+    let server = log.server(&["--maintenance-mode"]).spawn();
+    server.wait_for_log("in maintenance mode");
+    assert!(!log.path.exists());
+}
+
+#[test]
 fn bad_flags_fail_before_the_member_is_created() {
     let log = Log::new();
     let data_dir = log.dir.path().join("data");

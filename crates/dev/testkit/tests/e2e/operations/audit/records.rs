@@ -67,6 +67,7 @@ async fn changes_are_recorded_once_with_their_revisions() {
         .unlock(v3lockpb::UnlockRequest { key })
         .await
         .unwrap();
+    log.expect(&json!({ "method": "Lock", "result": "started" }));
     log.expect(&json!({ "method": "Lock", "key": "door/7", "revision": revision + 2 }));
     log.expect(&json!({ "method": "Unlock", "key": "door/7", "revision": revision + 3 }));
     clients.grant(8, 1).await.unwrap();
@@ -291,6 +292,12 @@ fn certificates_are_named_without_authentication() {
     log.expect(
         &json!({ "via": "json", "method": "Put", "certificate": "ann", "result": "denied" }),
     );
+
+    // A certificate that names no user is denied, although its request names a user too.
+    let etcdctl = tls.etcdctl(&server.url());
+    etcdctl.ok(&["--user=root:secret", "user", "delete", "ann"]);
+    assert_ne!(etcdctl.run(["user", "get", "root"]).code, 0);
+    log.expect(&json!({ "method": "UserGet", "user": "ann", "result": "denied" }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
