@@ -60,6 +60,17 @@ declare global {
     in_use: number;
   }
 
+  interface Limit {
+    prefix: string;
+    keys: number;
+    max_keys: number;
+    bytes: number;
+    max_bytes: number;
+    share: number;
+    is_enforced: boolean;
+    is_partial: boolean;
+  }
+
   interface Overview {
     cluster_id: string;
     cluster_version: string;
@@ -79,6 +90,7 @@ declare global {
       revision: number;
     } | null;
     members: Member[];
+    limits: Limit[];
     findings: Finding[];
     samples: Sample[];
   }

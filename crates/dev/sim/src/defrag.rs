@@ -21,6 +21,8 @@ const DOWNLOAD_TIME: Duration = Duration::from_millis(600);
 pub(crate) struct Defrags {
     /// The check interval in milliseconds of each host that runs with `--auto-defrag`.
     pub intervals: BTreeMap<usize, u64>,
+    /// `--auto-compact-on-nospace` of those hosts, in microseconds.
+    pub nospace_retention: u64,
     /// The highest index that each host has ever applied.
     applied: BTreeMap<usize, u64>,
     claims: BTreeMap<usize, Claim>,

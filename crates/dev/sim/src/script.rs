@@ -192,6 +192,9 @@ pub enum Action {
     TryWipe,
     /// Trial: the member exceeds its quota in a cluster with `--auto-defrag`.
     TryNoSpace,
+    /// Trial: history fills the member's quota in a cluster with `--auto-compact-on-nospace`. During
+    /// the alarm, the leader crashes if `b` is 1, and all members do if it is 2.
+    TryFullHistory,
     /// For `a` milliseconds, a firewall rejects connections to the current leader, which keeps running.
     /// If `b` is 1, it also blocks those from the leader; if 2, only between it and the member.
     Firewall,
@@ -204,7 +207,7 @@ pub enum Action {
     TryBlockedRejoin,
 }
 
-const ACTION_NAMES: [(Action, &str); 67] = [
+const ACTION_NAMES: [(Action, &str); 68] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -268,6 +271,7 @@ const ACTION_NAMES: [(Action, &str); 67] = [
     (Action::TryStalledApply, "try-stalled-apply"),
     (Action::TryWipe, "try-wipe"),
     (Action::TryNoSpace, "try-no-space"),
+    (Action::TryFullHistory, "try-full-history"),
     (Action::Firewall, "firewall"),
     (Action::LargePackets, "large-packets"),
     (Action::TryFailover, "try-failover"),
@@ -298,7 +302,10 @@ impl Action {
     pub fn is_trial(self) -> bool {
         Self::TRIALS.contains(&self)
             || Self::AUTO_JOIN_TRIALS.contains(&self)
-            || matches!(self, Self::TryFailover | Self::TryBlockedRejoin)
+            || matches!(
+                self,
+                Self::TryFailover | Self::TryBlockedRejoin | Self::TryFullHistory
+            )
     }
 
     /// Returns the action with this name in scripts.

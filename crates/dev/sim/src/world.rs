@@ -373,6 +373,8 @@ impl World {
         let mut flags = Flags::draw(&mut self.rng, max_learners);
         if let Some(interval) = self.defrags.intervals.get(&member) {
             flags.add_auto_defrag(*interval);
+            let retention = self.defrags.nospace_retention;
+            flags.add(&format!("--auto-compact-on-nospace={retention}us"));
         }
         if !self.trials.is_empty() {
             flags.add(&format!("--snapshot-catchup-entries={CATCHUP_ENTRIES}"));

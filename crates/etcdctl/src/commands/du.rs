@@ -31,7 +31,8 @@ pub(super) fn command() -> Command {
     .long(
         "Prints the number of keys and their bytes for each child of a prefix, and the same for \
          the old versions that a compaction would delete. A child ends at the next slash. Needs \
-         a Stele member and, with authentication, the root role.",
+         a Stele member and, with authentication, the root role. If the member has \
+         --prefix-limits-file, the use of the limits that concern the prefix follows.",
     )
     .flag(&LIMIT)
     .flag(&SORT_BY)
@@ -98,6 +99,7 @@ async fn list(
         usage.revision = page.header.map_or(0, |header| header.revision);
         usage.total = page.total.unwrap_or_default();
         usage.children.extend(page.children);
+        usage.limits.extend(page.limits);
         if let Some(measure) = measure {
             usage.children.sort_by_key(|child| Reverse(measure(child)));
         }
@@ -113,6 +115,12 @@ async fn list(
 
 fn print(ctl: &mut Ctl<'_>, usage: &PrefixUsage) -> Result<(), Failure> {
     ctl.print(usage)?;
+    if usage.limits.iter().any(|limit| limit.is_partial) && ctl.style().format != Format::Json {
+        writeln!(
+            ctl.call.err,
+            "A limit has too many children to compare them all, so others may be fuller."
+        )?;
+    }
     if usage.more && ctl.style().format != Format::Json {
         let count = usage.children.len();
         writeln!(

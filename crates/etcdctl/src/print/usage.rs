@@ -1,6 +1,6 @@
 //! Output of `du`.
 
-use api::stelepb::Usage;
+use api::stelepb::{LimitUsage, Usage};
 use cli::Table;
 use go_compat::human_bytes;
 
@@ -8,6 +8,15 @@ use super::columns::{self, printable};
 use super::{Json, JsonFields, Lines, Object, Printable};
 
 const HEADINGS: [&str; 5] = ["keys", "size", "old versions", "history size", "name"];
+const LIMIT_HEADINGS: [&str; 7] = [
+    "keys",
+    "max keys",
+    "size",
+    "max size",
+    "used",
+    "mode",
+    "limited prefix",
+];
 
 /// What a prefix and its children store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +29,8 @@ pub struct PrefixUsage {
     pub children: Vec<Usage>,
     /// Whether the limit has left children out.
     pub more: bool,
+    /// The use of the prefix limits.
+    pub limits: Vec<LimitUsage>,
 }
 
 impl PrefixUsage {
@@ -45,6 +56,10 @@ impl PrefixUsage {
 impl Printable for PrefixUsage {
     fn simple(&self, lines: &mut Lines) {
         columns::write(lines, HEADINGS, 4, self.rows());
+        if !self.limits.is_empty() {
+            lines.line("");
+            columns::write(lines, LIMIT_HEADINGS, 5, self.limits.iter().map(limit_row));
+        }
     }
 
     fn json(&self, _hex: bool, out: &mut String) -> bool {
@@ -52,8 +67,12 @@ impl Printable for PrefixUsage {
         true
     }
 
-    fn table(&self) -> Option<Table> {
-        Some(Table::new(HEADINGS, self.rows()))
+    fn tables(&self) -> Option<Vec<u8>> {
+        let mut text = Table::new(HEADINGS, self.rows()).render();
+        if !self.limits.is_empty() {
+            text += &Table::new(LIMIT_HEADINGS, self.limits.iter().map(limit_row)).render();
+        }
+        Some(text.into_bytes())
     }
 }
 
@@ -63,6 +82,7 @@ impl JsonFields for PrefixUsage {
         object.always("total", &self.total);
         object.always("children", &self.children);
         object.always("more", &self.more);
+        object.field("limits", &self.limits);
     }
 }
 
@@ -75,5 +95,39 @@ impl JsonFields for Usage {
         object.always("bytes", &self.bytes);
         object.always("history_revisions", &self.history_revisions);
         object.always("history_bytes", &self.history_bytes);
+    }
+}
+
+fn limit_row(limit: &LimitUsage) -> [String; 7] {
+    let maximum = |value, format: fn(u64) -> String| match value {
+        0 => "-".to_owned(),
+        _ => format(value),
+    };
+    let mode = if limit.is_enforced {
+        "enforce"
+    } else {
+        "report"
+    };
+    [
+        limit.keys.to_string(),
+        maximum(limit.max_keys, |keys| keys.to_string()),
+        human_bytes(limit.bytes),
+        maximum(limit.max_bytes, human_bytes),
+        format!("{:.0}%", limit.share() * 100.0),
+        mode.to_owned(),
+        printable(&limit.prefix),
+    ]
+}
+
+impl JsonFields for LimitUsage {
+    fn members(&self, object: &mut Object<'_>) {
+        object.always("name", &cli::text(&self.prefix));
+        object.always("key", &self.prefix);
+        object.always("keys", &self.keys);
+        object.always("max_keys", &self.max_keys);
+        object.always("bytes", &self.bytes);
+        object.always("max_bytes", &self.max_bytes);
+        object.always("is_enforced", &self.is_enforced);
+        object.always("is_partial", &self.is_partial);
     }
 }

@@ -62,5 +62,5 @@ pub(crate) fn is_rejection(error: &Error) -> bool {
     ) || matches!(
         error.code(),
         Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::OutOfRange
-    )
+    ) || error.text().starts_with(member_api::PREFIX_LIMIT_EXCEEDED)
 }

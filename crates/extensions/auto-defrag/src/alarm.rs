@@ -66,7 +66,10 @@ impl AutoDefrag {
     }
 
     /// Returns the sizes of any member, including one that runs etcd.
-    async fn space_of(&self, member: &membership::Member) -> Result<SpaceReport, String> {
+    pub(super) async fn space_of(
+        &self,
+        member: &membership::Member,
+    ) -> Result<SpaceReport, String> {
         if member.id == self.member.id {
             return Ok(self.report());
         }

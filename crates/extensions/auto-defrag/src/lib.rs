@@ -3,6 +3,7 @@
 //!
 //! * `peaks` tracks how much of the database file the workload needs.
 //! * `defrag` takes the turn and rewrites the file; `turn` decides whether a member may.
+//! * `compact` discards old history during NOSPACE.
 //! * `alarm` disarms NOSPACE.
 //! * `growth` warns before the quota is reached.
 //! * `report` exchanges sizes and claims with the peers.
@@ -11,6 +12,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod alarm;
+mod compact;
 mod defrag;
 mod growth;
 mod peaks;
@@ -27,6 +29,7 @@ use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use primitives::{Mutex, MutexGuard};
 use prost::Message as _;
 
+pub use compact::NoSpaceCompaction;
 pub use growth::GrowthWarning;
 pub use report::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
 pub use turn::Turn;
@@ -43,6 +46,8 @@ pub struct DefragPolicy {
     pub is_enabled: bool,
     /// `--auto-defrag-interval`.
     pub interval: Duration,
+    /// `--auto-compact-on-nospace`.
+    pub nospace_retention: Option<Duration>,
     /// How many times larger than its peak use the file must be.
     pub size_factor: f64,
     /// Minimum number of bytes that a defragmentation must free.
@@ -55,6 +60,7 @@ impl DefragPolicy {
         Self {
             is_enabled: config.auto_defrag,
             interval: config.auto_defrag_interval,
+            nospace_retention: Some(config.auto_compact_on_nospace).filter(|it| !it.is_zero()),
             size_factor: 2.0,
             min_gain_bytes: 1 << 20,
         }
@@ -89,6 +95,8 @@ struct State {
     last_rewrite: Option<(u64, u64)>,
     /// Whether a snapshot was installed since the last growth sample.
     is_replaced: bool,
+    /// Whether the last compaction may have finished during a NOSPACE alarm.
+    is_compacted_in_alarm: bool,
     warning: Option<GrowthWarning>,
 }
 
@@ -108,6 +116,7 @@ impl AutoDefrag {
             backoff_until: None,
             last_rewrite: None,
             is_replaced: false,
+            is_compacted_in_alarm: member.has_no_space(),
             warning: None,
         };
         Self {
@@ -176,11 +185,13 @@ impl AutoDefrag {
         if state.backoff_until.is_some_and(|until| now < until) {
             return false;
         }
+        // Where live and old records alternate, a compaction thins the pages out but frees none.
+        let may_be_sparse = self.policy.nospace_retention.is_some() && state.is_compacted_in_alarm;
         // No write succeeds during the alarm, so the old peak says nothing about future use.
         let quota = self.storage.quota.bytes();
         let clears_alarm = self.member.has_no_space()
             && !is_safely_below(size, quota)
-            && is_safely_below(self.storage.file.size_in_use(), quota);
+            && (may_be_sparse || is_safely_below(self.storage.file.size_in_use(), quota));
         // A second rewrite gains nothing unless a compaction has freed pages, or the file has grown.
         let is_unchanged = state.last_rewrite.is_some_and(|(compactions, rewritten)| {
             compactions == state.peaks.compactions()
@@ -212,7 +223,9 @@ impl Extension for AutoDefrag {
     }
 
     fn compacted(&self) {
-        let (peaks, file) = (&mut self.state().peaks, &self.storage.file);
+        let mut state = self.state();
+        state.is_compacted_in_alarm = self.member.has_no_space();
+        let (peaks, file) = (&mut state.peaks, &self.storage.file);
         peaks.observe(file.take_peak_in_use());
         peaks.on_compaction(file.size_in_use());
     }
@@ -226,6 +239,7 @@ impl Extension for AutoDefrag {
     fn database_replaced(&self) {
         let mut state = self.state();
         (state.is_replaced, state.last_rewrite) = (true, None);
+        state.is_compacted_in_alarm = self.member.has_no_space();
     }
 }
 

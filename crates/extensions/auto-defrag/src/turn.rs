@@ -148,6 +148,7 @@ mod tests {
         let policy = DefragPolicy {
             is_enabled: true,
             interval: Duration::from_secs(1),
+            nospace_retention: None,
             size_factor: 2.0,
             min_gain_bytes: 100,
         };

@@ -85,6 +85,8 @@ pub struct Sources {
     pub peers: Peers,
     /// The sizes of all members, and the growth of this one.
     pub space: Arc<AutoDefrag>,
+    /// The prefix limits, if the member has any.
+    pub limits: Option<Arc<prefix_limits::PrefixLimits>>,
     /// The audit log, if it is on.
     pub audit: Option<Arc<dyn Auditor>>,
     /// The state of the backups.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use auto_defrag::{AutoDefrag, DefragPolicy};
+use auto_defrag::{AutoDefrag, DefragPolicy, NoSpaceCompaction};
 use auto_join::AutoJoin;
 use backup_writer::{BackupEnvironment, BackupWriter};
 use bootstrap::{Marker, StartError};
@@ -11,6 +11,7 @@ use config::Config;
 use initial_auth::{InitialAuth, Seed};
 use integrity::{Integrity, Powers, Scrubber};
 use member::extension::Host;
+use prefix_limits::{LimitsFile, PrefixLimits};
 
 /// The settings of the extensions. The simulator shrinks some, so that short runs reach them.
 pub struct Settings {
@@ -24,6 +25,8 @@ pub struct Settings {
     pub auto_join: Option<auto_join::Record>,
     /// The content of `--initial-auth-file`, if the member has that flag.
     pub seed: Option<Seed>,
+    /// The content of `--prefix-limits-file`, if the member has that flag.
+    pub limits: Option<LimitsFile>,
 }
 
 impl Settings {
@@ -31,12 +34,19 @@ impl Settings {
     pub fn from_config(config: &Config) -> Result<Self, StartError> {
         let random = getrandom::u64()
             .map_err(|_| StartError::Failed("failed to generate random bytes".to_owned()))?;
+        let path = &config.prefix_limits_file;
+        let limits = (!path.is_empty()).then(|| LimitsFile::read(path));
+        let limits = limits.transpose().map_err(|error| StartError::Fatal {
+            message: "invalid --prefix-limits-file",
+            error,
+        })?;
         Ok(Self {
             integrity: integrity::Settings::new(random),
             defrag: DefragPolicy::new(config),
             backup: BackupEnvironment::from_config(config)?,
             auto_join: None,
             seed: None,
+            limits,
         })
     }
 }
@@ -47,6 +57,8 @@ pub struct Standard {
     pub defrag: Arc<AutoDefrag>,
     /// Serves the Backup service.
     pub backups: Arc<BackupWriter>,
+    /// Reports the use of the prefix limits, if the member has any.
+    pub limits: Option<Arc<PrefixLimits>>,
     /// Decides what follows a removal, if the member has `--auto-join`.
     pub auto_join: Option<Arc<AutoJoin>>,
     /// Whether clients may have to wait until authentication is set up.
@@ -91,6 +103,18 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
     if let Some(tap) = backups.tap() {
         host.tap_writes(tap);
     }
+    if let Some(retention) = settings.defrag.nospace_retention {
+        let (space, backups) = (Arc::clone(&defrag), Arc::clone(&backups));
+        host.add(NoSpaceCompaction::new(
+            retention,
+            space,
+            backups,
+            host.compactor(),
+        ));
+    }
+    let limits = settings
+        .limits
+        .map(|file| host.add_guard(PrefixLimits::new(file, host.view(), host.inspector())));
     let auto_join = settings.auto_join.map(|record| {
         host.add(AutoJoin::new(
             record,
@@ -107,6 +131,7 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
     Standard {
         defrag,
         backups,
+        limits,
         auto_join,
         awaits_auth,
     }

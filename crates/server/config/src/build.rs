@@ -111,6 +111,8 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         force_new_cluster: s.flag(table::FORCE_NEW_CLUSTER),
         drop_v2_data: s.text(table::V2_DEPRECATION) == DROP_V2_DATA,
         act_as_release: s.text(table::ACT_AS_RELEASE),
+        prefix_limits_file: s.text(table::PREFIX_LIMITS_FILE),
+        auto_compact_on_nospace: duration(s.nanos(table::AUTO_COMPACT_ON_NOSPACE)),
         auto_defrag: s.flag(table::AUTO_DEFRAG),
         auto_defrag_interval: duration(s.nanos(table::AUTO_DEFRAG_INTERVAL)),
         auto_join: s.flag(table::AUTO_JOIN),

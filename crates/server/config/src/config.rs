@@ -161,6 +161,10 @@ pub struct Config {
     pub drop_v2_data: bool,
     /// `--act-as-release`; empty means the newest.
     pub act_as_release: String,
+    /// `--prefix-limits-file`; empty means none.
+    pub prefix_limits_file: String,
+    /// `--auto-compact-on-nospace`; zero means off.
+    pub auto_compact_on_nospace: Duration,
     /// `--auto-defrag`.
     pub auto_defrag: bool,
     /// `--auto-defrag-interval`; never zero.

@@ -54,6 +54,9 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
             return Err(format!("--{} must be >0 (set to {value})", flag.name));
         }
     }
+    if s.nanos(table::AUTO_COMPACT_ON_NOSPACE) < 0 {
+        return Err("--auto-compact-on-nospace must not be negative".to_owned());
+    }
     if s.text(table::NAME) == "default" {
         records.push(
             Record::new(

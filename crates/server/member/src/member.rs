@@ -218,6 +218,15 @@ impl Member {
     ) -> Result<Response, api::Error> {
         self.wait_until_can_propose(&op).await?;
         self.check_quarantine(caller)?;
+        if let Some(guard) = self
+            .extensions
+            .guard()
+            .filter(|guard| guard.may_refuse(&op))
+        {
+            // A refusal reveals the result of a compare, so the permissions come first.
+            Box::pin(gate::check_before_proposing(self, caller, &op)).await?;
+            guard.judge(&op).await?;
+        }
         let info = self.identify_proposer(caller, &op).await?;
         self.proposer.propose(info, op, None).await
     }

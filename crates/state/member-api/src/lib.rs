@@ -54,3 +54,6 @@ impl<M> Frontend for M where
         + 'static
 {
 }
+
+/// The start of the error message for a write that a prefix limit has refused.
+pub const PREFIX_LIMIT_EXCEEDED: &str = "etcdserver: prefix limit exceeded";

@@ -147,6 +147,60 @@ fn key_child(entry: &Entry) -> Child {
 pub struct Browser<'s>(pub(crate) &'s Store);
 
 impl Browser<'_> {
+    /// Returns what one key stores, or `None` while the index is being rebuilt.
+    pub fn key_usage(self, key: &[u8]) -> Option<Usage> {
+        let state = self.0.read();
+        (!state.is_rebuilding).then(|| state.tree.get(key).map(Entry::usage).unwrap_or_default())
+    }
+
+    /// Returns what a prefix stores, or only its part `within` some ranges. Returns `None` while
+    /// the index is being rebuilt.
+    pub fn prefix_usage(self, prefix: &[u8], within: Option<&KeyRanges>) -> Option<Usage> {
+        let end = prefix_end(prefix);
+        let span = Span {
+            start: prefix,
+            end: end.as_deref(),
+        };
+        // A clone of the tree would make the writer copy the nodes that it changes.
+        let usage = |span: Span<'_>| {
+            let state = self.0.read();
+            (!state.is_rebuilding).then(|| state.tree.usage(span))
+        };
+        match within {
+            Some(ranges) => ranges
+                .within(span)
+                .try_fold(Usage::default(), |sum, part| Some(sum + usage(part)?)),
+            None => usage(span),
+        }
+    }
+
+    /// Returns what all keys store now, and what they would after a compaction at `revision`. This
+    /// visits the whole index.
+    pub fn usage_around_compaction(self, revision: i64) -> [Usage; 2] {
+        let (mut total, mut freed) = (Usage::default(), Usage::default());
+        let mut next = Some(Box::<[u8]>::default());
+        while let Some(start) = next.take() {
+            let span = Span {
+                start: &start,
+                end: None,
+            };
+            let tree = self.0.read_rebuilt().tree.clone();
+            let leaves = tree.leaves(span, SEARCH_STEP_LEAVES);
+            for entry in leaves.entries(span) {
+                total += entry.usage();
+                let kept = entry.kept_for_hash(revision);
+                for (stamp, _) in entry.changes() {
+                    if stamp.revision().main < revision && Some(stamp.revision()) != kept {
+                        freed.records += 1;
+                        freed.bytes += stamp.size();
+                    }
+                }
+            }
+            next = leaves.next;
+        }
+        [total, total - freed]
+    }
+
     /// Lists up to `limit` children of `prefix`, starting at key `from`. Only keys in `visible`
     /// count. Each child costs a few lookups, however many keys it has.
     ///

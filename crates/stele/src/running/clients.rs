@@ -140,6 +140,7 @@ pub(super) fn sources(
         inspector: host.inspector(),
         peers: host.peers(),
         space: standard.defrag,
+        limits: standard.limits,
         audit: audit.map(|log| log as _),
         backups: standard.backups,
         reporter: host.add(reporter),

@@ -1,8 +1,11 @@
 //! Metrics that etcd does not have, with the prefix `stele_`.
 
-use prometheus::{IntCounter, IntGauge};
+use prometheus::{GaugeVec, IntCounter, IntCounterVec, IntGauge};
 
 use super::factory::MetricFactory;
+
+/// The labels that identify a rule of `--prefix-limits-file`.
+const RULE_LABELS: &[&str] = &["prefix", "depth", "mode"];
 
 /// `stele_*`.
 #[derive(Debug)]
@@ -39,6 +42,14 @@ pub struct OwnMetrics {
     pub auto_defrag_failures: IntCounter,
     /// Estimated seconds until the database reaches its quota, or 0 if that is not imminent.
     pub quota_forecast: IntGauge,
+    /// Compactions by `--auto-compact-on-nospace`.
+    pub nospace_compactions: IntCounter,
+    /// The share of its limit that the fullest prefix of each rule uses.
+    pub prefix_limit_usage: GaugeVec,
+    /// Writes that exceeded a limit, by rule.
+    pub prefix_limit_exceeded: IntCounterVec,
+    /// 1 while `--prefix-limits-file` cannot be reloaded.
+    pub prefix_limits_invalid: IntGauge,
 }
 
 impl OwnMetrics {
@@ -108,6 +119,24 @@ impl OwnMetrics {
                 "stele_quota_reached_in_seconds",
                 "Estimated time until the database reaches its quota at the present growth. \
                  0 unless that is less than two hours.",
+            ),
+            nospace_compactions: counter(
+                "nospace_compactions_total",
+                "Compactions that this member made as the leader to end a NOSPACE alarm.",
+            ),
+            prefix_limit_usage: factory.float_gauge_vec(
+                "stele_prefix_limit_usage_ratio",
+                "The share of its limit on keys or bytes that the fullest prefix of a rule uses.",
+                RULE_LABELS,
+            ),
+            prefix_limit_exceeded: factory.counter_vec(
+                "stele_prefix_limit_exceeded_total",
+                "Writes that a rule has refused or reported.",
+                RULE_LABELS,
+            ),
+            prefix_limits_invalid: factory.gauge(
+                "stele_prefix_limits_file_invalid",
+                "Whether --prefix-limits-file cannot be reloaded. 1 is invalid, 0 is valid or unset.",
             ),
         }
     }

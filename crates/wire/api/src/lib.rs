@@ -22,6 +22,7 @@ mod error;
 mod fast_encode;
 mod key_range;
 mod kv;
+mod limits;
 mod raft;
 mod raw_kv;
 mod request_id;

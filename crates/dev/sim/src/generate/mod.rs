@@ -272,7 +272,7 @@ fn trial(action: Action, seed: u64) -> Script {
         Action::TrySlowElection | Action::TrySlowPartition => (sync_millis, 0),
         Action::TryThinLink => (rng.pick(&[150, 250, 400]), 0),
         Action::TryFailover => (seed % FAULT_COUNT, seed / FAULT_COUNT % 4),
-        Action::TryStalledApply => (0, seed % 3),
+        Action::TryStalledApply | Action::TryFullHistory => (0, seed % 3),
         Action::TryWipe => {
             if seed % 4 == 2 {
                 initial_members = 2;

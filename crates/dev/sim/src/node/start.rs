@@ -346,6 +346,7 @@ fn extension_settings(
         backup: (start.backup_store).map(|store| crate::backups::environment(store, random)),
         auto_join,
         seed: None,
+        limits: None,
     }
 }
 

@@ -90,6 +90,9 @@ impl World {
             Action::TryReturnedVolume => self.try_returned_volume(roles, b == 1),
             Action::TryForcing => self.try_forcing(roles, b == 1),
             Action::TryNoSpace => self.try_no_space(roles, step.member % self.initial_members),
+            Action::TryFullHistory => {
+                self.try_full_history(roles, step.member % self.initial_members, b)
+            }
             Action::TryFailover => self.try_failover(roles, a, b),
             action => Err(format!("{action:?} is not a trial")),
         }

@@ -293,6 +293,11 @@ fn no_space_alarm_is_disarmed_only_when_all_members_have_room() {
 }
 
 #[test]
+fn old_history_is_compacted_during_the_alarm_despite_elections_and_restarts() {
+    pass(Action::TryFullHistory, 3);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     let scripts = (0..4).map(|seed| (seed, generate::script(seed)));
     let damaged = (0..4).map(|seed| (seed, generate::focused_on(Action::Damage, seed)));

@@ -10,6 +10,7 @@ mod control_plane;
 
 mod chart;
 mod failover;
+mod guard_rails;
 mod kubeadm;
 mod objects;
 mod split;

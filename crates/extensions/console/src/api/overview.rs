@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::AlarmType;
-use api::stelepb::BackupStatusResponse;
+use api::stelepb::{BackupStatusResponse, LimitUsage};
 use bytes::Bytes;
 use futures_util::future::join;
 use member_api::{Caller, Frontend};
@@ -98,6 +98,7 @@ impl<F: Frontend> Console<F> {
             let files = vitals.flat_map(|vitals| &mut vitals.certificates);
             files.for_each(|file| file.path.clear());
         }
+        let limits = self.sources.limits.as_ref().filter(|_| is_root);
         let raft = self.member.raft_status();
         let facts = Facts {
             id: self.sources.view.id,
@@ -116,6 +117,7 @@ impl<F: Frontend> Console<F> {
             members,
             alarms: self.member.alarms(),
             growth,
+            prefixes: limits.map(|limits| limits.status()).unwrap_or_default(),
             backup_error: backup
                 .iter()
                 .flatten()
@@ -140,6 +142,7 @@ impl<F: Frontend> Console<F> {
             "alarms": alarms.collect::<std::collections::BTreeSet<_>>(),
             "members": facts.members.iter().map(|status| member(&facts, status)).collect::<Value>(),
             "backup": backup.map(|status| backup_state(status.ok().as_ref())),
+            "limits": facts.prefixes.limits.iter().map(limit).collect::<Value>(),
             "findings": facts.findings(),
             "samples": self.graphs.samples(),
         }))
@@ -160,6 +163,19 @@ fn member(facts: &Facts, status: &MemberStatus) -> Value {
         "lag": facts.lag(status),
         "size": status.space.map(|space| space.size),
         "in_use": status.space.map(|space| space.in_use),
+    })
+}
+
+fn limit(limit: &LimitUsage) -> Value {
+    json!({
+        "prefix": go_compat::quote_bytes(&limit.prefix),
+        "keys": limit.keys,
+        "max_keys": limit.max_keys,
+        "bytes": limit.bytes,
+        "max_bytes": limit.max_bytes,
+        "share": limit.share(),
+        "is_enforced": limit.is_enforced,
+        "is_partial": limit.is_partial,
     })
 }
 

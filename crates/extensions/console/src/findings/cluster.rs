@@ -43,7 +43,7 @@ impl Facts {
         if self.live_bytes as f64 >= self.quota as f64 * FULL_SHARE {
             detail += "Live keys fill most of the quota, so delete some first, or raise --quota-backend-bytes. ";
         }
-        detail += "Discard the history, shrink the files and disarm the alarm. Repeat this if a member that was down or slow raises it again.";
+        detail += "Discard the history, shrink the files and disarm the alarm. Repeat this if a member that was down or slow raises it again. Members with --auto-compact-on-nospace and --auto-defrag do this by themselves once enough history is old; Kubernetes cannot compact during the alarm.";
         // The other steps must run even if a client has compacted in the meantime.
         let compact = format!("compact --physical {LONG_TIMEOUT} {}", self.revision);
         let compact = self

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod commands;
+mod limits;
 mod members;
 
 use std::time::Duration;
@@ -36,6 +37,7 @@ pub(crate) struct Facts {
     pub members: Vec<MemberStatus>,
     pub alarms: Vec<AlarmMember>,
     pub growth: Option<GrowthWarning>,
+    pub prefixes: prefix_limits::Status,
     /// What is wrong with the backups; empty if nothing is.
     pub backup_error: String,
 }
@@ -91,6 +93,7 @@ impl Facts {
             all.extend(self.member_syncs(status));
             all.extend(self.member_certificates(status));
         }
+        all.extend(self.limit_findings());
         all.extend(self.trends());
         all.sort_by_key(|finding| finding.severity);
         all

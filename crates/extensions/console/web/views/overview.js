@@ -1,4 +1,4 @@
-// The overview: findings, graphs and members.
+// The overview: findings, graphs, members and prefix limits.
 
 import { call } from "../api.js";
 import { COLORS, chart } from "../chart.js";
@@ -129,6 +129,23 @@ function memberRow(member) {
   ];
 }
 
+/** @param {Limit} limit */
+const limitRow = (limit) => [
+  h("span", "mono", limit.prefix),
+  limit.is_enforced ? badge("Enforced", "accent") : badge("Report only"),
+  count(limit.keys) + (limit.max_keys ? ` of ${count(limit.max_keys)}` : ""),
+  size(limit.bytes) + (limit.max_bytes ? ` of ${size(limit.max_bytes)}` : ""),
+  `${Math.round(limit.share * 100)}%`,
+];
+
+/** @param {Limit[]} limits */
+const limitsView = (limits) => [
+  h("h2", "", "Prefix limits"),
+  table(["Prefix", "Mode", "#Keys", "#Size", "#Used"], limits.map(limitRow)),
+  limits.some((limit) => limit.is_partial) &&
+    note("There are too many children to compare them all, so others may be fuller."),
+];
+
 /** @param {PageContext} context */
 export function overviewPage({ session, signal }) {
   const requests = chart([{ label: "Per second", color: COLORS.main }], short, signal);
@@ -165,6 +182,7 @@ export function overviewPage({ session, signal }) {
     peerCard,
   );
   const [summary, findings, members] = [h("div", "tiles"), h("div", "stack"), card("")];
+  const limits = card("");
   const title = heading("Overview", "\u00a0");
   const { element } = live(2000, signal, async () => {
     const data = await call("overview", {}, signal);
@@ -186,6 +204,8 @@ export function overviewPage({ session, signal }) {
       h("h2", "", plural(data.members.length, "member")),
       table(titles, data.members.map(memberRow)),
     ]);
+    update(limits, limitsView(data.limits));
+    limits.hidden = data.limits.length === 0;
     /** @param {keyof Sample} field */
     const column = (field) => data.samples.map((sample) => sample[field]);
     const times = data.samples.map((sample) => sample.time);
@@ -200,7 +220,7 @@ export function overviewPage({ session, signal }) {
       column("in_use"),
       times.map(() => (data.quota > 0 ? data.quota : null)),
     );
-    return [summary, findings, graphs, members];
+    return [summary, findings, graphs, members, limits];
   });
   return [title, element];
 }

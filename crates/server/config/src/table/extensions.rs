@@ -40,6 +40,13 @@ flags![
         "false",
         "Also record reads and new watchers. Has no effect without --audit-log.",
     ),
+    AUTO_COMPACT_ON_NOSPACE = extension(
+        "auto-compact-on-nospace",
+        Kind::Duration,
+        "0s",
+        "During a NOSPACE alarm, discard the history that is older than this, if that frees enough space. 0 disables it.\n\
+         The leader's setting applies. Use it with --auto-defrag, which then disarms the alarm.",
+    ),
     AUTO_DEFRAG = extension(
         "auto-defrag",
         Kind::Bool,
@@ -131,6 +138,12 @@ flags![
         "0",
         "Memory for the value cache, the in-memory Raft log and other buffers, at least 64 MiB. The key index comes on top.\n\
          0 means a quarter of the cgroup's limit or of the machine's memory, up to 1 GiB.",
+    ),
+    PREFIX_LIMITS_FILE = extension(
+        "prefix-limits-file",
+        Kind::Text,
+        "",
+        "YAML file that limits the keys and live bytes under prefixes. It is reloaded when it changes.",
     ),
     SERVE_WITHOUT_LEADER = extension(
         "serve-without-leader",

@@ -6,8 +6,9 @@ use apply::StateMachine;
 use bootstrap::Marker;
 
 use super::{
-    AlarmControl, AuthSetup, Defragmenter, Extension, Inspector, LeaderTransfer, MarkerFile,
-    MemberView, Peers, Quarantine, Reconfigure, Repair, Shutdown, Storage, Worker,
+    AlarmControl, AuthSetup, Compactor, Defragmenter, Extension, Inspector, LeaderTransfer,
+    MarkerFile, MemberView, Peers, Quarantine, Reconfigure, Repair, Shutdown, Storage, Worker,
+    WriteGuard,
 };
 use crate::Member;
 
@@ -41,6 +42,15 @@ impl<'a> Host<'a> {
         extension
     }
 
+    /// Adds an extension that can refuse writes. A member has only one guard.
+    pub fn add_guard<G: Extension + WriteGuard>(&mut self, guard: G) -> Arc<G> {
+        let guard = self.add(guard);
+        let weak = Arc::downgrade(&guard);
+        let is_first = self.member.extensions.guard.set(weak).is_ok();
+        assert!(is_first, "the member already has a guard");
+        guard
+    }
+
     /// Adds work that needs a thread.
     pub fn add_worker(&mut self, worker: impl Worker) {
         self.workers.push(Box::new(worker));
@@ -71,6 +81,11 @@ impl<'a> Host<'a> {
     pub fn marker_file(&self, marker: Marker) -> MarkerFile {
         let files = self.member.files.clone();
         MarkerFile { files, marker }
+    }
+
+    /// Returns the handle for compacting the history.
+    pub fn compactor(&self) -> Compactor {
+        Compactor(Arc::clone(self.member))
     }
 
     /// Returns the handle for rewriting the database file.

@@ -11,6 +11,8 @@ mod view;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use api::stelepb::LimitUsage;
+use apply::Op;
 use member_api::ShutdownNotice;
 use peer_transport::BoxFuture;
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
@@ -19,8 +21,8 @@ use primitives::Mutex;
 pub use self::host::Host;
 pub use self::peers::Peers;
 pub use self::powers::{
-    AlarmControl, AuthSetup, Defragmenter, LeaderTransfer, MarkerFile, Quarantine, Reconfigure,
-    Repair, Shutdown,
+    AlarmControl, AuthSetup, Compactor, Defragmenter, LeaderTransfer, MarkerFile, Quarantine,
+    Reconfigure, Repair, Shutdown,
 };
 pub use self::view::{DatabaseFile, Inspector, MemberView, Storage};
 pub use crate::corruption::{Condition, Findings};
@@ -89,6 +91,19 @@ pub trait Extension: Send + Sync + 'static {
     fn stopping(&self) {}
 }
 
+/// An extension that can refuse the writes of this member's clients before they are proposed.
+pub trait WriteGuard: Send + Sync + 'static {
+    /// Returns whether a request needs [`WriteGuard::judge`]. This runs for every write, before the
+    /// client is authorized, so it must be cheap and have no effect.
+    fn may_refuse(&self, op: &Op) -> bool;
+
+    /// Decides on a request for which the client has the permissions.
+    fn judge(self: Arc<Self>, op: &Op) -> BoxFuture<'_, Result<(), api::Error>>;
+
+    /// Returns the use of the limits that concern `prefix`. May block.
+    fn limits(&self, prefix: &[u8]) -> Vec<LimitUsage>;
+}
+
 /// Blocking work with a low-priority thread of its own, which ends before the database is closed.
 /// That thread alternates between sleeping for [`Worker::pause`] and calling [`Worker::step`].
 pub trait Worker: Send + 'static {
@@ -107,6 +122,7 @@ pub trait Worker: Send + 'static {
 #[derive(Debug, Default)]
 pub(crate) struct Extensions {
     list: OnceLock<Vec<Weak<dyn Extension>>>,
+    guard: OnceLock<Weak<dyn WriteGuard>>,
     /// A compaction has finished that the extensions have not been notified of.
     is_compacted: Mutex<bool>,
 }
@@ -126,6 +142,10 @@ impl Extensions {
         let mut is_compacted = self.is_compacted.lock();
         *is_compacted = self.list.get().is_none();
         self.notify(Extension::compacted);
+    }
+
+    pub fn guard(&self) -> Option<Arc<dyn WriteGuard>> {
+        self.guard.get()?.upgrade()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = Arc<dyn Extension>> {

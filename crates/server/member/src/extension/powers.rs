@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
 
-use api::etcdserverpb::{AlarmMember, AlarmRequest, alarm_request::AlarmAction};
+use api::etcdserverpb::{AlarmMember, AlarmRequest, CompactionRequest, alarm_request::AlarmAction};
 use auth::{AuthOp, AuthResponse, Permissions};
 use bootstrap::{Marker, StartError};
 use bytes::Bytes;
@@ -57,6 +57,20 @@ impl AuthSetup {
         let message = "failed to set up authentication";
         self.0
             .notify(Event::Fatal(StartError::Fatal { message, error }));
+    }
+}
+
+/// Discards the history on all members.
+pub struct Compactor(pub(super) Arc<Member>);
+
+impl Compactor {
+    /// Proposes a compaction as the leader of `term`, and waits until it is applied locally.
+    pub async fn compact(&self, term: u64, revision: i64) -> Result<(), api::Error> {
+        let op = apply::Op::Compaction(CompactionRequest {
+            revision,
+            physical: false,
+        });
+        self.0.propose_as_leader(term, op).await.map(drop)
     }
 }
 

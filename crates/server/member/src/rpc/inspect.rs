@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Error;
-use api::stelepb::{Usage, UsageRequest, UsageResponse, Watcher};
+use api::stelepb::{LimitUsage, Usage, UsageRequest, UsageResponse, Watcher};
 use bytes::Bytes;
 use member_api::{Caller, Inspect, State as _};
 use mvcc::KeyRanges;
@@ -53,6 +53,7 @@ impl Inspect for Member {
             0 => MAX_CHILDREN,
             limit => limit.min(MAX_CHILDREN),
         };
+        let limits = self.limit_usage(caller, &request).await?;
         let (prefix, from) = (request.prefix.clone(), request.from);
         let list = move || {
             store
@@ -68,11 +69,29 @@ impl Inspect for Member {
                 .map(|child| usage(child.name, child.is_prefix, child.usage))
                 .collect(),
             next: page.next.unwrap_or_default(),
+            limits,
         })
     }
 }
 
 impl Member {
+    /// Returns the limits for a first page. Only root gets them, because they count all keys.
+    async fn limit_usage(
+        &self,
+        caller: &Caller,
+        request: &UsageRequest,
+    ) -> Result<Vec<LimitUsage>, Error> {
+        let Some(guard) = self.extensions.guard().filter(|_| request.from.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let info = self.identify(caller).await?;
+        if self.auth.permissions().is_admin((&info).into()).is_err() {
+            return Ok(Vec::new());
+        }
+        let prefix = request.prefix.clone();
+        self.inspect(move || guard.limits(&prefix)).await
+    }
+
     /// Runs a bounded piece of diagnostic work on a thread of its own.
     pub(crate) async fn inspect<T: Send + 'static>(
         &self,

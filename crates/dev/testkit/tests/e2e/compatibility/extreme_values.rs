@@ -14,6 +14,7 @@ const I64_MIN: &str = "-9223372036854775808";
 
 /// Duration flags that accept any value.
 const DURATIONS: &[&str] = &[
+    "auto-compact-on-nospace",
     "backend-batch-interval",
     "backup-retention",
     "compaction-sleep-interval",

@@ -1,4 +1,5 @@
 //! `--auto-defrag`: when members rewrite their files, NOSPACE recovery, and the growth warning.
+//! Also `--auto-compact-on-nospace`, whose elections and restarts the simulator covers.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ const SMALL_QUOTA: &str = "--quota-backend-bytes=4194304";
 const SLOW_ELECTIONS: &str = "--election-timeout=3000";
 const STARTED: &str = "starting automatic defragmentation";
 const FINISHED: &str = "finished automatic defragmentation";
+const COMPACTED: &str = "compacted the history to end the NOSPACE alarm";
 const VALUE_BYTES: usize = 100_000;
 
 /// Writes `count` large values below `prefix`. Returns `false` once the quota is exceeded.
@@ -218,4 +220,88 @@ async fn a_snapshot_download_postpones_the_rewrite() {
     assert!(fill(&server, "/small/", 1).await);
     let has_shrunk = || (size(&server) < 5 << 20).then_some(());
     wait::until(wait::TIMEOUT, has_shrunk).expect("the file is rewritten");
+}
+
+fn compacting(retention: &str) -> testkit::Builder {
+    let builder = Server::builder(own::etcd()).args(&FLAGS).arg(SMALL_QUOTA);
+    builder.arg(format!("--auto-compact-on-nospace={retention}"))
+}
+
+/// Writes below `prefix(round)` until the server logs `message`. The first alarm may not do,
+/// because a defragmentation alone can end it.
+async fn write_until(server: &Server, prefix: fn(u32) -> String, message: &str) {
+    let (start, mut round) = (Instant::now(), 0);
+    while !server.log().contains(message) {
+        assert!(start.elapsed() < 2 * wait::TIMEOUT, "no {message:?}");
+        if !fill(server, &prefix(round), 1).await {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        round += 1;
+    }
+}
+
+async fn churn_until(server: &Server, message: &str) {
+    write_until(server, |_| "/busy".to_owned(), message).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_compacted_only_once_that_ends_the_alarm() {
+    let server = compacting("200ms").start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    let first = clients.put("kept", "old").await.unwrap();
+    clients.put("kept", "new").await.unwrap();
+    write_until(
+        &server,
+        |round| format!("/live/{round}-"),
+        "would still use about",
+    )
+    .await;
+    clients.get("kept", first).await.unwrap();
+
+    let etcdctl = server.etcdctl(own::etcdctl());
+    retry(&etcdctl, &["del", "/live/", "--prefix"]);
+    wait_until_disarmed(&server);
+    clients.get("kept", first).await.unwrap_err();
+    assert_eq!(etcdctl.ok(&["get", "kept"]), "kept\nnew\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recent_history_outlasts_the_alarm() {
+    let server = compacting("1h").start().unwrap();
+    churn_until(&server, "no history is known to be older").await;
+    Clients::new(&server.url()).get("/busy0", 2).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_catches_up_before_the_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("--backup-url=file://{}", dir.path().display());
+    let server = compacting("200ms")
+        .args(&[&url, "--backup-interval=1h"])
+        .start()
+        .unwrap();
+    let etcdctl = server.etcdctl(own::etcdctl());
+    retry(&etcdctl, &["backup", "now"]);
+    churn_until(&server, COMPACTED).await;
+    wait_until_disarmed(&server);
+    retry(&etcdctl, &["backup", "now"]);
+    let status = json(&etcdctl, &["backup", "status"]);
+    assert_eq!(status["gaps"], 0, "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_backup_only_delays_the_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store");
+    std::fs::create_dir(&store).unwrap();
+    let url = format!("--backup-url=file://{}", store.display());
+    let server = compacting("200ms")
+        .args(&[&url, "--backup-interval=1h"])
+        .start()
+        .unwrap();
+    retry(&server.etcdctl(own::etcdctl()), &["backup", "now"]);
+    std::fs::rename(&store, dir.path().join("moved")).unwrap();
+    std::fs::write(&store, "not a directory").unwrap();
+    churn_until(&server, "compacting before the backup has caught up").await;
+    wait_until_disarmed(&server);
 }

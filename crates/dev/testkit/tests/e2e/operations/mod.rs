@@ -4,6 +4,7 @@ mod audit;
 mod auto_defrag;
 mod console;
 mod du;
+mod prefix_limits;
 mod top;
 
 use serde_json::Value;

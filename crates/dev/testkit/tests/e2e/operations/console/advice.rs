@@ -14,6 +14,7 @@ use testkit::ports::Port;
 use testkit::{Builder, Cluster, Etcdctl, Server, etcdctl, own, third_party, wait};
 
 use super::{Api, FLAGS, MutualTls};
+use crate::operations::prefix_limits::Limits;
 use crate::operations::{enable_auth, json, retry, top};
 
 /// Someone who reads a member's overview, and has a shell with `etcdctl`.
@@ -460,4 +461,31 @@ fn expiring_certificates_of_any_member() {
     }
     issuer.issue(dir.path(), "peer's file", "renewed");
     operator.wait_until_gone("certificate");
+}
+
+#[test]
+fn a_prefix_at_its_limit_and_a_bad_limits_file() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let limits = Limits::new("limits: [{prefix: /, depth: 1, max-keys: 1}]");
+    let server = start_member(&[&limits.flag()]);
+    let (operator, etcdctl) = (Operator::at(&server), server.etcdctl(own::etcdctl()));
+    retry(&etcdctl, &["put", "/it's $(full)/1", "v"]);
+    assert!(
+        operator
+            .follow("100% of its limit")
+            .contains("/it's $(full)/1")
+    );
+    assert_eq!(
+        operator.api.ok("overview", json!({}))["limits"][0]["keys"],
+        1
+    );
+    limits.write("limits: 7");
+    operator.advice("cannot be reloaded");
+
+    enable_auth(&etcdctl);
+    let overview = operator.api.signed_in("ann").ok("overview", json!({}));
+    assert_eq!(overview["limits"], json!([]));
+    assert!(!overview["findings"].to_string().contains("limit"));
 }

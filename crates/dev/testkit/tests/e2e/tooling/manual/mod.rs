@@ -61,6 +61,7 @@ pages! {
     clustering: "docs/operating/clustering.md",
     corruption: "docs/operating/corruption.md",
     maintenance: "docs/operating/maintenance.md",
+    prefix_limits: "docs/operating/prefix-limits.md",
     membership: "docs/operating/membership.md",
     security: "docs/operating/security.md" needs "openssl",
     upgrade_downgrade: "docs/operating/upgrade-downgrade.md",

@@ -1,0 +1,216 @@
+//! Compaction during the NOSPACE alarm (`--auto-compact-on-nospace`).
+//!
+//! Revisions have no timestamps, so every member notes when it has seen them, on its monotonic
+//! clock. A revision is at least as old as that. A new leader therefore needs nothing from the old
+//! one, and a restart, a lag or a change of the wall clock never makes a compaction early.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb::AlarmType;
+use futures_util::future::join_all;
+use go_compat::{GoDuration, Hex, human_bytes};
+use member::extension::{Compactor, Extension};
+use member_api::Backup;
+
+use crate::{AutoDefrag, SpaceReport, is_safely_below};
+
+/// Number of samples of the revision per retention period.
+const SAMPLES_PER_RETENTION: u32 = 20;
+/// A short retention does not make the checks more frequent than this, because they scan the index.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A member that uses less than this share of its quota surely needs only a defragmentation. Just
+/// below the share at which the alarm is disarmed, the copy's own free pages can be too much.
+const ROOMY_SHARE_OF_QUOTA: f64 = 0.85;
+/// What a record takes in a page besides its own bytes: the revision and the element header.
+const RECORD_OVERHEAD_BYTES: u64 = 33;
+/// How long a compaction waits for the backup. The cluster is read-only meanwhile.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKUP_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The extension that compacts while the alarm keeps Kubernetes from doing so.
+pub struct NoSpaceCompaction {
+    retention: Duration,
+    space: Arc<AutoDefrag>,
+    backup: Arc<dyn Backup>,
+    compactor: Compactor,
+}
+
+/// When this member saw which revision, oldest first.
+#[derive(Default)]
+struct Samples(VecDeque<(Duration, i64)>);
+
+impl Samples {
+    /// Notes the current revision, and returns the newest one that is at least `retention` old.
+    fn advance(&mut self, revision: i64, now: Duration, retention: Duration) -> Option<i64> {
+        let age = |sample: &(Duration, i64)| now.saturating_sub(sample.0);
+        if self
+            .0
+            .back()
+            .is_none_or(|last| age(last) >= retention / SAMPLES_PER_RETENTION)
+        {
+            self.0.push_back((now, revision));
+        }
+        while self.0.get(1).is_some_and(|next| age(next) >= retention) {
+            self.0.pop_front();
+        }
+        Some(self.0.front().filter(|oldest| age(oldest) >= retention)?.1)
+    }
+}
+
+impl Extension for NoSpaceCompaction {
+    fn start(self: Arc<Self>) {
+        if !self.space.policy.is_enabled {
+            tracing::warn!(
+                "--auto-compact-on-nospace does not disarm the alarm without --auto-defrag"
+            );
+        }
+        self.space.member.spawn(Arc::clone(&self).run());
+    }
+}
+
+impl NoSpaceCompaction {
+    /// Creates the extension, which keeps the history of the last `retention`.
+    pub fn new(
+        retention: Duration,
+        space: Arc<AutoDefrag>,
+        backup: Arc<dyn Backup>,
+        compactor: Compactor,
+    ) -> Self {
+        Self {
+            retention,
+            space,
+            backup,
+            compactor,
+        }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let (member, store) = (&self.space.member, &self.space.storage.store);
+        let interval = (self.retention / SAMPLES_PER_RETENTION)
+            .max(MIN_CHECK_INTERVAL)
+            .min(self.space.policy.interval);
+        let (mut samples, mut logged) = (Samples::default(), None);
+        while !member.is_stopping() {
+            // The revision is read before the clock, so that it never seems older than it is.
+            let old = samples.advance(store.current_revision(), member.now(), self.retention);
+            if !self.is_responsible() {
+                logged = None;
+            } else if let Err(reason) = self.compact_if_enough(old).await
+                && logged.as_ref() != Some(&reason)
+            {
+                let retention = GoDuration(self.retention);
+                tracing::warn!(reason, %retention, "cannot compact to end the NOSPACE alarm yet");
+                logged = Some(reason);
+            }
+            member.runtime.sleep(interval).await;
+        }
+    }
+
+    /// Returns whether this member leads during the alarm. The history of a corrupt cluster stays,
+    /// because its recovery may need it.
+    fn is_responsible(&self) -> bool {
+        let member = &self.space.member;
+        member.has_no_space()
+            && member.is_leader()
+            && member.is_published()
+            && !member.is_corrupt()
+            && member
+                .alarms()
+                .iter()
+                .all(|alarm| alarm.alarm() == AlarmType::Nospace)
+    }
+
+    async fn compact_if_enough(&self, old: Option<i64>) -> Result<(), String> {
+        let (member, store) = (&self.space.member, &self.space.storage.store);
+        let (term, compacted) = (member.raft_status().term, store.compact_revision());
+        // The sizes mean nothing until the last compaction has finished.
+        if store.finished_compaction() < compacted {
+            return Ok(());
+        }
+        let full = self.full_members().await;
+        if full.is_empty() {
+            return Ok(());
+        }
+        let revision = old
+            .filter(|old| *old > compacted.max(1))
+            .ok_or("no history is known to be older than the retention")?;
+        self.check_gain(revision, &full).await?;
+        let backup = member
+            .runtime
+            .timeout(BACKUP_TIMEOUT, self.wait_for_backup(revision));
+        let is_backed_up = backup.await.is_some();
+        // An operator may have stepped in meanwhile.
+        member.catch_up().await.map_err(|error| error.to_string())?;
+        if !self.is_responsible() || store.compact_revision() != compacted {
+            return Ok(());
+        }
+        if !is_backed_up {
+            tracing::warn!(
+                revision,
+                "compacting before the backup has caught up; it may record a gap"
+            );
+        }
+        let result = self.compactor.compact(term, revision).await;
+        result.map_err(|error| error.to_string())?;
+        member.metrics.own.nospace_compactions.inc();
+        let retention = GoDuration(self.retention);
+        tracing::warn!(revision, %retention, "compacted the history to end the NOSPACE alarm");
+        Ok(())
+    }
+
+    /// Returns the reachable members for which a defragmentation alone is not enough. Quotas may
+    /// differ, so the leader need not be one of them.
+    async fn full_members(&self) -> Vec<SpaceReport> {
+        let members: Vec<_> = self.space.member.membership().members().cloned().collect();
+        let reports = join_all(members.iter().map(|member| self.space.space_of(member))).await;
+        let is_full = |report: &SpaceReport| {
+            let is_roomy = (report.in_use as f64) < report.quota as f64 * ROOMY_SHARE_OF_QUOTA;
+            let may_shrink = is_safely_below(report.in_use, report.quota)
+                && (is_roomy || report.is_due || report.has_turn);
+            !is_safely_below(report.size, report.quota) && !may_shrink
+        };
+        reports.into_iter().flatten().filter(is_full).collect()
+    }
+
+    /// Fails unless a compaction at `revision` would let the alarm be disarmed. This assumes that a
+    /// database shrinks in proportion to its records.
+    async fn check_gain(&self, revision: i64, full: &[SpaceReport]) -> Result<(), String> {
+        let store = Arc::clone(&self.space.storage.store);
+        let scan = move || store.browser().usage_around_compaction(revision);
+        let usages = self
+            .space
+            .member
+            .runtime
+            .blocking("compact-gain", scan)
+            .await;
+        let [before, after] = usages
+            .map_err(|error| error.to_string())?
+            .map(|usage| (usage.bytes + usage.records * RECORD_OVERHEAD_BYTES).max(1) as f64);
+        for report in full {
+            let left = (report.in_use as f64 * after / before) as u64;
+            if after >= before || !is_safely_below(left, report.quota) {
+                let (left, quota) = (human_bytes(left), human_bytes(report.quota as u64));
+                let id = Hex(report.id);
+                return Err(format!(
+                    "member {id} would still use about {left} of {quota}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes once the backup has `revision`, or no reachable member writes backups.
+    async fn wait_for_backup(&self, revision: i64) {
+        while self
+            .backup
+            .status()
+            .await
+            .is_ok_and(|status| status.revision < revision)
+            && self.backup.back_up(false).await.is_err()
+        {
+            self.space.member.runtime.sleep(BACKUP_RETRY_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The rules, and the scopes that they define.
+
+use std::time::Duration;
+
+use primitives::Mutex;
+use serde::Deserialize;
+
+/// What happens to a write that exceeds a limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Mode {
+    #[default]
+    Enforce,
+    Report,
+    /// The rule has no limits. It only overrides a more general one.
+    Exempt,
+}
+
+impl Mode {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Enforce => "enforce",
+            Self::Report => "report",
+            Self::Exempt => "exempt",
+        }
+    }
+}
+
+/// The limits of each prefix that is `depth` levels below `prefix`.
+pub(crate) struct Rule {
+    pub prefix: String,
+    pub depth: u8,
+    pub max_keys: Option<u64>,
+    pub max_bytes: Option<u64>,
+    pub mode: Mode,
+    /// When an excess was last logged, and its scope.
+    pub last_excess: Mutex<Option<(Duration, Vec<u8>)>>,
+}
+
+impl Rule {
+    /// Returns the scope of this rule that contains `key`.
+    pub fn scope_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        let length = self.prefix.len();
+        let root = key
+            .get(..length)
+            .filter(|root| *root == self.prefix.as_bytes())?;
+        (0..self.depth).try_fold(root, |parent, _| mvcc::child_prefix(key, parent.len()))
+    }
+
+    /// Returns the label values of the metrics. They name no scope, because clients choose those.
+    pub fn labels(&self) -> [String; 3] {
+        [
+            self.prefix.clone(),
+            self.depth.to_string(),
+            self.mode.name().to_owned(),
+        ]
+    }
+}
+
+/// The content of a valid file.
+pub(crate) struct Rules {
+    pub list: Vec<Rule>,
+    /// The text that the rules were parsed from.
+    pub source: String,
+}
+
+impl Rules {
+    /// Returns whether `rule` limits one of its scopes. Of several rules for the same scope, the
+    /// one with the longest prefix applies.
+    pub fn applies(&self, rule: &Rule, scope: &[u8]) -> bool {
+        let overrides = |other: &Rule| {
+            other.prefix.len() > rule.prefix.len() && other.scope_of(scope) == Some(scope)
+        };
+        rule.mode != Mode::Exempt && !self.list.iter().any(overrides)
+    }
+
+    /// Returns the limited scopes that contain `key`, each with its rule.
+    pub fn scopes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a Rule)> {
+        let scopes = self
+            .list
+            .iter()
+            .filter_map(|rule| Some((rule.scope_of(key)?, rule)));
+        scopes.filter(|(scope, rule)| self.applies(rule, scope))
+    }
+}
