@@ -171,6 +171,8 @@ pub struct Config {
     pub auto_defrag_interval: Duration,
     /// `--auto-join`
     pub auto_join: bool,
+    /// `--maintenance-mode`
+    pub maintenance_mode: bool,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
     /// The audit log, if it is on.
@@ -179,6 +181,8 @@ pub struct Config {
     pub backup: crate::BackupConfig,
     /// `--integrity-report-only`.
     pub integrity_report_only: bool,
+    /// `--max-cores`; 0 means all.
+    pub max_cores: u64,
     /// `--memory-budget-bytes`; 0 means a share of the available memory.
     pub memory_budget_bytes: u64,
     /// `--serve-without-leader`.

@@ -43,6 +43,8 @@ const EXCLUDED: &[&str] = &[
     "fast-failover",
     "initial-auth-file",
     "integrity-report-only",
+    "maintenance-mode",
+    "max-cores",
     "memory-budget-bytes",
     "prefix-limits-file",
     "serve-without-leader",

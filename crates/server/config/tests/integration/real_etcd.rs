@@ -480,6 +480,8 @@ const EXTENSIONS: &[&str] = &[
     "fast-failover",
     "initial-auth-file",
     "integrity-report-only",
+    "maintenance-mode",
+    "max-cores",
     "memory-budget-bytes",
     "prefix-limits-file",
     "serve-without-leader",

@@ -4,6 +4,7 @@ mod audit;
 mod auto_defrag;
 mod console;
 mod du;
+mod footprint;
 mod prefix_limits;
 mod top;
 
