@@ -81,7 +81,7 @@ impl<'a> Changes<'a> {
             match &op.request {
                 Some(Request::RequestPut(put)) => self.puts.push(put),
                 Some(Request::RequestDeleteRange(delete)) if self.is_exact => {
-                    self.deletes.push(delete)
+                    self.deletes.push(delete);
                 }
                 Some(Request::RequestTxn(nested)) => self.add_txn(nested, branches),
                 _ => {}

@@ -56,6 +56,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The database of {{ $labels.instance }} will reach its quota in {{ $value | humanizeDuration }}."
+      - alert: EtcdPrefixNearLimit
+        expr: stele_prefix_limit_usage_ratio{job=~".+"} >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A limit under {{ $labels.prefix }} is {{ $value | humanizePercentage }} used. See etcdctl du."
+      - alert: EtcdPrefixLimitExceeded
+        expr: increase(stele_prefix_limit_exceeded_total{job=~".+"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes to {{ $labels.instance }} exceed a limit under {{ $labels.prefix }} (mode {{ $labels.mode }})."
+      - alert: EtcdPrefixLimitsFileInvalid
+        expr: stele_prefix_limits_file_invalid{job=~".+"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload its prefix limits, and would not start again."
       - alert: EtcdDefragmentationFailing
         expr: increase(stele_auto_defrag_failures_total{job=~".+"}[1h]) > 0
         labels: {severity: warning}

@@ -52,3 +52,20 @@ tests:
           - {labels: '{alertname="EtcdDatabaseNearQuota",job="b"}', value: 1}
           - {labels: '{alertname="EtcdBackupStale",job="b"}', value: 1}
           - {labels: '{alertname="EtcdCertificateExpiring",job="b"}', value: 1}
+
+  - name: one of two prefixes is at its limit, and the limits file is invalid
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x30}
+      - {series: 'stele_prefix_limit_usage_ratio{job="a",instance="0",prefix="/a/"}', values: 1+0x30}
+      - {series: 'stele_prefix_limit_usage_ratio{job="a",instance="0",prefix="/b/"}', values: 0.5+0x30}
+      - {series: 'stele_prefix_limit_exceeded_total{job="a",instance="0",prefix="/a/"}', values: 0+1x30}
+      - {series: 'stele_prefix_limit_exceeded_total{job="a",instance="0",prefix="/b/"}', values: 7+0x30}
+      - {series: 'stele_prefix_limits_file_invalid{job="a",instance="0"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="EtcdPrefixNearLimit"}', value: 1}
+          - {labels: '{alertname="EtcdPrefixLimitExceeded"}', value: 1}
+          - {labels: '{alertname="EtcdPrefixLimitsFileInvalid"}', value: 1}

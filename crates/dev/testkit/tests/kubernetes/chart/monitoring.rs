@@ -83,12 +83,17 @@ pub fn assert_metrics_exist(exposition: &str) {
     let samples = scrape::parse(exposition).into_values();
     let samples = samples.flat_map(|family| family.samples.into_keys());
     let mut exported: BTreeSet<String> = samples.map(|(name, _)| name).collect();
-    // This one has no sample until a peer has stopped on corruption.
-    let rare = "stele_member_given_up_timestamp_seconds";
-    let mut grep = Command::new("grep");
-    grep.args(["-qF", rare]).arg(own::etcd());
-    assert!(grep.status().unwrap().success(), "the server lacks {rare}");
-    exported.insert(rare.to_owned());
+    // These have no sample until a peer has stopped on corruption, or without prefix limits.
+    for rare in [
+        "stele_member_given_up_timestamp_seconds",
+        "stele_prefix_limit_usage_ratio",
+        "stele_prefix_limit_exceeded_total",
+    ] {
+        let mut grep = Command::new("grep");
+        grep.args(["-qF", rare]).arg(own::etcd());
+        assert!(grep.status().unwrap().success(), "the server lacks {rare}");
+        exported.insert(rare.to_owned());
+    }
 
     for file in ["alerts.yaml", "dashboard.json"] {
         let content = read(file);
