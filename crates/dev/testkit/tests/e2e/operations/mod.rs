@@ -5,6 +5,7 @@ mod auto_defrag;
 mod console;
 mod du;
 mod footprint;
+mod prefix_limits;
 mod top;
 
 use serde_json::Value;
