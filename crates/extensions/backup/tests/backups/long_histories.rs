@@ -20,6 +20,7 @@ const FIRST: u64 = OLD_GROUPS * 1000 + 980;
 struct Old {
     memory: Memory,
     listed: Mutex<Vec<u64>>,
+    unreadable_group: Mutex<Option<u64>>,
 }
 
 impl Old {
@@ -46,6 +47,9 @@ impl Store for Old {
         if after.is_empty() {
             let group = dir.rsplit('/').next().unwrap().parse().unwrap();
             self.listed.lock().unwrap().push(group);
+            if *self.unreadable_group.lock().unwrap() == Some(group) {
+                return Err(Error::Store("permission denied".into()));
+            }
             if (1..OLD_GROUPS - 1).contains(&group) {
                 return Ok(Vec::new());
             }
@@ -150,6 +154,19 @@ fn a_loss_in_an_earlier_group_of_the_chain_causes_a_full_copy() {
         rig.save();
         assert_eq!(&rig.restore(Target::Latest).unwrap().1, rig.latest());
     }
+}
+
+#[test]
+fn a_chain_that_cannot_be_listed_gets_a_full_copy() {
+    let (store, mut rig) = old_member(130);
+    *store.unreadable_group.lock().unwrap() = Some(OLD_GROUPS);
+    rig.restart();
+    for _ in 0..10 {
+        rig.tick(100 * SECOND);
+        rig.put("k", "v", 0);
+        let _ = rig.back_up(false);
+    }
+    assert!(rig.writer.progress().full.is_some());
 }
 
 #[test]

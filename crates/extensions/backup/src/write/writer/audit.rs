@@ -15,6 +15,8 @@ use crate::{Error, History, Id, Name, Time, format};
 /// The pause after an audit is at least this many times the duration of its listings, which leaves
 /// time for other work.
 const PAUSE_PER_DURATION: u32 = 10;
+/// Number of consecutive audits that may fail to reach the full copy before a new one replaces it.
+const MAX_FAILED_TRACES: u32 = 3;
 
 /// An audit in progress.
 #[derive(Debug)]
@@ -42,12 +44,18 @@ pub(super) struct Audits {
     /// When the next one is due.
     next: Duration,
     current: Option<Audit>,
+    failed_traces: u32,
     window: Window,
 }
 
 impl Audits {
     pub fn is_busy(&self) -> bool {
         self.current.is_some()
+    }
+
+    /// Returns whether the listing of the chain keeps failing.
+    pub fn is_chain_unreadable(&self) -> bool {
+        self.failed_traces >= MAX_FAILED_TRACES
     }
 
     /// Drops the audit in progress, because the chain has changed, and makes the next one due.
@@ -201,7 +209,10 @@ impl Writer {
             Error::Store(_) if self.chain.base != Base::Untraced => {
                 tracing::warn!(%error, "failed to list the backups");
             }
-            _ => return Err(error),
+            _ => {
+                self.audits.failed_traces = self.audits.failed_traces.saturating_add(1);
+                return Err(error);
+            }
         }
         self.schedule_audit(took);
         Ok(())
@@ -209,6 +220,7 @@ impl Writer {
 
     fn finish_audit(&mut self, audit: Audit) {
         self.schedule_audit(audit.took);
+        self.audits.failed_traces = 0;
         let (chain, head, base) = (&mut self.chain, audit.head, audit.trace.base.copy());
         // A start stays due, because the database may lack the records after the head.
         if chain.base != Base::Missing {

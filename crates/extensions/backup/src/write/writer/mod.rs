@@ -316,7 +316,8 @@ impl Writer {
             return false;
         };
         let Some(base) = self.chain.base.copy() else {
-            return round.wants_full;
+            return round.wants_full
+                || self.audits.is_chain_unreadable() && self.next_copy <= self.now();
         };
         let settings = &self.parts.settings;
         let age = self.parts.journal.now().micros_since(base.time);
