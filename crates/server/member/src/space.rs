@@ -57,7 +57,7 @@ impl Space {
             drop(self.backend.maintenance());
             let length = self.backend.size_in_use();
             // A small copy is the way out of a nearly full disk, so it may use part of the reserve.
-            let reserve = self.disk_reserve_bytes.min(self.free_bytes() / 4 * 3);
+            let reserve = self.disk_reserve_bytes.min(self.free_bytes() / 2);
             self.check_free(length.saturating_add(reserve))?;
             let throttle = budget.map(|budget| RefCell::new(self.backend.throttle(length, budget)));
             let shortage = OnceCell::new();
@@ -74,10 +74,10 @@ impl Space {
         })
     }
 
-    /// Returns whether the WAL should give up the segments that it can.
-    pub fn is_wal_disk_short(&self) -> bool {
+    /// Returns whether a snapshot should release WAL segments to free the disk.
+    pub fn wants_snapshot(&self) -> bool {
         let Files { fs, dirs } = &self.files;
-        wal::purge::is_short(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes)
+        wal::purge::wants_snapshot(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes)
     }
 
     /// Returns the time and space that a database copy starting now may spend on throttling.

@@ -11,13 +11,15 @@ use std::thread::JoinHandle;
 use disk::{File, Fs, LockKind, OpenOptions};
 
 use crate::error::WithPath;
-use crate::{Error, Options, Preallocation};
+use crate::{Error, Options, Preallocation, purge};
 
 /// A segment that is ready for use: locked, preallocated and all zeros.
 #[derive(Debug)]
 pub(crate) struct PreallocatedSegment {
     pub file: Arc<dyn File>,
     pub path: PathBuf,
+    /// The size of a file that stays empty until it is needed, because disk space is short.
+    postponed_size: Option<u64>,
 }
 
 /// Source of preallocated segments.
@@ -35,6 +37,8 @@ pub(crate) struct SegmentAllocator {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     size: u64,
+    /// Free disk space below which the database needs the room more than an unused segment does.
+    min_free_bytes: u64,
     count: u64,
     /// Whether to keep the unused file on shutdown.
     keep_unused: Arc<AtomicBool>,
@@ -54,6 +58,11 @@ impl Pipeline {
             fs,
             dir: dir.to_path_buf(),
             size: options.segment_size,
+            min_free_bytes: if options.makes_room {
+                options.segment_size.saturating_mul(2)
+            } else {
+                0
+            },
             count: 0,
             keep_unused: Arc::default(),
         };
@@ -73,10 +82,18 @@ impl Pipeline {
 
     /// Returns the next segment, blocking until it is ready.
     pub fn take(&mut self) -> Result<PreallocatedSegment, Error> {
-        match self {
+        let segment = match self {
             Pipeline::OnDemand(allocator) => allocator.create_segment(),
             Pipeline::Thread(worker) => worker.take(),
+        }?;
+        if let Some(size) = segment.postponed_size
+            && let Err(error) = segment.file.allocate(size)
+        {
+            // The segment grows as it is written, and the next snapshot frees the previous one.
+            tracing::warn!(%error, "failed to preallocate space for a WAL segment");
+            segment.file.set_len(0).at(&segment.path)?;
         }
+        Ok(segment)
     }
 }
 
@@ -137,16 +154,25 @@ impl SegmentAllocator {
             ..OpenOptions::create()
         };
         let file = self.fs.open(&path, options).at(&path)?;
+        let is_short = purge::is_short(self.fs.as_ref(), &self.dir, self.min_free_bytes);
         let prepare = || {
             file.try_lock(LockKind::OpenFileWrite)?;
-            file.allocate(self.size)
+            if is_short {
+                Ok(())
+            } else {
+                file.allocate(self.size)
+            }
         };
         if let Err(source) = prepare() {
             let _ = self.fs.remove_file(&path); // Report the original error instead.
             return Err(Error::Io { path, source });
         }
         self.count += 1;
-        Ok(PreallocatedSegment { file, path })
+        Ok(PreallocatedSegment {
+            file,
+            path,
+            postponed_size: is_short.then_some(self.size),
+        })
     }
 }
 

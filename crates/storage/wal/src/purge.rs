@@ -24,6 +24,13 @@ pub fn is_short(fs: &dyn Fs, dir: &Path, min_free: u64) -> bool {
     min_free > 0 && fs.free_space(dir).is_ok_and(|free| free < min_free)
 }
 
+/// Returns whether an extra snapshot should release segments: space is short, but suffices for the
+/// snapshot, whose failure would stop the member.
+pub fn wants_snapshot(fs: &dyn Fs, dir: &Path, min_free: u64) -> bool {
+    const SNAPSHOT_ROOM_BYTES: u64 = 1 << 20;
+    is_short(fs, dir, min_free) && !is_short(fs, dir, SNAPSHOT_ROOM_BYTES)
+}
+
 /// Deletes the oldest segments until `min_free` bytes are free or a locked segment is next.
 ///
 /// The WAL must be open for writing, because only its locks protect the segments that are needed.

@@ -336,7 +336,7 @@ impl Wal {
     /// Returns whether disk space is short, and a snapshot could release a segment.
     pub fn wants_snapshot(&self) -> bool {
         self.segments.len() > 1
-            && purge::is_short(self.fs.as_ref(), &self.dir, self.min_free_bytes())
+            && purge::wants_snapshot(self.fs.as_ref(), &self.dir, self.min_free_bytes())
     }
 
     fn make_room(&self) {

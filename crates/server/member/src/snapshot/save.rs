@@ -66,7 +66,7 @@ impl Snapshots {
         if self.unchecked_bytes >= BYTES_PER_DISK_CHECK {
             self.unchecked_bytes = 0;
             let (space, is_short) = (Arc::clone(&member.space), Arc::clone(&self.is_disk_short));
-            let check = async move { is_short.store(space.is_wal_disk_short(), Ordering::Relaxed) };
+            let check = async move { is_short.store(space.wants_snapshot(), Ordering::Relaxed) };
             member.runtime.spawn(Box::pin(check));
         }
     }

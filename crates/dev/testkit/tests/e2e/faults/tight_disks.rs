@@ -107,6 +107,35 @@ async fn start_on_a_full_volume_frees_segments_unless_all_must_be_kept() {
     assert_written(&server, 141).await;
 }
 
+#[tokio::test]
+async fn start_without_room_for_a_snapshot_takes_none() {
+    let mount = need!(Tmpfs::mount(300));
+    let mut server = start(&mount, &["--max-wals=0"]);
+    server.wait_storage_version();
+    write(&server, 0..66).await;
+    server.stop();
+    leave_free(&mount, 0);
+    // Without timed commits, the database needs no room either.
+    server.set_args(&["--backend-batch-interval=1h"]);
+    server.restart().unwrap();
+    assert_written(&server, 66).await;
+}
+
+#[tokio::test]
+async fn unused_segment_leaves_the_last_room_to_the_database() {
+    let mount = need!(Tmpfs::mount(126));
+    let builder = Server::builder(own::etcd()).data_dir(mount.path().join("data"));
+    let server = builder.start().unwrap();
+    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    for _ in 0..10 {
+        retry(async || clients.put("large", &value).await).await;
+    }
+    // The second segment does not fit beside the first, and must grow instead.
+    write(&server, 0..80).await;
+    server.wait_for_log(PURGED_EARLY);
+    assert_written(&server, 80).await;
+}
+
 /// Raft's log still lists the entries that the follower needs, but neither memory nor the WAL of
 /// any member has them.
 #[tokio::test]
@@ -175,7 +204,7 @@ async fn manual_defragmentation_on_a_tight_disk_makes_only_a_small_copy() {
     let defrag = ["defrag", "--command-timeout=60s", "--dial-timeout=60s"];
     // An auth change commits the database.
     etcdctl.ok(&["role", "add", "any", defrag[1], defrag[2]]);
-    leave_free(&mount, 20);
+    leave_free(&mount, 15);
     let error = etcdctl.run(defrag).err();
     assert!(error.contains("not enough disk space"), "{error}");
     leave_free(&mount, 90);
