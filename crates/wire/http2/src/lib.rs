@@ -98,6 +98,12 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Aborted> + Unpin {
         false
     }
 
+    /// Returns whether the body has already loaded much more data. It is then never parked, or every
+    /// other call would load its data before this one has sent any.
+    fn has_backlog(&self) -> bool {
+        false
+    }
+
     /// Returns the class of the body's data, if the body knows it. Otherwise the class depends on how
     /// much the body has produced since it last paused.
     fn class(&self) -> Option<Class> {

@@ -255,6 +255,7 @@ impl Sender {
                     sending.burst = 0;
                     return false;
                 }
+                is_admitted |= sending.body.has_backlog();
             }
             if !is_admitted && !self.run_or_park(stream, slot) {
                 return false;

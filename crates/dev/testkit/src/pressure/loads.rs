@@ -60,6 +60,8 @@ pub enum Load {
     PausedImport,
     /// One client requests 50 KB on each of 2,000 streams, and pauses.
     PausedReader,
+    /// One client gets a value of 1 MB on each of 150 streams, and pauses.
+    PausedLargeGets,
     /// Clients steadily read responses of 20 MB, whose revision is compacted meanwhile.
     ReadersAcrossCompaction,
     /// The same during a NOSPACE alarm.
@@ -70,11 +72,12 @@ pub enum Load {
 
 impl Load {
     /// The loads of which the member must serve every request.
-    pub const WELL_BEHAVED: [Self; 7] = [
+    pub const WELL_BEHAVED: [Self; 8] = [
         Self::ImportOverSharedLink,
         Self::ManySmallPuts,
         Self::PausedImport,
         Self::PausedReader,
+        Self::PausedLargeGets,
         Self::ReadersAcrossCompaction,
         Self::ReadersAcrossAlarm,
         Self::ReadersAcrossStop,
@@ -123,6 +126,7 @@ impl Load {
             Self::ManySmallPuts => "well-behaved: many small puts",
             Self::PausedImport => "well-behaved: paused import",
             Self::PausedReader => "well-behaved: paused reader",
+            Self::PausedLargeGets => "well-behaved: paused large gets",
             Self::ReadersAcrossCompaction => "well-behaved: readers across a compaction",
             Self::ReadersAcrossAlarm => "well-behaved: readers across an alarm",
             Self::ReadersAcrossStop => "well-behaved: readers across a stop",
@@ -156,7 +160,10 @@ impl Load {
     /// Returns whether no modest client can run beside the load. A paused client must be the only one,
     /// because another client that needs its memory may displace it.
     pub(super) fn runs_alone(self) -> bool {
-        matches!(self, Self::PausedImport | Self::PausedReader) || self.ends_writes()
+        matches!(
+            self,
+            Self::PausedImport | Self::PausedReader | Self::PausedLargeGets
+        ) || self.ends_writes()
     }
 
     pub(super) fn needs_auth(self) -> bool {
@@ -198,8 +205,9 @@ impl Load {
                 return well_behaved::import_over_shared_link(target).await;
             }
             Self::ManySmallPuts => return well_behaved::many_small_puts(target).await,
-            Self::PausedImport => return well_behaved::pause(target, true).await,
-            Self::PausedReader => return well_behaved::pause(target, false).await,
+            Self::PausedImport => return well_behaved::paused_import(target).await,
+            Self::PausedReader => return well_behaved::paused_reader(target).await,
+            Self::PausedLargeGets => return well_behaved::paused_large_gets(target).await,
             Self::ReadersAcrossCompaction => return readers(Event::Compaction).await,
             Self::ReadersAcrossAlarm => return readers(Event::Alarm).await,
             Self::ReadersAcrossStop => return readers(Event::Stop).await,

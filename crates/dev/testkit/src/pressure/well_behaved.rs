@@ -85,14 +85,29 @@ pub(super) async fn many_small_puts(target: &Target) -> Result<Vec<Ending>, Endi
     Ok(running.join_all().await)
 }
 
-/// Sends more at once than fits into the member's memory, and pauses after the first response.
-pub(super) async fn pause(target: &Target, is_import: bool) -> Result<Vec<Ending>, Ending> {
-    let (links, target) = link(target, 100_000_000).await;
-    let mut running = if is_import {
-        start_all(&target, 1, 100, &put(1_000_000)).await?
-    } else {
-        start_all(&target, 1, 2000, &Request::new("KV/Range", &range(5))).await?
+pub(super) async fn paused_import(target: &Target) -> Result<Vec<Ending>, Ending> {
+    pause(target, 100, &put(1_000_000)).await
+}
+
+pub(super) async fn paused_reader(target: &Target) -> Result<Vec<Ending>, Ending> {
+    pause(target, 2000, &Request::new("KV/Range", &range(5))).await
+}
+
+pub(super) async fn paused_large_gets(target: &Target) -> Result<Vec<Ending>, Ending> {
+    let writing = start_all(target, 1, 1, &put(1_000_000)).await?;
+    let mut endings = writing.join_all().await;
+    let get = pb::RangeRequest {
+        key: "import".into(),
+        ..pb::RangeRequest::default()
     };
+    endings.extend(pause(target, 150, &Request::new("KV/Range", &get)).await?);
+    Ok(endings)
+}
+
+/// Starts more calls at once than fit into the member's memory, and pauses after the first response.
+async fn pause(target: &Target, count: usize, request: &Request) -> Result<Vec<Ending>, Ending> {
+    let (links, target) = link(target, 100_000_000).await;
+    let mut running = start_all(&target, 1, count, request).await?;
     let first = running.join_next().await.and_then(Result::ok);
     links.cut(None, 0, Cut::Stall);
     sleep(PAUSE_TIME).await;

@@ -395,6 +395,10 @@ impl http2::Content for ResponseBody {
         })
     }
 
+    fn has_backlog(&self) -> bool {
+        matches!(&self.0, Kind::Chunks(chunks) if chunks.has_backlog())
+    }
+
     fn is_refused(&self) -> bool {
         match &self.0 {
             Kind::Chunks(chunks) => chunks.resets_on(Code::Unavailable),

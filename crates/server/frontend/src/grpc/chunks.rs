@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use api::RawKv;
-use api::chunks::{Chunker, Owner, field_len};
+use api::chunks::{CHUNK_BYTES, Chunker, Owner, field_len};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
@@ -61,6 +61,13 @@ impl Encoder {
     /// Returns the key of the last pair of a range, once the range is encoded.
     pub fn last_key(&self) -> &[u8] {
         &self.last_key
+    }
+
+    /// Returns whether more is loaded than ordinary pairs leave behind, as after the first bytes of a
+    /// large value.
+    fn has_backlog(&self) -> bool {
+        let loaded = self.charge.bytes();
+        loaded > 2 * CHUNK_BYTES || (loaded > CHUNK_BYTES / 4 && self.charge.pool().is_full())
     }
 
     fn hold(&mut self, kvs: &[RawKv]) {
@@ -119,7 +126,9 @@ impl Encoder {
 
 /// The chunks of a unary call's response.
 pub struct Chunks {
-    stream: BoxStream<'static, Result<Bytes, Status>>,
+    /// Each chunk, and whether the encoder has a backlog after it.
+    stream: BoxStream<'static, Result<(Bytes, bool), Status>>,
+    has_backlog: bool,
     /// Whether a chunk has been produced since the last yield.
     must_yield: bool,
     resets_if_unavailable: bool,
@@ -135,14 +144,15 @@ impl Chunks {
     pub(super) fn new(encoder: Encoder, member: Arc<impl Kv + Send + 'static>) -> Self {
         let next = |(mut encoder, member): (Encoder, Arc<_>)| async move {
             let chunk = encoder.next_chunk(&*member).await?;
-            Ok::<_, Status>(chunk.map(|chunk| (chunk, (encoder, member))))
+            Ok::<_, Status>(chunk.map(|chunk| ((chunk, encoder.has_backlog()), (encoder, member))))
         };
         Self::from_stream(futures_util::stream::try_unfold((encoder, member), next).boxed())
     }
 
-    pub(super) fn from_stream(stream: BoxStream<'static, Result<Bytes, Status>>) -> Self {
+    pub(super) fn from_stream(stream: BoxStream<'static, Result<(Bytes, bool), Status>>) -> Self {
         Self {
             stream,
+            has_backlog: false,
             must_yield: false,
             resets_if_unavailable: false,
         }
@@ -160,15 +170,21 @@ impl Chunks {
         self.resets_if_unavailable && code == Code::Unavailable
     }
 
+    /// See [`http2::Content::has_backlog`].
+    pub(super) const fn has_backlog(&self) -> bool {
+        self.has_backlog
+    }
+
     /// Polls for the next chunk, or for the call's final status. Yields to the thread's other
-    /// clients after each chunk.
+    /// clients after each chunk that leaves no backlog.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         if std::mem::take(&mut self.must_yield) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         let chunk = ready!(self.stream.poll_next_unpin(cx));
-        self.must_yield = true;
-        Poll::Ready(chunk.unwrap_or_else(|| Err(Status::ok(""))))
+        let (chunk, has_backlog) = chunk.unwrap_or_else(|| Err(Status::ok("")))?;
+        (self.has_backlog, self.must_yield) = (has_backlog, !has_backlog);
+        Poll::Ready(Ok(chunk))
     }
 }

@@ -108,6 +108,11 @@ fn only_client_may_pause_before_it_has_read_its_responses() {
 }
 
 #[test]
+fn concurrent_gets_load_their_large_values_in_turn() {
+    assert_eq!(served_within_budget(Load::PausedLargeGets), 151);
+}
+
+#[test]
 fn burst_of_small_puts_on_one_connection_waits_at_the_client() {
     assert_eq!(served_within_budget(Load::ManySmallPuts), 3000);
 }
