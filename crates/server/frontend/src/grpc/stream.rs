@@ -113,8 +113,9 @@ impl<F: Frontend> OpenStream<F> {
 }
 
 /// Runs a stream's work. If the client requires a leader (`services` is set), the stream fails
-/// after three consecutive checks without one, an election timeout apart, or, unless it
-/// `is_keep_alive`, at the first check that finds the member stuck.
+/// after three consecutive checks without one, an election timeout apart. Unless it `is_keep_alive`,
+/// a stuck member counts as having none. One check would not do: a member is briefly stuck while a
+/// large entry crosses a slow link.
 async fn run_while_leader_exists<F: Frontend>(
     services: Option<Arc<Services<F>>>,
     is_keep_alive: bool,
@@ -133,10 +134,8 @@ async fn leader_lost<F: Frontend>(services: &Services<F>, is_keep_alive: bool) {
     let mut misses = 0;
     while misses < MAX_LEADERLESS_CHECKS {
         tokio::time::sleep(services.settings.election_timeout).await;
-        if !is_keep_alive && services.member.is_stuck() {
-            return;
-        }
-        misses = if services.member.has_leader() {
+        let is_stuck = !is_keep_alive && services.member.is_stuck();
+        misses = if services.member.has_leader() && !is_stuck {
             0
         } else {
             misses + 1

@@ -47,6 +47,8 @@ pub struct Fake {
     pub recorded: Mutex<Vec<Recorded>>,
     /// Whether linearizable reads block forever.
     pub stuck: AtomicBool,
+    /// The next results of `is_stuck`, last first.
+    pub stuck_checks: Mutex<Vec<bool>>,
     pub image: Mutex<Vec<Bytes>>,
     pub declared_length: Mutex<Option<u64>>,
     pub log: Arc<Log>,
@@ -144,6 +146,7 @@ impl Default for Fake {
             alarms: Mutex::default(),
             recorded: Mutex::default(),
             stuck: AtomicBool::new(false),
+            stuck_checks: Mutex::default(),
             image: Mutex::default(),
             declared_length: Mutex::default(),
             log,
@@ -229,6 +232,10 @@ impl State for Fake {
 
     fn has_leader(&self) -> bool {
         self.leader.load(Ordering::SeqCst)
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.stuck_checks.lock().unwrap().pop().unwrap_or(false)
     }
 
     fn is_leader(&self) -> bool {
