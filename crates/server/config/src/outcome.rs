@@ -10,7 +10,9 @@ use crate::environment::EnvironmentError;
 use crate::file::FileError;
 use crate::removed::{self, Occurrence};
 use crate::validate::{ADVERTISE_MISSING, validate};
-use crate::{Config, Origin, Settings, Value, build, command_line, environment, file, help, table};
+use crate::{
+    Config, Origin, Section, Settings, Value, build, command_line, environment, file, help, table,
+};
 
 /// The inputs from the process.
 pub struct Input<'a> {
@@ -173,6 +175,7 @@ fn configure(
     let file = config_file(input, &settings);
     let mut file_warnings = Vec::new();
     let occurrences = if let Some(path) = &file {
+        file_warnings.extend(displaced_own_options(input, &settings));
         settings = Settings::defaults();
         apply_file(path, input, &mut settings, &mut file_warnings)?
     } else {
@@ -202,6 +205,20 @@ fn configure(
     warn_deprecated(&settings, records);
     checked?;
     Ok((build::build(settings, log), early))
+}
+
+/// Warns about the options that etcd lacks and that a configuration file displaces. Backups or
+/// authentication would otherwise stay off without a word.
+fn displaced_own_options(input: &Input<'_>, settings: &Settings) -> Vec<Record> {
+    let has_variable = |wanted: String| input.variables.iter().any(|(name, _)| *name == wanted);
+    table::flags()
+        .filter(|flag| flag.section == Section::Own)
+        .filter(|flag| settings.is_set(flag.name) || has_variable(flag.variable()))
+        .map(|flag| {
+            Record::new(Level::Warn, "ignored option outside the configuration file")
+                .field("key", flag.name)
+        })
+        .collect()
 }
 
 /// Returns the path of the configuration file, from the command line or else the environment.

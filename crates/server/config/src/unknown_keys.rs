@@ -4,7 +4,7 @@
 use logging::{Level, Record};
 use serde_json::{Map, Value as Json};
 
-use crate::{Kind, removed_options, table};
+use crate::{Kind, Section, removed_options, table};
 
 /// The longest part of a key that is logged and compared.
 const MAX_KEY_CHARS: usize = 100;
@@ -30,6 +30,10 @@ fn section_warnings(section: &Map<String, Json>, prefix: &str, known: &[&[&str]]
             .collect();
         if below.is_empty() {
             records.push(warning(prefix, key));
+        } else if value.is_null() && table::find(key).is_some_and(|it| it.section == Section::Own) {
+            // An empty variable in a template leaves such a key.
+            let record = Record::new(Level::Warn, "ignored empty key in the configuration file");
+            records.push(record.field("key", key.clone()));
         } else if let Json::Object(inner) = value {
             let prefix = format!("{prefix}{}.", key.to_ascii_lowercase());
             records.extend(section_warnings(inner, &prefix, &below));

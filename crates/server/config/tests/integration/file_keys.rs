@@ -28,6 +28,24 @@ fn load(text: &str) -> Result<(Config, Vec<Json>), String> {
 }
 
 #[test]
+fn own_options_that_are_empty_or_outside_the_file_are_logged() {
+    let Outcome::Run(start) = config::parse(&Input {
+        args: &["etcd", "--config-file=c.yaml", "--initial-auth-file=a"].map(str::to_owned),
+        variables: &[("ETCD_AUDIT_LOG".to_owned(), "stdout".to_owned())],
+        read_file: &|_| Ok("backup-url:".into()),
+        version: VERSION,
+    }) else {
+        panic!("the configuration is valid");
+    };
+    for key in ["initial-auth-file", "audit-log", "backup-url"] {
+        assert!(
+            start.late.iter().any(|it| as_json(it)["key"] == key),
+            "{key}"
+        );
+    }
+}
+
+#[test]
 fn an_unknown_key_is_logged_with_the_nearest_name_and_without_its_value() {
     for (key, nearest) in [
         ("backup_url", "backup-url"),
