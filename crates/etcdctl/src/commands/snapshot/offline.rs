@@ -2,7 +2,6 @@
 //! and scripts still use them, and would take its usage text and exit code 0 for success.
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -10,7 +9,6 @@ use std::path::PathBuf;
 use cli::{Command, Failure, Invocation};
 use go_compat::os_error;
 
-use crate::environment;
 use crate::globals::WRITE_OUT;
 
 pub(super) fn status() -> Command {
@@ -31,9 +29,7 @@ pub(super) fn restore() -> Command {
 
 /// Replaces this process, so that signals and the exit code are those of `etcdutl`. Of the global
 /// flags, only the output format applies to a file.
-fn run_etcdutl(call: &mut Invocation, subcommand: &str) -> Result<(), Failure> {
-    environment::apply(call, &["ETCDCTL_API"])?;
-    call.err.flush()?;
+fn run_etcdutl(call: &Invocation, subcommand: &str) -> Result<(), Failure> {
     let mut args = call.args.clone();
     if let Some(index) = call.dash {
         args.insert(index, b"--".to_vec());
