@@ -6,7 +6,7 @@ use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use cli::{Command, Failure, Flag, Flags, exit};
 use client::Client;
-use kube_objects::Manifests;
+use kube_objects::{Cluster, Manifests, Survey};
 
 use crate::print::{Decoded, Format, ValuesOnly, as_pair};
 use crate::range::open_range;
@@ -79,7 +79,7 @@ const NAMESPACE: Flag<String> = Flag::text(
 );
 const EMIT_MANIFESTS: Flag<bool> = Flag::switch(
     "emit-manifests",
-    "print YAML with which kubectl apply creates the Kubernetes objects again",
+    "print YAML with which kubectl create brings back the Kubernetes objects",
 );
 
 pub(super) const FROM_KEY_AND_PREFIX: &str =
@@ -184,7 +184,19 @@ pub(super) fn check_decode(decodes: bool, format: Format) -> Result<(), Failure>
 }
 
 fn print_manifests(ctl: &mut Ctl<'_>, response: &RangeResponse) -> Result<(), Failure> {
-    let mut manifests = Manifests::default();
+    let prefix = ctl.call.args.first().map_or(&[][..], Vec::as_slice);
+    let cluster =
+        Cluster::select(response.kvs.iter().map(as_pair), prefix).map_err(Failure::error)?;
+    if response.kvs.is_empty() {
+        writeln!(
+            ctl.call.err,
+            "Warning: there is no such object; check the key, --namespace and --rev"
+        )?;
+    }
+    if response.more {
+        writeln!(ctl.call.err, "Warning: --limit omits some of the objects")?;
+    }
+    let mut manifests = Manifests::new(cluster, Survey::default());
     for kv in &response.kvs {
         manifests.add(as_pair(kv));
     }

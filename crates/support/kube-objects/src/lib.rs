@@ -3,7 +3,8 @@
 //! [`decode`] reads protobuf, JSON and CBOR, compressed or not, and an [`Object`] prints itself as
 //! `kubectl get -o yaml` does. The names and types of protobuf fields come from `schema.txt`, which
 //! is generated from the type definitions of Kubernetes (the Kubernetes Authors; Apache License
-//! 2.0). [`Pair`] and [`Manifests`] produce the output that `etcdctl` and `etcdutl` share.
+//! 2.0). [`Pair`] and [`Manifests`] produce the output that `etcdctl` and `etcdutl` share, and
+//! [`Puts`] decides which stored values can be written back.
 //!
 //! Architecture invariant: this crate does no I/O. Any client can choose the bytes that it reads,
 //! so the sizes of input, decoded tree and output are all limited.
@@ -11,11 +12,11 @@
 mod cbor;
 mod compression;
 mod json;
-mod manifests;
 mod node;
 mod object;
 mod pair;
 mod protobuf;
+mod recovery;
 mod schema;
 mod wire;
 mod yaml;
@@ -23,10 +24,10 @@ mod yaml;
 use std::borrow::Cow;
 use std::fmt;
 
-pub use manifests::Manifests;
 use node::{Budget, Node};
 pub use object::{Encoding, ManagedFields, Object, Options, SecretData};
 pub use pair::Pair;
+pub use recovery::{Change, Cluster, Manifests, Notes, PutOptions, Puts, SeveralClusters, Survey};
 
 /// Maximum size of a value, before and after decompression. Kubernetes stores at most 1.5 MiB
 /// unless etcd's limit was raised.

@@ -136,7 +136,7 @@ impl Reader {
     }
 
     /// Calls `visit` with each pair that exists at `moment` and has this prefix, in no order.
-    fn each_live_key(
+    pub fn each_live_key(
         &self,
         moment: &Moment,
         prefix: &[u8],

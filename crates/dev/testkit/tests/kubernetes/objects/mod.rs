@@ -1,8 +1,10 @@
-//! `--decode` and `--emit-manifests` of `etcdctl` and `etcdutl`.
+//! `--decode`, `--emit-puts` and `--emit-manifests` of `etcdctl` and `etcdutl`.
 
 mod flags;
 mod kinds;
 mod namespace;
+mod terminal;
+mod warnings;
 
 use serde_json::Value;
 use testkit::etcdctl::Etcdctl;
@@ -11,14 +13,14 @@ use crate::control_plane::{ApiServer, eventually};
 
 const TIMEOUT_FLAG: &str = "--command-timeout=5m";
 
-/// Creates the objects in a file of this directory.
-fn apply(api: &ApiServer, name: &str) {
-    kubectl_on_file(api, &["apply", "--validate=false"], name);
+/// Creates the objects in a file of this directory, and returns the output.
+fn apply(api: &ApiServer, name: &str) -> String {
+    kubectl_on_file(api, &["apply", "--validate=false"], name)
 }
 
 /// Runs `kubectl` on a file of this directory. It retries, because the API server needs a moment
 /// before it accepts a custom resource, or any write with some feature gates.
-fn kubectl_on_file(api: &ApiServer, args: &[&str], name: &str) {
+fn kubectl_on_file(api: &ApiServer, args: &[&str], name: &str) -> String {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/objects");
     let file = format!("--filename={directory}/{name}");
     eventually(name, || {
@@ -28,8 +30,8 @@ fn kubectl_on_file(api: &ApiServer, args: &[&str], name: &str) {
             !error.contains("is invalid") && !error.contains("(BadRequest)"),
             "{error}"
         );
-        (output.code == 0).then_some(()).ok_or(error)
-    });
+        (output.code == 0).then(|| output.out()).ok_or(error)
+    })
 }
 
 /// Returns the pairs with this prefix, as `get --decode -w json` prints them.

@@ -1,26 +1,24 @@
 //! The manual's procedure for a deleted namespace, run as printed.
-//!
-//! Each output line of the manual must appear in the actual output, in order. A word with a digit
-//! matches any such word, and `...` stands for omitted lines.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
-use std::process::Command;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use testkit::etcdctl::{self, Etcdctl};
+use testkit::etcdctl::Etcdctl;
 use testkit::{Server, need, own};
 
+use super::terminal::Terminal;
 use super::{TIMEOUT_FLAG, apply, assert_same_text, stored};
-use crate::control_plane::{ApiServer, Tools, eventually};
+use crate::control_plane::{ApiServer, Tools, eventually, try_run};
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../../docs/operating/kubernetes-objects.md"
-);
-/// The revisions at which the deletion starts and ends in the manual.
-const PRINTED_REVISIONS: [&str; 2] = ["4107", "4161"];
-const CONTROLLERS: [&str; 9] = [
+/// How long the controllers run before the namespace counts as whole.
+const OBSERVATION_TIME: Duration = Duration::from_mins(1);
+const OWNER: &str = "/apis/example.com/v1/namespaces/shop/things/catalog";
+const ENCRYPTED_SECRET: &str = "/api/v1/namespaces/shop/secrets/tls";
+const VOLUME: &str = "/api/v1/persistentvolumes/disk";
+const CONTROLLERS: [&str; 10] = [
+    "persistentvolume-binder",
     "namespace",
     "garbagecollector",
     "deployment",
@@ -38,106 +36,13 @@ const OBJECTS: [&str; 11] = [
     "/api/v1/namespaces/shop/persistentvolumeclaims/data",
     "/api/v1/namespaces/shop/pods/debug",
     "/api/v1/namespaces/shop/secrets/db",
-    "/api/v1/namespaces/shop/secrets/tls",
+    "/api/v1/namespaces/shop/services/web",
     "/api/v1/namespaces/shop/services/peers",
     "/apis/apps/v1/namespaces/shop/deployments/web",
-    "/apis/example.com/v1/namespaces/shop/things/catalog",
+    OWNER,
     "/apis/resource.k8s.io/v1/namespaces/shop/resourceclaimtemplates/gpu",
     "/api/v1/namespaces/shop/serviceaccounts/web",
 ];
-
-/// The shell of the operator.
-struct Terminal {
-    variables: Vec<(&'static str, String)>,
-    api: ApiServer,
-    /// The actual values of [`PRINTED_REVISIONS`].
-    revisions: [String; 2],
-}
-
-impl Terminal {
-    /// Runs the commands under a heading, and returns the output of the last one.
-    fn run_section(&self, heading: &str) -> String {
-        let page = fs::read_to_string(PAGE).unwrap();
-        let (_, rest) = page.split_once(&format!("# {heading}\n")).expect(heading);
-        let section = rest.split("\n##").next().unwrap();
-        let mut last = None;
-        for block in section.split("```console").skip(1) {
-            for step in block.split("\n```").next().unwrap().split("\n$ ").skip(1) {
-                let (command, expected) = step.split_once('\n').unwrap_or((step, ""));
-                last = Some(self.run(command, expected));
-            }
-        }
-        last.expect("the section has a command")
-    }
-
-    fn run(&self, printed: &str, expected: &str) -> String {
-        let revisions = PRINTED_REVISIONS.iter().zip(&self.revisions);
-        let script = revisions.fold(printed.to_owned(), |script, (from, to)| {
-            script.replace(&format!(" {from} "), &format!(" {to} "))
-        });
-        let mut is_retry = false;
-        eventually(printed, || {
-            let mut bash = Command::new("bash");
-            bash.args(["-o", "pipefail", "-c", &format!("exec 2>&1; {script}")]);
-            bash.env_clear()
-                .envs(self.variables.clone())
-                .current_dir(self.api.home());
-            bash.stdout(std::process::Stdio::piped());
-            let output = etcdctl::finish(bash, b"");
-            let text = output.out();
-            // A busy machine can cause timeouts, and let the API server's caches lag.
-            let is_transient = ["imeout", "deadline", "being terminated"]
-                .iter()
-                .any(|word| text.contains(word));
-            if output.code != 0 && is_transient {
-                is_retry = true;
-                return Err(text);
-            }
-            assert_eq!(output.code, 0, "{script}\n{text}");
-            let mut actual = text.lines().map(masked);
-            for line in expected.lines().filter(|line| *line != "..." && !is_retry) {
-                assert!(
-                    actual.any(|found| found == masked(line)),
-                    "{script}\nlacks {line}\n{text}"
-                );
-            }
-            Ok(text)
-        })
-    }
-
-    /// Reads the revisions as the manual tells the operator to.
-    fn find_revisions(&mut self) {
-        let history = self.run_section("Find out when");
-        let last_revision = |text: &str| {
-            let (_, line) = text.rsplit_once("# ").unwrap();
-            line.split(',').next().unwrap().to_owned()
-        };
-        let (until_deletion, _) = history.split_once("deletionTimestamp").unwrap();
-        self.revisions = [last_revision(until_deletion), last_revision(&history)];
-    }
-
-    /// Returns the manifests without the comments before them.
-    fn manifests(&self) -> String {
-        let text = fs::read_to_string(self.api.home().join("shop.yaml")).unwrap();
-        text.split_once("---\n").unwrap().1.to_owned()
-    }
-}
-
-fn masked(line: &str) -> Vec<&str> {
-    // The backup qualifies a time that it does not know exactly.
-    let words = line
-        .split_whitespace()
-        .filter(|word| !["about", "before"].contains(word));
-    words
-        .map(|word| {
-            if word.contains(|c: char| c.is_ascii_digit()) {
-                "N"
-            } else {
-                word
-            }
-        })
-        .collect()
-}
 
 /// Returns what the owner of the objects has specified.
 fn contents(api: &ApiServer) -> Vec<Value> {
@@ -156,9 +61,9 @@ fn secret(name: &str) -> Value {
     json!({"metadata": {"name": name}, "stringData": {"password": "hunter2"}})
 }
 
-/// Starts an API server with the namespace, a plain Secret and an encrypted one.
+/// Starts an API server that encrypts new Secrets. The namespace has a plain one.
 fn start_with_secrets(tools: &Tools, etcd: &Server) -> ApiServer {
-    let mut api = ApiServer::start(tools, &[etcd.url()], &[]);
+    let mut api = ApiServer::start(tools, &[etcd.url()], &["--etcd-compaction-interval=0"]);
     apply(&api, "custom.yaml");
     api.create(
         "/api/v1/namespaces",
@@ -178,17 +83,131 @@ fn start_with_secrets(tools: &Tools, etcd: &Server) -> ApiServer {
     api.flags
         .push("--encryption-provider-config=encryption.json".to_owned());
     api.restart();
-    api.create("/api/v1/namespaces/shop/secrets", &secret("tls"));
+    api.create("/api/v1/namespaces/default/secrets", &secret("other"));
     api
 }
 
-fn search_path(tools: &Tools) -> String {
-    let programs = [own::etcdctl(), own::etcdutl(), tools.path("kubectl")];
-    let directories = programs
-        .iter()
-        .filter_map(|program| program.parent().map(Path::display));
-    let ours: Vec<_> = directories.map(|directory| directory.to_string()).collect();
-    format!("{}:{}", ours.join(":"), std::env::var("PATH").unwrap())
+fn wait_for_field(api: &ApiServer, path: &str, pointer: &str, expected: &str) {
+    eventually(path, || {
+        let object = api.get(path);
+        let is_there = object.pointer(pointer).is_some_and(|it| it == expected);
+        is_there.then_some(()).ok_or(object.to_string())
+    });
+}
+
+fn create_node_port(api: &ApiServer, namespace: &str, name: &str) {
+    let path = format!("/api/v1/namespaces/{namespace}/services");
+    let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]});
+    eventually(name, || {
+        api.send(
+            "POST",
+            &path,
+            &json!({"metadata": {"name": name}, "spec": spec}),
+        );
+        api.try_get(&format!("{path}/{name}"))
+    });
+}
+
+/// Deploys the team's file, and does what an operator, an autoscaler and a provisioner would.
+fn deploy(api: &ApiServer, etcdctl: &Etcdctl) {
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "csi": {"driver": "example.com", "volumeHandle": "1"}});
+    api.create(
+        "/api/v1/persistentvolumes",
+        &json!({"metadata": {"name": "disk"}, "spec": spec}),
+    );
+    apply(api, "shop.yaml");
+    create_node_port(api, "shop", "admin");
+    let (mut tls, owner) = (secret("tls"), api.get(OWNER));
+    tls["metadata"]["ownerReferences"] = json!([{"apiVersion": "example.com/v1", "kind": "Thing", "name": "catalog", "uid": owner["metadata"]["uid"]}]);
+    api.create("/api/v1/namespaces/shop/secrets", &tls);
+    eventually("seven replicas", || {
+        let scale = "/apis/apps/v1/namespaces/shop/deployments/web/scale";
+        api.send("PATCH", scale, &json!({"spec": {"replicas": 7}}));
+        let pods = stored(etcdctl, "/registry/pods/shop/web-").len();
+        (pods == 7).then_some(()).ok_or(pods.to_string())
+    });
+    for key in [
+        "configmaps/shop/kube-root-ca.crt",
+        "serviceaccounts/shop/default",
+        "endpointslices/shop/web-",
+        "services/endpoints/shop/web",
+    ] {
+        wait_for_key(etcdctl, &format!("/registry/{key}"));
+    }
+    wait_for_field(
+        api,
+        "/api/v1/namespaces/shop/persistentvolumeclaims/data",
+        "/status/phase",
+        "Bound",
+    );
+}
+
+/// Returns the UIDs of the readable objects that must return, by kind and name.
+fn identities(etcdctl: &Etcdctl) -> BTreeMap<String, Value> {
+    let pairs = stored(etcdctl, "/registry/");
+    let identities = pairs.iter().filter_map(|pair| {
+        let (kind, metadata) = (
+            pair["object"]["kind"].as_str()?,
+            &pair["object"]["metadata"],
+        );
+        // The controller of slices sometimes creates a second one, and then deletes either.
+        let is_lasting = !["Event", "EndpointSlice"].contains(&kind) && metadata["name"] != "admin";
+        (metadata["namespace"] == "shop" && is_lasting).then(|| {
+            (
+                format!("{kind} {}", metadata["name"]),
+                metadata["uid"].clone(),
+            )
+        })
+    });
+    identities.collect()
+}
+
+/// Deletes the namespace, and something elsewhere that must stay deleted.
+fn delete(api: &ApiServer, etcdctl: &Etcdctl) {
+    api.create(
+        "/api/v1/namespaces/default/configmaps",
+        &json!({"metadata": {"name": "shop"}}),
+    );
+    eventually("the deletion of the namespace", || {
+        api.send("DELETE", OBJECTS[0], &Value::Null);
+        let left = stored(etcdctl, "/registry/namespaces/shop");
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    });
+    etcdctl.ok(&["del", "/registry/configmaps/default/shop", TIMEOUT_FLAG]);
+    wait_for_field(api, VOLUME, "/status/phase", "Released");
+}
+
+/// Returns when the garbage collector has proved that it works, and the observation time is over.
+fn let_controllers_work(api: &ApiServer, etcdctl: &Etcdctl) {
+    let start = Instant::now();
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"});
+    api.create(
+        "/api/v1/namespaces/shop/configmaps",
+        &json!({"metadata": {"name": "orphan", "ownerReferences": [owner]}}),
+    );
+    eventually("the garbage collector", || {
+        let left = stored(etcdctl, "/registry/configmaps/shop/orphan");
+        left.is_empty().then_some(()).ok_or_else(String::new)
+    });
+    wait_for_field(api, VOLUME, "/status/phase", "Bound");
+    wait_for_key(etcdctl, "/registry/ipaddresses/10.96.0.80");
+    std::thread::sleep(OBSERVATION_TIME.saturating_sub(start.elapsed()));
+}
+
+/// Writes a Secret whose key the API server lacks, and waits until that breaks listing.
+fn break_secrets(api: &ApiServer, etcdctl: &Etcdctl) {
+    etcdctl.ok(&[
+        "put",
+        "/registry/secrets/shop/old",
+        "k8s:enc:aesgcm:v1:key0:x",
+        TIMEOUT_FLAG,
+    ]);
+    eventually("an error that names the key", || {
+        match api.try_get("/api/v1/secrets?limit=500") {
+            Err(error) if error.contains("/secrets/shop/old") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
 }
 
 #[test]
@@ -201,77 +220,62 @@ fn deleted_namespace_is_brought_back_as_the_manual_says() {
         .start()
         .unwrap();
     let etcdctl = etcd.etcdctl(own::etcdctl());
-    let back_up = || {
-        eventually("a backup", || {
-            let output = etcdctl.run(["backup", "now", TIMEOUT_FLAG]);
-            (output.code == 0).then_some(()).ok_or(output.err())
-        });
-    };
-    back_up();
+    eventually("a backup", || try_run(&etcdctl, &["backup", "now"]));
     let api = start_with_secrets(&tools, &etcd);
-    let _controllers = api.controller_manager(&CONTROLLERS);
-    apply(&api, "shop.yaml");
-    for key in [
-        "pods/shop/web-",
-        "configmaps/shop/kube-root-ca.crt",
-        "endpointslices/shop/web-",
-    ] {
-        wait_for_key(&etcdctl, &format!("/registry/{key}"));
-    }
+    let controllers = api.controller_manager(&CONTROLLERS);
+    deploy(&api, &etcdctl);
     let thing = "/registry/example.com/things/shop/catalog";
-    assert!(
-        etcdctl
-            .ok(&["get", thing, "--print-value-only", TIMEOUT_FLAG])
-            .starts_with('{')
-    );
+    let raw = etcdctl.ok(&["get", thing, "--print-value-only", TIMEOUT_FLAG]);
+    assert!(raw.starts_with('{'));
     assert_same_text(
         &etcdctl,
         thing,
         &api,
         &["thing", "catalog", "--namespace=shop"],
     );
-    let before = contents(&api);
-
-    let path = |path: &Path| path.display().to_string();
-    let mut terminal = Terminal {
-        variables: vec![
-            ("PATH", search_path(&tools)),
-            ("HOME", path(api.home())),
-            ("KUBECONFIG", path(&api.kubeconfig())),
-            ("ETCDCTL_ENDPOINTS", etcd.endpoint()),
-            ("BACKUPS", url),
-        ],
-        api,
-        revisions: Default::default(),
-    };
+    let (before, uids, tls) = (
+        contents(&api),
+        identities(&etcdctl),
+        api.get(ENCRYPTED_SECRET),
+    );
+    let mut terminal = Terminal::new(&tools, api, &etcd, url);
     terminal.run_section("Read objects");
 
-    // What was deleted elsewhere must stay deleted.
-    let bystander = "/api/v1/namespaces/default/configmaps";
-    terminal
-        .api
-        .create(bystander, &json!({"metadata": {"name": "shop"}}));
-    eventually("the deletion of the namespace", || {
-        terminal.api.send("DELETE", OBJECTS[0], &Value::Null);
-        let left = stored(&etcdctl, "/registry/namespaces/shop");
-        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
-    });
-    etcdctl.ok(&["del", "/registry/configmaps/default/shop", TIMEOUT_FLAG]);
-    back_up();
+    delete(&terminal.api, &etcdctl);
+    create_node_port(&terminal.api, "default", "blog");
     terminal.find_revisions();
     terminal.run_section("Without backups");
     let from_cluster = terminal.manifests();
-
     etcdctl.ok(&["compact", &terminal.revisions[1], TIMEOUT_FLAG]);
     let compacted = etcdctl.run(["get", "a", "--rev", &terminal.revisions[0], TIMEOUT_FLAG]);
     assert!(compacted.err().contains("compacted"), "{compacted:?}");
     terminal.find_revisions();
     terminal.run_section("See what was in it");
-    terminal.run_section("Create the objects again");
-    terminal.run_section("Encrypted Secrets");
 
-    assert_eq!(terminal.manifests(), from_cluster);
-    assert_eq!(contents(&terminal.api), before);
+    let api = &terminal.api;
+    drop(controllers);
+    terminal.run_section("Write the stored values back");
+    break_secrets(api, &etcdctl);
+    terminal.run_section("Remove an unreadable Secret");
+    let _controllers = api.controller_manager(&CONTROLLERS);
+    let_controllers_work(api, &etcdctl);
+    assert_eq!(identities(&etcdctl), uids);
+    assert_eq!(api.get(ENCRYPTED_SECRET)["data"], tls["data"]);
+    let applied = apply(api, "shop.yaml");
+    assert!(
+        applied.lines().all(|it| it.ends_with(" unchanged")),
+        "{applied}"
+    );
+    assert_eq!(contents(api), before);
+
+    terminal.run_section("Undo");
+    terminal.run_section("Create the objects from manifests");
+    assert_eq!(
+        terminal.manifests(),
+        from_cluster.replace("- nodePort: 30080\n    ", "- ")
+    );
+    apply(api, "shop.yaml");
+    assert_eq!(contents(api), before);
     wait_for_key(&etcdctl, "/registry/pods/shop/web-");
     assert!(stored(&etcdctl, "/registry/configmaps/default/shop").is_empty());
 }

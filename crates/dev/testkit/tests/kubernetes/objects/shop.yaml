@@ -25,7 +25,7 @@ spec: {serviceAccountName: web, terminationGracePeriodSeconds: 0, containers: [{
 apiVersion: v1
 kind: Service
 metadata: {name: web, namespace: shop}
-spec: {ports: [{port: 80}], selector: {app: web}}
+spec: {clusterIP: 10.96.0.80, ports: [{port: 80}], selector: {app: web}}
 ---
 apiVersion: v1
 kind: Service

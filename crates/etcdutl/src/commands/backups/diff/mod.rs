@@ -1,5 +1,9 @@
 //! `etcdutl backup diff`.
 
+mod recovery;
+mod script;
+mod selection;
+
 use std::collections::HashMap;
 use std::io::Write as _;
 
@@ -8,11 +12,12 @@ use backup::Target;
 use backup::read::{Difference, Moment};
 use cli::{Command, Failure, Flag, Invocation};
 use go_compat::quote_bytes;
-use kube_objects::{Manifests, Pair};
 use serde_json::json;
 
+use self::recovery::Recovery;
+use self::selection::{History, Selection};
 use super::super::interruptible;
-use super::decode::{DECODE, add_object, as_pair, document};
+use super::decode::{DECODE, add_object, document};
 use super::{base64, first_source, is_json, parse_time};
 use crate::backups::Backups;
 
@@ -32,6 +37,10 @@ const EMIT_PUTS: Flag<bool> = Flag::switch(
     "emit-puts",
     "Print a shell script of etcdctl commands that gives deleted and modified keys their values of --from",
 );
+const FORCE: Flag<bool> = Flag::switch(
+    "force",
+    "With --emit-puts, include the Kubernetes objects that are omitted as harmful",
+);
 const NAMESPACE: Flag<String> = Flag::text(
     "namespace",
     "",
@@ -39,7 +48,7 @@ const NAMESPACE: Flag<String> = Flag::text(
 );
 const EMIT_MANIFESTS: Flag<bool> = Flag::switch(
     "emit-manifests",
-    "Print YAML with which kubectl apply creates the deleted Kubernetes objects again",
+    "Print YAML with which kubectl create brings back the deleted Kubernetes objects",
 );
 
 pub(super) fn command() -> Command {
@@ -51,6 +60,7 @@ pub(super) fn command() -> Command {
     .flag(&TO)
     .flag(&PREFIX)
     .flag(&EMIT_PUTS)
+    .flag(&FORCE)
     .flag(&DECODE)
     .flag(&NAMESPACE)
     .flag(&EMIT_MANIFESTS)
@@ -108,16 +118,31 @@ struct Comparison {
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
     let output = output(call)?;
-    let comparison = compare(call, output)?;
+    if call.flags.get(&FORCE) && output != Output::Puts {
+        return Err(Failure::arguments("--force is only for --emit-puts"));
+    }
+    let selection = Selection {
+        prefix: call.flags.get(&PREFIX),
+        namespace: call
+            .flags
+            .is_given(&NAMESPACE)
+            .then(|| call.flags.get(&NAMESPACE)),
+    };
+    if matches!(output, Output::Puts | Output::Manifests) {
+        let recovery = read(call, |history, moments| {
+            Recovery::read(history, moments, &selection, output)
+        })?;
+        return match output {
+            Output::Puts => recovery.print_puts(call, &selection),
+            _ => recovery.print_manifests(call),
+        };
+    }
+    let comparison = compare(call, &selection, output)?;
     if output == Output::Json {
         return print_json(call, &comparison);
     }
-    if output == Output::Manifests {
-        return print_manifests(call, &comparison.differences);
-    }
     for difference in &comparison.differences {
         let text = match output {
-            Output::Puts => to_command(difference).unwrap_or_default(),
             Output::Documents => to_documents(difference, comparison.after.get(&difference.key)),
             _ => format!("{:<10}{}\n", kind(difference), quote_bytes(&difference.key)),
         };
@@ -126,68 +151,47 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-fn compare(call: &Invocation, output: Output) -> Result<Comparison, Failure> {
+/// Runs `work` on the moments of `--from` and `--to`.
+fn read<T>(
+    call: &Invocation,
+    work: impl FnOnce(&mut History<'_>, [Moment; 2]) -> Result<T, crate::Error>,
+) -> Result<T, Failure> {
     let (from, to) = (target(call, &FROM)?, target(call, &TO)?);
-    let (source, prefix) = (first_source(call), call.flags.get(&PREFIX));
-    let namespace = call
-        .flags
-        .is_given(&NAMESPACE)
-        .then(|| call.flags.get(&NAMESPACE));
-    let with_values = output != Output::Keys || namespace.is_some();
-    let with_after = call.flags.get(&DECODE) && output != Output::Manifests;
+    let source = first_source(call);
     interruptible(|interrupt| {
-        let mut backups = Backups::open(&source, interrupt)?;
+        let backups = Backups::open(&source, interrupt)?;
         let at = backups.select(&[from, to])?;
-        let (mut from, mut to) = (backups.moment(at, from)?, backups.moment(at, to)?);
-        loop {
-            let differences = |from: &Moment, to: &Moment| {
-                let bytes = from.bytes().saturating_add(to.bytes());
-                let mut all = backups.track("comparing", bytes, |progress| {
-                    backups
-                        .reader
-                        .differences(from, to, &prefix, with_values, progress)
-                })?;
-                if let Some(namespace) = &namespace {
-                    all.retain(|difference| earlier_pair(difference).is_in_namespace(namespace));
-                }
-                Ok(all)
-            };
-            let compared = differences(&from, &to).and_then(|forward| {
-                // A difference has only the earlier value.
-                let backward = if with_after {
-                    differences(&to, &from)?
-                } else {
-                    Vec::new()
-                };
-                let after = backward
-                    .into_iter()
-                    .filter_map(|later| Some((later.key, later.before?)));
-                Ok(Comparison {
-                    from_revision: from.revision,
-                    to_revision: to.revision,
-                    differences: forward,
-                    after: after.collect(),
-                })
-            });
-            match compared {
-                Ok(comparison) => return Ok(comparison),
-                Err(error) => {
-                    from = backups.avoid(at, from.target(), error)?;
-                    to = backups.moment(at, to.target())?;
-                }
-            }
-        }
+        let mut history = History { backups, at };
+        let moments = [history.moment(from)?, history.moment(to)?];
+        work(&mut history, moments)
     })
 }
 
-/// Returns the pair at the first moment. That of a created key has no value.
-fn earlier_pair(difference: &Difference) -> Pair<'_> {
-    let created = Pair {
-        key: &difference.key,
-        value: &[],
-        mod_revision: 0,
-    };
-    difference.before.as_ref().map_or(created, as_pair)
+fn compare(
+    call: &Invocation,
+    selection: &Selection,
+    output: Output,
+) -> Result<Comparison, Failure> {
+    let with_after = call.flags.get(&DECODE);
+    read(call, |history, [mut from, mut to]| {
+        let differences =
+            history.differences(&mut from, &mut to, selection, output != Output::Keys)?;
+        // A difference has only the earlier value.
+        let backward = if with_after {
+            history.differences(&mut to, &mut from, selection, true)?
+        } else {
+            Vec::new()
+        };
+        let after = backward
+            .into_iter()
+            .filter_map(|later| Some((later.key, later.before?)));
+        Ok(Comparison {
+            from_revision: from.revision,
+            to_revision: to.revision,
+            differences,
+            after: after.collect(),
+        })
+    })
 }
 
 fn print_json(call: &mut Invocation, comparison: &Comparison) -> Result<(), Failure> {
@@ -211,23 +215,6 @@ fn print_json(call: &mut Invocation, comparison: &Comparison) -> Result<(), Fail
     Ok(writeln!(call.out, "]}}")?)
 }
 
-/// Prints only deleted objects: applying an old version of any other would undo its later changes.
-fn print_manifests(call: &mut Invocation, differences: &[Difference]) -> Result<(), Failure> {
-    let mut manifests = Manifests::default();
-    for difference in differences {
-        match (&difference.before, difference.revision_after) {
-            (None, _) => {}
-            (Some(before), 0) => manifests.add(as_pair(before)),
-            (Some(before), _) => manifests.omit(as_pair(before), "it exists, in another version"),
-        }
-    }
-    write!(call.out, "{manifests}")?;
-    if let Some(warning) = manifests.warning() {
-        writeln!(call.err, "{warning}")?;
-    }
-    Ok(())
-}
-
 fn to_documents(difference: &Difference, after: Option<&KeyValue>) -> String {
     let title = format!("{} {}", kind(difference), quote_bytes(&difference.key));
     let before = difference
@@ -244,24 +231,6 @@ fn kind(difference: &Difference) -> &'static str {
         (Some(_), 0) => "DELETED",
         (Some(_), _) => "MODIFIED",
     }
-}
-
-/// Returns the command that restores a key, unless it has changed again since the second moment.
-///
-/// A transaction is read from standard input with Go's escapes, so it can carry any bytes. The
-/// shell expands nothing in it, and no line of it can equal the delimiter.
-fn to_command(difference: &Difference) -> Option<String> {
-    let before = difference.before.as_ref()?;
-    let (key, value) = (quote_bytes(&before.key), quote_bytes(&before.value));
-    // `etcdctl` rejects the two's complement that `{:x}` prints for a negative ID.
-    let sign = if before.lease < 0 { "-" } else { "" };
-    let id = before.lease.unsigned_abs();
-    let lease = (id != 0).then(|| format!("--lease={sign}{id:x} "));
-    Some(format!(
-        "etcdctl txn <<'END'\nmod({key}) = \"{}\"\n\nput {}-- {key} {value}\n\n\nEND\n",
-        difference.revision_after,
-        lease.unwrap_or_default()
-    ))
 }
 
 fn to_json(difference: &Difference) -> serde_json::Value {

@@ -1,7 +1,10 @@
-//! Manifests with which `kubectl apply` creates deleted objects again.
+//! Manifests with which `kubectl create` brings back deleted objects.
 
 use std::fmt;
 
+use super::{
+    Change, Cluster, Fate, Notes, Survey, addresses, group_and_kind, items, unknown_fields,
+};
 use crate::node::Node;
 use crate::{ManagedFields, Object, Options, Pair, SecretData, Value, decode};
 
@@ -18,6 +21,7 @@ const ASSIGNED_METADATA: [&str; 9] = [
     "selfLink",
     "uid",
 ];
+/// `kubectl create` would replace the last applied configuration with the whole manifest.
 const ASSIGNED_ANNOTATIONS: [&str; 5] = [
     "deployment.kubernetes.io/revision",
     "kubectl.kubernetes.io/last-applied-configuration",
@@ -32,11 +36,11 @@ const LABELS: &[&str] = &["metadata", "labels"];
 /// A YAML stream that `Display` prints. It starts with a comment for each key that it omits.
 #[derive(Default)]
 pub struct Manifests {
-    comments: Vec<String>,
+    cluster: Cluster,
+    survey: Survey,
+    notes: Notes,
     /// Sorted by stage when printed.
     documents: Vec<(Stage, String)>,
-    /// The number of objects that should have a manifest, but have none.
-    failures: usize,
 }
 
 /// The order in which objects are created.
@@ -53,10 +57,20 @@ enum Stage {
 }
 
 impl Manifests {
+    /// Creates an empty stream for the objects of one cluster.
+    pub fn new(cluster: Cluster, survey: Survey) -> Self {
+        Self {
+            cluster,
+            survey,
+            ..Self::default()
+        }
+    }
+
     /// Adds the manifest for a pair, or a comment that says why it has none.
     pub fn add(&mut self, pair: Pair<'_>) {
         let problem = match decode(pair.key, pair.value) {
-            None => return self.omit(pair, "not a Kubernetes object"),
+            None => "not a Kubernetes object".to_owned(),
+            _ if !self.cluster.contains(pair.key) => "it is not part of this cluster".to_owned(),
             Some(Value::Object(object)) if object.root.get(&["metadata"]).is_none() => {
                 "its kind is unknown".to_owned()
             }
@@ -65,36 +79,76 @@ impl Manifests {
             {
                 "it is stored in a version that the API server no longer accepts".to_owned()
             }
-            Some(Value::Object(object)) => match (reason_to_omit(&object), manifest(object)) {
-                (Some(reason), _) => return self.omit(pair, reason),
-                (None, Ok(document)) => return self.documents.push(document),
-                (None, Err(error)) => error.to_string(),
+            Some(Value::Object(object)) => match reason_to_omit(&object) {
+                Some(reason) => return self.notes.skip(pair, reason),
+                None => return self.add_object(pair, object),
             },
             Some(label) => label.to_string(),
         };
-        self.failures += 1;
-        self.omit(pair, &problem);
+        self.notes.omit(pair, &problem);
     }
 
-    /// Adds a comment that says why a pair has no manifest.
-    pub fn omit(&mut self, pair: Pair<'_>, reason: &str) {
-        let key = pair.printable_key();
-        self.comments.push(format!("# omitted {key}: {reason}"));
+    /// Adds the earlier object if it is gone, and otherwise a comment: its name is not free.
+    pub fn add_change(&mut self, change: &Change<'_>) {
+        let reason = match change.fate() {
+            Fate::Deleted => return self.add(change.before),
+            Fate::Recreated => "it was created again; an earlier --to prints the old object",
+            Fate::Terminating => "it is still being deleted; check its finalizers",
+            Fate::Modified => "it exists, in another version",
+        };
+        match change.before.object().as_ref().and_then(reason_to_omit) {
+            Some(reason) => self.notes.skip(change.before, reason),
+            None => self.notes.omit(change.before, reason),
+        }
     }
 
-    /// Returns a warning if an object is missing that the operator would expect.
+    fn add_object(&mut self, pair: Pair<'_>, mut object: Object) {
+        if pair.is_terminating_namespace() {
+            self.notes.check(
+                pair,
+                "its deletion had started, so an earlier revision may have more objects",
+            );
+        }
+        if let Some(problem) = self.survey.volume_problem(pair.key, &object) {
+            self.notes.check(pair, problem);
+        }
+        if object.is_core("Service") {
+            if addresses::is_cluster_ip_allocated(&object.root) {
+                object.root.remove(&["spec"], &["clusterIP", "clusterIPs"]);
+            }
+            for (address, sentence) in self.survey.reused(pair.key, &object) {
+                addresses::release(&mut object.root, &address);
+                self.notes
+                    .check(pair, &format!("{sentence}, so it gets another"));
+            }
+        }
+        remove_assigned(&mut object);
+        for problem in unknown_fields::remove_empty(&mut object) {
+            self.notes.check(pair, &problem);
+        }
+        match object.to_yaml(Options {
+            managed_fields: ManagedFields::Dropped,
+            secret_data: SecretData::Shown,
+        }) {
+            Ok(yaml) => self.documents.push((stage(&object), yaml)),
+            Err(error) => self.notes.omit(pair, &error.to_string()),
+        }
+    }
+
+    /// Returns warnings if an object is missing or differs from what the operator would expect.
     pub fn warning(&self) -> Option<String> {
-        let count = self.failures;
-        (count > 0).then(|| {
-            format!("Warning: {count} of the objects cannot be turned into a manifest. The first lines of the output say why.")
-        })
+        self.notes.warning()
     }
 }
 
 impl fmt::Display for Manifests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for comment in &self.comments {
-            writeln!(f, "{comment}")?;
+        write!(f, "{}", self.notes)?;
+        if !self.documents.is_empty() {
+            writeln!(
+                f,
+                "# Use 'kubectl create'. After 'kubectl apply', the next deployment resets the fields that it does not set."
+            )?;
         }
         let mut documents: Vec<_> = self.documents.iter().collect();
         documents.sort_by_key(|(stage, _)| *stage);
@@ -102,16 +156,6 @@ impl fmt::Display for Manifests {
             .iter()
             .try_for_each(|(_, yaml)| write!(f, "---\n{yaml}"))
     }
-}
-
-/// Returns the API group and the kind. The core group has no name.
-fn group_and_kind(object: &Object) -> (&str, &str) {
-    let (group, _) = object.api_version().split_once('/').unwrap_or_default();
-    (group, object.kind())
-}
-
-fn items<'a>(root: &'a Node, path: &[&str]) -> &'a [Node] {
-    root.get(path).map_or(&[], Node::items)
 }
 
 fn reason_to_omit(object: &Object) -> Option<&'static str> {
@@ -163,9 +207,8 @@ fn reason_to_omit(object: &Object) -> Option<&'static str> {
     }
 }
 
-fn manifest(mut object: Object) -> Result<(Stage, String), crate::Error> {
-    let (group, kind) = group_and_kind(&object);
-    let stage = match (group, kind) {
+fn stage(object: &Object) -> Stage {
+    match group_and_kind(object) {
         ("", "Namespace") => Stage::Namespace,
         ("", "ServiceAccount") | ("rbac.authorization.k8s.io", "Role" | "ClusterRole") => {
             Stage::Prerequisite
@@ -173,7 +216,11 @@ fn manifest(mut object: Object) -> Result<(Stage, String), crate::Error> {
         ("", "Pod" | "ReplicationController") | ("apps" | "batch", _) => Stage::Workload,
         ("", "ResourceQuota") => Stage::Quota,
         _ => Stage::Other,
-    };
+    }
+}
+
+fn remove_assigned(object: &mut Object) {
+    let (group, kind) = group_and_kind(object);
     let mut root = object.root.clone();
     remove_assigned_metadata(&mut root);
     remove_assigned_spec(&mut root, group, kind);
@@ -182,11 +229,6 @@ fn manifest(mut object: Object) -> Result<(Stage, String), crate::Error> {
         root.insert("apiVersion", Node::Text("resource.k8s.io/v1".to_owned()));
     }
     object.root = root;
-    let yaml = object.to_yaml(Options {
-        managed_fields: ManagedFields::Dropped,
-        secret_data: SecretData::Shown,
-    })?;
-    Ok((stage, yaml))
 }
 
 fn remove_assigned_metadata(root: &mut Node) {
@@ -208,9 +250,6 @@ fn remove_assigned_metadata(root: &mut Node) {
 /// Removes what the cluster has allocated for the old object, or derived from its UID.
 fn remove_assigned_spec(root: &mut Node, group: &str, kind: &str) {
     match (group, kind) {
-        ("", "Service") if root.text(&["spec", "clusterIP"]) != Some("None") => {
-            root.remove(&["spec"], &["clusterIP", "clusterIPs"]);
-        }
         ("", "Pod") => root.remove(&["spec"], &["nodeName", "ephemeralContainers"]),
         ("", "PersistentVolume") => root.remove(&["spec", "claimRef"], &["uid", "resourceVersion"]),
         ("", "Secret") if root.text(&["type"]) == Some("kubernetes.io/service-account-token") => {

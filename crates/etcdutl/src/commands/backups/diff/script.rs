@@ -1,0 +1,65 @@
+//! The shell script of `--emit-puts`.
+
+use std::io::{self, Write};
+
+use backup::read::Difference;
+use go_compat::quote_bytes;
+
+const NAMESPACE_PREAMBLE: &str = r#"# Stop the controller manager and this namespace's operators before you run this script.
+unset ETCDCTL_WRITE_OUT
+failed=0
+fail() { echo FAILURE; printf 'Not written: %s\n' "$1" >&2; failed=1; }
+"#;
+
+/// Prints one command for each key.
+pub(super) fn print<'a>(
+    out: &mut impl Write,
+    mut keys: impl Iterator<Item = &'a Difference>,
+) -> io::Result<()> {
+    keys.try_for_each(|difference| print_command(out, difference, "", ""))
+}
+
+/// Prints a script that names each key that it could not write, and then fails. It writes no object
+/// unless `namespace_key` exists, because nothing would ever delete that object.
+pub(super) fn print_for_namespace<'a>(
+    out: &mut impl Write,
+    keys: impl Iterator<Item = &'a Difference>,
+    namespace_key: Option<&[u8]>,
+) -> io::Result<()> {
+    out.write_all(NAMESPACE_PREAMBLE.as_bytes())?;
+    for difference in keys {
+        let name = quote_bytes(&difference.key).replace('\'', r"'\''");
+        let pipeline = format!(" | grep -x SUCCESS || fail '{name}'");
+        let condition = namespace_key
+            .filter(|key| *key != difference.key)
+            .map(|key| format!("mod({}) > \"0\"\n", quote_bytes(key)));
+        print_command(out, difference, &pipeline, &condition.unwrap_or_default())?;
+    }
+    writeln!(out, "test $failed = 0")
+}
+
+/// Prints the command that restores a key, unless it has changed again since the second moment.
+///
+/// A transaction is read from standard input with Go's escapes, so it can carry any bytes. The
+/// shell expands nothing in it, and no line of it can equal the delimiter.
+fn print_command(
+    out: &mut impl Write,
+    difference: &Difference,
+    pipeline: &str,
+    condition: &str,
+) -> io::Result<()> {
+    let Some(before) = &difference.before else {
+        return Ok(());
+    };
+    let (key, value) = (quote_bytes(&before.key), quote_bytes(&before.value));
+    // `etcdctl` rejects the two's complement that `{:x}` prints for a negative ID.
+    let sign = if before.lease < 0 { "-" } else { "" };
+    let id = before.lease.unsigned_abs();
+    let lease = (id != 0).then(|| format!("--lease={sign}{id:x} "));
+    writeln!(
+        out,
+        "etcdctl txn <<'END'{pipeline}\nmod({key}) = \"{}\"\n{condition}\nput {}-- {key} {value}\n\n\nEND",
+        difference.revision_after,
+        lease.unwrap_or_default()
+    )
+}

@@ -1,0 +1,84 @@
+//! The keys that `backup diff` is asked about, read from one history.
+
+use api::mvccpb::KeyValue;
+use backup::Target;
+use backup::read::{Difference, Moment};
+use kube_objects::Pair;
+
+use super::super::decode::as_pair;
+use crate::Error;
+use crate::backups::Backups;
+
+/// The meaning of `--prefix` and `--namespace`.
+pub(super) struct Selection {
+    pub prefix: Vec<u8>,
+    pub namespace: Option<String>,
+}
+
+/// One history. Its reads fall back to an earlier full copy if one is corrupt.
+pub(super) struct History<'i> {
+    pub backups: Backups<'i>,
+    /// Its position in `backups`.
+    pub at: usize,
+}
+
+impl History<'_> {
+    pub fn moment(&mut self, target: Target) -> Result<Moment, Error> {
+        self.backups.moment(self.at, target)
+    }
+
+    /// Returns the selected keys that differ between two moments.
+    pub fn differences(
+        &mut self,
+        from: &mut Moment,
+        to: &mut Moment,
+        selection: &Selection,
+        with_values: bool,
+    ) -> Result<Vec<Difference>, Error> {
+        let with_values = with_values || selection.namespace.is_some();
+        let mut all = loop {
+            let bytes = from.bytes().saturating_add(to.bytes());
+            let reader = &self.backups.reader;
+            match self.backups.track("comparing", bytes, |progress| {
+                reader.differences(from, to, &selection.prefix, with_values, progress)
+            }) {
+                Ok(all) => break all,
+                Err(error) => {
+                    *from = self.backups.avoid(self.at, from.target(), error)?;
+                    *to = self.moment(to.target())?;
+                }
+            }
+        };
+        if let Some(namespace) = &selection.namespace {
+            all.retain(|difference| earlier_pair(difference).is_in_namespace(namespace));
+        }
+        Ok(all)
+    }
+
+    /// Calls `visit` with each live pair that has the prefix. A fallback repeats some of them.
+    pub fn scan(
+        &mut self,
+        moment: &mut Moment,
+        prefix: &[u8],
+        mut visit: impl FnMut(KeyValue),
+    ) -> Result<(), Error> {
+        while let Err(error) = self.backups.track("checking", moment.bytes(), |progress| {
+            self.backups
+                .reader
+                .each_live_key(moment, prefix, progress, &mut visit)
+        }) {
+            *moment = self.backups.avoid(self.at, moment.target(), error)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the pair at the first moment. That of a created key has no value.
+pub(super) fn earlier_pair(difference: &Difference) -> Pair<'_> {
+    let created = Pair {
+        key: &difference.key,
+        value: &[],
+        mod_revision: 0,
+    };
+    difference.before.as_ref().map_or(created, as_pair)
+}

@@ -1,0 +1,190 @@
+//! Plan for writing stored values back. That bypasses the API server, so the checks are made here.
+
+use std::collections::BTreeMap;
+
+use super::survey::KeyUse;
+use super::{Change, Cluster, Fate, Notes, Survey, resource_of};
+use crate::{ENCRYPTED_PREFIX, Object, Pair};
+
+/// Maximum length of a chain of owners that is ordered. References can form a cycle.
+const MAX_OWNER_DEPTH: usize = 16;
+
+/// What the operator has asked for.
+#[derive(Clone, Copy)]
+pub struct PutOptions<'a> {
+    /// The prefix of the selected keys.
+    pub prefix: &'a [u8],
+    /// Whether a namespace is selected. Otherwise the keys are rolled back, whatever has become of
+    /// them, unless that harms other objects.
+    pub is_namespace: bool,
+    /// Whether to write the values that would be omitted as harmful.
+    pub is_forced: bool,
+}
+
+/// The values to write back.
+pub struct Puts {
+    /// Positions in the changes, in the order of writing.
+    pub order: Vec<usize>,
+    /// What is omitted or doubtful.
+    pub notes: Notes,
+}
+
+impl Puts {
+    /// Decides which of the changes to undo.
+    pub fn plan(
+        changes: &[Change<'_>],
+        cluster: &Cluster,
+        mut survey: Survey,
+        options: PutOptions<'_>,
+    ) -> Self {
+        let (mut order, mut notes) = (Vec::new(), Notes::default());
+        let mut has_all_owners = options.is_namespace && cluster.is_covered_by(options.prefix);
+        for (at, change) in changes.iter().enumerate() {
+            let pair = change.before;
+            if !cluster.contains(pair.key) {
+                notes.omit(pair, "it is not part of this cluster");
+                continue;
+            }
+            if options.is_namespace && change.is_leased && !options.is_forced {
+                notes.skip(pair, "it is transient");
+                continue;
+            }
+            if let Some(harm) = harm(change, &survey, options) {
+                if !options.is_forced {
+                    // Any omitted object but a Secret may be the owner of an encrypted one.
+                    has_all_owners &= is_encrypted(pair);
+                    notes.omit(pair, &harm);
+                    continue;
+                }
+                notes.check(pair, &harm);
+            }
+            survey.add_owner(pair);
+            order.push(at);
+        }
+        for change in order.iter().map(|at| &changes[*at]) {
+            note_doubts(change.before, &survey, has_all_owners, &mut notes);
+            match options.is_namespace.then(|| change.fate()) {
+                Some(Fate::Modified) => {
+                    notes.check(change.before, "it exists, and loses its later changes")
+                }
+                Some(Fate::Terminating) => notes.check(
+                    change.before,
+                    "its deletion is cancelled, but some finalizers may have run",
+                ),
+                _ => {}
+            }
+        }
+        let ranks = ranks(changes);
+        order.sort_by_key(|at| ranks[*at]);
+        Self { order, notes }
+    }
+}
+
+fn is_encrypted(pair: Pair<'_>) -> bool {
+    pair.value.starts_with(ENCRYPTED_PREFIX)
+}
+
+/// Returns the damage that writing a value back would do.
+fn harm(change: &Change<'_>, survey: &Survey, options: PutOptions<'_>) -> Option<String> {
+    let pair = change.before;
+    if let Some((label, KeyUse::Replaced)) = survey.key_use(pair) {
+        return Some(format!(
+            "{label}, which is no longer in use; --force is safe only if every API server still has that key"
+        ));
+    }
+    let fate = options.is_namespace.then(|| change.fate());
+    if fate == Some(Fate::Recreated) {
+        return Some("it was created again; --force replaces the new object".to_owned());
+    }
+    let object = pair.object()?;
+    if object.is_core("Namespace") && object.is_terminating() {
+        return Some("it would delete its content again; choose an earlier --from".to_owned());
+    }
+    if object.is_core("Pod") && fate == Some(Fate::Terminating) {
+        return Some("it is shutting down, which cannot be cancelled".to_owned());
+    }
+    let reused = survey.reused(pair.key, &object).into_iter();
+    let sentences: Vec<_> = reused.map(|(_, sentence)| sentence).collect();
+    (!sentences.is_empty()).then(|| sentences.join(", and "))
+}
+
+/// Notes why a value that is written back may not work, or not stay.
+fn note_doubts(pair: Pair<'_>, survey: &Survey, has_all_owners: bool, notes: &mut Notes) {
+    if let Some((label, state)) = survey.key_use(pair) {
+        if state == KeyUse::Unknown {
+            notes.check(pair, &format!("{label}, which no other object of its kind uses; every API server must have that key"));
+        }
+        if !has_all_owners {
+            notes.check(
+                pair,
+                "it is encrypted; if it has an owner that is not written back, it is deleted again",
+            );
+        }
+        if resource_of(pair.key).ends_with(b"/services/specs") {
+            notes.check(
+                pair,
+                "it is encrypted, so its address and ports may be in use",
+            );
+        }
+    }
+    let Some(object) = pair.object() else {
+        return;
+    };
+    if object.is_terminating() {
+        notes.check(
+            pair,
+            "its deletion had started at --from, and will continue",
+        );
+    }
+    if survey.is_orphan(&object) {
+        notes.check(
+            pair,
+            "its owner was not found; without one, it is deleted again",
+        );
+    }
+    if let Some(problem) = survey.volume_problem(pair.key, &object) {
+        notes.check(pair, problem);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Namespace,
+    Other,
+    /// Its owners are unknown.
+    Encrypted,
+    /// A kubelet starts it at once, so its Secrets and network policies must exist.
+    Pod,
+}
+
+/// Returns a sort key for each change. Owners come first, in case a garbage collector is running.
+fn ranks(changes: &[Change<'_>]) -> Vec<(Stage, usize)> {
+    let (mut ranks, mut positions, mut references) = (Vec::new(), BTreeMap::new(), Vec::new());
+    for (at, change) in changes.iter().enumerate() {
+        let object = change.before.object();
+        ranks.push((stage(change.before, object.as_ref()), 0));
+        if let Some(object) = object {
+            positions.extend(object.metadata("uid").map(|uid| (uid.to_owned(), at)));
+            references.extend(object.owners("uid").map(|uid| (at, uid.to_owned())));
+        }
+    }
+    // Nothing may precede its namespace.
+    references.retain(|(at, _)| ranks[*at].0 != Stage::Namespace);
+    for _ in 0..MAX_OWNER_DEPTH {
+        for (at, uid) in &references {
+            if let Some((stage, depth)) = positions.get(uid).map(|owner| ranks[*owner]) {
+                ranks[*at] = ranks[*at].max((stage, depth + 1));
+            }
+        }
+    }
+    ranks
+}
+
+fn stage(pair: Pair<'_>, object: Option<&Object>) -> Stage {
+    match object {
+        Some(object) if object.is_core("Namespace") => Stage::Namespace,
+        Some(object) if object.is_core("Pod") => Stage::Pod,
+        _ if is_encrypted(pair) => Stage::Encrypted,
+        _ => Stage::Other,
+    }
+}

@@ -1,0 +1,177 @@
+//! Survey of a cluster's present state, as far as the objects that return depend on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::addresses::{Address, assignments};
+use super::clusters::root_of;
+use super::{Change, resource_of, split_last};
+use crate::{ENCRYPTED_PREFIX, Object, Pair, Value, decode};
+
+/// The addresses, encryption keys, owners and volumes that exist now. Create it for the changes,
+/// and then [add](Self::add) every live pair. It keeps only what concerns those changes.
+#[derive(Default)]
+pub struct Survey {
+    /// The present holders of the old addresses, by cluster.
+    holders: BTreeMap<(Option<Vec<u8>>, Address), Vec<String>>,
+    /// For each resource with encrypted values, the last revision that each key has written.
+    /// `None` stands for no encryption.
+    encryption: BTreeMap<Vec<u8>, BTreeMap<Option<String>, i64>>,
+    /// The names of the owners, and whether an unreadable object has that name.
+    owner_names: BTreeMap<Vec<u8>, bool>,
+    /// The UIDs of the objects with those names.
+    uids: BTreeSet<String>,
+    /// The claims' volumes, by key.
+    volumes: BTreeMap<Vec<u8>, Volume>,
+}
+
+enum Volume {
+    Missing,
+    /// It has the UID of its claim, if it is bound to one.
+    Present(Option<String>),
+}
+
+/// The evidence on whether the API server can still decrypt a value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyUse {
+    /// A live object of the same resource has the key.
+    Current,
+    /// None has, and one was written later without it.
+    Replaced,
+    Unknown,
+}
+
+impl Survey {
+    /// Prepares the survey for these changes.
+    pub fn new(changes: &[Change<'_>]) -> Self {
+        let mut survey = Self::default();
+        for Change { before, .. } in changes {
+            if encryption_key(*before).is_some() {
+                survey
+                    .encryption
+                    .entry(resource_of(before.key).to_vec())
+                    .or_default();
+            }
+            let Some(object) = before.object() else {
+                continue;
+            };
+            for (address, _) in assignments(&object) {
+                survey
+                    .holders
+                    .entry((root_of(before.key, &object), address))
+                    .or_default();
+            }
+            survey
+                .owner_names
+                .extend(object.owners("name").map(|name| (name.into(), false)));
+            survey
+                .volumes
+                .extend(volume_key(before.key, &object).map(|key| (key, Volume::Missing)));
+        }
+        survey
+    }
+
+    /// Returns whether the changes depend on anything, so that the live pairs have to be read.
+    pub fn is_needed(&self) -> bool {
+        self.holders.len() + self.encryption.len() + self.owner_names.len() + self.volumes.len() > 0
+    }
+
+    /// Records a pair that exists now.
+    pub fn add(&mut self, pair: Pair<'_>) {
+        let resource = resource_of(pair.key);
+        if let Some(keys) = self.encryption.get_mut(resource) {
+            let last = keys.entry(encryption_key(pair)).or_default();
+            *last = pair.mod_revision.max(*last);
+        }
+        if let Some(volume) = self.volumes.get_mut(pair.key) {
+            let claim = |it: Object| {
+                it.root
+                    .text(&["spec", "claimRef", "uid"])
+                    .map(str::to_owned)
+            };
+            *volume = Volume::Present(pair.object().and_then(claim));
+        }
+        if !self.holders.is_empty()
+            && matches!(split_last(resource).1, b"specs" | b"pods")
+            && let Some(object) = pair.object()
+        {
+            for (address, holder) in assignments(&object) {
+                if let Some(all) = self.holders.get_mut(&(root_of(pair.key, &object), address)) {
+                    all.push(holder);
+                }
+            }
+        }
+        self.add_owner(pair);
+    }
+
+    /// Records a pair that exists or is written back, in case it is an owner.
+    pub(super) fn add_owner(&mut self, pair: Pair<'_>) {
+        if let Some(is_unreadable) = self.owner_names.get_mut(split_last(pair.key).1) {
+            match pair.object() {
+                Some(object) => self.uids.extend(object.metadata("uid").map(str::to_owned)),
+                // A Secret often shares its name with an owner, and rarely is one.
+                None => *is_unreadable |= !resource_of(pair.key).ends_with(b"/secrets"),
+            }
+        }
+    }
+
+    /// Returns whether an object has owners, and none of them was found.
+    pub(super) fn is_orphan(&self, object: &Object) -> bool {
+        let is_unreadable = |name: &str| self.owner_names.get(name.as_bytes()) == Some(&true);
+        let may_have_owner = object.owners("uid").any(|uid| self.uids.contains(uid))
+            || object.owners("name").any(is_unreadable);
+        object.owners("uid").next().is_some() && !may_have_owner
+    }
+
+    /// Returns the object's addresses that another one has now, each with a sentence that says so.
+    pub(super) fn reused(&self, key: &[u8], object: &Object) -> Vec<(Address, String)> {
+        let reused = assignments(object)
+            .into_iter()
+            .filter_map(|(address, old)| {
+                let holders = self.holders.get(&(root_of(key, object), address.clone()))?;
+                let new = holders.iter().find(|holder| **holder != old)?;
+                let sentence = format!("{address} now belongs to {new}");
+                Some((address, sentence))
+            });
+        reused.collect()
+    }
+
+    /// Returns why a claim cannot get its volume back.
+    pub(super) fn volume_problem(&self, key: &[u8], object: &Object) -> Option<&'static str> {
+        match self.volumes.get(&volume_key(key, object)?)? {
+            Volume::Missing => Some("its volume has been deleted"),
+            Volume::Present(claim) => (claim.as_deref()? != object.metadata("uid")?)
+                .then_some("its volume now belongs to another claim"),
+        }
+    }
+
+    /// Returns the label of an encrypted value, and the state of its key.
+    pub(super) fn key_use(&self, pair: Pair<'_>) -> Option<(String, KeyUse)> {
+        let label = encryption_key(pair)?;
+        let state = match self.encryption.get(resource_of(pair.key)) {
+            Some(keys) if keys.keys().flatten().any(|key| *key == label) => KeyUse::Current,
+            Some(keys) if keys.values().any(|last| *last > pair.mod_revision) => KeyUse::Replaced,
+            _ => KeyUse::Unknown,
+        };
+        Some((label, state))
+    }
+}
+
+fn encryption_key(pair: Pair<'_>) -> Option<String> {
+    if !pair.value.starts_with(ENCRYPTED_PREFIX) {
+        return None;
+    }
+    decode(pair.key, pair.value).as_ref().map(Value::to_string)
+}
+
+fn volume_key(key: &[u8], object: &Object) -> Option<Vec<u8>> {
+    let name = object.root.text(&["spec", "volumeName"]);
+    let name = name.filter(|_| object.is_core("PersistentVolumeClaim"))?;
+    Some(
+        [
+            &root_of(key, object)?[..],
+            b"persistentvolumes/",
+            name.as_bytes(),
+        ]
+        .concat(),
+    )
+}
