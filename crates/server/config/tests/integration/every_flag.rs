@@ -42,6 +42,8 @@ const EXCLUDED: &[&str] = &[
     "fast-failover",
     "initial-auth-file",
     "integrity-report-only",
+    "maintenance-mode",
+    "max-cores",
     "memory-budget-bytes",
     "serve-without-leader",
     "ready-file",
