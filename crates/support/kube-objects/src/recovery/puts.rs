@@ -65,7 +65,7 @@ impl Puts {
             note_doubts(change.before, &survey, has_all_owners, &mut notes);
             match options.is_namespace.then(|| change.fate()) {
                 Some(Fate::Modified) => {
-                    notes.check(change.before, "it exists, and loses its later changes")
+                    notes.check(change.before, "it exists, and loses its later changes");
                 }
                 Some(Fate::Terminating) => notes.check(
                     change.before,

@@ -59,7 +59,7 @@ fn clean_children(message: &Message, node: &mut Node, problems: &mut BTreeSet<St
         match (field.shape, node.get_mut(&[field.name])) {
             (Shape::List, Some(Node::List(items))) => items.iter_mut().for_each(visit),
             (Shape::Map, Some(Node::Map(entries))) => {
-                entries.iter_mut().map(|entry| &mut entry.1).for_each(visit)
+                entries.iter_mut().map(|entry| &mut entry.1).for_each(visit);
             }
             (_, child) => child.into_iter().for_each(visit),
         }

@@ -255,8 +255,6 @@ fn deleted_namespace_is_brought_back_as_the_manual_says() {
     let api = &terminal.api;
     drop(controllers);
     terminal.run_section("Write the stored values back");
-    break_secrets(api, &etcdctl);
-    terminal.run_section("Remove an unreadable Secret");
     let _controllers = api.controller_manager(&CONTROLLERS);
     let_controllers_work(api, &etcdctl);
     assert_eq!(identities(&etcdctl), uids);
@@ -278,4 +276,7 @@ fn deleted_namespace_is_brought_back_as_the_manual_says() {
     assert_eq!(contents(api), before);
     wait_for_key(&etcdctl, "/registry/pods/shop/web-");
     assert!(stored(&etcdctl, "/registry/configmaps/default/shop").is_empty());
+
+    break_secrets(api, &etcdctl);
+    terminal.run_section("Remove an unreadable Secret");
 }

@@ -45,7 +45,8 @@ spec: {template: {spec: {restartPolicy: Never, containers: [{name: import, image
 apiVersion: resource.k8s.io/v1
 kind: ResourceClaimTemplate
 metadata: {name: gpu, namespace: shop}
-spec: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu}}]}}}
+# Without the defaults in this list, kubectl would always report a change.
+spec: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, allocationMode: ExactCount, count: 1}}]}}}
 ---
 apiVersion: example.com/v1
 kind: Thing

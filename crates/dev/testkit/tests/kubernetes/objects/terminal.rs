@@ -78,9 +78,15 @@ impl Terminal {
             let output = etcdctl::finish(bash, b"");
             let text = output.out();
             // A busy machine can cause timeouts, and let the API server's caches lag.
-            let is_transient = ["imeout", "deadline", "being terminated", "initializing"]
-                .iter()
-                .any(|word| text.contains(word));
+            let is_transient = [
+                "imeout",
+                "deadline",
+                "being terminated",
+                "initializing",
+                "unable to transform",
+            ]
+            .iter()
+            .any(|word| text.contains(word));
             if output.code != 0 && is_transient {
                 is_retry = true;
                 return Err(text);
