@@ -24,7 +24,7 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// below the share at which the alarm is disarmed, the copy's own free pages can be too much.
 const ROOMY_SHARE_OF_QUOTA: f64 = 0.85;
 /// What a record takes in a page besides its own bytes: the revision and the element header.
-const RECORD_OVERHEAD_BYTES: u64 = 33;
+pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 33;
 /// How long a compaction waits for the backup. The cluster is read-only meanwhile.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKUP_RETRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -95,8 +95,6 @@ struct State {
     last_rewrite: Option<(u64, u64)>,
     /// Whether a snapshot was installed since the last growth sample.
     is_replaced: bool,
-    /// Whether the last compaction may have finished during a NOSPACE alarm.
-    is_compacted_in_alarm: bool,
     warning: Option<GrowthWarning>,
 }
 
@@ -116,7 +114,6 @@ impl AutoDefrag {
             backoff_until: None,
             last_rewrite: None,
             is_replaced: false,
-            is_compacted_in_alarm: member.has_no_space(),
             warning: None,
         };
         Self {
@@ -181,12 +178,12 @@ impl AutoDefrag {
             return false;
         }
         let (size, needed) = (self.storage.file.size(), self.needed_bytes());
+        // Where live and old records alternate, a compaction thins the pages out but frees none.
+        let may_be_sparse = self.policy.nospace_retention.is_some() && self.do_records_fit();
         let state = self.state();
         if state.backoff_until.is_some_and(|until| now < until) {
             return false;
         }
-        // Where live and old records alternate, a compaction thins the pages out but frees none.
-        let may_be_sparse = self.policy.nospace_retention.is_some() && state.is_compacted_in_alarm;
         // No write succeeds during the alarm, so the old peak says nothing about future use.
         let quota = self.storage.quota.bytes();
         let clears_alarm = self.member.has_no_space()
@@ -198,6 +195,15 @@ impl AutoDefrag {
                 && size < rewritten.saturating_add(self.policy.min_gain_bytes)
         });
         (clears_alarm || self.policy.is_oversized(size, needed)) && !is_unchanged
+    }
+
+    /// Returns whether the records would leave room below the quota if their pages were full.
+    fn do_records_fit(&self) -> bool {
+        let usage = self.storage.store.browser().prefix_usage(b"", None);
+        usage.is_some_and(|usage| {
+            let bytes = usage.bytes + usage.records * compact::RECORD_OVERHEAD_BYTES;
+            is_safely_below(bytes, self.storage.quota.bytes())
+        })
     }
 
     fn is_defragmenting(&self) -> bool {
@@ -224,7 +230,6 @@ impl Extension for AutoDefrag {
 
     fn compacted(&self) {
         let mut state = self.state();
-        state.is_compacted_in_alarm = self.member.has_no_space();
         let (peaks, file) = (&mut state.peaks, &self.storage.file);
         peaks.observe(file.take_peak_in_use());
         peaks.on_compaction(file.size_in_use());
@@ -239,7 +244,6 @@ impl Extension for AutoDefrag {
     fn database_replaced(&self) {
         let mut state = self.state();
         (state.is_replaced, state.last_rewrite) = (true, None);
-        state.is_compacted_in_alarm = self.member.has_no_space();
     }
 }
 

@@ -245,6 +245,28 @@ async fn churn_until(server: &Server, message: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pages_that_an_earlier_compaction_thinned_out_are_rewritten() {
+    let server = compacting("1h").start().unwrap();
+    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1100));
+    let mut revision = 0;
+    for number in 0..600 {
+        for key in [&format!("/live/{number}"), "/busy", "/busy"] {
+            revision = clients.put(key, &value).await.unwrap();
+        }
+    }
+    clients.flush_to_disk().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    // These fit only once the pages are full again.
+    for round in 0..24 {
+        if !fill(&server, &format!("/new/{round}-"), 1).await {
+            wait_until_disarmed(&server);
+        }
+        clients.flush_to_disk().await.unwrap();
+    }
+    server.wait_for_log(FINISHED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn history_is_compacted_only_once_that_ends_the_alarm() {
     let server = compacting("200ms").start().unwrap();
     let mut clients = Clients::new(&server.url());
