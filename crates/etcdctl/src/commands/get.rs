@@ -196,7 +196,11 @@ fn print_manifests(ctl: &mut Ctl<'_>, response: &RangeResponse) -> Result<(), Fa
     if response.more {
         writeln!(ctl.call.err, "Warning: --limit omits some of the objects")?;
     }
-    let mut manifests = Manifests::new(cluster, Survey::default());
+    let mut survey = Survey::default();
+    for kv in &response.kvs {
+        survey.add(as_pair(kv));
+    }
+    let mut manifests = Manifests::new(cluster, survey);
     for kv in &response.kvs {
         manifests.add(as_pair(kv));
     }

@@ -62,11 +62,6 @@ impl Cluster {
     pub fn contains(&self, key: &[u8]) -> bool {
         key.starts_with(&self.root) && !self.nested.iter().any(|root| key.starts_with(root))
     }
-
-    /// Returns whether all keys of this cluster have the prefix.
-    pub fn is_covered_by(&self, prefix: &[u8]) -> bool {
-        self.root.starts_with(prefix)
-    }
 }
 
 /// Returns the root in `ROOT/[GROUP/]RESOURCE/[NAMESPACE/]NAME`, with its final slash. Returns

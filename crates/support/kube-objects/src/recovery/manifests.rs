@@ -79,7 +79,7 @@ impl Manifests {
             {
                 "it is stored in a version that the API server no longer accepts".to_owned()
             }
-            Some(Value::Object(object)) => match reason_to_omit(&object) {
+            Some(Value::Object(object)) => match self.reason_to_skip(pair, &object) {
                 Some(reason) => return self.notes.skip(pair, reason),
                 None => return self.add_object(pair, object),
             },
@@ -96,20 +96,29 @@ impl Manifests {
             Fate::Terminating => "it is still being deleted; check its finalizers",
             Fate::Modified => "it exists, in another version",
         };
-        match change.before.object().as_ref().and_then(reason_to_omit) {
+        let object = change.before.object();
+        match object.and_then(|it| self.reason_to_skip(change.before, &it)) {
             Some(reason) => self.notes.skip(change.before, reason),
             None => self.notes.omit(change.before, reason),
         }
     }
 
+    fn reason_to_skip(&self, pair: Pair<'_>, object: &Object) -> Option<&'static str> {
+        reason_to_omit(object, self.survey.is_manual_endpoints(pair.key))
+    }
+
     fn add_object(&mut self, pair: Pair<'_>, mut object: Object) {
+        if object.is_core("Namespace") && object.owners("uid").next().is_some() {
+            self.notes
+                .check(pair, "it returns without its owner reference");
+        }
         if pair.is_terminating_namespace() {
             self.notes.check(
                 pair,
                 "its deletion had started, so an earlier revision may have more objects",
             );
         }
-        if let Some(problem) = self.survey.volume_problem(pair.key, &object) {
+        if let Some(problem) = self.survey.dependency_problem(pair.key, &object) {
             self.notes.check(pair, problem);
         }
         if object.is_core("Service") {
@@ -158,7 +167,7 @@ impl fmt::Display for Manifests {
     }
 }
 
-fn reason_to_omit(object: &Object) -> Option<&'static str> {
+fn reason_to_omit(object: &Object, is_manual_endpoints: bool) -> Option<&'static str> {
     const RECREATED: &str = "a controller creates it again";
     const FINISHED: &str = "it has finished, and would run again";
     let root = &object.root;
@@ -174,6 +183,8 @@ fn reason_to_omit(object: &Object) -> Option<&'static str> {
         ("", "Secret" | "PersistentVolumeClaim") => {
             (controller?.text(&["kind"]) == Some("Pod")).then_some(RECREATED)
         }
+        // No other object can be created without it.
+        ("", "Namespace") => None,
         _ if controller.is_some() => Some(RECREATED),
         ("", "ConfigMap") => (name == "kube-root-ca.crt").then_some(RECREATED),
         ("", "ServiceAccount") => {
@@ -188,7 +199,8 @@ fn reason_to_omit(object: &Object) -> Option<&'static str> {
                     ANNOTATIONS,
                     "endpoints.kubernetes.io/last-change-trigger-time",
                 );
-            is_managed.then_some(RECREATED)
+            // The marks stay when the selector is removed from a Service.
+            (is_managed && !is_manual_endpoints).then_some(RECREATED)
         }
         ("", "Pod") => {
             matches!(root.text(&["status", "phase"])?, "Succeeded" | "Failed").then_some(FINISHED)

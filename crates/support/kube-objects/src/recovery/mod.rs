@@ -70,6 +70,11 @@ impl Pair<'_> {
         }
     }
 
+    /// Returns whether the value is one of Kubernetes, readable or not.
+    pub fn is_kubernetes(self) -> bool {
+        decode(self.key, self.value).is_some()
+    }
+
     /// Returns whether this is a Namespace object.
     pub fn is_namespace(self) -> bool {
         split_last(self.key).0.ends_with(b"/namespaces")

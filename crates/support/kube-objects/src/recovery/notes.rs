@@ -30,6 +30,12 @@ impl Notes {
         self.add("check", pair, problem, true);
     }
 
+    /// Records a problem of several objects. It comes first, so that the terminal always shows it.
+    pub(super) fn check_all(&mut self, objects: &str, problem: &str) {
+        self.lines
+            .insert(0, (format!("check {objects}: {problem}"), true));
+    }
+
     fn add(&mut self, verb: &str, pair: Pair<'_>, text: &str, is_warning: bool) {
         // The text can quote a stored value, which must not end the comment.
         let text = text.replace(|c: char| c != ' ' && !c.is_ascii_graphic(), "?");

@@ -11,9 +11,7 @@ const MAX_OWNER_DEPTH: usize = 16;
 
 /// What the operator has asked for.
 #[derive(Clone, Copy)]
-pub struct PutOptions<'a> {
-    /// The prefix of the selected keys.
-    pub prefix: &'a [u8],
+pub struct PutOptions {
     /// Whether a namespace is selected. Otherwise the keys are rolled back, whatever has become of
     /// them, unless that harms other objects.
     pub is_namespace: bool,
@@ -35,10 +33,9 @@ impl Puts {
         changes: &[Change<'_>],
         cluster: &Cluster,
         mut survey: Survey,
-        options: PutOptions<'_>,
+        options: PutOptions,
     ) -> Self {
         let (mut order, mut notes) = (Vec::new(), Notes::default());
-        let mut has_all_owners = options.is_namespace && cluster.is_covered_by(options.prefix);
         for (at, change) in changes.iter().enumerate() {
             let pair = change.before;
             if !cluster.contains(pair.key) {
@@ -51,28 +48,30 @@ impl Puts {
             }
             if let Some(harm) = harm(change, &survey, options) {
                 if !options.is_forced {
-                    // Any omitted object but a Secret may be the owner of an encrypted one.
-                    has_all_owners &= is_encrypted(pair);
                     notes.omit(pair, &harm);
                     continue;
                 }
                 notes.check(pair, &harm);
             }
-            survey.add_owner(pair);
+            survey.add_dependency(pair);
             order.push(at);
         }
         for change in order.iter().map(|at| &changes[*at]) {
-            note_doubts(change.before, &survey, has_all_owners, &mut notes);
-            match options.is_namespace.then(|| change.fate()) {
-                Some(Fate::Modified) => {
-                    notes.check(change.before, "it exists, and loses its later changes");
-                }
-                Some(Fate::Terminating) => notes.check(
-                    change.before,
-                    "its deletion is cancelled, but some finalizers may have run",
-                ),
-                _ => {}
+            note_doubts(change.before, &survey, &mut notes);
+            if let Some(loss) = overwrite(change, options) {
+                notes.check(change.before, loss);
             }
+        }
+        // Even a whole namespace can have owners outside it.
+        let encrypted = order
+            .iter()
+            .filter(|at| is_encrypted(changes[**at].before))
+            .count();
+        if encrypted > 0 {
+            notes.check_all(
+                &format!("the encrypted objects ({encrypted})"),
+                "their owners are unknown; one whose owner is gone is deleted again",
+            );
         }
         let ranks = ranks(changes);
         order.sort_by_key(|at| ranks[*at]);
@@ -84,12 +83,33 @@ fn is_encrypted(pair: Pair<'_>) -> bool {
     pair.value.starts_with(ENCRYPTED_PREFIX)
 }
 
+/// Returns what happens to the live object that a value overwrites.
+fn overwrite(change: &Change<'_>, options: PutOptions) -> Option<&'static str> {
+    match change.fate() {
+        Fate::Deleted => None,
+        // `harm` has reported it.
+        Fate::Recreated if options.is_namespace => None,
+        _ if !options.is_namespace && !change.after?.is_kubernetes() => None,
+        Fate::Recreated => Some("it was created again, and the new object is replaced"),
+        Fate::Modified => Some("it exists, and loses its later changes"),
+        Fate::Terminating => Some("its deletion is cancelled, but some finalizers may have run"),
+    }
+}
+
+/// Returns how a value is stored, and what an API server needs to read it.
+fn encryption(label: Option<&str>) -> (&str, &'static str) {
+    label.map_or(("stored as plaintext", "the identity provider"), |it| {
+        (it, "that key")
+    })
+}
+
 /// Returns the damage that writing a value back would do.
-fn harm(change: &Change<'_>, survey: &Survey, options: PutOptions<'_>) -> Option<String> {
+fn harm(change: &Change<'_>, survey: &Survey, options: PutOptions) -> Option<String> {
     let pair = change.before;
     if let Some((label, KeyUse::Replaced)) = survey.key_use(pair) {
+        let (label, needed) = encryption(label.as_deref());
         return Some(format!(
-            "{label}, which is no longer in use; --force is safe only if every API server still has that key"
+            "{label}, which is no longer in use; --force is safe only if every API server still has {needed}"
         ));
     }
     let fate = options.is_namespace.then(|| change.fate());
@@ -109,23 +129,16 @@ fn harm(change: &Change<'_>, survey: &Survey, options: PutOptions<'_>) -> Option
 }
 
 /// Notes why a value that is written back may not work, or not stay.
-fn note_doubts(pair: Pair<'_>, survey: &Survey, has_all_owners: bool, notes: &mut Notes) {
-    if let Some((label, state)) = survey.key_use(pair) {
-        if state == KeyUse::Unknown {
-            notes.check(pair, &format!("{label}, which no other object of its kind uses; every API server must have that key"));
-        }
-        if !has_all_owners {
-            notes.check(
-                pair,
-                "it is encrypted; if it has an owner that is not written back, it is deleted again",
-            );
-        }
-        if resource_of(pair.key).ends_with(b"/services/specs") {
-            notes.check(
-                pair,
-                "it is encrypted, so its address and ports may be in use",
-            );
-        }
+fn note_doubts(pair: Pair<'_>, survey: &Survey, notes: &mut Notes) {
+    if let Some((label, KeyUse::Unknown)) = survey.key_use(pair) {
+        let (label, needed) = encryption(label.as_deref());
+        notes.check(pair, &format!("{label}, which no other object of its kind uses; every API server must have {needed}"));
+    }
+    if is_encrypted(pair) && resource_of(pair.key).ends_with(b"/services/specs") {
+        notes.check(
+            pair,
+            "it is encrypted, so its address and ports may be in use",
+        );
     }
     let Some(object) = pair.object() else {
         return;
@@ -142,7 +155,7 @@ fn note_doubts(pair: Pair<'_>, survey: &Survey, has_all_owners: bool, notes: &mu
             "its owner was not found; without one, it is deleted again",
         );
     }
-    if let Some(problem) = survey.volume_problem(pair.key, &object) {
+    if let Some(problem) = survey.dependency_problem(pair.key, &object) {
         notes.check(pair, problem);
     }
 }

@@ -70,6 +70,8 @@ fn start_with_secrets(tools: &Tools, etcd: &Server) -> ApiServer {
         &json!({"metadata": {"name": "shop", "labels": {"team": "a"}}}),
     );
     api.create("/api/v1/namespaces/shop/secrets", &secret("db"));
+    // This one shows the recovery that plaintext is still readable.
+    api.create("/api/v1/namespaces/default/secrets", &secret("plain"));
     let key = json!({"name": "key1", "secret": "MDEyMzQ1Njc4OWFiY2RlZg=="});
     let config = json!({
         "apiVersion": "apiserver.config.k8s.io/v1",

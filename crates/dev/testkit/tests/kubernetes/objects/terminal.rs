@@ -107,14 +107,8 @@ impl Terminal {
 
     /// Reads the revisions as the manual tells the operator to.
     pub fn find_revisions(&mut self) {
-        let history = self.run_section("Find out when");
-        let last_revision = |text: &str| {
-            let (_, line) = text.rsplit_once("# ").unwrap();
-            line.split(',').next().unwrap().to_owned()
-        };
-        let (until_deletion, _) = history.split_once("deletionTimestamp").unwrap();
-        let start: i64 = last_revision(until_deletion).parse().unwrap();
-        self.revisions = [(start - 1).to_string(), last_revision(&history)];
+        self.revisions =
+            latest_deletion(&self.run_section("Find out when")).map(|it| it.to_string());
     }
 
     /// Returns the manifests without the comments before them.
@@ -122,6 +116,21 @@ impl Terminal {
         let text = fs::read_to_string(self.api.home().join("shop.yaml")).unwrap();
         text.split_once("---\n").unwrap().1.to_owned()
     }
+}
+
+/// Returns the revisions before the latest deletion and at its end, by the manual's rule.
+pub fn latest_deletion(history: &str) -> [i64; 2] {
+    let entries: Vec<(i64, &str)> = history
+        .split("# ")
+        .filter_map(|it| Some((it.split(',').next()?.parse().ok()?, it)))
+        .collect();
+    let intact = entries
+        .iter()
+        .rposition(|(_, it)| it.contains(" PUT,") && !it.contains("deletionTimestamp"));
+    [
+        entries[intact.unwrap() + 1].0 - 1,
+        entries.last().unwrap().0,
+    ]
 }
 
 fn masked(line: &str) -> Vec<&str> {

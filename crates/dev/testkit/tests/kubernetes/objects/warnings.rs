@@ -5,10 +5,12 @@ use tempfile::TempDir;
 use testkit::{Etcdctl, Output, Server, own};
 
 use super::TIMEOUT_FLAG;
+use super::terminal::latest_deletion;
 use crate::control_plane::{eventually, try_run};
 
 const NAMESPACE: &str = "/registry/namespaces/shop";
 const SECRET: &str = "/registry/secrets/shop/db";
+const UNKNOWN_OWNERS: &str = "encrypted objects (1): their owners are unknown";
 const PUTS: &str = "--namespace shop --emit-puts";
 const MANIFESTS: &str = "--namespace shop --emit-manifests";
 
@@ -49,7 +51,14 @@ impl Store {
         let mut names = key.rsplit('/');
         (object["apiVersion"], object["kind"]) = ("v1".into(), kind.into());
         object["metadata"]["name"] = names.next().into();
-        if kind != "Namespace" {
+        if ![
+            "Namespace",
+            "PersistentVolume",
+            "Tenant",
+            "CustomResourceDefinition",
+        ]
+        .contains(&kind)
+        {
             object["metadata"]["namespace"] = names.next().into();
         }
         self.put(key, object.to_string())
@@ -192,13 +201,13 @@ fn value_with_a_retired_encryption_key_is_omitted() {
     let from = store.put(SECRET, "k8s:enc:aesgcm:v1:old:x");
     store.delete(SECRET);
     assert_eq!(
-        written(&store.warns(from, PUTS, &["must have that key"])),
+        written(&store.warns(from, PUTS, &["must have that key", UNKNOWN_OWNERS])),
         ["db"]
     );
     store.put("/registry/secrets/default/a", "k8s:enc:aesgcm:v1:old:x");
-    assert_eq!(written(&store.warns(from, PUTS, &[])), ["db"]);
+    assert_eq!(written(&store.warns(from, PUTS, &[UNKNOWN_OWNERS])), ["db"]);
     let narrow = format!("--prefix {SECRET} --to {} --emit-puts", from + 1);
-    store.warns(from, &narrow, &["if it has an owner"]);
+    store.warns(from, &narrow, &[UNKNOWN_OWNERS]);
 
     store.put("/other/secrets/default/a", "k8s:enc:aesgcm:v1:old:x");
     for value in ["k8s:enc:aesgcm:v1:new:x", "plain"] {
@@ -329,4 +338,165 @@ fn manifest_has_no_retired_empty_field() {
         assert_eq!(yaml.contains("'#15':"), !retired.is_empty());
         assert!(yaml.contains("'#1': \"\""), "the user's key stays: {yaml}");
     }
+}
+
+#[test]
+fn plaintext_is_omitted_once_its_resource_is_encrypted() {
+    let store = Store::start();
+    let encrypt = || store.put("/registry/secrets/default/a", "k8s:enc:aesgcm:v1:new:x");
+    encrypt();
+    let from = store.object(SECRET, "Secret", json!({}));
+    store.delete(SECRET);
+    store.warns(from, PUTS, &["must have the identity provider"]);
+    encrypt();
+    let warning = ["db: stored as plaintext, which is no longer in use"];
+    assert!(written(&store.warns(from, PUTS, &warning)).is_empty());
+    assert_eq!(
+        written(&store.warns(from, &format!("{PUTS} --force"), &warning)),
+        ["db"]
+    );
+    assert!(store.warns(from, MANIFESTS, &[]).contains("kind: Secret"));
+    store.object("/registry/secrets/default/b", "Secret", json!({}));
+    assert_eq!(written(&store.warns(from, PUTS, &[])), ["db"]);
+}
+
+#[test]
+fn overwritten_sibling_is_named_and_key_excludes_it() {
+    let store = Store::start();
+    let sibling = |uid: &str, data: &str| {
+        let object = json!({"metadata": {"uid": uid}, "data": {"a": data}});
+        store.object(&format!("{SECRET}-admin"), "Secret", object)
+    };
+    sibling("1", "old");
+    let from = store.object(SECRET, "Secret", json!({}));
+    store.delete(SECRET);
+    let [prefix, key] = ["prefix", "key"].map(|it| format!("--emit-puts --force --{it} {SECRET}"));
+    for (uid, warning) in [
+        ("1", "db-admin: it exists"),
+        ("2", "db-admin: it was created again"),
+    ] {
+        sibling(uid, "new");
+        assert_eq!(
+            written(&store.warns(from, &prefix, &[warning])),
+            ["db", "db-admin"]
+        );
+    }
+    for flags in [&key, &format!("{key} --namespace shop")] {
+        assert_eq!(written(&store.warns(from, flags, &[])), ["db"]);
+    }
+    assert_eq!(store.diff(from, "--key a --prefix a").code, 128);
+}
+
+#[test]
+fn encrypted_object_may_have_lost_an_owner_outside_its_namespace() {
+    let store = Store::start();
+    store.object("/registry/tenants/a", "Tenant", json!({}));
+    let from = store.put(SECRET, "k8s:enc:aesgcm:v1:key:x");
+    store.delete("/");
+    store.put("/registry/secrets/default/a", "k8s:enc:aesgcm:v1:key:x");
+    assert_eq!(
+        written(&store.warns(from, PUTS, &[UNKNOWN_OWNERS])),
+        ["shop", "db"]
+    );
+}
+
+#[test]
+fn custom_resource_without_its_definition_is_named() {
+    let store = Store::start();
+    let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/things.example.com";
+    let define = |object| store.object(key, "CustomResourceDefinition", object);
+    define(json!({}));
+    let metadata = json!({"name": "a", "namespace": "shop"});
+    let thing = json!({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": metadata});
+    let from = store.put("/registry/example.com/things/shop/a", thing.to_string());
+    store.delete("/");
+    let warning = ["a: its CustomResourceDefinition is missing"];
+    store.warns(from, PUTS, &warning);
+    store.warns(from, MANIFESTS, &warning);
+    // This script includes the definition.
+    store.warns(from, "--emit-puts", &[]);
+    define(terminating());
+    store.warns(from, PUTS, &warning);
+    define(json!({}));
+    store.warns(from, PUTS, &[]);
+}
+
+#[test]
+fn claim_whose_volume_is_being_deleted_is_named() {
+    let store = Store::start();
+    let claim = json!({"spec": {"volumeName": "disk"}});
+    let from = store.object(
+        "/registry/persistentvolumeclaims/shop/data",
+        "PersistentVolumeClaim",
+        claim,
+    );
+    store.delete("/");
+    let volume = |phase, policy| json!({"spec": {"persistentVolumeReclaimPolicy": policy}, "status": {"phase": phase}});
+    let warning = &["data: its volume is being deleted"][..];
+    for (object, warnings) in [
+        (terminating(), warning),
+        (volume("Released", "Delete"), warning),
+        (volume("Released", "Retain"), &[]),
+        (volume("Bound", "Delete"), &[]),
+    ] {
+        store.object(
+            "/registry/persistentvolumes/disk",
+            "PersistentVolume",
+            object,
+        );
+        store.warns(from, PUTS, warnings);
+        store.warns(from, MANIFESTS, warnings);
+    }
+}
+
+#[test]
+fn owned_namespace_and_manual_endpoints_have_manifests() {
+    let store = Store::start();
+    for (name, spec) in [
+        ("manual", json!({})),
+        ("managed", json!({"selector": {"a": "b"}})),
+    ] {
+        let labels = json!({"endpoints.kubernetes.io/managed-by": name});
+        let key = |resource| format!("/registry/services/{resource}/shop/{name}");
+        store.object(&key("specs"), "Service", json!({"spec": spec}));
+        store.object(
+            &key("endpoints"),
+            "Endpoints",
+            json!({"metadata": {"labels": labels}}),
+        );
+    }
+    let owned = json!({"metadata": {"ownerReferences": [{"uid": "1", "controller": true}]}});
+    let from = store.object(NAMESPACE, "Namespace", owned);
+    let get = store
+        .etcdctl
+        .run(["get", "--prefix", "/", "--emit-manifests", TIMEOUT_FLAG]);
+    store.delete("/");
+    for yaml in [
+        get.out(),
+        store.warns(from, MANIFESTS, &["shop: it returns without its owner"]),
+    ] {
+        let found = ["kind: Namespace", "by: manual", "by: managed"].map(|it| yaml.contains(it));
+        assert_eq!(found, [true, true, false], "{yaml}");
+    }
+}
+
+#[test]
+fn manual_finds_the_latest_of_two_deletions() {
+    let store = Store::start();
+    let [_, from] = ["first", "second"].map(|name| {
+        store.object(NAMESPACE, "Namespace", json!({}));
+        let from = store.object(
+            &format!("/registry/secrets/shop/{name}"),
+            "Secret",
+            json!({}),
+        );
+        store.object(NAMESPACE, "Namespace", terminating());
+        store.delete("/");
+        from
+    });
+    assert_eq!(written(&store.warns(from, PUTS, &[])), ["shop", "second"]);
+    let url = store.backups.path().to_str().unwrap();
+    let history =
+        Etcdctl::offline(own::etcdutl()).ok(&["backup", "history", url, NAMESPACE, "--decode"]);
+    assert_eq!(latest_deletion(&history), [from, from + 2]);
 }

@@ -33,6 +33,7 @@ const TO: Flag<String> = Flag::text(
     "The second moment: a revision, a time in RFC 3339, a relative time such as -15m, or 'latest'",
 );
 const PREFIX: Flag<Vec<u8>> = Flag::bytes("prefix", "", "Compare only the keys with this prefix");
+const KEY: Flag<Vec<u8>> = Flag::bytes("key", "", "Compare only this key");
 const EMIT_PUTS: Flag<bool> = Flag::switch(
     "emit-puts",
     "Print a shell script of etcdctl commands that gives deleted and modified keys their values of --from",
@@ -59,6 +60,7 @@ pub(super) fn command() -> Command {
     .flag(&FROM)
     .flag(&TO)
     .flag(&PREFIX)
+    .flag(&KEY)
     .flag(&EMIT_PUTS)
     .flag(&FORCE)
     .flag(&DECODE)
@@ -121,8 +123,13 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     if call.flags.get(&FORCE) && output != Output::Puts {
         return Err(Failure::arguments("--force is only for --emit-puts"));
     }
+    let is_exact = call.flags.is_given(&KEY);
+    if is_exact && call.flags.is_given(&PREFIX) {
+        return Err(Failure::arguments("--key cannot be combined with --prefix"));
+    }
     let selection = Selection {
-        prefix: call.flags.get(&PREFIX),
+        prefix: call.flags.get(if is_exact { &KEY } else { &PREFIX }),
+        is_exact,
         namespace: call
             .flags
             .is_given(&NAMESPACE)

@@ -57,9 +57,17 @@ impl Recovery {
                 recovery.select_cluster(selection)?;
             }
             recovery.read_remains(history, &mut to, selection)?;
+        } else if recovery.overwrites_objects() {
+            recovery.read_remains(history, &mut to, selection)?;
         }
         recovery.read_present(history)?;
         Ok(recovery)
+    }
+
+    fn overwrites_objects(&self) -> bool {
+        self.lost
+            .iter()
+            .any(|it| it.revision_after != 0 && earlier_pair(it).is_kubernetes())
     }
 
     fn select_cluster(&mut self, selection: &Selection) -> Result<(), Error> {
@@ -94,7 +102,7 @@ impl Recovery {
             {
                 exists = true;
                 is_terminating |= pair.is_terminating_namespace();
-                if !is_lost && !pair.is_namespace() {
+                if !is_lost && selection.admits(pair.key) && !pair.is_namespace() {
                     others.insert(kv.key.clone());
                 }
             }
@@ -174,7 +182,6 @@ impl Recovery {
         selection: &Selection,
     ) -> Result<(), Failure> {
         let options = PutOptions {
-            prefix: &selection.prefix,
             is_namespace: selection.namespace.is_some(),
             is_forced: call.flags.get(&FORCE),
         };

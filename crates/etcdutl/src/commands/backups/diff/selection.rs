@@ -9,10 +9,19 @@ use super::super::decode::as_pair;
 use crate::Error;
 use crate::backups::Backups;
 
-/// The meaning of `--prefix` and `--namespace`.
+/// The meaning of `--prefix`, `--key` and `--namespace`.
 pub(super) struct Selection {
     pub prefix: Vec<u8>,
+    /// Whether `prefix` is the whole key.
+    pub is_exact: bool,
     pub namespace: Option<String>,
+}
+
+impl Selection {
+    /// Returns whether a key that has the prefix also satisfies `--key`.
+    pub fn admits(&self, key: &[u8]) -> bool {
+        !self.is_exact || key == self.prefix
+    }
 }
 
 /// One history. Its reads fall back to an earlier full copy if one is corrupt.
@@ -49,6 +58,7 @@ impl History<'_> {
                 }
             }
         };
+        all.retain(|difference| selection.admits(&difference.key));
         if let Some(namespace) = &selection.namespace {
             all.retain(|difference| earlier_pair(difference).is_in_namespace(namespace));
         }
