@@ -174,7 +174,7 @@ fn server_runs_with_zero_and_negative_flag_values() {
         exercise(&[
             (DURATIONS, duration),
             (&["grpc-keepalive-timeout"], duration),
-            (&["backup-retention"], "0"),
+            (&["auto-compact-on-nospace", "backup-retention"], "0"),
             (UNSIGNED, "0"),
             (SIGNED, number),
             (unbounded, number),

@@ -154,7 +154,11 @@ fn cold_lookup_reads_a_few_pages() {
         let mut pages = u64::MAX;
         for key in keys {
             let db = open();
-            let bytes = need!(cold_read_bytes(&db, &File::open(&path).unwrap(), key));
+            // No installation can make a file system count its reads, so CI may skip this too.
+            let bytes = match cold_read_bytes(&db, &File::open(&path).unwrap(), key) {
+                Ok(bytes) => bytes,
+                Err(reason) => return testkit::skip::report(&reason),
+            };
             pages = pages.min(bytes / u64::from(db.page_size()));
         }
         assert!(pages <= 16, "{pages} pages");
