@@ -107,9 +107,11 @@ impl World {
             return;
         };
         self.report.calls.early_reads += 1;
+        // A replay stops at the WAL's commit index, and the database can be ahead of that.
+        let stored = process.member.backend().position().map_or(0, |at| at.index);
         let problem = match process.member.applied() {
             0 => "without the cluster's data",
-            applied if applied < host.acknowledged_index => {
+            applied if applied.max(stored) < host.acknowledged_index => {
                 "from before a membership change that it has acknowledged"
             }
             _ => return,

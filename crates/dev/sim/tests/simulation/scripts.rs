@@ -25,6 +25,20 @@ fn suspended_leader_does_not_renew_leases() {
     );
 }
 
+/// A power cut follows the removal before its commit index is synced, so only the database has it.
+#[test]
+fn acknowledged_removal_survives_in_the_database() {
+    assert_passes(
+        "seed 92000005 founders 3 broken nothing
+        0 go-clients 0 30 0
+        533 pause 0 328 0
+        1839 pause 3 1086 0
+        2042 remove 0 1 0
+        2121 blackout 1 61 0
+        2671 peek 1 4 3",
+    );
+}
+
 /// A put needs the previous value, which is corrupt on one member. The others apply the put; if this one failed it and
 /// continued, all its later revisions would be wrong.
 #[test]
