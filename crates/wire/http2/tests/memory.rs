@@ -2,8 +2,10 @@
 
 #![allow(missing_docs)]
 
+use std::cell::Cell;
 use std::future::{Future, Ready, ready};
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -266,6 +268,73 @@ fn running_calls_are_never_shed() {
         gate.cancel();
         for (response, _body) in calls {
             response.await.unwrap();
+        }
+    });
+}
+
+/// Responds with a short frame, and then with a large value that it has loaded for that frame.
+#[derive(Clone, Default)]
+struct LargeValue {
+    reports_backlog: bool,
+    frames: usize,
+    /// The number of calls that are between their two frames, and its peak.
+    loaded: Rc<Cell<(usize, usize)>>,
+}
+
+impl http_body::Body for LargeValue {
+    type Data = Bytes;
+    type Error = http2::Aborted;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, http2::Aborted>>> {
+        self.frames += 1;
+        let (count, peak) = self.loaded.get();
+        let (count, length) = match self.frames {
+            1 => (count + 1, 4096),
+            2 => (count - 1, MIB / 4),
+            _ => return Poll::Ready(None),
+        };
+        self.loaded.set((count, peak.max(count)));
+        Poll::Ready(Some(Ok(Frame::data(vec![7; length].into()))))
+    }
+}
+
+impl Content for LargeValue {
+    fn has_backlog(&self) -> bool {
+        self.reports_backlog && self.frames == 1
+    }
+}
+
+impl Service for LargeValue {
+    type Body = Self;
+    type ResponseFuture = Ready<Response<Self>>;
+    type Head = ();
+
+    fn read(&mut self, _: Request<()>) {}
+
+    fn call(&mut self, _: Call<()>) -> Self::ResponseFuture {
+        ready(Response::new(self.clone()))
+    }
+}
+
+#[test]
+fn calls_with_a_backlog_send_it_before_others_load_theirs() {
+    run(async {
+        let _full = InFlight::responses().charge(17 * MIB);
+        for reports_backlog in [false, true] {
+            let service = LargeValue {
+                reports_backlog,
+                ..LargeValue::default()
+            };
+            let (client, mut calls) = (connect_to(service.clone(), 1 << 20).await, Vec::new());
+            for _ in 0..100 {
+                calls.push(get(&client, "/").await);
+            }
+            futures_util::future::join_all(calls.into_iter().map(read)).await;
+            let (_, peak) = service.loaded.get();
+            assert_eq!(peak < 10, reports_backlog, "{peak} values were loaded");
         }
     });
 }

@@ -108,7 +108,7 @@ fn only_client_may_pause_before_it_has_read_its_responses() {
 }
 
 #[test]
-fn concurrent_gets_load_their_large_values_in_turn() {
+fn only_client_may_pause_between_large_values() {
     assert_eq!(served_within_budget(Load::PausedLargeGets), 151);
 }
 
