@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpSocket, TcpStream, UnixStream};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, Sleep};
 
 use crate::PeerUrl;
@@ -64,38 +64,13 @@ impl PlainDialer {
     pub async fn connect(url: &PeerUrl, from: Option<IpAddr>) -> io::Result<BoxIo> {
         match url.address() {
             PeerAddress::Tcp { host, port } => {
-                let to = resolve::addresses(host, *port).await?;
-                let stream = match from {
-                    None => TcpStream::connect(&to[..]).await?,
-                    Some(from) => connect_from(from, to).await?,
-                };
+                let stream = resolve::connect(host, *port, from).await?;
                 configure(&stream);
                 Ok(Box::new(stream))
             }
             PeerAddress::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
         }
     }
-}
-
-/// Connects from `from`, trying each resolved address of the same family.
-async fn connect_from(from: IpAddr, to: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::AddrNotAvailable, "no suitable address found");
-    for to in to {
-        if to.is_ipv4() != from.is_ipv4() {
-            continue;
-        }
-        let socket = if to.is_ipv4() {
-            TcpSocket::new_v4()?
-        } else {
-            TcpSocket::new_v6()?
-        };
-        socket.bind(SocketAddr::new(from, 0))?;
-        match socket.connect(to).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }
 
 impl Dialer for PlainDialer {

@@ -6,7 +6,6 @@ use discovery::clients::{self, DiscoveredEndpoint};
 use discovery::{Dns, SrvRecord};
 use go_compat::Url;
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
-use tokio::net::TcpStream;
 
 /// Timeout for connecting to a member and validating its certificate.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,7 +73,7 @@ async fn validate(found: &DiscoveredEndpoint, domain: &Domain) -> Result<(), Str
     let tls = ClientTls::new(&files, &Protocol::default(), options).map_err(|e| e.to_string())?;
     let SrvRecord { target, port, .. } = &found.service;
     let connect = async {
-        let io = TcpStream::connect((target.trim_end_matches('.'), *port)).await;
+        let io = resolve::connect(target.trim_end_matches('.'), *port, None).await;
         let io = io.map_err(|error| go_compat::os_error(&error))?;
         let stream = tls.connect(io, &domain.name).await;
         stream.map(drop).map_err(|error| error.to_string())

@@ -1,9 +1,10 @@
-//! Name resolution: shared lookups, SRV records, and the comparison of URL lists.
+//! Name resolution: shared lookups, dialling by name, SRV records, and the comparison of URL lists.
 //!
 //! Architecture invariant: this crate knows about URLs and addresses, not about clusters.
 
 #![allow(clippy::disallowed_methods)] // Lookups have a real-time deadline.
 
+mod connect;
 mod dns;
 mod lookup;
 
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use go_compat::Url;
 
+pub use connect::connect;
 pub use dns::{Dns, LookupError, SrvRecord};
 pub use lookup::{addresses, names};
 

@@ -149,7 +149,7 @@ async fn dial(remote: &Remote) -> Result<TcpStream, String> {
     let address = remote.address();
     let connect = async {
         let (host, port) = go_compat::parse_host_port(address).map_err(io::Error::other)?;
-        TcpStream::connect(&resolve::addresses(host, port).await?[..]).await
+        resolve::connect(host, port, None).await
     };
     match tokio::time::timeout(DIAL_TIMEOUT, connect).await {
         Ok(Ok(member)) => {
