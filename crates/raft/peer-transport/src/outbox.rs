@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
 use primitives::{Mutex, MutexGuard};
@@ -26,8 +25,6 @@ struct State {
     bytes: usize,
     waker: Option<Waker>,
     closed: bool,
-    /// When the connection last took a batch, or the queue last became non-empty.
-    last_progress: Instant,
 }
 
 /// The result of [`Outbox::push`].
@@ -53,7 +50,7 @@ pub enum Taken {
 impl Outbox {
     /// Creates a queue limited to `capacity` messages and `capacity_bytes`. A single message is
     /// accepted regardless of its size.
-    pub fn new(capacity: usize, capacity_bytes: usize, now: Instant) -> Self {
+    pub fn new(capacity: usize, capacity_bytes: usize) -> Self {
         Self {
             capacity,
             capacity_bytes,
@@ -62,7 +59,6 @@ impl Outbox {
                 bytes: 0,
                 waker: None,
                 closed: false,
-                last_progress: now,
             }),
         }
     }
@@ -71,8 +67,8 @@ impl Outbox {
         self.state.lock()
     }
 
-    /// Queues a message. `now` is called only if the time is needed.
-    pub fn push(&self, message: Message, now: impl FnOnce() -> Instant) -> Pushed {
+    /// Queues a message.
+    pub fn push(&self, message: Message) -> Pushed {
         let size = size(&message);
         let mut state = self.lock();
         if state.closed {
@@ -88,8 +84,6 @@ impl Outbox {
         if superseded.is_some() {
             state.queue.pop_back();
             state.bytes = bytes;
-        } else if queued == 0 {
-            state.last_progress = now();
         }
         state.bytes += size;
         state.queue.push_back(message);
@@ -102,7 +96,7 @@ impl Outbox {
     }
 
     /// Polls for the next batch to write.
-    pub fn poll_take(&self, cx: &mut Context<'_>, now: impl FnOnce() -> Instant) -> Poll<Taken> {
+    pub fn poll_take(&self, cx: &mut Context<'_>) -> Poll<Taken> {
         let mut state = self.lock();
         if state.closed {
             return Poll::Ready(Taken::Closed);
@@ -124,15 +118,7 @@ impl Outbox {
             }
         }
         state.bytes = state.bytes.saturating_sub(bytes);
-        state.last_progress = now();
         Poll::Ready(Taken::Batch(state.queue.drain(..count).collect()))
-    }
-
-    /// Returns whether messages have been queued for longer than `limit` without any being taken.
-    pub fn is_stuck(&self, limit: Duration, now: Instant) -> bool {
-        let state = self.lock();
-        let waited = now.saturating_duration_since(state.last_progress);
-        !state.closed && !state.queue.is_empty() && waited > limit
     }
 
     /// Closes the outbox and drops its messages. Returns their number, or `None` if it was already
@@ -190,7 +176,7 @@ mod tests {
     }
 
     fn take(outbox: &Outbox) -> Option<usize> {
-        match outbox.poll_take(&mut Context::from_waker(Waker::noop()), Instant::now) {
+        match outbox.poll_take(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Taken::Batch(batch)) => Some(batch.len()),
             Poll::Ready(Taken::Closed) => None,
             Poll::Pending => Some(0),
@@ -199,32 +185,20 @@ mod tests {
 
     #[test]
     fn queue_is_bounded_in_number_and_bytes() {
-        let outbox = Outbox::new(3, 1000, Instant::now());
-        assert!(matches!(
-            outbox.push(message(5000), Instant::now),
-            Pushed::Ok
-        ));
-        assert!(matches!(
-            outbox.push(message(1), Instant::now),
-            Pushed::Full(_)
-        ));
+        let outbox = Outbox::new(3, 1000);
+        assert!(matches!(outbox.push(message(5000)), Pushed::Ok));
+        assert!(matches!(outbox.push(message(1)), Pushed::Full(_)));
         assert_eq!(take(&outbox), Some(1));
         for _ in 0..3 {
-            assert!(matches!(outbox.push(message(1), Instant::now), Pushed::Ok));
+            assert!(matches!(outbox.push(message(1)), Pushed::Ok));
         }
-        assert!(matches!(
-            outbox.push(message(1), Instant::now),
-            Pushed::Full(_)
-        ));
+        assert!(matches!(outbox.push(message(1)), Pushed::Full(_)));
         assert_eq!(take(&outbox), Some(3));
         assert_eq!(take(&outbox), Some(0));
-        assert!(matches!(outbox.push(message(1), Instant::now), Pushed::Ok));
+        assert!(matches!(outbox.push(message(1)), Pushed::Ok));
         assert_eq!(outbox.close(), Some(1));
         assert_eq!(outbox.close(), None);
-        assert!(matches!(
-            outbox.push(message(1), Instant::now),
-            Pushed::Closed(_)
-        ));
+        assert!(matches!(outbox.push(message(1)), Pushed::Closed(_)));
         assert_eq!(take(&outbox), None);
     }
 
@@ -237,7 +211,7 @@ mod tests {
             entries: vec![Entry::default(); entries],
             ..Message::default()
         };
-        let outbox = Outbox::new(10, 1000, Instant::now());
+        let outbox = Outbox::new(10, 1000);
         for message in [
             append(1, 4, 0),
             append(1, 5, 0),
@@ -247,10 +221,10 @@ mod tests {
             Message::default(),
             append(2, 8, 0),
         ] {
-            assert!(matches!(outbox.push(message, Instant::now), Pushed::Ok));
+            assert!(matches!(outbox.push(message), Pushed::Ok));
         }
         let Poll::Ready(Taken::Batch(batch)) =
-            outbox.poll_take(&mut Context::from_waker(Waker::noop()), Instant::now)
+            outbox.poll_take(&mut Context::from_waker(Waker::noop()))
         else {
             panic!("the outbox is empty");
         };
@@ -260,47 +234,16 @@ mod tests {
 
     #[test]
     fn batch_ends_with_the_message_that_fills_it() {
-        let outbox = Outbox::new(4096, usize::MAX, Instant::now());
+        let outbox = Outbox::new(4096, usize::MAX);
         for _ in 0..5 {
-            outbox.push(message(100 << 10), Instant::now);
+            outbox.push(message(100 << 10));
         }
         assert_eq!(take(&outbox), Some(3));
         assert_eq!(take(&outbox), Some(2));
         for _ in 0..3000 {
-            outbox.push(message(0), Instant::now);
+            outbox.push(message(0));
         }
         assert_eq!(take(&outbox), Some(MAX_BATCH_MESSAGES));
         assert_eq!(take(&outbox), Some(3000 - MAX_BATCH_MESSAGES));
-    }
-
-    #[test]
-    fn undrained_queue_is_stuck() {
-        let start = Instant::now();
-        let later = start + Duration::from_millis(2);
-        let outbox = Outbox::new(10, 1000, start);
-        assert!(!outbox.is_stuck(Duration::ZERO, later));
-        outbox.push(message(1), || start);
-        assert!(outbox.is_stuck(Duration::ZERO, later));
-        assert!(!outbox.is_stuck(Duration::from_mins(1), later));
-        take(&outbox);
-        assert!(!outbox.is_stuck(Duration::ZERO, later));
-    }
-
-    #[test]
-    fn replacing_the_only_message_is_not_progress() {
-        let append = || Message {
-            r#type: MessageType::MsgApp as i32,
-            ..Message::default()
-        };
-        let outbox = Outbox::new(1, 1000, Instant::now());
-        assert!(matches!(outbox.push(append(), Instant::now), Pushed::Ok));
-        let start = outbox.lock().last_progress;
-        assert!(matches!(outbox.push(append(), Instant::now), Pushed::Ok));
-        assert_eq!(outbox.lock().last_progress, start);
-        assert!(matches!(
-            outbox.push(message(1), Instant::now),
-            Pushed::Full(_)
-        ));
-        assert_eq!(take(&outbox), Some(1));
     }
 }

@@ -47,7 +47,7 @@ impl Peer {
         if self.is_paused() {
             return;
         }
-        match self.streams.send(message, Instant::now) {
+        match self.streams.send(message) {
             Sent::Queued(_) => {}
             Sent::Full(kind, message) => self.link.report_dropped(&message, &kind.to_string()),
             Sent::NoStream(message) => self.link.post(message),
@@ -59,7 +59,7 @@ impl Peer {
     pub fn attach(&self, kind: StreamKind) -> Arc<Outbox> {
         let config = &self.link.shared.config;
         let (capacity, bytes) = (config.stream_queue, config.stream_queue_bytes);
-        let outbox = Arc::new(Outbox::new(capacity, bytes, Instant::now()));
+        let outbox = Arc::new(Outbox::new(capacity, bytes));
         // Counted before another thread can close it.
         self.link.activity.stream_opened(Instant::now());
         let old = self.streams.attach(kind, Arc::clone(&outbox));
@@ -98,7 +98,7 @@ impl Peer {
         );
     }
 
-    /// Handles a stream that has closed or stalled.
+    /// Handles a stream whose connection has closed or timed out.
     pub fn on_stream_lost(&self, kind: StreamKind, outbox: &Arc<Outbox>, cause: &str) {
         if !self.streams.close_failed(kind, outbox) {
             return;
@@ -114,16 +114,6 @@ impl Peer {
             .activity
             .deactivate("write", &kind.to_string(), cause);
         self.link.shared.report_unreachable(self.link.id);
-    }
-
-    /// Closes streams that have made no progress for the write timeout.
-    pub fn drop_stuck(&self) {
-        for kind in StreamKind::ALL {
-            let limit = self.link.shared.config.write_timeout;
-            if let Some(outbox) = self.streams.stuck(kind, limit, Instant::now()) {
-                self.on_stream_lost(kind, &outbox, "i/o timeout");
-            }
-        }
     }
 
     /// Returns whether messages from and to the member are being discarded, for tests.

@@ -1,7 +1,6 @@
 //! Channel selection: routes a message to one of a peer's streams or to the pipeline.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
 use primitives::{Mutex, MutexGuard};
@@ -31,9 +30,8 @@ impl Streams {
         self.outboxes[kind as usize].lock()
     }
 
-    /// Queues a message on the best available stream. Never blocks. `now` is called only if the
-    /// time is needed.
-    pub fn send(&self, mut message: Message, now: impl Fn() -> Instant) -> Sent {
+    /// Queues a message on the best available stream. Never blocks.
+    pub fn send(&self, mut message: Message) -> Sent {
         let kind = message.r#type;
         let streams: &[StreamKind] = if kind == MessageType::MsgApp as i32 {
             &[StreamKind::MsgApp, StreamKind::Message]
@@ -46,7 +44,7 @@ impl Streams {
             let Some(outbox) = self.outbox(*stream).clone() else {
                 continue;
             };
-            match outbox.push(message, &now) {
+            match outbox.push(message) {
                 Pushed::Ok => return Sent::Queued(*stream),
                 Pushed::Full(message) => return Sent::Full(*stream, message),
                 Pushed::Closed(unsent) => message = unsent,
@@ -66,7 +64,7 @@ impl Streams {
         self.outbox(kind).take()
     }
 
-    /// Detaches and closes a stream that has failed or stalled. Returns true if it was still open.
+    /// Detaches and closes a stream that has failed. Returns true if it was still open.
     /// Messages may then have been lost, even ones already taken, so the caller must report the
     /// peer as unreachable.
     pub fn close_failed(&self, kind: StreamKind, outbox: &Arc<Outbox>) -> bool {
@@ -79,12 +77,5 @@ impl Streams {
         }
         drop(attached);
         outbox.close().is_some()
-    }
-
-    /// Returns the stream of a kind if it has had messages queued for longer than `limit` without
-    /// progress.
-    pub fn stuck(&self, kind: StreamKind, limit: Duration, now: Instant) -> Option<Arc<Outbox>> {
-        let attached = self.outbox(kind).clone();
-        attached.filter(|outbox| outbox.is_stuck(limit, now))
     }
 }

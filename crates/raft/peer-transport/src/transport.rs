@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use std::{fmt, io};
 
 use api::raftpb::{Message, MessageType};
@@ -23,8 +23,6 @@ use crate::{Config, Observer, PeerApi, Sink, outbox};
 /// Maximum number of remotes. Legitimate ones are as few as the members, but any sender can claim
 /// to be one.
 const MAX_REMOTES: usize = 64;
-/// Interval between checks for stalled streams.
-const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The peers and remotes that messages can be sent to.
 pub(crate) struct PeerRegistry {
@@ -142,9 +140,6 @@ impl Transport {
             shared: Arc::new(shared),
             known: RwLock::default(),
         });
-        runtime
-            .handle()
-            .spawn(threads::task(drop_stuck(Arc::clone(&members))));
         Self { members }
     }
 
@@ -326,20 +321,5 @@ impl Transport {
 impl consensus::Transport for Transport {
     fn send(&self, messages: Vec<Message>) {
         Self::send(self, messages);
-    }
-}
-
-/// Periodically closes stalled streams.
-async fn drop_stuck(members: Arc<PeerRegistry>) {
-    let stop = members.shared.stop.clone();
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(STUCK_CHECK_INTERVAL) => {}
-            () = stop.cancelled() => return,
-        }
-        let peers: Vec<Arc<Peer>> = members.read().peers.values().cloned().collect();
-        for peer in peers {
-            peer.drop_stuck();
-        }
     }
 }

@@ -57,7 +57,7 @@ impl StreamWriter {
             return Poll::Ready(None);
         }
         let mut out = BytesMut::new();
-        match self.outbox.poll_take(cx, std::time::Instant::now) {
+        match self.outbox.poll_take(cx) {
             // The connection's next request must not run inside the Ready loop.
             Poll::Ready(Taken::Closed) if InlinePhase::current() == InlinePhase::Polling => {
                 cx.waker().wake_by_ref();

@@ -18,13 +18,19 @@ use bytes::Bytes;
 use consensus::StepError;
 use peer_transport::{
     BoxError, BoxFuture, BoxIo, Config, Dialer, ForwardError, HashKvError, LeaseError, Listener,
-    ListenerHandle, Observer, PeerApi, PeerClient, PeerRuntime, PeerUrl, PlainAcceptor,
+    ListenerHandle, Observer, PeerApi, PeerClient, PeerRuntime, PeerServer, PeerUrl, PlainAcceptor,
     PlainDialer, PromoteError, Sink, SnapshotFile, SnapshotToSend, Transport,
 };
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio_util::sync::CancellationToken;
 
 use common::{CLUSTER, TestApi, listener, log_for_debugging, peer_config, wait_until};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// Opens the `message` stream from member `a` to member `b`.
+const STREAM_REQUEST: &[u8] = b"GET /raft/stream/message/b HTTP/1.1\r\nHost: h\r\n\
+    X-Server-Version: 3.6.0\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n\
+    X-Raft-To: a\r\n\r\n";
 
 /// Records everything that a transport reports.
 #[derive(Default)]
@@ -123,6 +129,7 @@ struct TestPeer {
     id: u64,
     url: String,
     transport: Transport,
+    server: PeerServer,
     recorded: Arc<Recorded>,
     runtime: PeerRuntime,
     listening: Option<ListenerHandle>,
@@ -168,6 +175,7 @@ impl TestPeer {
             id,
             url,
             transport,
+            server,
             recorded,
             runtime,
             listening: Some(listening),
@@ -177,6 +185,27 @@ impl TestPeer {
     fn add_peer(&self, other: &Self) {
         self.transport
             .add_peer(other.id, std::slice::from_ref(&other.url));
+    }
+
+    /// Sends `request` on an in-memory connection with a small buffer. The caller's runtime serves
+    /// it, so a loaded machine delays both ends alike.
+    async fn request(&self, request: &[u8]) -> DuplexStream {
+        let (mut near, far) = tokio::io::duplex(8 << 10);
+        near.write_all(request).await.unwrap();
+        let (server, stop) = (self.server.clone(), CancellationToken::new());
+        tokio::spawn(async move { server.serve_connection(Box::new(far), stop).await });
+        near
+    }
+
+    /// Opens a stream to member `b`, and queues three messages of 1 MiB on it.
+    async fn backlogged_stream(&self) -> DuplexStream {
+        self.transport.add_peer(0xb, &[]);
+        let mut stream = self.request(STREAM_REQUEST).await;
+        stream.read_u8().await.unwrap();
+        let mut big = message(0xa, 0xb, MessageType::MsgProp, 1);
+        big.context = vec![0; 1 << 20].into();
+        self.transport.send(vec![big; 3]);
+        stream
     }
 
     fn received(&self) -> Vec<u64> {
@@ -221,6 +250,11 @@ impl Drop for TestPeer {
         self.transport.stop();
         self.runtime.stop(SECOND);
     }
+}
+
+fn block_on(test: impl Future<Output = ()>) {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().build().unwrap().block_on(test);
 }
 
 fn message(from: u64, to: u64, kind: MessageType, number: u64) -> Message {
@@ -426,12 +460,7 @@ fn stalled_stream_is_closed() {
     a.transport
         .add_peer(0xb, &["http://127.0.0.1:1".to_owned()]);
     let mut stuck = std::net::TcpStream::connect(a.url.trim_start_matches("http://")).unwrap();
-    stuck
-        .write_all(
-            b"GET /raft/stream/message/b HTTP/1.1\r\nHost: h\r\nX-Server-Version: 3.6.0\r\n\
-              X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\nX-Raft-To: a\r\n\r\n",
-        )
-        .unwrap();
+    stuck.write_all(STREAM_REQUEST).unwrap();
     stuck.read_exact(&mut [0; 12]).unwrap();
     let mut big = message(0xa, 0xb, MessageType::MsgProp, 1);
     big.entries = vec![Entry {
@@ -453,6 +482,20 @@ fn stalled_stream_is_closed() {
     });
     wait_until("the POST fails", || {
         !a.recorded.unreachable.lock().unwrap().is_empty()
+    });
+}
+
+#[test]
+fn stream_stays_open_while_a_message_takes_longer_than_the_write_timeout() {
+    let a = TestPeer::start(0xa, |config| config.write_timeout = SECOND / 2);
+    block_on(async {
+        let mut stream = a.backlogged_stream().await;
+        let mut chunk = vec![0; 8 << 10];
+        for _ in 0..50 {
+            tokio::time::sleep(SECOND / 20).await;
+            stream.read_exact(&mut chunk).await.unwrap();
+        }
+        assert!(a.recorded.unreachable.lock().unwrap().is_empty());
     });
 }
 

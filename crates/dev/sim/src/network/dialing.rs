@@ -1,7 +1,5 @@
 //! The opening of streams and their timeouts, and what a transport learns from both.
 
-use std::time::Duration;
-
 use peer_transport::codec::StreamDecoder;
 use peer_transport::queues::StreamKind;
 
@@ -10,8 +8,6 @@ use super::{MAX_MEMBERS, Network};
 use crate::node::Host;
 use crate::world::MS;
 
-/// A stream is dropped if it accepts nothing for this long while messages are waiting.
-const STALL_TIMEOUT: Duration = Duration::from_millis(300);
 /// A stream is dropped if nothing arrives for five election timeouts, as in production.
 const READ_TIMEOUT: u64 = 500 * MS;
 
@@ -32,19 +28,10 @@ pub(crate) enum Notice {
 }
 
 impl Network {
-    /// Drops a member's stalled streams, and dials its missing incoming ones.
+    /// Drops a member's silent incoming streams, and dials the missing ones.
     pub(crate) fn maintain_streams(&mut self, now: u64, member: usize, hosts: &[Host]) {
-        let instant = self.instant(now);
         for peer in hosts.iter().filter(|peer| peer.number != member) {
-            let other = peer.number;
             for kind in StreamKind::ALL {
-                let mine = &self.links[member * MAX_MEMBERS + other];
-                if mine.streams.stuck(kind, STALL_TIMEOUT, instant).is_some()
-                    && let Some(connection) = &mine.connections[kind as usize]
-                {
-                    self.close_stream(now, (member, other), kind, connection.number);
-                    self.break_stream(now, (member, other), kind, false);
-                }
                 if !self.keeps_reading(now, member, peer, kind) {
                     self.dial(now, member, peer, kind);
                 }
@@ -107,7 +94,7 @@ impl Network {
 
     fn open_stream(&mut self, now: u64, reader: usize, writer: usize, kind: StreamKind) {
         self.number += 1;
-        let (number, instant) = (self.number, self.instant(now));
+        let number = self.number;
         let (writer_id, reader_id) = (self.ids[writer], self.ids[reader]);
         self.readers
             .insert(number, StreamDecoder::new(kind, writer_id, reader_id));
@@ -118,7 +105,7 @@ impl Network {
         self.notices.push((reader, writer_id, Notice::Opened));
         self.notices.push((writer, reader_id, Notice::Opened));
         let link = &mut self.links[writer * MAX_MEMBERS + reader];
-        if let Some((id, lost)) = link.open(kind, number, reader_id, instant) {
+        if let Some((id, lost)) = link.open(kind, number, reader_id) {
             self.notices.push((writer, id, Notice::Replaced));
             if lost > 0 || kind == StreamKind::MsgApp {
                 self.report_unreachable(now, writer, reader);

@@ -113,7 +113,7 @@ impl Network {
     }
 
     fn write(&mut self, now: u64, (from, to): (usize, usize), kind: StreamKind, number: u64) {
-        let (instant, twice) = (self.instant(now), self.duplicates_proposals);
+        let twice = self.duplicates_proposals;
         // A stream cannot lose single messages; it can only break.
         let passes = self.passes(now, from, to);
         if !passes && self.rng.chance(50) {
@@ -128,7 +128,7 @@ impl Network {
             return;
         };
         let mut context = Context::from_waker(Waker::noop());
-        let taken = connection.outbox.poll_take(&mut context, || instant);
+        let taken = connection.outbox.poll_take(&mut context);
         let Poll::Ready(Taken::Batch(messages)) = taken else {
             connection.is_writing = false;
             return;
@@ -210,7 +210,7 @@ impl Network {
         self.schedule(sender, event);
     }
 
-    pub(super) fn close_stream(
+    fn close_stream(
         &mut self,
         now: u64,
         (from, to): (usize, usize),

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
 
 use api::raftpb::{Message, MessageType};
 use peer_transport::codec::StreamEncoder;
@@ -74,14 +73,8 @@ impl Link {
 
     /// Attaches a new stream. If that closes the previous one, returns its reader's ID and the number
     /// of messages lost.
-    pub fn open(
-        &mut self,
-        kind: StreamKind,
-        number: u64,
-        reader_id: u64,
-        now: Instant,
-    ) -> Option<(u64, usize)> {
-        let outbox = Arc::new(Outbox::new(MAX_OUTBOX_MESSAGES, MAX_OUTBOX_BYTES, now));
+    pub fn open(&mut self, kind: StreamKind, number: u64, reader_id: u64) -> Option<(u64, usize)> {
+        let outbox = Arc::new(Outbox::new(MAX_OUTBOX_MESSAGES, MAX_OUTBOX_BYTES));
         self.streams.attach(kind, Arc::clone(&outbox));
         let old = self.connections[kind as usize].replace(Connection {
             number,

@@ -9,7 +9,6 @@ mod events;
 mod link;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
 use peer_transport::codec::{StreamDecoder, decode_message};
@@ -66,8 +65,6 @@ pub struct Network {
     rng: Rng,
     /// The last number given to a link incarnation or a connection.
     number: u64,
-    /// The `Instant` that corresponds to simulated time 0.
-    epoch: Instant,
     /// Events that the world has yet to schedule, with their times.
     pending_events: Vec<(u64, Event)>,
     /// Injected bug: forwarded proposals are delivered twice, which etcd's transport never does.
@@ -105,7 +102,6 @@ impl Network {
             busy_until: vec![0; MAX_MEMBERS * MAX_MEMBERS],
             rng: Rng::new(seed),
             number: 0,
-            epoch: Instant::now(),
             pending_events: Vec::new(),
             duplicates_proposals: false,
         }
@@ -134,10 +130,6 @@ impl Network {
     /// Takes the events that recent calls have produced, with their times.
     pub(crate) fn take_events(&mut self) -> Vec<(u64, Event)> {
         std::mem::take(&mut self.pending_events)
-    }
-
-    fn instant(&self, now: u64) -> Instant {
-        self.epoch + Duration::from_micros(now)
     }
 
     /// Handles the exit of a member's process: its queued messages are lost, and its streams break.
@@ -260,9 +252,8 @@ impl Network {
 
     /// Queues a Raft message.
     pub fn send(&mut self, now: u64, from: usize, to: usize, message: Message) {
-        let instant = self.instant(now);
         let link = &mut self.links[from * MAX_MEMBERS + to];
-        match link.streams.send(message.clone(), || instant) {
+        match link.streams.send(message.clone()) {
             Sent::Queued(kind) => {
                 if let Some(connection) = &mut link.connections[kind as usize] {
                     connection.accepted.push_back(message);
