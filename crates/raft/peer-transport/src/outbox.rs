@@ -139,12 +139,16 @@ impl Outbox {
     }
 }
 
-/// Returns whether `message` makes the preceding message redundant: an append without entries
-/// carries only the commit index, which the next append also carries.
+/// Returns whether `message` makes the preceding message redundant. An append without entries
+/// carries only the commit index, which the next append also carries. A repeated probe starts with
+/// the same entries, because a leader's log only grows during its term; on a slow link, its copies
+/// would pile up faster than they are sent.
 fn supersedes(message: &Message, before: &Message) -> bool {
     let append = MessageType::MsgApp as i32;
+    let is_repeated =
+        message.index == before.index && message.entries.len() >= before.entries.len();
     (message.r#type, before.r#type) == (append, append)
-        && before.entries.is_empty()
+        && (before.entries.is_empty() || is_repeated)
         && message.term == before.term
         && message.commit >= before.commit
 }
@@ -230,6 +234,29 @@ mod tests {
         };
         let left: Vec<(u64, u64)> = batch.iter().map(|m| (m.term, m.commit)).collect();
         assert_eq!(left, [(1, 6), (1, 7), (2, 7), (0, 0), (2, 8)]);
+    }
+
+    #[test]
+    fn repeated_probe_is_queued_once() {
+        let append = |(term, index, entries): (u64, u64, usize)| Message {
+            r#type: MessageType::MsgApp as i32,
+            term,
+            index,
+            entries: vec![Entry::default(); entries],
+            ..Message::default()
+        };
+        for (next, queued) in [
+            ((1, 5, 2), 1),
+            ((1, 5, 3), 1),
+            ((1, 5, 1), 2),
+            ((1, 7, 2), 2),
+            ((2, 5, 2), 2),
+        ] {
+            let outbox = Outbox::new(queued, 1000);
+            outbox.push(append((1, 5, 2)));
+            assert!(matches!(outbox.push(append(next)), Pushed::Ok));
+            assert_eq!(take(&outbox), Some(queued), "{next:?}");
+        }
     }
 
     #[test]

@@ -150,7 +150,7 @@ impl Connection {
 fn is_superseded_by(message: &Message, later: &Message) -> bool {
     let both = [message, later].map(|message| message.r#type);
     both == [MessageType::MsgApp as i32; 2]
-        && message.entries.is_empty()
+        && later.entries.starts_with(&message.entries)
         && message.term == later.term
         && message.commit <= later.commit
 }
