@@ -5,6 +5,9 @@ use std::time::Duration;
 use go_compat::Hex;
 use membership::Version;
 
+/// etcd's default timeout for each read and write on a peer connection.
+pub(crate) const DEFAULT_IO_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Configuration of a transport.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -28,8 +31,8 @@ pub struct Config {
     pub pipeline_queue: usize,
     /// Maximum number of concurrent `POST`s per peer.
     pub pipeline_workers: usize,
-    /// How long a stream may be silent before it is closed. Peers send a link heartbeat at least
-    /// every 1.7 s.
+    /// How long a stream or an incoming request may be silent before its connection is closed. Peers
+    /// send a link heartbeat at least every 1.7 s.
     pub read_timeout: Duration,
     /// How long a write may block before its connection is closed.
     pub write_timeout: Duration,
@@ -55,8 +58,8 @@ impl Config {
             stream_queue_bytes: 256 << 20,
             pipeline_queue: 64,
             pipeline_workers: 4,
-            read_timeout: Duration::from_secs(5),
-            write_timeout: Duration::from_secs(5),
+            read_timeout: DEFAULT_IO_TIMEOUT,
+            write_timeout: DEFAULT_IO_TIMEOUT,
             shortcuts: threads::roles::Shortcuts::On,
             redial: Duration::from_millis(100),
             probe_interval: Duration::from_secs(4),

@@ -238,7 +238,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Deadlines<T> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        // TLS writes a closing alert, which can block.
+        let result = Pin::new(&mut self.io).poll_shutdown(cx);
+        self.write.watch(cx, result)
     }
 }
 

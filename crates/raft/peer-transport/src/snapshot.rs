@@ -20,8 +20,8 @@ use crate::pipeline::check_response;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of chunks queued between the reader thread and the connection.
 const MAX_QUEUED_CHUNKS: usize = 4;
-/// How long a write may block. etcd has no timeout here.
-const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
+/// Lower bound on how long a write may block. etcd has no timeout here.
+const MIN_WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Timeout for reading the response body.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -119,7 +119,7 @@ async fn post(
         &url,
         http.dial_timeout,
         None,
-        Some(WRITE_TIMEOUT),
+        Some(MIN_WRITE_TIMEOUT.max(link.shared.config.write_timeout)),
     )
     .await;
     let (mut sender, driver) = opened.map_err(|error| {

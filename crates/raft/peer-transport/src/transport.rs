@@ -262,7 +262,7 @@ impl Transport {
         PeerServer::new(Arc::clone(&self.members), api)
     }
 
-    /// Serves a listener on the transport's threads, with HTTP/1.1 and etcd's timeouts.
+    /// Serves a listener on the transport's threads, with HTTP/1.1 and the configured timeouts.
     pub fn listen(
         &self,
         listener: Listener,

@@ -500,6 +500,31 @@ fn stream_stays_open_while_a_message_takes_longer_than_the_write_timeout() {
 }
 
 #[test]
+fn listener_honours_timeouts_above_the_default() {
+    let a = TestPeer::start(0xa, |config| {
+        config.read_timeout = Duration::from_hours(1);
+        config.write_timeout = Duration::from_hours(1);
+    });
+    let renewal = b"POST /leases HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n\x08\x07";
+    block_on(async {
+        let mut stream = a.backlogged_stream().await;
+        let mut paused = Vec::new();
+        // One request pauses in its head, and one in its body.
+        for sent in [10, renewal.len() - 1] {
+            paused.push((a.request(&renewal[..sent]).await, &renewal[sent..]));
+        }
+        tokio::time::sleep(Duration::from_millis(5300)).await;
+        for (mut connection, rest) in paused {
+            connection.write_all(rest).await.unwrap();
+            let mut status = [0; 12];
+            connection.read_exact(&mut status).await.unwrap();
+            assert_eq!(&status, b"HTTP/1.1 200");
+        }
+        stream.read_exact(&mut vec![0; 3 << 20]).await.unwrap();
+    });
+}
+
+#[test]
 fn full_receiver_drops_messages_and_recovers() {
     let (a, b) = TestPeer::pair();
     b.recorded.full.store(true, Ordering::SeqCst);

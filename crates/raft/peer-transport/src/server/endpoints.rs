@@ -1,6 +1,7 @@
 //! Handlers for the non-Raft peer endpoints.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
@@ -10,6 +11,7 @@ use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body::Body as HttpBody;
 use membership::Member;
 
+use super::listen::Handler as _;
 use super::raft::next_data;
 use super::{PeerServer, Reply, reject_wrong_method, reply};
 use crate::body::Body;
@@ -52,7 +54,7 @@ impl PeerServer {
         let suffix = suffix.unwrap_or_default().to_owned();
         let mut body = Bytes::new();
         if route.is_post {
-            match read_body(request.into_body()).await {
+            match read_body(request.into_body(), self.read_timeout()).await {
                 Ok(read) => body = read,
                 Err(rejection) => return rejection,
             }
@@ -128,7 +130,7 @@ impl PeerServer {
         {
             return reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
         }
-        let body = match read_body(request.into_body()).await {
+        let body = match read_body(request.into_body(), self.read_timeout()).await {
             Ok(body) => body,
             Err(rejection) => return rejection,
         };
@@ -154,7 +156,8 @@ impl PeerServer {
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
-        let request: LeaseKeepAliveRequest = match read_message(request).await {
+        let request: LeaseKeepAliveRequest = match read_message(request, self.read_timeout()).await
+        {
             Ok(request) => request,
             Err(rejection) => return rejection,
         };
@@ -176,7 +179,7 @@ impl PeerServer {
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
-        match read_message(request).await {
+        match read_message(request, self.read_timeout()).await {
             Ok(LeaseBatch { values: ids }) => {
                 let values = self.api.renew_leases(ids).await;
                 reply::protobuf(&LeaseBatch { values })
@@ -191,7 +194,7 @@ impl PeerServer {
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
-        let request: LeaseInternalRequest = match read_message(request).await {
+        let request: LeaseInternalRequest = match read_message(request, self.read_timeout()).await {
             Ok(request) => request,
             Err(rejection) => return rejection,
         };
@@ -228,14 +231,14 @@ impl PeerServer {
 }
 
 /// Reads a body of at most [`MAX_BODY_BYTES`].
-async fn read_body<B>(mut body: B) -> Result<Bytes, Reply>
+async fn read_body<B>(mut body: B, timeout: Duration) -> Result<Bytes, Reply>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
     let mut bytes = BytesMut::new();
     loop {
-        match next_data(&mut body).await {
+        match next_data(&mut body, timeout).await {
             Ok(None) => return Ok(bytes.freeze()),
             Ok(Some(data)) if bytes.len() + data.len() <= MAX_BODY_BYTES => {
                 bytes.extend_from_slice(&data);
@@ -252,7 +255,7 @@ where
 }
 
 /// Reads and decodes the protobuf body of a `POST`.
-async fn read_message<B, M>(request: Request<B>) -> Result<M, Reply>
+async fn read_message<B, M>(request: Request<B>, timeout: Duration) -> Result<M, Reply>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
@@ -261,7 +264,7 @@ where
     if request.method() != Method::POST {
         return Err(reply::not_allowed(None));
     }
-    let body = read_body(request.into_body()).await?;
+    let body = read_body(request.into_body(), timeout).await?;
     M::decode(body)
         .map_err(|_| reply::error(StatusCode::BAD_REQUEST, "error unmarshalling request"))
 }

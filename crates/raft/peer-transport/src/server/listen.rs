@@ -14,8 +14,8 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::raft::READ_TIMEOUT;
 use super::{PeerServer, Reply};
+use crate::config::DEFAULT_IO_TIMEOUT;
 use crate::io::{Accepted, Acceptor, BoxIo, Deadlines, configure};
 
 /// Delay after a failed accept, which most likely means that file descriptors have run out.
@@ -50,11 +50,29 @@ pub struct ListenerHandle {
 /// The handler of a listener's requests.
 pub(crate) trait Handler: Clone + Send + Sync + 'static {
     fn respond(&self, request: Request<Incoming>) -> impl Future<Output = Reply> + Send;
+
+    /// Returns how long a request's head, or the next part of its body, may take.
+    fn read_timeout(&self) -> Duration {
+        DEFAULT_IO_TIMEOUT
+    }
+
+    /// Returns how long a write may block.
+    fn write_timeout(&self) -> Duration {
+        DEFAULT_IO_TIMEOUT
+    }
 }
 
 impl Handler for PeerServer {
     fn respond(&self, request: Request<Incoming>) -> impl Future<Output = Reply> + Send {
         self.handle(request)
+    }
+
+    fn read_timeout(&self) -> Duration {
+        self.members.shared().config.read_timeout
+    }
+
+    fn write_timeout(&self) -> Duration {
+        self.members.shared().config.write_timeout
     }
 }
 
@@ -174,12 +192,12 @@ async fn serve_connection(server: &impl Handler, io: BoxIo, stop: CancellationTo
     });
     // No connection-level read timeout: a stream's request side is silent forever. Handlers
     // time their own reads.
-    let io = TokioIo::new(Deadlines::new(io, None, Some(READ_TIMEOUT)));
+    let io = TokioIo::new(Deadlines::new(io, None, Some(server.write_timeout())));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         // Title-case header names, as Go writes them.
         .title_case_headers(true)
-        .header_read_timeout(READ_TIMEOUT)
+        .header_read_timeout(server.read_timeout())
         .serve_connection(io, service);
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {

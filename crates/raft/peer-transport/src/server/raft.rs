@@ -15,17 +15,14 @@ use crate::headers;
 use crate::kind::StreamKind;
 use crate::writer::StreamWriter;
 
-/// Timeout for each read of a request, as on etcd's listener.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Returns the next chunk of a request body, or `None` at its end.
-pub(super) async fn next_data<B>(body: &mut B) -> Result<Option<Bytes>, String>
+pub(super) async fn next_data<B>(body: &mut B, timeout: Duration) -> Result<Option<Bytes>, String>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
     loop {
-        return match tokio::time::timeout(READ_TIMEOUT, body.frame()).await {
+        return match tokio::time::timeout(timeout, body.frame()).await {
             Err(_) => Err("i/o timeout".to_owned()),
             Ok(None) => Ok(None),
             Ok(Some(Err(error))) => Err(error.to_string()),
@@ -88,7 +85,7 @@ impl PeerServer {
         let local = shared.config.id_hex();
         let mut bytes = BytesMut::new();
         loop {
-            let error = match next_data(&mut body).await {
+            let error = match next_data(&mut body, shared.config.read_timeout).await {
                 Ok(None) => break,
                 Ok(Some(data)) if (bytes.len() + data.len()) as u64 <= MAX_MESSAGE_BYTES => {
                     bytes.extend_from_slice(&data);

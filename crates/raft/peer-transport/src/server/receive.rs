@@ -1,6 +1,6 @@
 //! Snapshot receiver. `POST /raft/snapshot` carries a `MsgSnap` followed by the leader's database.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
 use bytes::{Bytes, BytesMut};
@@ -8,6 +8,7 @@ use go_compat::Hex;
 use http::{Method, Request, StatusCode};
 use http_body::Body as HttpBody;
 
+use super::listen::Handler as _;
 use super::raft::next_data;
 use super::{PeerServer, Reply, reply};
 use crate::codec::{CodecError, MAX_SNAPSHOT_MESSAGE_BYTES, decode_message};
@@ -41,7 +42,7 @@ impl PeerServer {
         let shared = self.members.shared();
         let local = shared.config.id_hex();
         let start = Instant::now();
-        let (message, rest) = match read_head(&mut body).await {
+        let (message, rest) = match read_head(&mut body, self.read_timeout()).await {
             Ok(head) => head,
             Err(error) => {
                 tracing::warn!("local-member-id" = %local, "remote-snapshot-sender-id" = "0", error, "failed to decode Raft message");
@@ -154,7 +155,7 @@ impl PeerServer {
         let mut file = blocking(move || shared.receive_snapshot(index)).await?;
         file.set_context(context);
         let mut chunk = BytesMut::from(rest.as_ref());
-        while let Some(data) = next_data(&mut body).await? {
+        while let Some(data) = next_data(&mut body, self.read_timeout()).await? {
             chunk.extend_from_slice(&data);
             if chunk.len() >= WRITE_CHUNK_BYTES {
                 file = write(file, chunk.split().freeze()).await?;
@@ -180,7 +181,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Reads the message that precedes the database. Also returns the database bytes received so far.
-async fn read_head<B>(body: &mut B) -> Result<(Message, Bytes), String>
+async fn read_head<B>(body: &mut B, timeout: Duration) -> Result<(Message, Bytes), String>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
@@ -199,7 +200,7 @@ where
                 return Ok((message, bytes.freeze()));
             }
         }
-        match next_data(body).await? {
+        match next_data(body, timeout).await? {
             Some(data) => bytes.extend_from_slice(&data),
             None if bytes.is_empty() => return Err("EOF".to_owned()),
             None => return Err("unexpected EOF".to_owned()),
