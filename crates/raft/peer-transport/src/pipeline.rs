@@ -13,9 +13,12 @@ use crate::client::{self, SendError};
 use crate::headers;
 use crate::link::Link;
 
-/// Timeout of a `POST /raft`. It is long because a follower holds a proposal while it has no
+/// Timeout of a small `POST /raft`. It is long because a follower holds a proposal while it has no
 /// leader.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Slowest upload that the timeout allows for. etcd has no timeout, and with a fixed one a large
+/// append would never cross a slow link.
+const MIN_UPLOAD_BYTES_PER_SECOND: u64 = 4 << 10;
 /// Maximum size of a response body.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
@@ -54,10 +57,17 @@ async fn post(link: &Link, message: &Message) -> Result<usize, SendError> {
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/protobuf"),
     );
+    let upload_time = Duration::from_secs(length as u64 / MIN_UPLOAD_BYTES_PER_SECOND);
     let fetched = link
         .shared
         .http
-        .fetch(&url, "/raft", request, RESPONSE_TIMEOUT, MAX_RESPONSE_BYTES)
+        .fetch(
+            &url,
+            "/raft",
+            request,
+            RESPONSE_TIMEOUT + upload_time,
+            MAX_RESPONSE_BYTES,
+        )
         .await;
     let response = match fetched {
         Ok(response) => response,
