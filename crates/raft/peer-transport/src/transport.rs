@@ -69,9 +69,13 @@ impl PeerRegistry {
         if members.stopped || known(&members) {
             return;
         }
-        if members.remotes.len() >= MAX_REMOTES {
-            tracing::debug!("remote-peer-id" = %Hex(id), "too many remote peers are remembered");
-            return;
+        // Former members accumulate here, and must not lock out a new leader. Any remote can be
+        // evicted, because its next request registers it again.
+        if members.remotes.len() >= MAX_REMOTES
+            && let Some((evicted, link)) = members.remotes.extract_if(|_, _| true).next()
+        {
+            tracing::debug!("remote-peer-id" = %Hex(evicted), "too many remote peers are remembered");
+            link.close();
         }
         members
             .remotes

@@ -344,6 +344,17 @@ fn remote_is_reached_by_post_and_can_respond() {
 }
 
 #[test]
+fn former_remotes_do_not_lock_out_a_new_one() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    for id in (100..200).chain([b.id]) {
+        a.transport.add_remote(id, std::slice::from_ref(&b.url));
+    }
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgAppResp, 2)]);
+    wait_until("the message arrived", || b.received() == [2]);
+}
+
+#[test]
 fn misaddressed_message_is_rejected_and_reported() {
     let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
     // Another member now listens at `c`'s URL.
