@@ -2,7 +2,7 @@
 //!
 //! A request is processed in etcd's order: size check and decoding, the checks common to all
 //! methods (`services`), the quota, field validation ([`validate`]), and then the member behind
-//! [`member_api::Frontend`]. `docs/reference/grpc-api.md` lists the order.
+//! [`member_api::Frontend`]. `docs/internals/frontend.md` lists the order.
 //!
 //! The framing (`frame`, `body`) is a thin custom layer over the `http2` crate. It decodes requests
 //! from the transport's buffers without copying, sends large lists in chunks, and rejects requests
