@@ -10,6 +10,9 @@ use super::method::Method;
 /// The default lifetime of a JWT.
 const DEFAULT_JWT_TTL: Duration = Duration::from_mins(5);
 
+/// The lifetime of an unused simple token if `--auth-token-ttl` is 0.
+const DEFAULT_SIMPLE_TTL: Duration = Duration::from_mins(5);
+
 /// An invalid `--auth-token` value. The messages are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionsError {
@@ -81,6 +84,9 @@ impl TokenConfig {
         }
         match kind {
             "" => Ok(Self::Disabled),
+            "simple" if simple_ttl.is_zero() => Ok(Self::Simple {
+                ttl: DEFAULT_SIMPLE_TTL,
+            }),
             "simple" => Ok(Self::Simple { ttl: simple_ttl }),
             "jwt" => JwtOptions::from_options(&options).map(Self::Jwt),
             other => {

@@ -18,8 +18,8 @@ const SHARDS: usize = 16;
 /// clients must log in again.
 const MAX_TOKENS: usize = 1 << 20;
 
-/// A token's deadline is updated only if that extends it by more than this.
-const MIN_EXTENSION_MILLIS: u64 = 500;
+/// Time that an extension adds beyond the TTL, so that most uses need not write the deadline.
+const EXTENSION_SLACK_MILLIS: u64 = 500;
 
 /// The simple tokens that this member knows. They are opaque strings without a signature.
 ///
@@ -130,7 +130,8 @@ impl SimpleTokens {
             return None;
         }
         let extended = millis(now.saturating_add(self.ttl));
-        if extended > deadline.saturating_add(MIN_EXTENSION_MILLIS) {
+        if extended > deadline {
+            let extended = extended.saturating_add(EXTENSION_SLACK_MILLIS);
             // If two lookups race, either deadline is acceptable.
             found.deadline.store(extended, Ordering::Relaxed);
         }
@@ -280,6 +281,15 @@ mod tests {
         tokens.sweep(secs(899));
         assert!(tokens.is_empty());
         assert!(tokens.sessions().is_empty());
+    }
+
+    #[test]
+    fn token_lives_for_the_whole_ttl_after_each_use() {
+        let tokens = SimpleTokens::new(secs(1));
+        let token = tokens.assign("abc", 1, &"ann".into(), secs(0));
+        for now in [400, 1400, 1500, 2500].map(Duration::from_millis) {
+            assert!(tokens.lookup(&token, now).is_some(), "{now:?}");
+        }
     }
 
     #[test]
