@@ -286,13 +286,15 @@ impl SubjectAltNames {
 }
 
 /// Matches a host against a DNS SAN. A wildcard matches exactly the whole first label.
+///
+/// As in Go, what is not a host name still matches itself, such as the allowed hostname `*.example`.
 fn matches(pattern: &str, host: &str) -> bool {
-    let host = host.strip_suffix('.').unwrap_or(host);
-    if !is_host_name(pattern, true) || !is_host_name(host, false) {
-        return false;
+    let relative = host.strip_suffix('.').unwrap_or(host);
+    if !is_host_name(pattern, true) || !is_host_name(relative, false) {
+        return !relative.is_empty() && pattern.eq_ignore_ascii_case(host);
     }
     let (pattern_first, pattern_rest) = pattern.split_once('.').unwrap_or((pattern, ""));
-    let (host_first, host_rest) = host.split_once('.').unwrap_or((host, ""));
+    let (host_first, host_rest) = relative.split_once('.').unwrap_or((relative, ""));
     (pattern_first == "*" || pattern_first.eq_ignore_ascii_case(host_first))
         && pattern_rest.eq_ignore_ascii_case(host_rest)
 }
@@ -342,7 +344,12 @@ mod tests {
             ("a.*", "a.example", false),
             ("a*.example", "ab.example", false),
             ("*", "example", false),
-            ("exa mple", "exa mple", false),
+            ("exa mple", "exa mple", true),
+            ("*.example", "*.Example", true),
+            ("a.example", "*.example", false),
+            ("a.example.", "a.example.", true),
+            ("a.example.", "a.example", false),
+            (".", ".", false),
             ("", "", false),
         ] {
             assert_eq!(matches(pattern, host), expected, "{pattern} {host}");

@@ -279,7 +279,7 @@ async fn hostname_version_and_cipher_checks_match_etcd() {
         |binary| {
             let [cert, key] = pki.server.server_flags("peer-");
             pki.strict(binary)
-                .arg("--client-cert-allowed-hostname=a.friends.test")
+                .arg("--client-cert-allowed-hostname=a.friends.test,*.pods.test,dot.test.")
                 .arg("--tls-min-version=TLS1.3")
                 .secure_peers()
                 .args(&[&cert, &key, "--peer-skip-client-san-verification"])
@@ -300,6 +300,19 @@ async fn hostname_version_and_cipher_checks_match_etcd() {
     servers
         .assert_agree(&pki, at, TestClient::new(&alice), false)
         .await;
+    // A name that is not a valid host name matches only itself.
+    for (name, is_allowed) in [
+        ("*.pods.test", true),
+        ("a.pods.test", false),
+        ("dot.test.", true),
+    ] {
+        let pair = pki.issuer.issue_with(pki.path(), "named", "named", |p| {
+            p.subject_alt_names = vec![dns(name)];
+        });
+        servers
+            .assert_agree(&pki, at, TestClient::new(&pair), is_allowed)
+            .await;
+    }
     let old = TestClient::new(&friend).versions("", "TLS1.2");
     servers.assert_agree(&pki, at, old, false).await;
     let servers = start_both(
