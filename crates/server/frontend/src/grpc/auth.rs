@@ -76,8 +76,8 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::AuthenticateResponse, Status> {
         let mut request: pb::AuthenticateRequest = self.receive(call, tally).await?;
-        // The check may wait for long, and must not hold the memory of a huge password meanwhile.
-        if request.password.len() > SMALL_BYTES && request.name.len() <= SMALL_BYTES {
+        // Thousands of checks may wait for long, so each keeps only the bytes that it needs.
+        if request.name.len() <= SMALL_BYTES {
             request.password = auth::significant_part(&request.password).to_owned();
             call.request = request.encode_to_vec().into();
             call.messages.upload.release();

@@ -18,6 +18,9 @@ pub struct PoolConfig {
     pub threads: usize,
     /// Maximum number of queued jobs.
     pub queue: usize,
+    /// Maximum number of new passwords among the queued jobs. Their callers hold requests with any
+    /// name, whereas a login waits only for an existing user.
+    pub hashes: usize,
     /// Maximum number of callers waiting for a check that another caller has already requested.
     pub waiters: usize,
     /// Maximum number of cached verified passwords; 0 disables the cache.
@@ -34,7 +37,8 @@ impl PoolConfig {
     pub fn new(cores: usize, cost: Cost, key: [u8; 32]) -> Self {
         Self {
             threads: (cores / 2).max(1),
-            queue: 256,
+            queue: 4096,
+            hashes: 256,
             waiters: 4096,
             cache_capacity: 1024,
             cost,
@@ -218,6 +222,10 @@ impl PasswordPool {
         };
         let mut state = self.inner.state.lock();
         state.discard_abandoned();
+        let is_hash = |job: &&Job| matches!(job, Job::Hash { .. });
+        if state.jobs.iter().filter(is_hash).count() >= self.inner.config.hashes {
+            return Err(api::Error::TooManyRequests);
+        }
         self.inner.push(&mut state, job)?;
         Ok(interest)
     }

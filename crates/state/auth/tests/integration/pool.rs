@@ -157,6 +157,21 @@ fn full_pool_rejects_work() {
 }
 
 #[test]
+fn new_passwords_leave_room_for_logins() {
+    let pool = PasswordPool::start(PoolConfig {
+        hashes: 1,
+        ..config()
+    })
+    .unwrap();
+    let blocked = block(&pool);
+    let hash = || pool.hash("new".into(), [0; 16], |_| {});
+    let _first = hash().unwrap();
+    assert_eq!(hash().err(), Some(Error::TooManyRequests));
+    let _login = pool.check(check_of("ann", "pw", 1), "pw", |_| {}).unwrap();
+    drop(blocked);
+}
+
+#[test]
 fn abandoned_checks_leave_the_queue() {
     let pool = PasswordPool::start(PoolConfig {
         queue: 2,
