@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::Error;
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
-use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login, PasswordCheck};
+use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login};
 use member_api::{Auth, Caller, Requirement};
 use tokio::sync::oneshot;
 
@@ -16,6 +16,19 @@ use crate::rpc::kv::expect_response;
 /// How often a request polls the applied index when its token comes from an entry that is not
 /// applied here yet.
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Maximum length of the user name in the log line of a failed login. Any client can choose it.
+const MAX_LOGGED_NAME_BYTES: usize = 256;
+
+/// Logs a login that failed because of its name or password.
+fn log_failed_login(name: &str, error: &Error) {
+    if matches!(error, Error::AuthFailed | Error::NoPasswordUser) {
+        let user = &name[..name.floor_char_boundary(MAX_LOGGED_NAME_BYTES)];
+        // etcd logs the error of its auth package, not the one that the client gets.
+        let error = error.to_string().replace("etcdserver:", "auth:");
+        tracing::warn!(user, error, "invalid authentication was requested");
+    }
+}
 
 /// Clears any password hash supplied by the client. Only members may set that field.
 fn clear_password_hash(op: &mut AuthOp) {
@@ -85,9 +98,8 @@ impl Auth for Member {
     async fn authenticate(&self, request: pb::AuthenticateRequest) -> Result<String, Error> {
         self.linearizable().await?;
         loop {
-            let check = self.auth.permissions().login(&request.name)?;
-            let revision = check.revision;
-            self.check_password(check, &request.password).await?;
+            let checked = self.check_password(&request.name, &request.password).await;
+            let revision = checked.inspect_err(|error| log_failed_login(&request.name, error))?;
             let login = self.propose_login(&request.name).await?;
             if login.revision == revision {
                 return self.auth.finish_login(login, self);
@@ -177,7 +189,10 @@ impl Member {
         Ok(result.await.map_err(|_| Error::Stopped)??)
     }
 
-    async fn check_password(&self, check: PasswordCheck, password: &str) -> Result<(), Error> {
+    /// Verifies a user's password, and returns the auth revision at which it was valid.
+    async fn check_password(&self, name: &str, password: &str) -> Result<u64, Error> {
+        let check = self.auth.permissions().login(name)?;
+        let revision = check.revision;
         let (done, result) = oneshot::channel();
         let _interest = self
             .pools
@@ -186,8 +201,9 @@ impl Member {
                 let _ = done.send(is_valid);
             })?;
         if result.await.map_err(|_| Error::Stopped)? {
-            Ok(())
+            Ok(revision)
         } else {
+            tracing::info!("user-name" = name, "invalid password");
             Err(Error::AuthFailed)
         }
     }
