@@ -47,10 +47,14 @@ impl<F: Frontend> Services<F> {
             return self.send_sorted(partial, out).await;
         }
         let mut cursor = RangeCursor::new(request, self.settings.max_request_bytes);
+        // The stream may outlive its token. Only the first read checks that, with its auth revision.
+        let user = self.member.pin_identity(&caller).await;
+        let mut reader = &caller;
         while let Some(next) = cursor.next_request() {
             // The failpoint precedes the read, so the read sees permissions that changed meanwhile.
             failpoint::pass_async!(beforeRangeStreamChunk);
-            let partial = self.member.begin_range(&caller, next).await?;
+            let partial = self.member.begin_range(reader, next).await?;
+            reader = &user;
             let deferred = partial.rest.pairs().map_or(0, DeferredRange::pairs);
             let keys = partial.response.kvs.len() + deferred;
             let mut encoder = Encoder::new(partial.map(|response| pb::RangeStreamResponse {

@@ -10,8 +10,8 @@ use api::authpb::permission::Type;
 use api::etcdserverpb as pb;
 use testkit::grpc::{Clients, Credentials};
 use testkit::interop::{self, Version};
-use testkit::{Server, Skip, need, own};
-use tonic::Status;
+use testkit::{Server, Skip, need, own, wait};
+use tonic::{Code, Status, Streaming};
 
 fn both_binaries() -> Result<[PathBuf; 2], Skip> {
     Ok([own::etcd(), interop::etcd(Version::V37)?])
@@ -264,4 +264,117 @@ async fn logins_do_not_block_writes() {
         written >= 24,
         "{written} writes while 24 logins were checked"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn token_ttl_of_zero_means_the_default() {
+    let args = ["--auth-token-ttl=0", "--bcrypt-cost=4"].map(str::to_owned);
+    let server = start(&own::etcd(), &args);
+    let mut root = enable_auth(&server).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    root.put("k", "v").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_login_of_a_burst_is_checked() {
+    let server = start(&own::etcd(), &["--bcrypt-cost=5".to_owned()]);
+    let root = enable_auth(&server).await;
+    let mut logins = tokio::task::JoinSet::new();
+    for number in 0..800 {
+        let clients = root.clone();
+        // Distinct passwords take one check each, as distinct users would.
+        logins.spawn(async move { outcome(login(&clients, "root", &number.to_string()).await) });
+    }
+    for result in logins.join_all().await {
+        assert!(result.ends_with("invalid user ID or password"), "{result}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_logins_are_logged_as_in_etcd() {
+    for binary in need!(both_binaries()) {
+        let server = start(&binary, &["--bcrypt-cost=4".to_owned()]);
+        let root = enable_auth(&server).await;
+        for user in ["root", "unknown"] {
+            login(&root, user, "mistyped").await.unwrap_err();
+            let error = "auth: authentication failed, invalid user ID or password";
+            server.wait_for_log(&format!(
+                r#""invalid authentication was requested","user":"{user}","error":"{error}""#
+            ));
+        }
+        server.wait_for_log(r#""invalid password","user-name":"root""#);
+        assert!(!server.log().contains("mistyped"));
+    }
+}
+
+/// Logs in and reads the first chunk of a stream of all keys. Flow control holds back the rest.
+async fn begin_stream(server: &Server, user: &str) -> (String, Streaming<pb::RangeStreamResponse>) {
+    let clients = Clients::with_window(&server.url(), 1 << 16);
+    loop {
+        let token = login(&clients, user, "pw").await.unwrap();
+        let mut kv = clients.with(Credentials::token(&token)).kv;
+        let begun = async {
+            let mut stream = kv.range_stream(client::get_prefix("k")).await?.into_inner();
+            stream.message().await.map(|_| stream)
+        };
+        match begun.await {
+            Ok(stream) => return (token, stream),
+            // On a busy machine, the token can expire before its first use.
+            Err(status) => assert_eq!(status.code(), Code::Unauthenticated),
+        }
+    }
+}
+
+/// Starts a server with more data than the buffers of a stream hold.
+async fn start_filled(binary: &Path, tokens: &str) -> Server {
+    let args = [format!("--auth-token={tokens}"), "--bcrypt-cost=4".into()];
+    let server = start(binary, &args);
+    let (mut clients, value) = (Clients::new(&server.url()), "v".repeat(100_000));
+    for number in 0..80 {
+        clients.put(&format!("k{number}"), &value).await.unwrap();
+    }
+    server
+}
+
+async fn drain(mut stream: Streaming<pb::RangeStreamResponse>) -> Result<(), Status> {
+    while stream.message().await?.is_some() {}
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn range_stream_outlives_its_token() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, b"secret").unwrap();
+    let path = key.path().display();
+    let tokens = format!("jwt,sign-method=HS256,priv-key={path},ttl=1s");
+    for binary in need!(both_binaries()) {
+        let server = start_filled(&binary, &tokens).await;
+        let root = enable_auth(&server).await;
+        let scenario = async {
+            let (token, stream) = begin_stream(&server, "root").await;
+            let mut probe = root.with(Credentials::token(&token));
+            while probe.get("k", 0).await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            drain(stream).await
+        };
+        let result = tokio::time::timeout(wait::TIMEOUT, scenario).await.unwrap();
+        assert_eq!(outcome(result), "done", "{binary:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn range_stream_ends_when_its_permission_is_revoked() {
+    let server = start_filled(&own::etcd(), "simple").await;
+    let mut root = enable_auth(&server).await;
+    add_user(&mut root, "alice").await;
+    grant_role(&mut root, "alice", "root").await.unwrap();
+    let (_, stream) = begin_stream(&server, "alice").await;
+    let (name, role) = ("alice".into(), "root".into());
+    let request = pb::AuthUserRevokeRoleRequest { name, role };
+    root.auth.user_revoke_role(request).await.unwrap();
+    let result = outcome(drain(stream).await);
+    // The second error is that of a read that overlaps with the change.
+    let errors = ["permission denied", "revision of auth store is old"];
+    assert!(errors.iter().any(|it| result.ends_with(it)), "{result}");
 }
