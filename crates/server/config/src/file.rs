@@ -1,7 +1,7 @@
 //! Options from a configuration file.
 
 use go_compat::{os_error, parse_duration};
-use logging::Record;
+use logging::{Level, Record};
 use serde_json::{Map, Number, Value as Json};
 
 use crate::removed::Occurrence;
@@ -68,7 +68,7 @@ pub(crate) fn apply(
 ) -> Result<Vec<Occurrence>, FileError> {
     let content =
         content.map_err(|e| FileError::Invalid(format!("open {path}: {}", os_error(&e))))?;
-    let mut root = match parse_yaml(&content).map_err(FileError::Invalid)? {
+    let mut root = match parse_yaml(&content, records).map_err(FileError::Invalid)? {
         Json::Null => return Ok(Vec::new()),
         Json::Object(root) => root,
         other => {
@@ -209,8 +209,8 @@ fn store(found: &Found<'_>, settings: &mut Settings) -> Result<(), FileError> {
 
 /// Parses YAML, which includes JSON, with the rules of etcd's library: the last duplicate key wins,
 /// `yes` and `on` are booleans, numbers with a leading 0 are octal, and only the first document is
-/// read.
-fn parse_yaml(content: &[u8]) -> Result<Json, String> {
+/// read. Adds a warning to `records` if a later one has content.
+fn parse_yaml(content: &[u8], records: &mut Vec<Record>) -> Result<Json, String> {
     let content = go_compat::decode_bom(content);
     let text = std::str::from_utf8(&content).map_err(|error| {
         let valid = &content[..error.valid_up_to()];
@@ -219,7 +219,12 @@ fn parse_yaml(content: &[u8]) -> Result<Json, String> {
             "error converting YAML to JSON: yaml: line {line}: the file is neither UTF-8 nor UTF-16 with a byte-order mark"
         )
     })?;
-    let text = first_document(text);
+    let (text, ignored) = text.split_at(first_document(text).len());
+    if let Some(offset) = ignored.lines().position(has_content) {
+        let message = "ignored keys after the first document in the configuration file";
+        let line = text.lines().count() + offset + 1;
+        records.push(Record::new(Level::Warn, message).field("line", line));
+    }
     if text.trim().is_empty() {
         return Ok(Json::Null);
     }
@@ -233,6 +238,12 @@ fn parse_yaml(content: &[u8]) -> Result<Json, String> {
         let line = line.strip_prefix("error: ").unwrap_or(line);
         format!("error converting YAML to JSON: yaml: {line}")
     })
+}
+
+/// Returns whether a line has more than a document marker, a directive or a comment.
+fn has_content(line: &str) -> bool {
+    let rest = line.trim_start_matches(['-', '.']).trim_start();
+    !rest.is_empty() && !rest.starts_with(['#', '%'])
 }
 
 /// Returns the text before the `---` or `...` line that ends the first document.
@@ -468,6 +479,19 @@ mod tests {
         }
         assert!(!read("---\n---\nname: m2\n").unwrap().is_set("name"));
         assert_eq!(read("name: ---x").unwrap().text(table::NAME), "---x");
+    }
+
+    #[test]
+    fn warns_about_keys_after_the_first_document() {
+        for (text, warnings) in [
+            ("---\nname: a\n--- # end\n\n...\n", 0),
+            ("name: a\n---\nmax-wals: 1\nname: b\n", 1),
+            ("---\n--- {name: a}", 1),
+        ] {
+            let mut records = Vec::new();
+            parse_yaml(text.as_bytes(), &mut records).unwrap();
+            assert_eq!(records.len(), warnings, "{text:?}");
+        }
     }
 
     #[test]

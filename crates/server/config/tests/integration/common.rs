@@ -23,6 +23,8 @@ pub const LATE_FAILURE: &str = "--auto-compaction-retention=abc";
 
 /// A warning that etcd does not log.
 pub const UNKNOWN_KEY: &str = "ignored unknown key in the configuration file";
+/// The warning about keys after a `---`, which etcd does not log.
+const LATER_DOCUMENT: &str = "ignored keys after the first document in the configuration file";
 
 pub const VERSION: Version<'_> = Version {
     release: api::RELEASE,
@@ -116,7 +118,7 @@ pub fn run_stele(etcd: &Path, (args, variables): Case<'_>) -> Outcome {
 }
 
 pub fn observe(outcome: &Outcome) -> Observed {
-    let is_shared = |record: &&Record| record.message() != UNKNOWN_KEY;
+    let is_shared = |record: &&Record| ![UNKNOWN_KEY, LATER_DOCUMENT].contains(&record.message());
     match outcome {
         Outcome::Run(start) => Observed {
             code: 0,
