@@ -152,6 +152,7 @@ pub(crate) async fn reload(limits: Arc<PrefixLimits>) {
         rules = limits.rules.load().list.len(),
         "loaded the prefix limits"
     );
+    limits.rules.load().warn_about_unused_exemptions();
     let mut handled = Ok(limits.rules.load().source.clone());
     let mut previous = handled.clone();
     while !limits.member.is_stopping() {
@@ -182,6 +183,7 @@ impl PrefixLimits {
         self.status.lock().file_error = rules.as_ref().err().cloned();
         match rules {
             Ok(rules) => {
+                rules.warn_about_unused_exemptions();
                 let count = rules.list.len();
                 self.rules.store(Arc::new(rules));
                 tracing::info!(path, rules = count, "reloaded the prefix limits");

@@ -74,6 +74,31 @@ impl Rules {
         rule.mode != Mode::Exempt && !self.list.iter().any(overrides)
     }
 
+    /// Warns about each `exempt` rule that shares no scope with a more general limit. Its keys still
+    /// count towards the limits of the prefixes above it, which its author may not expect.
+    pub fn warn_about_unused_exemptions(&self) {
+        for rule in &self.list {
+            if rule.mode == Mode::Exempt && !self.overrides_a_limit(rule) {
+                let (prefix, depth) = (&rule.prefix, rule.depth);
+                tracing::warn!(prefix, depth, "an exempt rule overrides no prefix limit");
+            }
+        }
+    }
+
+    fn overrides_a_limit(&self, rule: &Rule) -> bool {
+        // The names of children do not matter, but a slash right after the prefix can add a level.
+        let children = "x/".repeat(rule.depth.into());
+        let keys = ["", "/"].map(|slash| format!("{}{slash}{children}", rule.prefix));
+        let mut scopes = keys.iter().filter_map(|key| rule.scope_of(key.as_bytes()));
+        scopes.any(|scope| {
+            self.list.iter().any(|other| {
+                other.mode != Mode::Exempt
+                    && other.prefix.len() < rule.prefix.len()
+                    && other.scope_of(scope) == Some(scope)
+            })
+        })
+    }
+
     /// Returns the limited scopes that contain `key`, each with its rule.
     pub fn scopes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a Rule)> {
         let scopes = self

@@ -118,6 +118,23 @@ fn each_child_has_its_own_limit_unless_a_rule_overrides_it() {
 }
 
 #[test]
+fn an_exempt_rule_that_overrides_nothing_is_logged() {
+    let limits = Limits::new(
+        "limits:
+          - {prefix: /r/, depth: 2, max-keys: 2}
+          - {prefix: /r/a/b/, mode: exempt}
+          - {prefix: /r/c/, depth: 1, mode: exempt}
+          - {prefix: /r/d/, mode: exempt}",
+    );
+    let (server, _) = limits.start(&[]);
+    let warning = "an exempt rule overrides no prefix limit";
+    server.wait_for_log(&format!(r#"{warning}","prefix":"/r/d/""#));
+    assert_eq!(server.log().matches(warning).count(), 1);
+    limits.write("limits: [{prefix: /r/, max-keys: 2}, {prefix: /r/e/, mode: exempt}]");
+    server.wait_for_log(&format!(r#"{warning}","prefix":"/r/e/""#));
+}
+
+#[test]
 fn a_prefix_at_its_byte_limit_admits_only_slight_growth() {
     let limits = Limits::new("limits: [{prefix: /, depth: 2, max-bytes: 10kB}]");
     let (_server, ctl) = limits.start(&[]);
