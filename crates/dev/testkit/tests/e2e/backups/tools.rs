@@ -148,9 +148,10 @@ async fn history_and_diff_bring_a_prefix_back() {
         .ok();
     shell(&script, &server);
     assert_eq!([dump(), value(&server, "other")], [before, String::new()]);
-    // A second run overwrites nothing that has changed since.
+    // A second run overwrites nothing that has changed since, and exits with an error.
     put(&server, &["app/plain", "newer"]);
-    assert!(!shell(&script, &server).contains("SUCCESS"));
+    let output = shell(&format!("(\n{script}) || echo status $?"), &server);
+    assert_eq!(output, "FAILURE\n".repeat(4) + "status 1\n");
 }
 
 #[test]

@@ -190,15 +190,16 @@ impl Recovery {
         self.warn(call, puts.notes.warning())?;
         write!(call.out, "{}", puts.notes)?;
         let keys = puts.order.iter().map(|at| &self.lost[*at]);
-        if options.is_namespace && !puts.order.is_empty() {
-            let namespace_key = self.namespace().map(|pair| pair.key);
-            return Ok(script::print_for_namespace(
-                &mut call.out,
-                keys,
-                namespace_key,
-            )?);
+        if puts.order.is_empty() {
+            return Ok(());
         }
-        Ok(script::print(&mut call.out, keys)?)
+        let namespace_key = if options.is_namespace {
+            writeln!(call.out, "{}", script::NAMESPACE_ADVICE)?;
+            self.namespace().map(|pair| pair.key)
+        } else {
+            None
+        };
+        Ok(script::print(&mut call.out, keys, namespace_key)?)
     }
 
     fn warn(&self, call: &mut Invocation, about_keys: Option<String>) -> Result<(), Failure> {

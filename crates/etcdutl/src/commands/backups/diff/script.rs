@@ -5,28 +5,23 @@ use std::io::{self, Write};
 use backup::read::Difference;
 use go_compat::quote_bytes;
 
-const NAMESPACE_PREAMBLE: &str = r#"# Stop the controller manager and this namespace's operators before you run this script.
-unset ETCDCTL_WRITE_OUT
+/// The comment above the script for a namespace.
+pub(super) const NAMESPACE_ADVICE: &str =
+    "# Stop the controller manager and this namespace's operators before you run this script.";
+
+const PREAMBLE: &str = r#"unset ETCDCTL_WRITE_OUT
 failed=0
 fail() { echo FAILURE; printf 'Not written: %s\n' "$1" >&2; failed=1; }
 "#;
 
-/// Prints one command for each key.
-pub(super) fn print<'a>(
-    out: &mut impl Write,
-    mut keys: impl Iterator<Item = &'a Difference>,
-) -> io::Result<()> {
-    keys.try_for_each(|difference| print_command(out, difference, "", ""))
-}
-
 /// Prints a script that names each key that it could not write, and then fails. It writes no object
 /// unless `namespace_key` exists, because nothing would ever delete that object.
-pub(super) fn print_for_namespace<'a>(
+pub(super) fn print<'a>(
     out: &mut impl Write,
     keys: impl Iterator<Item = &'a Difference>,
     namespace_key: Option<&[u8]>,
 ) -> io::Result<()> {
-    out.write_all(NAMESPACE_PREAMBLE.as_bytes())?;
+    out.write_all(PREAMBLE.as_bytes())?;
     for difference in keys {
         let name = quote_bytes(&difference.key).replace('\'', r"'\''");
         let pipeline = format!(" | grep -x SUCCESS || fail '{name}'");
