@@ -1,4 +1,4 @@
-//! Log compaction, and the entries that it keeps for the receiver of a snapshot.
+//! Log compaction, and the entries that are kept for lagging members.
 
 use std::time::Duration;
 
@@ -91,7 +91,22 @@ impl Core {
         retained
             .filter(|index| index + 1 >= log.first())
             .chain(self.matched_in_log())
+            .chain(self.possibly_needed_after())
             .fold(log.snapshot_index(), u64::min)
+    }
+
+    /// Returns the index after which entries are kept for members whose progress is unknown.
+    fn possibly_needed_after(&self) -> Option<u64> {
+        let (raft, log) = (&self.node.raft, self.node.store());
+        if raft.state != StateRole::Leader {
+            // This member may be the next leader. Usually no member lags, so the size is limited.
+            return Some(log.recent_after());
+        }
+        // A member that has acknowledged nothing in this term needs the term's first entry.
+        let base = log.first() - 1;
+        let is_unknown = (raft.prs().iter())
+            .any(|(id, progress)| progress.matched == 0 && !self.retained.contains_key(id));
+        (is_unknown && log.term_at(base) < Some(raft.term)).then_some(base)
     }
 
     /// Keeps the entries after the snapshot that `message` requests.

@@ -265,3 +265,26 @@ fn window_starts_small_after_every_probe() {
     // The stream breaks, and a response that was in transit then counts as that to a probe.
     assert_eq!(acknowledge_up_to(17, true), [18, 19]);
 }
+
+#[test]
+fn new_leader_keeps_entries_for_a_silent_member_while_they_can_help_it() {
+    let mut core = leader_with(config(), &[1, 2, 3], &[]);
+    write_without_follower(&mut core, 45);
+    core.compact_to(5);
+    assert!(core.needed_after() <= 10);
+    write(&mut core, 30);
+    assert!(core.needed_after() + 20 > core.committed());
+}
+
+#[test]
+fn follower_keeps_a_few_segments_for_members_that_it_may_lead() {
+    let mut core = Core::new(Config::new(1), start(members(&[1, 2, 3], &[])), 1).unwrap();
+    let data = bytes::Bytes::from(vec![0; 1_000_000]);
+    for index in 10..1000 {
+        let mut append = append(index, index + 1, index + 1);
+        append.entries[0].data = data.clone();
+        core.step(append).unwrap();
+        settle(&mut core);
+        assert!((index.min(192)..270).contains(&(index - core.needed_after())));
+    }
+}

@@ -5,6 +5,8 @@ use std::time::Duration;
 use testkit::grpc::Clients;
 use testkit::{Builder, Cluster, Server, own};
 
+use super::corruption::{eventually, put};
+
 /// The smallest budget, which keeps 16 MiB of entries in memory.
 const SMALL_BUDGET: &str = "--memory-budget-bytes=67108864";
 
@@ -112,4 +114,36 @@ async fn member_is_ready_as_soon_as_it_has_applied_its_snapshot() {
     cluster.servers[1].restart().unwrap();
     cluster.servers[1].wait_for_log("applied snapshot");
     cluster.servers[1].wait_for_log("published local member");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_change_costs_a_lagging_member_no_snapshot() {
+    let args = [
+        SMALL_BUDGET,
+        "--snapshot-count=20",
+        "--snapshot-catchup-entries=150",
+    ];
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &args);
+    // The log must be compacted, or it would reach back to a member without any entries.
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for _ in 0..100 {
+        put(&mut clients, "small", "v").await;
+    }
+    cluster.move_leader(0).await;
+    cluster.assert_same_keys().await;
+    cluster.servers[2].stop();
+    // Member 1 takes snapshots in its second segment, as a follower and then as the leader.
+    let large = "v".repeat(1_000_000);
+    for _ in 0..66 {
+        eventually(async || clients.delete(&large).await).await;
+    }
+    for leader in [0, 1] {
+        cluster.move_leader(leader).await;
+        for _ in 0..25 {
+            put(&mut clients, "small", "v").await;
+        }
+    }
+    cluster.servers[2].restart().unwrap();
+    cluster.assert_same_keys().await;
+    assert!(!cluster.servers[2].log().contains("applying snapshot"));
 }
