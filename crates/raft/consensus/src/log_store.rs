@@ -101,7 +101,10 @@ impl LogStore for WalStore {
     }
 
     fn release_received(&mut self, index: u64) -> Result<(), StoreError> {
-        Ok(self.snapshotter.release_db_before(index)?)
+        if let Err(error) = self.snapshotter.release_db_before(index) {
+            tracing::warn!(%error, "failed to remove databases of earlier snapshots");
+        }
+        Ok(())
     }
 
     fn idle(&mut self) -> Result<(), StoreError> {

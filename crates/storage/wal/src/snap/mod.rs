@@ -201,7 +201,7 @@ impl Snapshotter {
     }
 
     /// Deletes received databases that are older than the snapshot at `index`. They will never be
-    /// installed.
+    /// installed, so one that cannot be deleted is only logged.
     pub fn release_db_before(&self, index: u64) -> Result<(), Error> {
         for entry in self.fs.read_dir(&self.dir).at(&self.dir)? {
             let Some(found) = entry.name.strip_suffix(".snap.db") else {
@@ -211,7 +211,13 @@ impl Snapshotter {
                 Some(found) if found < index => {
                     tracing::info!(path = entry.name, "found orphaned .snap.db file; deleting");
                     let path = self.dir.join(&entry.name);
-                    self.fs.remove_file(&path).at(&path)?;
+                    // The periodic purge or the apply thread may have been faster.
+                    if let Err(error) = self.fs.remove_file(&path)
+                        && error.kind() != std::io::ErrorKind::NotFound
+                    {
+                        let path = entry.name;
+                        tracing::error!(path, %error, "failed to remove orphaned .snap.db file");
+                    }
                 }
                 Some(_) => {}
                 None => tracing::error!(path = entry.name, "failed to parse index from filename"),
