@@ -13,7 +13,7 @@ use wal::snap::Snapshotter;
 
 use super::files::Files;
 use super::wiped::LostVolume;
-use super::{DataDir, DeferredScan};
+use super::{DataDir, DatabaseLock, DeferredScan};
 use crate::StartError;
 
 /// The inputs of a bootstrap.
@@ -142,11 +142,14 @@ impl Bootstrap<'_> {
     /// Like [`Bootstrap::run`], but a `placement` overrides the flags of a member without a WAL.
     pub fn run_with(&self, placement: Option<Placement>) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
+        let timeout = self.config.backend.lock_timeout;
+        let lock = DatabaseLock::acquire(self.fs.as_ref(), &dirs, timeout)?;
         dirs.prepare(self.fs.as_ref())?;
         super::checks::not_diverged(self.fs.as_ref(), &dirs, self.config.integrity_report_only)?;
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
         let origin = self.origin(initialized, placement)?;
         let files = Files::inspect(self, dirs, initialized)?;
+        drop(lock);
         let (backend, db) = files.open_database(&origin)?;
         tracing::info!("bootstrapping raft");
         let mut identity = files.identity(&origin, &backend)?;
@@ -158,11 +161,11 @@ impl Bootstrap<'_> {
             // `etcdutl recover`, or a start that was cut short, may have logged the removals.
             identity.start.forced_out = identity.membership.conf_state().voters;
         }
-        if identity.wal.wants_snapshot() {
+        if let Some(index) = identity.wal.wants_snapshot_at() {
             let applied = backend.position().map_or(0, |position| position.index);
             identity
                 .snapshot_at
-                .get_or_insert(applied.saturating_add(1));
+                .get_or_insert(index.max(applied.saturating_add(1)));
         }
         tracing::info!("bootstrap successfully");
         let peers = match origin {

@@ -199,7 +199,7 @@ impl<'a> Files<'a> {
         config.bbolt.writeback_chunk_bytes = NonZeroUsize::new(1 << 20);
         config.bbolt.no_freelist_sync = !stores_freelist;
         config.bbolt.no_sync = options.unsafe_no_fsync;
-        config.bbolt.lock_timeout = options.backend.lock_timeout;
+        config.bbolt.lock_timeout = Some(super::lock::HANDOVER_TIMEOUT);
         config.bbolt.mlock = options.memory_mlock;
         config.observer = Some(Arc::clone(&self.bootstrap.observers.backend));
         config.bbolt.max_scan_at_open_bytes = self.max_scan_at_open_bytes();

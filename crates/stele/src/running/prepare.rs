@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use auto_join::{Arrival, Record};
-use bootstrap::{Boot, Bootstrap, DataDir, Observers, StartError};
+use bootstrap::{Boot, Bootstrap, DataDir, DatabaseLock, Observers, StartError};
 use config::Config;
 use disk::Fs;
 use initial_auth::Seed;
@@ -56,6 +56,9 @@ impl Prepared {
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         process::connection_limit()?;
         telemetry::log(&configured);
+        // Auto-join reads the directory, and may move it, before the bootstrap takes the lock.
+        let timeout = configured.backend.lock_timeout;
+        drop(DatabaseLock::acquire(fs.as_ref(), &dirs, timeout)?);
         if !wal::exists(fs.as_ref(), &dirs.wal) {
             port_zero::check_new_member(&configured)?;
             initial_members::prepare(&mut configured, abort)?;

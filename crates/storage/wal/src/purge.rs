@@ -12,6 +12,7 @@ use disk::{Fs, LockKind, OpenOptions};
 
 use crate::Error;
 use crate::error::WithPath;
+use crate::names::SegmentName;
 
 /// Deletes the oldest segments until `keep` remain (`--max-wals`); 0 keeps all. Locked segments are
 /// kept. Returns the deleted paths.
@@ -24,11 +25,18 @@ pub fn is_short(fs: &dyn Fs, dir: &Path, min_free: u64) -> bool {
     min_free > 0 && fs.free_space(dir).is_ok_and(|free| free < min_free)
 }
 
-/// Returns whether an extra snapshot should release segments: space is short, but suffices for the
-/// snapshot, whose failure would stop the member.
-pub fn wants_snapshot(fs: &dyn Fs, dir: &Path, min_free: u64) -> bool {
+/// Returns the lowest index at which an extra snapshot frees a segment, if space is short. It must
+/// still suffice for the snapshot, whose failure would stop the member.
+///
+/// An earlier snapshot only does harm: after a restart, followers cannot get the entries before it.
+pub fn wants_snapshot_at(fs: &dyn Fs, dir: &Path, min_free: u64) -> Option<u64> {
     const SNAPSHOT_ROOM_BYTES: u64 = 1 << 20;
-    is_short(fs, dir, min_free) && !is_short(fs, dir, SNAPSHOT_ROOM_BYTES)
+    if !is_short(fs, dir, min_free) || is_short(fs, dir, SNAPSHOT_ROOM_BYTES) {
+        return None;
+    }
+    let entries = fs.read_dir(dir).ok()?;
+    let mut segments = entries.iter().filter_map(|it| SegmentName::parse(&it.name));
+    segments.nth(1)?.index.checked_add(1)
 }
 
 /// Deletes the oldest segments until `min_free` bytes are free or a locked segment is next.

@@ -333,10 +333,9 @@ impl Wal {
         min_free_bytes(&self.options)
     }
 
-    /// Returns whether disk space is short, and a snapshot could release a segment.
-    pub fn wants_snapshot(&self) -> bool {
-        self.segments.len() > 1
-            && purge::wants_snapshot(self.fs.as_ref(), &self.dir, self.min_free_bytes())
+    /// See [`purge::wants_snapshot_at`].
+    pub fn wants_snapshot_at(&self) -> Option<u64> {
+        purge::wants_snapshot_at(self.fs.as_ref(), &self.dir, self.min_free_bytes())
     }
 
     fn make_room(&self) {

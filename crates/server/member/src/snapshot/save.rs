@@ -28,7 +28,7 @@ pub struct Snapshots {
     writer: Arc<Writer>,
     /// Size of the entries that were applied since the last check of the WAL's disk.
     unchecked_bytes: usize,
-    /// Set by a check that has found disk space short.
+    /// Set by a check that has found disk space short, and a segment to release.
     is_disk_short: Arc<AtomicBool>,
 }
 
@@ -56,9 +56,9 @@ impl Snapshots {
         self.unchecked_bytes += bytes;
     }
 
-    /// Forces snapshots while disk space is short, because only a snapshot releases WAL segments.
+    /// Forces a snapshot if disk space is short and it would release a WAL segment.
     /// The check runs on another thread, so its result applies to a later batch.
-    fn force_if_disk_is_short(&mut self, member: &Member) {
+    fn force_if_disk_is_short(&mut self, member: &Member, applied: u64) {
         if self.is_disk_short.load(Ordering::Relaxed) {
             self.is_disk_short.store(false, Ordering::Relaxed);
             self.plan.force();
@@ -66,7 +66,8 @@ impl Snapshots {
         if self.unchecked_bytes >= BYTES_PER_DISK_CHECK {
             self.unchecked_bytes = 0;
             let (space, is_short) = (Arc::clone(&member.space), Arc::clone(&self.is_disk_short));
-            let check = async move { is_short.store(space.wants_snapshot(), Ordering::Relaxed) };
+            let check =
+                async move { is_short.store(space.wants_snapshot(applied), Ordering::Relaxed) };
             member.runtime.spawn(Box::pin(check));
         }
     }
@@ -90,7 +91,7 @@ impl Snapshots {
         conf_state: &ConfState,
         applied: u64,
     ) {
-        self.force_if_disk_is_short(member);
+        self.force_if_disk_is_short(member, applied);
         let due = self.plan.is_due(applied);
         let position = machine.position_at(applied).filter(|_| due);
         // A forced snapshot cannot be deferred to the next batch, because an idle cluster has none.

@@ -188,3 +188,37 @@ async fn graceful_stop_during_a_failover_leaves_no_waiter() {
     });
     until_waiters(&observer, 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn received_database_that_cannot_be_deleted_is_only_logged() {
+    let builder = Server::builder(own::etcd()).arg("--snapshot-count=1");
+    let server = builder.start().unwrap();
+    let snap = server.data_dir().join("member/snap");
+    let [stuck, later] = [1, 2].map(|index| snap.join(format!("{index:016x}.snap.db")));
+    std::fs::create_dir(stuck).unwrap();
+    std::fs::write(&later, "").unwrap();
+    let mut writer = clients(&server);
+    eventually(async || {
+        put(&mut writer, "k", "v").await;
+        (!later.exists()).then_some(()).ok_or("not deleted")
+    })
+    .await;
+    server.wait_for_log("failed to remove orphaned .snap.db file");
+    put(&mut writer, "k", "v").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_neither_reads_nor_cleans_a_directory_until_its_predecessor_has_exited() {
+    let mut first = Server::fresh(own::etcd());
+    let member = first.data_dir().join("member");
+    let transfer = member.join("snap/tmp1");
+    std::fs::write(&transfer, "").unwrap();
+    let builder = Server::builder(own::etcd()).data_dir(first.data_dir());
+    let mut second = builder.spawn();
+    second.wait_for_log("db file is flocked by another process");
+    assert!(transfer.exists());
+    std::fs::write(member.join("differs"), "found during the wait").unwrap();
+    first.kill();
+    assert!(second.wait_exit(wait::TIMEOUT).is_some());
+    assert!(second.log().contains("found during the wait"));
+}
