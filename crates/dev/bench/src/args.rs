@@ -3,16 +3,23 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::pair::{Side, order};
 
 /// Benchmarks Stele and etcd side by side.
 #[derive(Clone, Debug, Parser)]
-#[command(version)]
+#[command(
+    version,
+    args_override_self = true,
+    args_conflicts_with_subcommands = true
+)]
 pub struct Args {
+    /// What to do instead of printing a report.
+    #[command(subcommand)]
+    pub command: Option<Command>,
     /// Path of the Stele server binary.
-    #[arg(long, default_value = "target/release/etcd")]
+    #[arg(long, global = true, default_value = "target/release/etcd")]
     pub ours: PathBuf,
     /// Path of the server to compare with. Defaults to etcd 3.7 from `interop/`.
     #[arg(long)]
@@ -47,6 +54,9 @@ pub struct Args {
     /// Seconds of writes that precede a run of the kubernetes section, at ten times their rate.
     #[arg(long)]
     pub history: Option<u64>,
+    /// Maximum number of nodes in the kubernetes section, whatever a row's name says.
+    #[arg(long)]
+    pub max_nodes: Option<u32>,
     /// Puts per second in the tails section.
     #[arg(long, default_value_t = 3000)]
     pub rate: u32,
@@ -62,6 +72,12 @@ pub struct Args {
     /// Number of keys with small values in the scale section.
     #[arg(long, default_value_t = 20_000_000)]
     pub small_keys: usize,
+    /// Omit the Kubernetes profile, which adds its own keys, from the scale section.
+    #[arg(long)]
+    pub skip_profile: bool,
+    /// Omit the clusters with both servers from the failovers.
+    #[arg(long)]
+    pub unmixed: bool,
     /// Number of clusters that run at once in the degraded section; a third as many for link faults,
     /// and half as many for failovers.
     #[arg(long, default_value_t = 18)]
@@ -83,6 +99,13 @@ pub struct Args {
     /// Write all measurements to this file as JSON.
     #[arg(long)]
     pub json: Option<PathBuf>,
+}
+
+/// A subcommand.
+#[derive(Clone, Debug, Subcommand)]
+pub enum Command {
+    /// Measure the published figures, and rewrite them in the README and the manual.
+    Figures(crate::figures::Options),
 }
 
 /// A group of measurements.

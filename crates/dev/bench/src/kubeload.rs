@@ -1,13 +1,19 @@
 //! Runner for `interop/kubeload`, which sends a Kubernetes cluster's requests with etcd's Go client.
 
 use std::io::{BufRead as _, BufReader};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde::Deserialize;
-use testkit::{Server, guard, interop};
+use testkit::{Server, Skip, guard, interop};
 
 use crate::{Error, process};
+
+/// Built once, because Go links it again on every build.
+static BINARY: LazyLock<Result<PathBuf, Skip>> =
+    LazyLock::new(|| interop::build_go_binary("kubeload"));
 
 /// The result of a run. Latencies are in milliseconds and count from when a write was due.
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -36,7 +42,7 @@ pub struct Outcome {
 /// Runs the load against the members of one cluster.
 pub fn run(servers: &[Server], time: Duration, flags: &[String]) -> Result<Outcome, Error> {
     let urls: Vec<String> = servers.iter().map(Server::url).collect();
-    let mut child = Command::new(interop::build_go_binary("kubeload")?)
+    let mut child = Command::new(BINARY.clone()?)
         .arg(format!("--endpoints={}", urls.join(",")))
         .arg(format!("--duration={}ms", time.as_millis()))
         .args(flags)

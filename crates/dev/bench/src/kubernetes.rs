@@ -33,17 +33,18 @@ const NOTE: &str = "For N nodes: N keys of 480 B rewritten every 10 s; N of 7 KB
 
 /// What [`Variant::SlowSyncs`] adds to each sync: about the time that a cloud volume takes.
 const SYNC_DELAY: Duration = Duration::from_millis(2);
-/// Time at the real rate between the history and the measured period, in which the servers release
-/// what they needed for the higher rate.
-const SETTLE_TIME: Duration = Duration::from_secs(10);
+/// Maximum time at the real rate between the history and the measured period, in which the servers
+/// release what they needed for the higher rate.
+const MAX_SETTLE_TIME: Duration = Duration::from_secs(10);
 
-const UNTIL_1_37: &[&str] = &["--nodes=5000"];
-const SINCE_1_38: &[&str] = &["--nodes=5000", "--prev-kv=false", "--reads=500"];
-const HEARTBEATS: &[&str] = &["--nodes=100000", "--kinds=leases,events"];
+const UNTIL_1_37: &[&str] = &[];
+const SINCE_1_38: &[&str] = &["--prev-kv=false", "--reads=500"];
+const HEARTBEATS: &[&str] = &["--kinds=leases,events"];
 
 /// A cluster and its load.
 struct Setup {
     name: &'static str,
+    nodes: u32,
     members: usize,
     variant: Variant,
     load: &'static [&'static str],
@@ -60,29 +61,32 @@ enum Variant {
 }
 
 #[rustfmt::skip]
-const SETUPS: [Setup; 11] = [
-    Setup::new("5,000 nodes, one member", 1, Variant::Plain, UNTIL_1_37),
-    Setup::new("5,000 nodes, one member, mutual TLS", 1, Variant::MutualTls, UNTIL_1_37),
-    Setup::new("5,000 nodes, one member, 2 ms syncs", 1, Variant::SlowSyncs, UNTIL_1_37),
-    Setup::new("5,000 nodes, three members", 3, Variant::Plain, UNTIL_1_37),
-    Setup::new("5,000 nodes, three members, mutual TLS", 3, Variant::MutualTls, UNTIL_1_37),
-    Setup::new("5,000 nodes, three members, 2 ms syncs", 3, Variant::SlowSyncs, UNTIL_1_37),
-    Setup::new("1.38, one member", 1, Variant::Plain, SINCE_1_38),
-    Setup::new("1.38, one member, 2 ms syncs", 1, Variant::SlowSyncs, SINCE_1_38),
-    Setup::new("1.38, three members", 3, Variant::Plain, SINCE_1_38),
-    Setup::new("1.38, three members, 2 ms syncs", 3, Variant::SlowSyncs, SINCE_1_38),
-    Setup::new("100,000 nodes, heartbeats and events", 1, Variant::Plain, HEARTBEATS),
+const SETUPS: [Setup; 12] = [
+    Setup::new("1,500 nodes, three members", 1500, 3, Variant::Plain, UNTIL_1_37),
+    Setup::new("5,000 nodes, one member", 5000, 1, Variant::Plain, UNTIL_1_37),
+    Setup::new("5,000 nodes, one member, mutual TLS", 5000, 1, Variant::MutualTls, UNTIL_1_37),
+    Setup::new("5,000 nodes, one member, 2 ms syncs", 5000, 1, Variant::SlowSyncs, UNTIL_1_37),
+    Setup::new("5,000 nodes, three members", 5000, 3, Variant::Plain, UNTIL_1_37),
+    Setup::new("5,000 nodes, three members, mutual TLS", 5000, 3, Variant::MutualTls, UNTIL_1_37),
+    Setup::new("5,000 nodes, three members, 2 ms syncs", 5000, 3, Variant::SlowSyncs, UNTIL_1_37),
+    Setup::new("1.38, one member", 5000, 1, Variant::Plain, SINCE_1_38),
+    Setup::new("1.38, one member, 2 ms syncs", 5000, 1, Variant::SlowSyncs, SINCE_1_38),
+    Setup::new("1.38, three members", 5000, 3, Variant::Plain, SINCE_1_38),
+    Setup::new("1.38, three members, 2 ms syncs", 5000, 3, Variant::SlowSyncs, SINCE_1_38),
+    Setup::new("100,000 nodes, heartbeats and events", 100_000, 1, Variant::Plain, HEARTBEATS),
 ];
 
 impl Setup {
     const fn new(
         name: &'static str,
+        nodes: u32,
         members: usize,
         variant: Variant,
         load: &'static [&'static str],
     ) -> Self {
         Self {
             name,
+            nodes,
             members,
             variant,
             load,
@@ -119,7 +123,7 @@ impl TlsFlags {
 /// Runs each setup on a new cluster of each side in turn.
 pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = format!(
-        "{NOTE} With 5,000 nodes, {:?} of history precede the run.",
+        "{NOTE} With up to 5,000 nodes, {:?} of history precede the run.",
         args.history()
     );
     let mut table = Table::new("Kubernetes", note, &COLUMNS);
@@ -149,10 +153,13 @@ fn measure(
     let paths = vec![binaries.of(side); setup.members];
     let mut flags = binaries.flags(side);
     let mut load: Vec<String> = setup.load.iter().map(ToString::to_string).collect();
+    let nodes = setup.nodes.min(args.max_nodes.unwrap_or(u32::MAX));
+    load.push(format!("--nodes={nodes}"));
     // The heartbeats saturate etcd at their real rate, so they cannot be written faster.
     if setup.load != HEARTBEATS && !args.history().is_zero() {
         load.push(format!("--history={}s", args.history().as_secs()));
-        load.push(format!("--warmup={}s", SETTLE_TIME.as_secs()));
+        let settle_time = MAX_SETTLE_TIME.min(args.history() / 5);
+        load.push(format!("--warmup={}ms", settle_time.as_millis()));
     }
     let cluster = match setup.variant {
         Variant::Plain => Cluster::start(&paths, &flags),

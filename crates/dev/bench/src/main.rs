@@ -25,6 +25,8 @@
 //! * `growth`: the cost of every request and background job at two sizes;
 //! * `scale`: loading, maintaining and restarting a very large database.
 //!
+//! `bench figures` runs a selection of these, and writes the results into the documentation.
+//!
 //! The servers are killed however this process exits (`testkit::guard`).
 //!
 //! The Markdown report goes to standard output and progress to standard error. `--json` also writes
@@ -39,6 +41,7 @@ mod cluster;
 mod database;
 mod degraded;
 mod fairness;
+mod figures;
 mod follower;
 mod growth;
 mod idle;
@@ -67,7 +70,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::args::{Args, Section};
+use crate::args::{Args, Command, Section};
 use crate::report::Report;
 
 /// Why a measurement failed.
@@ -99,6 +102,12 @@ enum Error {
     /// An I/O operation failed.
     #[error("{0}")]
     Io(#[from] std::io::Error),
+    /// Saved results are not valid JSON.
+    #[error("{0}")]
+    Json(#[from] serde_json::Error),
+    /// The published figures are incomplete or cannot be written.
+    #[error("{0}")]
+    Figures(String),
     /// The server under measurement has exited.
     #[error("the server has exited")]
     ServerExited,
@@ -116,6 +125,9 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), Error> {
+    if let Some(Command::Figures(options)) = &args.command {
+        return figures::run(args, options);
+    }
     let binaries = pair::Binaries::find(args)?;
     let mut report = Report::new(args, &binaries);
     for section in &args.only {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::args::Args;
 use crate::pair::Binaries;
@@ -24,7 +24,7 @@ impl Column {
 }
 
 /// The measurements of one run of one workload on one server.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Run {
     /// The row name.
     pub workload: String,
@@ -239,7 +239,8 @@ fn bold(ratio: Option<f64>) -> String {
     ratio.map_or_else(String::new, |r| format!("**{r:.2}**"))
 }
 
-fn median(mut values: Vec<f64>) -> Option<f64> {
+/// Returns the median, unless there are no values.
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let n = values.len();
     match n {
@@ -300,7 +301,7 @@ impl Report {
 }
 
 /// Describes the processor, core count and kernel.
-fn machine() -> String {
+pub fn machine() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info
         .lines()

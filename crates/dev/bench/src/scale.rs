@@ -24,6 +24,7 @@ const COLUMNS: [Column; 5] = [
 ];
 
 const PREFIX: &str = "/registry/objects/default/";
+const PROFILE_STEP: &str = "Kubernetes profile";
 const QUOTA_FLAG: &str = "--quota-backend-bytes=34359738368";
 /// One in this many keys is rewritten before the compaction.
 const GARBAGE_RATIO: usize = 20;
@@ -45,7 +46,7 @@ const STEPS: [(&str, Step); 14] = [
     ("reading the file once", |s, _| s.read_file()),
     ("", |s, _| s.kill_and_evict()),
     ("cold start after SIGKILL", Subject::start),
-    ("Kubernetes profile", |s, _| s.kubernetes()),
+    (PROFILE_STEP, |s, _| s.kubernetes()),
     ("", |s, _| s.make_garbage()),
     ("compaction under load", |s, _| s.compact()),
     ("snapshot save", |s, _| s.save()),
@@ -75,7 +76,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         for side in args.sides() {
             check_disk_space(keys * (value_bytes + KEY_OVERHEAD_BYTES))?;
             let subject = Subject::new(binaries, *side, keys, value_bytes, args.tail_time())?;
-            run_steps(subject, *side, &mut table);
+            run_steps(args, subject, *side, &mut table);
         }
         tables.push(table);
     }
@@ -101,9 +102,12 @@ fn check_disk_space(database_bytes: usize) -> io::Result<()> {
 }
 
 /// Runs the steps until one fails.
-fn run_steps(mut subject: Subject, side: Side, table: &mut Table) {
+fn run_steps(args: &Args, mut subject: Subject, side: Side, table: &mut Table) {
     const MIB: f64 = (1 << 20) as f64;
     for (name, step) in STEPS {
+        if args.skip_profile && name == PROFILE_STEP {
+            continue;
+        }
         let pids = Mutex::new(subject.server().pid().into_iter().collect());
         let start = Instant::now();
         let (result, heap) = process::with_peak_heap(&pids, || step(&mut subject, &pids));

@@ -52,6 +52,8 @@ const COLUMNS: [Column; 9] = [
 
 /// Time until etcd has purged the WAL files of the fill, which stalls the disk for both servers.
 const WAL_PURGE_DELAY: Duration = Duration::from_secs(35);
+/// A fill of up to this size stays well within the five WAL files that etcd keeps.
+const MAX_UNPURGED_BYTES: usize = 128 << 20;
 /// How long the servers must use almost no CPU before the next measurement.
 const IDLE_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum time to wait for the servers to become idle.
@@ -87,7 +89,9 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         );
         runtime.block_on(filling)?;
     }
-    std::thread::sleep(WAL_PURGE_DELAY);
+    if args.tail_keys * background::VALUE_BYTES > MAX_UNPURGED_BYTES {
+        std::thread::sleep(WAL_PURGE_DELAY);
+    }
     for work in Work::ALL
         .into_iter()
         .filter(|work| args.matches_filter(work.name()))

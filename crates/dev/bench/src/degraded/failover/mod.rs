@@ -41,6 +41,7 @@ const NOTE: &str = "etcd's Go client sends 20 puts and 10 reads a second to thre
 pub fn run(args: &Args, binaries: &Binaries) -> Result<Table, Error> {
     let mut subjects = SUBJECTS.to_vec();
     subjects.retain(|subject| !args.ours_only || subject.name == OURS);
+    subjects.retain(|subject| !args.unmixed || subject.victim == subject.others);
     let names: Vec<&str> = subjects.iter().map(|subject| subject.name).collect();
     let columns = METRICS.map(|metric| metric.column);
     let table = Table::with_subjects("One failing member", NOTE.to_owned(), &columns, &names);

@@ -1,0 +1,206 @@
+//! `bench figures`: measures every published figure, and writes it into the documentation.
+//!
+//! A *part* is one invocation of `bench` with fixed arguments. It runs in a process of its own and
+//! is saved when it ends, so a failure costs only that part. A *region* is the generated text
+//! between two markers of a page.
+
+mod chart;
+mod parts;
+mod regions;
+mod results;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use clap::builder::PossibleValuesParser;
+
+use self::parts::{PARTS, Part};
+use self::results::Results;
+use crate::args::Args;
+use crate::pair::Binaries;
+use crate::{Error, report};
+
+const README_PATH: &str = "README.md";
+const PAGE_PATH: &str = "docs/reference/performance.md";
+const CHART_PATH: &str = "docs/images/cpu-per-write.svg";
+const END_MARKER: &str = "<!-- end -->";
+
+/// The arguments of `bench figures`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Options {
+    /// Measure only these parts, and use the saved results of the others.
+    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(PARTS.map(|part| part.name)))]
+    parts: Vec<String>,
+    /// Measure nothing, and rewrite the pages from the saved results.
+    #[arg(long, conflicts_with = "parts")]
+    render: bool,
+    /// Test the recipe with tiny sizes. Results and pages go to `target/figures-smoke`.
+    #[arg(long)]
+    smoke: bool,
+}
+
+/// Measures the chosen parts, and rewrites the pages if all parts have results.
+pub fn run(args: &Args, options: &Options) -> Result<(), Error> {
+    if !Path::new(PAGE_PATH).exists() {
+        return Err(Error::Figures("run this in the repository's root".into()));
+    }
+    let (results_dir, pages_dir) = if options.smoke {
+        ("target/figures-smoke", "target/figures-smoke")
+    } else {
+        ("target/figures", ".")
+    };
+    let path_of = |part: &Part| PathBuf::from(format!("{results_dir}/{}.json", part.name));
+    if !options.render {
+        let binaries = Binaries::find(args)?;
+        for part in &PARTS {
+            if options.parts.is_empty() || options.parts.iter().any(|name| name == part.name) {
+                let start = Instant::now();
+                let results = measure(part, &binaries, options.smoke)?;
+                write(&path_of(part), &serde_json::to_string(&results)?)?;
+                eprintln!("== {} took {} s", part.name, start.elapsed().as_secs());
+            }
+        }
+    }
+    let missing = PARTS.iter().filter(|part| !path_of(part).exists());
+    let missing: Vec<&str> = missing.map(|part| part.name).collect();
+    if !missing.is_empty() {
+        let names = missing.join(",");
+        return Err(Error::Figures(format!(
+            "the pages still need --parts {names}"
+        )));
+    }
+    let mut all = Vec::new();
+    for part in &PARTS {
+        all.push(serde_json::from_slice(&fs::read(path_of(part))?)?);
+    }
+    publish(&all, Path::new(pages_dir))
+}
+
+fn measure(part: &Part, binaries: &Binaries, is_smoke: bool) -> Result<Results, Error> {
+    let origin = origin(binaries)?;
+    let json = tempfile::NamedTempFile::new()?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(part.arguments(is_smoke)).stdout(Stdio::null());
+    command.arg("--ours").arg(&binaries.ours);
+    command.arg("--json").arg(json.path());
+    if part.has_data_in_memory {
+        command.env("TMPDIR", "/dev/shm");
+    }
+    let mut child = command.spawn()?;
+    testkit::guard::watch(&child);
+    let status = child.wait();
+    testkit::guard::release(child.id());
+    let mut results = Results::default();
+    if status?.success() {
+        results = serde_json::from_slice(&fs::read(json.path())?)?;
+    }
+    results.origin = origin;
+    Ok(results)
+}
+
+/// Describes the builds and the machine. The commit is the binary's, which may not be the checkout's.
+fn origin(binaries: &Binaries) -> Result<String, Error> {
+    let field = |binary: &Path, label: &str| {
+        let output = Command::new(binary).arg("--version").output()?;
+        let output = String::from_utf8_lossy(&output.stdout);
+        let value = output.lines().find_map(|line| line.strip_prefix(label));
+        Ok::<_, Error>(value.unwrap_or("unknown").trim().to_owned())
+    };
+    Ok(format!(
+        "Stele at commit `{:.8}` and etcd {}, measured on {}.",
+        field(&binaries.ours, "Stele Commit:")?,
+        field(&binaries.go, "etcd Version:")?,
+        report::machine()
+    ))
+}
+
+/// Writes the pages and the chart below `dir`. `all` is in the order of [`PARTS`].
+fn publish(all: &[Results], dir: &Path) -> Result<(), Error> {
+    let origin = &all[0].origin;
+    let mut page = replace_region(&fs::read_to_string(PAGE_PATH)?, "origin", origin)?;
+    let mut incomplete = Vec::new();
+    for (part, results) in PARTS.iter().zip(all) {
+        if results.origin != *origin {
+            return Err(Error::Figures(format!(
+                "the parts are from different builds or machines\n{}: {origin}\n{}: {}",
+                PARTS[0].name, part.name, results.origin
+            )));
+        }
+        let table = regions::table(part, results);
+        page = replace_region(&page, part.name, &table)?;
+        for problem in results.problems() {
+            eprintln!("{}: {problem}", part.name);
+        }
+        if results.has_failures() || table.contains(regions::MISSING) {
+            incomplete.push(part.name);
+        }
+    }
+    let (kubernetes, heap, throughput) = (&all[0], &all[1], &all[2]);
+    let image = format!(
+        "![{}]({})",
+        chart::TITLE,
+        CHART_PATH.replace("docs/", "../")
+    );
+    page = replace_region(&page, "chart", &image)?;
+    let headline = regions::headline(kubernetes, heap, throughput);
+    let readme = replace_region(&fs::read_to_string(README_PATH)?, "headline", &headline)?;
+    write(&dir.join(CHART_PATH), &chart::svg(kubernetes))?;
+    write(&dir.join(PAGE_PATH), &page)?;
+    write(&dir.join(README_PATH), &readme)?;
+    if incomplete.is_empty() {
+        return Ok(());
+    }
+    let names = incomplete.join(",");
+    Err(Error::Figures(format!(
+        "the pages lack some runs; repeat --parts {names}"
+    )))
+}
+
+fn replace_region(page: &str, name: &str, content: &str) -> Result<String, Error> {
+    let begin = format!("<!-- Generated by `just figures`; do not edit: {name} -->");
+    let unmarked = || Error::Figures(format!("a marker of the region `{name}` is missing"));
+    let (before, rest) = page.split_once(&begin).ok_or_else(unmarked)?;
+    let (old, after) = rest.split_once(END_MARKER).ok_or_else(unmarked)?;
+    // The end marker is that of a later region, and the prose in between would be lost.
+    if old.contains("<!--") {
+        return Err(unmarked());
+    }
+    Ok(format!(
+        "{before}{begin}\n\n{content}\n\n{END_MARKER}{after}"
+    ))
+}
+
+fn write(path: &Path, content: &str) -> std::io::Result<()> {
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir)?;
+    }
+    fs::write(path, content)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    const PAGE: &str = include_str!("../../../../../docs/reference/performance.md");
+
+    #[test]
+    fn every_part_has_valid_arguments_and_a_region() {
+        for part in &PARTS {
+            for is_smoke in [false, true] {
+                let words = std::iter::once("bench".to_owned()).chain(part.arguments(is_smoke));
+                Args::try_parse_from(words).unwrap();
+            }
+            replace_region(PAGE, part.name, "").unwrap();
+        }
+    }
+
+    #[test]
+    fn region_without_an_end_does_not_swallow_the_next_one() {
+        let page = PAGE.replacen(END_MARKER, "", 1);
+        assert!(replace_region(&page, "origin", "").is_err());
+    }
+}

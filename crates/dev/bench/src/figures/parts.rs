@@ -1,0 +1,290 @@
+//! Parts of `bench figures`: the arguments and the table of each.
+//!
+//! The prose of `performance.md` states these sizes and durations, so change both together.
+
+use self::Cell::{Ours, Pair, Ratio};
+use crate::workload;
+
+/// What a table cell shows.
+#[derive(Clone, Copy)]
+pub enum Cell {
+    /// Stele's median, with this many decimals.
+    Ours(usize),
+    /// Stele's and etcd's medians, with this many decimals.
+    Pair(usize),
+    /// The median and the range of the ratios.
+    Ratio,
+}
+
+/// One invocation of `bench`, and the table that shows its results.
+pub struct Part {
+    /// The name in `--parts`, and of the region.
+    pub name: &'static str,
+    /// The arguments. Unless they have a filter, the workloads of `rows` run.
+    pub args: &'static [&'static str],
+    /// Whether the data is on a tmpfs, because many clusters would otherwise share one disk.
+    pub has_data_in_memory: bool,
+    /// The heading of the first column.
+    pub heading: &'static str,
+    /// The label of each row, and its workload in the section's report.
+    pub rows: &'static [(&'static str, &'static str)],
+    /// The heading of each column, its name in the section's report, and what it shows.
+    pub columns: &'static [(&'static str, &'static str, Cell)],
+}
+
+/// The arguments that override those of every part in a smoke test.
+const SMOKE_ARGS: &str = "--rounds=1 --seconds=1 --history=5 --max-nodes=50 --tail-keys=1000 \
+    --rate=100 --restart-keys=1000 --large-values=200 --jobs=4";
+
+impl Part {
+    /// Returns the arguments of `bench`. The last occurrence of a flag counts.
+    pub fn arguments(&self, is_smoke: bool) -> Vec<String> {
+        let workloads: Vec<&str> = self.rows.iter().map(|(_, workload)| *workload).collect();
+        let mut words = vec![format!("--filter={}$", workloads.join("$|"))];
+        words.extend(self.args.iter().copied().map(str::to_owned));
+        if is_smoke {
+            words.extend(SMOKE_ARGS.split_whitespace().map(str::to_owned));
+        }
+        words
+    }
+}
+
+/// The kubernetes section's column of CPU time.
+pub const CPU_PER_WRITE: &str = "CPU µs/write";
+/// The kubernetes section's column of the median heap.
+pub const STEADY_HEAP: &str = "steady heap MiB";
+/// The row of a single member under the Kubernetes profile.
+pub const ONE_MEMBER: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
+
+/// All parts. The README's figures come from the first three.
+pub const PARTS: [Part; 11] = [
+    KUBERNETES, HEAP, THROUGHPUT, TAILS, NOISY, PRESSURE, LARGE, DEGRADED, FAILOVER, RESTART, IDLE,
+];
+
+/// The headline, which the README and the chart also show.
+pub const KUBERNETES: Part = Part {
+    name: "kubernetes",
+    args: &[
+        "--only=kubernetes",
+        "--rounds=3",
+        "--seconds=15",
+        "--history=20",
+    ],
+    has_data_in_memory: false,
+    heading: "Cluster",
+    rows: &[
+        ONE_MEMBER,
+        ("3 members, 1,500 nodes", "1,500 nodes, three members"),
+        ("3 members, 5,000 nodes", "5,000 nodes, three members"),
+    ],
+    columns: &[
+        ("Writes/s", "writes/s", Pair(0)),
+        ("CPU (µs/write)", CPU_PER_WRITE, Pair(0)),
+        ("CPU ratio", CPU_PER_WRITE, Ratio),
+        ("p50 (ms)", "p50 ms", Pair(1)),
+        ("p99 (ms)", "p99 ms", Pair(1)),
+    ],
+};
+
+/// Separate from [`KUBERNETES`], because the history that a steady heap needs is too slow to repeat.
+const HEAP: Part = Part {
+    name: "heap",
+    args: &[
+        "--only=kubernetes",
+        "--rounds=1",
+        "--seconds=10",
+        "--history=300",
+    ],
+    has_data_in_memory: false,
+    heading: "Cluster",
+    rows: &[ONE_MEMBER],
+    columns: &[
+        ("Steady heap (MiB)", STEADY_HEAP, Pair(0)),
+        ("Peak heap (MiB)", "peak heap MiB", Pair(0)),
+    ],
+};
+
+const THROUGHPUT: Part = Part {
+    name: "throughput",
+    args: &["--only=throughput", "--rounds=3", "--seconds=2"],
+    has_data_in_memory: false,
+    heading: "Workload",
+    rows: &[
+        ("Put, 1 client", workload::SEQUENTIAL_PUT.name),
+        ("Put", workload::PUT.name),
+        ("Transaction with one put", workload::TXN.name),
+        ("Read", workload::LINEARIZABLE.name),
+        ("List, 20 clients", workload::LIST.name),
+    ],
+    columns: &[
+        ("Requests/s", "op/s", Pair(0)),
+        ("Ratio", "op/s", Ratio),
+        ("p99 (ms)", "p99 ms", Pair(1)),
+        ("CPU ratio", "CPU µs/op", Ratio),
+    ],
+};
+
+const TAILS: Part = Part {
+    name: "tails",
+    args: &[
+        "--only=tails",
+        "--rounds=1",
+        "--seconds=3",
+        "--tail-keys=100000",
+    ],
+    has_data_in_memory: false,
+    heading: "Concurrent work",
+    rows: &[
+        ("None", "nothing"),
+        ("`snapshot save`", "snapshot save"),
+        ("4 clients list all keys", "4 clients list 100,000 keys"),
+        ("Compaction", "compaction"),
+        ("Defragmentation", "defrag"),
+    ],
+    columns: &[
+        ("p50 (ms)", "p50 ms", Pair(2)),
+        ("p99 (ms)", "p99 ms", Pair(1)),
+        ("Failed puts", "failed", Pair(0)),
+    ],
+};
+
+const NOISY: Part = Part {
+    name: "noisy",
+    args: &["--only=fairness", "--rounds=1", "--seconds=2"],
+    has_data_in_memory: false,
+    heading: "Flood",
+    rows: &[
+        ("Lists of 20,000 keys", "lists of 20,000 keys"),
+        ("Puts of 1 MiB", "puts of 1 MiB"),
+        (
+            "Lists, same connection",
+            "empty prefix, same connection as large lists",
+        ),
+    ],
+    columns: &[
+        ("p50 (ms)", "p50 ms", Pair(1)),
+        ("p99 (ms)", "p99 ms", Pair(1)),
+        ("Failed requests", "failed", Pair(0)),
+    ],
+};
+
+const PRESSURE: Part = Part {
+    name: "pressure",
+    args: &["--only=memory", "--ours-only"],
+    has_data_in_memory: false,
+    heading: "Load and budget",
+    rows: &[
+        ("Stalled lists, 64 MiB", "slow lists, 64 MiB"),
+        ("Burst of puts, 64 MiB", "put burst, 64 MiB"),
+        ("All loads, 64 MiB", "all together, 64 MiB"),
+        ("All loads, 256 MiB", "all together, 256 MiB"),
+    ],
+    columns: &[
+        ("Peak heap (MiB)", "peak MiB", Ours(0)),
+        ("Allowance (MiB)", "limit MiB", Ours(0)),
+        ("Errors", "modest errors", Ours(0)),
+        ("Slowest request (ms)", "modest slowest ms", Ours(0)),
+    ],
+};
+
+const LARGE: Part = Part {
+    name: "large",
+    args: &[
+        "--only=scale",
+        "--filter=large values",
+        "--large-values=70000",
+        "--skip-profile",
+    ],
+    has_data_in_memory: false,
+    heading: "Step",
+    rows: &[
+        ("Load", "load"),
+        ("Cold start after SIGKILL", "cold start after SIGKILL"),
+        ("Compaction", "compaction under load"),
+        ("`snapshot save`", "snapshot save"),
+        ("`snapshot restore`", "snapshot restore"),
+        ("New member catches up", "new member under load"),
+        ("Defragmentation", "defragmentation"),
+    ],
+    columns: &[
+        ("Time (s)", "seconds", Pair(1)),
+        ("Peak heap (MiB)", "peak heap MiB", Pair(0)),
+    ],
+};
+
+const DEGRADED: Part = Part {
+    name: "degraded",
+    args: &["--only=degraded", "--rounds=1"],
+    has_data_in_memory: true,
+    heading: "Slow syncs",
+    rows: &[
+        ("650 ms on all, steady", "sync 650 ms on all, steady"),
+        (
+            "1,500 ms on all, leader killed",
+            "sync 1500 ms on all, leader killed",
+        ),
+        (
+            "1,500 ms on one follower, leader killed",
+            "sync 1500 ms on one follower, leader killed",
+        ),
+    ],
+    columns: &[
+        ("Puts served (%)", "puts %", Pair(0)),
+        ("Reads (%)", "reads %", Pair(0)),
+        ("Renewals (%)", "renewals %", Pair(0)),
+    ],
+};
+
+const FAILOVER: Part = Part {
+    name: "failover",
+    args: &["--only=degraded", "--rounds=1", "--unmixed", "--jobs=20"],
+    has_data_in_memory: true,
+    heading: "Fault of the leader",
+    rows: &[
+        ("Isolated", "failover: leader is isolated"),
+        (
+            "Cannot send large packets",
+            "failover: leader cannot send large packets",
+        ),
+        ("Hung WAL", "failover: leader has a hung WAL"),
+        ("Hung database", "failover: leader has a hung database"),
+        ("Crash", "failover: leader crashes"),
+    ],
+    columns: &[
+        ("Gap in writes (s)", "gap s", Pair(2)),
+        ("Late failures", "late failures", Pair(0)),
+        ("Leases lost", "leases lost", Pair(0)),
+    ],
+};
+
+const RESTART: Part = Part {
+    name: "restart",
+    args: &["--only=restart", "--rounds=1"],
+    has_data_in_memory: false,
+    heading: "Stopped with",
+    rows: &[
+        ("SIGTERM", "start after a clean end"),
+        ("SIGKILL", "start after SIGKILL"),
+    ],
+    columns: &[
+        (
+            "First read (ms)",
+            "until a linearizable read is answered, ms",
+            Pair(0),
+        ),
+        ("CPU (ms)", "CPU ms until then", Pair(0)),
+    ],
+};
+
+const IDLE: Part = Part {
+    name: "idle",
+    args: &["--only=idle", "--rounds=1", "--seconds=5"],
+    has_data_in_memory: false,
+    heading: "Cluster",
+    rows: &[("3 members", "three members")],
+    columns: &[
+        ("CPU (ms/s)", "CPU ms/s", Pair(1)),
+        ("Wake-ups/s", "wake-ups/s", Pair(0)),
+        ("Heap (MiB)", "heap MiB", Pair(0)),
+    ],
+};
