@@ -323,7 +323,11 @@ impl Core {
             self.unpersisted_bytes -= job.bytes;
             // The last snapshot supersedes earlier ones.
             snapshot = job.snapshot.or(snapshot);
-            messages.extend(job.messages);
+            if messages.is_empty() {
+                messages = job.messages;
+            } else {
+                messages.extend(job.messages);
+            }
         }
         if let Some(ready) = ready {
             self.unacknowledged = Some(ready);

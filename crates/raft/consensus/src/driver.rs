@@ -403,12 +403,12 @@ impl Driver {
 
     /// Warns, as etcd does, when heartbeats are sent late.
     fn watch_heartbeats(&mut self, messages: &[Message]) {
-        let now = (self.sinks.clock)();
         let allowed = 2 * self.tick;
         for message in messages
             .iter()
             .filter(|message| message.r#type == MessageType::MsgHeartbeat as i32)
         {
+            let now = (self.sinks.clock)();
             let Some(last) = self.heartbeats.insert(message.to, now) else {
                 continue;
             };

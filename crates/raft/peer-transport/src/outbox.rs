@@ -41,8 +41,8 @@ pub enum Pushed {
 /// The result of [`Outbox::poll_take`].
 #[derive(Debug)]
 pub enum Taken {
-    /// The next messages, in order.
-    Batch(Vec<Message>),
+    /// The batch has received the next messages, in order.
+    Batch,
     /// The outbox is closed, and the connection must close too.
     Closed,
 }
@@ -95,8 +95,8 @@ impl Outbox {
         Pushed::Ok
     }
 
-    /// Polls for the next batch to write.
-    pub fn poll_take(&self, cx: &mut Context<'_>) -> Poll<Taken> {
+    /// Polls for the next messages to write, and appends them to `batch`.
+    pub fn poll_take(&self, cx: &mut Context<'_>, batch: &mut Vec<Message>) -> Poll<Taken> {
         let mut state = self.lock();
         if state.closed {
             return Poll::Ready(Taken::Closed);
@@ -118,7 +118,8 @@ impl Outbox {
             }
         }
         state.bytes = state.bytes.saturating_sub(bytes);
-        Poll::Ready(Taken::Batch(state.queue.drain(..count).collect()))
+        batch.extend(state.queue.drain(..count));
+        Poll::Ready(Taken::Batch)
     }
 
     /// Closes the outbox and drops its messages. Returns their number, or `None` if it was already
@@ -180,8 +181,9 @@ mod tests {
     }
 
     fn take(outbox: &Outbox) -> Option<usize> {
-        match outbox.poll_take(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Taken::Batch(batch)) => Some(batch.len()),
+        let mut batch = Vec::new();
+        match outbox.poll_take(&mut Context::from_waker(Waker::noop()), &mut batch) {
+            Poll::Ready(Taken::Batch) => Some(batch.len()),
             Poll::Ready(Taken::Closed) => None,
             Poll::Pending => Some(0),
         }
@@ -227,11 +229,9 @@ mod tests {
         ] {
             assert!(matches!(outbox.push(message), Pushed::Ok));
         }
-        let Poll::Ready(Taken::Batch(batch)) =
-            outbox.poll_take(&mut Context::from_waker(Waker::noop()))
-        else {
-            panic!("the outbox is empty");
-        };
+        let mut batch = Vec::new();
+        let taken = outbox.poll_take(&mut Context::from_waker(Waker::noop()), &mut batch);
+        assert!(taken.is_ready());
         let left: Vec<(u64, u64)> = batch.iter().map(|m| (m.term, m.commit)).collect();
         assert_eq!(left, [(1, 6), (1, 7), (2, 7), (0, 0), (2, 8)]);
     }

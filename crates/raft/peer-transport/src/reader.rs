@@ -133,9 +133,11 @@ async fn stream(peer: &Peer, kind: StreamKind, url: &PeerUrl) -> Result<(), Send
     let mut work = std::pin::pin!(work);
     loop {
         tokio::select! {
-            result = &mut work => return result,
-            // Connection errors also surface through the request or the body.
+            // The connection comes first, so that the same poll handles what it has read. Its errors
+            // also surface through the request or the body.
+            biased;
             _ = &mut driver, if !driver_done => driver_done = true,
+            result = &mut work => return result,
         }
     }
 }

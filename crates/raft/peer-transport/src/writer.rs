@@ -21,6 +21,9 @@ const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_nanos(5_000_000_000 / 3
 /// Upper bound on the size of a frame without entries.
 const FRAME_OVERHEAD_BYTES: usize = 96;
 
+/// Maximum size of a chunk whose allocation is kept for the next one.
+const MAX_REUSED_CHUNK_BYTES: usize = 16 << 10;
+
 /// The unbounded response body of a stream request. It encodes when the connection polls it, so it
 /// needs no task of its own. If it is dropped before its outbox is closed, it reports the stream as
 /// lost.
@@ -29,6 +32,10 @@ pub(crate) struct StreamWriter {
     kind: StreamKind,
     outbox: Arc<Outbox>,
     encoder: StreamEncoder,
+    /// The messages of the current chunk; empty between polls.
+    batch: Vec<Message>,
+    /// The current chunk; empty between polls.
+    chunk: BytesMut,
     heartbeat: Interval,
     ended: bool,
 }
@@ -46,6 +53,8 @@ impl StreamWriter {
             peer,
             kind,
             encoder: StreamEncoder::new(kind),
+            batch: Vec::new(),
+            chunk: BytesMut::new(),
             heartbeat,
             ended: false,
         }
@@ -56,8 +65,7 @@ impl StreamWriter {
         if self.ended {
             return Poll::Ready(None);
         }
-        let mut out = BytesMut::new();
-        match self.outbox.poll_take(cx) {
+        match self.outbox.poll_take(cx, &mut self.batch) {
             // The connection's next request must not run inside the Ready loop.
             Poll::Ready(Taken::Closed) if InlinePhase::current() == InlinePhase::Polling => {
                 cx.waker().wake_by_ref();
@@ -67,23 +75,29 @@ impl StreamWriter {
                 self.ended = true;
                 return Poll::Ready(None);
             }
-            Poll::Ready(Taken::Batch(messages)) => self.encode(&messages, &mut out),
+            Poll::Ready(Taken::Batch) => self.encode_batch(),
             Poll::Pending => {
                 ready!(self.heartbeat.poll_tick(cx));
-                self.encoder.heartbeat(&mut out);
+                self.encoder.heartbeat(&mut self.chunk);
                 // The next tick is registered on the next poll, which follows once this chunk is
                 // written.
             }
         }
-        Poll::Ready(Some(Ok(out.freeze())))
+        let chunk = if self.chunk.len() <= MAX_REUSED_CHUNK_BYTES {
+            self.chunk.split()
+        } else {
+            std::mem::take(&mut self.chunk)
+        };
+        Poll::Ready(Some(Ok(chunk.freeze())))
     }
 
-    fn encode(&mut self, messages: &[Message], out: &mut BytesMut) {
+    fn encode_batch(&mut self) {
+        let out = &mut self.chunk;
         // The estimate can be a few bytes short per entry.
-        let estimate: usize = messages.iter().map(outbox::size).sum();
+        let estimate: usize = self.batch.iter().map(outbox::size).sum();
         out.reserve(estimate + estimate / 8 + FRAME_OVERHEAD_BYTES);
-        for message in messages {
-            self.encoder.message(message, out);
+        for message in self.batch.drain(..) {
+            self.encoder.message(&message, out);
         }
         let link = &self.peer.link;
         link.shared.observer.sent(link.id, out.len());

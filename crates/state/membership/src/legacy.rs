@@ -163,6 +163,10 @@ enum Value<'a> {
 /// Returns the next protobuf field's number and value, and the remaining bytes. Returns `None` at
 /// the end or for malformed input.
 fn next_field(data: &[u8]) -> Option<(u64, Value<'_>, &[u8])> {
+    // Every entry ends here, and a decoding error would allocate.
+    if data.is_empty() {
+        return None;
+    }
     let (tag, rest) = varint(data)?;
     match tag & 7 {
         0 => varint(rest).map(|(_, after)| (tag >> 3, Value::Number, after)),

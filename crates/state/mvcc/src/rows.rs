@@ -112,26 +112,31 @@ pub(crate) fn load(
         .filter(|_| missing.len() > MAX_VALUES_PER_LOOKUP)
         .map(|newest| values.view_until(newest));
     let is_point_read = extent == Extent::Whole && missing.len() <= MAX_POINT_READS;
+    let mut fill = |row: &mut Row, value: Option<bytes::Bytes>| {
+        if is_usable(store, epoch, row.meta, value.as_deref()) {
+            row.kv = value.map(RawKv::from_encoded);
+        } else {
+            corrupt = corrupt.or(Some(row.meta.modified));
+        }
+    };
     for chunk in missing.chunks(MAX_VALUES_PER_LOOKUP) {
+        if is_point_read {
+            for i in chunk {
+                let value = values.get(&rows[*i].meta.modified.key(false))?;
+                fill(&mut rows[*i], value);
+            }
+            continue;
+        }
         let keys: Vec<_> = chunk
             .iter()
             .map(|i| rows[*i].meta.modified.key(false))
             .collect();
         let found = match &view {
             Some(view) => view.get_many(Bucket::Key, &keys)?,
-            None if is_point_read => {
-                let found = keys.iter().map(|key| values.get(key));
-                found.collect::<Result<_, _>>()?
-            }
             None => values.get_many(&keys)?,
         };
         for (i, value) in chunk.iter().zip(found) {
-            let meta = rows[*i].meta;
-            if is_usable(store, epoch, meta, value.as_deref()) {
-                rows[*i].kv = value.map(RawKv::from_encoded);
-            } else {
-                corrupt = corrupt.or(Some(meta.modified));
-            }
+            fill(&mut rows[*i], value);
         }
     }
     corrupt.map_or(Ok(missing), |revision| Err(Error::CorruptRecord(revision)))

@@ -128,8 +128,9 @@ impl Network {
             return;
         };
         let mut context = Context::from_waker(Waker::noop());
-        let taken = connection.outbox.poll_take(&mut context);
-        let Poll::Ready(Taken::Batch(messages)) = taken else {
+        let mut messages = Vec::new();
+        let taken = connection.outbox.poll_take(&mut context, &mut messages);
+        let Poll::Ready(Taken::Batch) = taken else {
             connection.is_writing = false;
             return;
         };

@@ -45,12 +45,33 @@ impl Buffer {
     /// Drops `count` decoded bytes.
     pub fn consume(&mut self, count: usize) {
         self.bytes.advance(count);
-        if self.bytes.is_empty() && self.bytes.capacity() > MAX_RETAINED_BYTES {
-            self.bytes = BytesMut::new();
+        if self.bytes.is_empty() {
+            // Rewind, so that small messages reuse cached memory instead of walking the allocation.
+            let _ = self.bytes.try_reclaim(self.bytes.capacity() + 1);
+            if self.bytes.capacity() > MAX_RETAINED_BYTES {
+                self.bytes = BytesMut::new();
+            }
         }
     }
 
     pub fn len(&self) -> usize {
         self.bytes.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drained_buffer_reuses_a_small_allocation_and_frees_a_large_one() {
+        for (size, is_retained) in [(4096, true), (2 * MAX_RETAINED_BYTES, false)] {
+            let mut buffer = Buffer::default();
+            buffer.push(&vec![0; size]);
+            let start = buffer.bytes.as_ptr();
+            buffer.consume(size);
+            assert_eq!(buffer.bytes.as_ptr() == start, is_retained);
+            assert_eq!(buffer.bytes.try_reclaim(size), is_retained);
+        }
     }
 }
