@@ -30,6 +30,11 @@ bench *args:
     cargo build --release -p etcd -p etcdctl -p etcdutl -p bench
     cargo run --release -p bench -- {{args}}
 
+# Measures the figures of the README and docs/reference/performance.md, and rewrites them (20 minutes).
+figures *args:
+    cargo build --release -p etcd -p etcdctl -p etcdutl
+    cargo run --release -p bench -- figures {{args}}
+
 # Writes man pages and completions to a directory, and updates the generated tables in docs/.
 manual dir:
     cargo run --quiet -p manual -- {{dir}}
