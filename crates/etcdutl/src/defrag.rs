@@ -24,7 +24,7 @@ pub fn defragment(
     let fs = dirs.file_system();
     let (backend, _writer) = backend::open(fs, config).map_err(files::cannot_open(&path))?;
     let progress = Progress::new(interrupt, "defragmenting", backend.size_in_use());
-    let result = backend.defrag_while(&|copied| progress.reached(copied).is_ok());
+    let result = backend.defrag_offline(&|copied| progress.reached(copied).is_ok());
     drop(progress);
     interrupt.check()?;
     result?;

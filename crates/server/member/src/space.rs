@@ -1,12 +1,11 @@
 //! Disk space and the quota: defragmentation, and the release of pinned views.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Instant;
 
 use apply::Quota;
 use backend::Backend;
-use go_compat::human_bytes;
 use metrics::Metrics;
 use primitives::Mutex;
 
@@ -17,7 +16,7 @@ use crate::files::Files;
 /// The room that the database has, and the rewrites of its file.
 pub(crate) struct Space {
     pub quota: Quota,
-    /// Free disk space that a copy of the database must leave.
+    /// Free disk space that an automatic defragmentation must leave.
     pub disk_reserve_bytes: u64,
     /// See [`wal::Wal::min_free_bytes`].
     pub wal_min_free_bytes: u64,
@@ -51,33 +50,26 @@ impl Space {
     pub fn defragment_manually(
         &self,
         budget: Option<backend::ThrottleBudget>,
-    ) -> Result<(), String> {
+    ) -> Result<(), backend::Error> {
         self.defragment(|| {
-            // The copy of a running defragmentation would count against this one.
+            // The throttle's plan starts once a running defragmentation has finished.
             drop(self.backend.maintenance());
             let length = self.backend.size_in_use();
-            // A small copy is the way out of a nearly full disk, so it may use part of the reserve.
-            let reserve = self.disk_reserve_bytes.min(self.free_bytes() / 2);
-            self.check_free(length.saturating_add(reserve))?;
             let throttle = budget.map(|budget| RefCell::new(self.backend.throttle(length, budget)));
-            let shortage = OnceCell::new();
-            let result = self.backend.defrag_despite_readers(&|copied| {
+            self.backend.defrag_despite_readers(&|copied| {
                 if let Some(throttle) = &throttle {
                     throttle.borrow_mut().on_progress(copied);
                 }
-                if let Err(reason) = self.check_free(reserve) {
-                    shortage.get_or_init(|| reason);
-                }
-                shortage.get().is_none()
-            });
-            result.map_err(|error| shortage.into_inner().unwrap_or_else(|| error.to_string()))
+                true
+            })
         })
     }
 
-    /// Returns whether a snapshot should release WAL segments to free the disk.
-    pub fn wants_snapshot(&self) -> bool {
+    /// Returns whether a snapshot at `index` should release WAL segments to free the disk.
+    pub fn wants_snapshot(&self, index: u64) -> bool {
         let Files { fs, dirs } = &self.files;
-        wal::purge::wants_snapshot(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes)
+        wal::purge::wants_snapshot_at(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes)
+            .is_some_and(|lowest| index >= lowest)
     }
 
     /// Returns the time and space that a database copy starting now may spend on throttling.
@@ -93,22 +85,11 @@ impl Space {
 
     /// Fails unless the disk has room for `bytes` more of the copy, and for the log.
     pub fn check_disk(&self, bytes: u64) -> Result<(), String> {
-        self.check_free(bytes.saturating_add(self.disk_reserve_bytes))
-    }
-
-    /// Returns the free disk space. It is unlimited on file systems that do not report it.
-    fn free_bytes(&self) -> u64 {
+        let needed = bytes.saturating_add(self.disk_reserve_bytes);
         let Files { fs, dirs } = &self.files;
-        fs.free_space(&dirs.snap).unwrap_or(u64::MAX)
-    }
-
-    fn check_free(&self, needed: u64) -> Result<(), String> {
-        match self.free_bytes() {
-            free if free < needed => Err(format!(
-                "not enough disk space: {} are free, and the copy and the log need {}",
-                human_bytes(free),
-                human_bytes(needed)
-            )),
+        match fs.free_space(&dirs.snap) {
+            Ok(free) if free < needed => Err(backend::Error::NoRoom { free, needed }.to_string()),
+            // Some file systems do not report their free space.
             _ => Ok(()),
         }
     }

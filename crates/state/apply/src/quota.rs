@@ -8,6 +8,9 @@ const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 /// Free space that the file always has, because a commit writes new pages before it releases the
 /// old ones. Only free space beyond this counts as available.
 const RESERVED_FREE_BYTES: i64 = 256 * 1024;
+/// Number of bytes by which uncommitted records may exceed the quota. etcd ignores them, so it admits
+/// a short burst, but stops applying during a commit. Stele continues, however slow the commit is.
+const MAX_UNCOMMITTED_EXCESS_BYTES: u64 = 4 << 20;
 /// Cost of a put in addition to its key and value.
 const PUT_OVERHEAD_BYTES: i64 = 256;
 
@@ -42,6 +45,12 @@ impl Quota {
     /// the history has been compacted. Before that they are just leftovers from commits and are
     /// ignored, as in etcd.
     pub fn admits(self, backend: &backend::Backend, store: &mvcc::Store, cost: i64) -> bool {
+        if cost > 0
+            && let Ok(quota) = u64::try_from(self.bytes)
+            && backend.will_exceed(quota + MAX_UNCOMMITTED_EXCESS_BYTES)
+        {
+            return false;
+        }
         let size = backend.size();
         self.available(size, size, cost)
             || store.compact_revision() > 0 && self.available(size, backend.size_in_use(), cost)

@@ -155,6 +155,15 @@ impl Compaction {
         self.changed.notify_all();
     }
 
+    /// Blocks until the jobs queued so far have finished or failed, but at most for `timeout`.
+    pub fn drain(&self, timeout: Duration) {
+        threads::roles::assert_may_block();
+        let queue = self.queue.lock();
+        let revision = queue.scheduled;
+        let is_running = |queue: &mut Queue| queue.outcome(revision).is_none();
+        drop(self.changed.wait_timeout_while(queue, timeout, is_running));
+    }
+
     pub fn wait(&self, revision: i64) -> Result<(), Error> {
         let mut queue = self.queue.lock();
         loop {

@@ -290,4 +290,9 @@ impl Store {
     pub fn wait_compaction(&self, revision: i64) -> Result<(), Error> {
         self.compaction.wait(revision)
     }
+
+    /// Blocks until the compactions applied so far have finished or failed, but at most for `timeout`.
+    pub fn drain_compactions(&self, timeout: std::time::Duration) {
+        self.compaction.drain(timeout);
+    }
 }

@@ -59,7 +59,7 @@ fn commit(shared: &BackendState, force_position: bool) -> Result<(), Error> {
             Ok(written) => written,
             Err(error) => return Err(shared.fail(&error)),
         };
-        if let Some(tracker) = &mut store.defrag_tracker {
+        if let Some(tracker) = &mut *shared.defrag_tracker.lock() {
             tracker.record(&frozen.batches);
         }
         let replaced = shared.layers_mut().committed(watermark, base);

@@ -13,14 +13,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::defrag_tracker::DefragTracker;
-use crate::shared::{BackendState, Store};
-use crate::{Bucket, Error};
+use crate::shared::BackendState;
+use crate::{Bucket, Error, file};
 use go_compat::human_bytes;
 
-/// Maximum number of puts per commit of the copy, as in etcd.
-const MAX_PUTS_PER_STEP: usize = 10_000;
-/// Maximum number of bytes per commit of the copy. Bounds how long one step occupies the disk.
-const MAX_BYTES_PER_STEP: usize = 4 << 20;
+/// Number of puts by which one commit of the copy gains on the writers. It is etcd's batch size.
+const PUTS_PER_STEP: usize = 10_000;
+/// Number of bytes by which one commit of the copy gains on the writers. Bounds how long a step
+/// occupies the disk.
+const BYTES_PER_STEP: usize = 4 << 20;
 /// Number of bytes read from the old file before its mapped pages are released to the OS.
 const RELEASE_INTERVAL_BYTES: u64 = 64 << 20;
 const FILL_PERCENT: f64 = 0.9;
@@ -30,9 +31,11 @@ const MAX_FINAL_STALE_KEYS: usize = 1000;
 /// remain.
 const MAX_CATCH_UP_PASSES: usize = 16;
 
-/// Disk space reserved for commits and the WAL, which continue during the copy and stop the member
-/// if the disk is full.
-const DISK_RESERVE_BYTES: u64 = 64 << 20;
+/// Disk space reserved for the next step, and for the commits and WAL appends during it, which stop
+/// the member if the disk is full.
+const STEP_RESERVE_BYTES: u64 = 16 << 20;
+/// Disk space reserved for new writes if a reader keeps the old file, and its free pages, on the disk.
+const READER_RESERVE_BYTES: u64 = 64 << 20;
 
 /// File name prefix of the temporary copy.
 pub(crate) const TEMP_FILE_PREFIX: &str = "db.tmp.";
@@ -46,11 +49,15 @@ pub(crate) type ProgressCallback<'s> = &'s dyn Fn(u64) -> bool;
 const MAX_SWITCH_ATTEMPTS: usize = 40;
 const SWITCH_RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
-/// What a defragmentation does about readers that would keep the replaced file on the disk.
+/// How much a defragmentation yields to the other users of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LongReads {
-    Ignore,
-    Abort,
+pub(crate) enum Mode {
+    /// Nothing else reads or writes, so the copy may take all free space.
+    Offline,
+    /// Leaves room for the writers.
+    Manual,
+    /// Also fails if a long reader would keep the replaced file on the disk.
+    Automatic,
 }
 
 /// Defragments the file. If an error occurs before the switch to the new file, the old one stays in
@@ -58,7 +65,7 @@ pub(crate) enum LongReads {
 pub(crate) fn run(
     shared: &BackendState,
     on_progress: ProgressCallback<'_>,
-    long_reads: LongReads,
+    mode: Mode,
 ) -> Result<(), Error> {
     let _exclusive = shared.maintenance();
     let start = Instant::now();
@@ -74,9 +81,9 @@ pub(crate) fn run(
         "current-db-size-in-use" = human_bytes(in_use),
         "defragmenting"
     );
-    let result = rewrite(shared, &path, on_progress, long_reads);
+    let result = rewrite(shared, &path, on_progress, mode);
     if let Err(error) = result {
-        shared.store().defrag_tracker = None;
+        *shared.defrag_tracker.lock() = None;
         // The temporary file no longer exists if it was already renamed.
         let _ = shared.fs.remove_file(&path);
         tracing::error!(path = %shared.path().display(), error = %error, "failed to defragment");
@@ -105,28 +112,59 @@ fn random_suffix() -> u32 {
     RandomState::new().build_hasher().finish() as u32
 }
 
-/// Fails unless the file system has `bytes` of free space plus the reserve.
-fn check_free_space(shared: &BackendState, path: &Path, bytes: u64) -> Result<(), Error> {
-    let reserve = DISK_RESERVE_BYTES.min(shared.in_use());
-    match shared.fs.free_space(&shared.dir()) {
-        Ok(free) if free < bytes.saturating_add(reserve) => Err(Error::io(path, disk::no_space())),
-        // Some file systems do not report their free space.
-        _ => Ok(()),
+/// Returns the free disk space. It is unlimited on file systems that do not report it.
+fn free_bytes(shared: &BackendState) -> u64 {
+    shared.fs.free_space(&shared.dir()).unwrap_or(u64::MAX)
+}
+
+/// Fails unless the disk has room for `bytes` more of the copy, and for the writes until the next check.
+fn check_room(shared: &BackendState, mode: Mode, bytes: u64) -> Result<(), Error> {
+    // Uncommitted changes go to both files, and the WAL grows by about as much meanwhile.
+    let reserve = STEP_RESERVE_BYTES + 3 * shared.layers().pending() as u64;
+    // A small copy is the way out of a nearly full disk, and is done before much is written.
+    let needed = bytes.saturating_add(reserve.min(shared.in_use()));
+    let free = free_bytes(shared);
+    if mode != Mode::Offline && free < needed {
+        return Err(Error::NoRoom { free, needed });
     }
+    Ok(())
+}
+
+/// Returns the size of all keys and values of the `key` bucket, a lower bound on that of the copy.
+fn record_bytes(shared: &BackendState) -> Result<u64, Error> {
+    let (mut total, mut next) = (0, Some(Vec::new()));
+    // One long transaction would keep commits from reusing pages, on a disk that is already tight.
+    while let Some(start) = next.take() {
+        check_alive(shared)?;
+        let source = shared.handle().read()?;
+        let mut scan = file::Scan::new(&source, Bucket::Key, &start, None)?;
+        let limit = total + RELEASE_INTERVAL_BYTES;
+        while let Some((key, value)) = scan.next()? {
+            if total >= limit && *key > start[..] {
+                next = Some(key.to_vec());
+                break;
+            }
+            total += (key.len() + value.len()) as u64;
+        }
+        source.release_memory();
+    }
+    Ok(total)
 }
 
 fn rewrite(
     shared: &BackendState,
     path: &Path,
     on_progress: ProgressCallback<'_>,
-    long_reads: LongReads,
+    mode: Mode,
 ) -> Result<(), Error> {
-    check_free_space(shared, path, shared.in_use())?;
+    if check_room(shared, mode, shared.in_use()).is_err() {
+        // After a compaction, the pages in use can be mostly empty.
+        check_room(shared, mode, record_bytes(shared)?)?;
+    }
     let mut options = shared.config.bbolt.clone();
-    options.page_size = shared.store().db.page_size();
+    options.page_size = shared.handle().page_size();
     failpoint::fail!(defragOpenFileError => |error| Error::io(path, error));
     let target = bbolt::Db::open(shared.fs.clone(), path, options)?;
-    shared.store().defrag_tracker = Some(DefragTracker::new());
     let mut copy = Copier {
         shared,
         target,
@@ -141,20 +179,25 @@ fn rewrite(
         if !on_progress(copied) {
             return Err(Error::Rewrite("the operation was canceled"));
         }
-        check_free_space(shared, path, 0)
+        let appended = with_tracker(shared, |tracker| tracker.appended());
+        check_room(shared, mode, appended.bytes as u64)
     };
     while copy.step()? {
         check(copy.copied)?;
     }
     check_alive(shared)?;
+    let mut previous = usize::MAX;
     for _ in 0..MAX_CATCH_UP_PASSES {
-        if copy.catch_up()? <= MAX_FINAL_STALE_KEYS {
+        let stale = copy.catch_up()?;
+        // Passes that no longer get shorter would not shorten the suspension either.
+        if stale <= MAX_FINAL_STALE_KEYS || stale >= previous {
             break;
         }
+        previous = stale;
         check(copy.copied)?;
     }
     for _ in 0..MAX_SWITCH_ATTEMPTS {
-        if copy.switch_files(path, long_reads)? {
+        if copy.switch_files(path, mode)? {
             return Ok(());
         }
         std::thread::sleep(SWITCH_RETRY_INTERVAL);
@@ -178,6 +221,12 @@ fn check_alive(shared: &BackendState) -> Result<(), Error> {
     }
 }
 
+/// Calls `f` with the tracker. The first call of a defragmentation starts the tracking.
+fn with_tracker<T>(shared: &BackendState, f: impl FnOnce(&mut DefragTracker) -> T) -> T {
+    let mut tracker = shared.defrag_tracker.lock();
+    f(tracker.get_or_insert_with(DefragTracker::new))
+}
+
 struct Copier<'s> {
     shared: &'s BackendState,
     target: bbolt::Db,
@@ -191,36 +240,32 @@ struct Copier<'s> {
 impl Copier<'_> {
     /// Copies the next keys from the latest committed state. Returns whether more remain.
     fn step(&mut self) -> Result<bool, Error> {
-        let source = self.with_store(|store| {
-            store
-                .defrag_tracker
-                .get_or_insert_with(DefragTracker::new)
-                .start_step();
-            store.db.read()
-        })?;
+        let appended = with_tracker(self.shared, DefragTracker::start_step);
+        let source = self.shared.handle().read()?;
+        // If syncs are slow, steps of a fixed size never reach the end of a growing bucket.
+        let budget = StepBudget {
+            ops: PUTS_PER_STEP + appended.records,
+            bytes: BYTES_PER_STEP + appended.bytes.min(self.shared.config.max_pending_bytes),
+        };
         let before = self.copied;
-        let more = self.copy_batch(&source)?;
+        let more = self.copy_batch(&source, budget)?;
         if before / RELEASE_INTERVAL_BYTES != self.copied / RELEASE_INTERVAL_BYTES {
             source.release_memory();
         }
-        self.with_store(|store| {
-            if more && let Some(tracker) = &mut store.defrag_tracker {
-                tracker.end_step(&self.name, &self.key);
-            }
-        });
+        if more {
+            with_tracker(self.shared, |tracker| {
+                tracker.end_step(&self.name, &self.key)
+            });
+        }
         Ok(more)
     }
 
-    fn with_store<T>(&self, f: impl FnOnce(&mut Store) -> T) -> T {
-        f(&mut self.shared.store())
-    }
-
-    fn copy_batch(&mut self, source: &bbolt::ReadTx) -> Result<bool, Error> {
+    fn copy_batch(
+        &mut self,
+        source: &bbolt::ReadTx,
+        mut budget: StepBudget,
+    ) -> Result<bool, Error> {
         let mut tx = self.target.write()?;
-        let mut budget = StepBudget {
-            ops: MAX_PUTS_PER_STEP,
-            bytes: MAX_BYTES_PER_STEP,
-        };
         for name in source.buckets() {
             let name = name?;
             if name[..] < self.name[..] {
@@ -281,14 +326,8 @@ impl Copier<'_> {
 
     /// Re-copies the keys that changed after the copy passed them, and returns their number.
     fn catch_up(&mut self) -> Result<usize, Error> {
-        let (source, stale) = self.with_store(|store| {
-            let stale = store
-                .defrag_tracker
-                .as_mut()
-                .map(DefragTracker::take_stale)
-                .unwrap_or_default();
-            store.db.read().map(|source| (source, stale))
-        })?;
+        let stale = with_tracker(self.shared, DefragTracker::take_stale);
+        let source = self.shared.handle().read()?;
         let count = stale.len();
         recopy(&self.target, &source, stale)?;
         Ok(count)
@@ -296,18 +335,15 @@ impl Copier<'_> {
 
     /// Copies the last stale keys with commits suspended, then switches to the new file. Returns
     /// false if long readers prevent that.
-    fn switch_files(&self, path: &Path, long_reads: LongReads) -> Result<bool, Error> {
-        let is_held_up = || long_reads == LongReads::Abort && self.shared.long_readers.any();
+    fn switch_files(&self, path: &Path, mode: Mode) -> Result<bool, Error> {
+        let is_tight = free_bytes(self.shared) < READER_RESERVE_BYTES.min(self.shared.in_use());
+        let is_held_up = || (mode == Mode::Automatic || is_tight) && self.shared.long_readers.any();
         if is_held_up() {
             return Ok(false);
         }
         let mut store = self.shared.store();
         check_alive(self.shared)?;
-        let stale = store
-            .defrag_tracker
-            .as_mut()
-            .map(DefragTracker::take_stale)
-            .unwrap_or_default();
+        let stale = with_tracker(self.shared, DefragTracker::take_stale);
         let source = store.db.read()?;
         recopy(&self.target, &source, stale)?;
         let base = self.target.read()?;
@@ -329,7 +365,7 @@ impl Copier<'_> {
         if let Err(error) = self.shared.fs.sync_dir(&self.shared.dir()) {
             return Err(self.shared.fail(&Error::io(path, error)));
         }
-        store.defrag_tracker = None;
+        *self.shared.defrag_tracker.lock() = None;
         let old = std::mem::replace(&mut store.db, self.target.clone());
         self.shared.set_handle(store.db.clone());
         self.shared.refresh_sizes(&store.db);
@@ -350,6 +386,7 @@ fn recopy(
         let name = bucket.name().as_bytes();
         tx.create_bucket_if_missing(name)?;
         let mut to = tx.bucket(name)?.ok_or(bbolt::Error::BucketNotFound)?;
+        to.set_fill_percent(FILL_PERCENT);
         let from = source.bucket(name)?;
         match from.map(|from| from.get(&key)).transpose()?.flatten() {
             Some(value) => to.put(&key, value)?,

@@ -16,6 +16,13 @@ pub(crate) enum Copied {
     UpTo(Vec<u8>, Vec<u8>),
 }
 
+/// A number of records, and the size of their keys and values.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Amount {
+    pub records: usize,
+    pub bytes: usize,
+}
+
 /// Collects the keys that changed after the copy passed them. Keys that the copy has not reached
 /// need no tracking, because it will read them from a newer state. Appends to the `key` bucket,
 /// which are nearly all writes, are therefore tracked only once the copy has reached the end of
@@ -24,6 +31,8 @@ pub(crate) enum Copied {
 pub(crate) struct DefragTracker {
     copied: Copied,
     stale: BTreeSet<(Bucket, Key)>,
+    /// What commits have appended since the last step or catch-up pass began.
+    appended: Amount,
 }
 
 impl DefragTracker {
@@ -31,11 +40,16 @@ impl DefragTracker {
         Self {
             copied: Copied::Unknown,
             stale: BTreeSet::new(),
+            appended: Amount::default(),
         }
     }
 
     /// Records batches that were committed to the old file.
     pub fn record(&mut self, batches: &[Arc<Batch>]) {
+        for batch in batches {
+            self.appended.records += batch.layer.bucket(Bucket::Key).len();
+            self.appended.bytes += batch.layer.record_bytes();
+        }
         for bucket in Bucket::ALL {
             for batch in batches {
                 let keys = batch.layer.bucket(bucket).keys();
@@ -47,9 +61,15 @@ impl DefragTracker {
         }
     }
 
-    /// Starts a step that copies from the latest state of the old file.
-    pub fn start_step(&mut self) {
+    pub fn appended(&self) -> Amount {
+        self.appended
+    }
+
+    /// Starts a step, and returns what was appended since the previous one began. The caller must open
+    /// its read transaction afterwards, so that each commit is either read or recorded.
+    pub fn start_step(&mut self) -> Amount {
         self.copied = Copied::Unknown;
+        std::mem::take(&mut self.appended)
     }
 
     /// Finishes a step that copied up to and including `key` in bucket `name`.
@@ -63,6 +83,7 @@ impl DefragTracker {
     /// Takes the keys whose copy is out of date. The caller reads their values from the latest
     /// state.
     pub fn take_stale(&mut self) -> BTreeSet<(Bucket, Key)> {
+        self.appended = Amount::default();
         std::mem::take(&mut self.stale)
     }
 }

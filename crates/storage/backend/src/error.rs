@@ -24,6 +24,18 @@ pub enum Error {
     /// The backend was closed before the operation completed.
     #[error("backend is closed")]
     Closed,
+    /// Defragmentation would take the disk space that commits and the WAL need.
+    #[error(
+        "not enough disk space: {} are free, and the copy and the log need {}",
+        go_compat::human_bytes(*free),
+        go_compat::human_bytes(*needed)
+    )]
+    NoRoom {
+        /// The free disk space in bytes.
+        free: u64,
+        /// The required disk space in bytes.
+        needed: u64,
+    },
     /// Defragmentation was aborted, or found a structure that etcd never writes.
     #[error("cannot rewrite the database: {0}")]
     Rewrite(&'static str),

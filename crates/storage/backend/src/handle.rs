@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use primitives::{Mutex, MutexGuard};
 
-use crate::defrag::LongReads;
+use crate::defrag::Mode;
 use crate::layer::Change;
 use crate::position::Position;
 use crate::shared::BackendState;
@@ -251,6 +251,15 @@ impl Backend {
         self.shared.layers().pending()
     }
 
+    /// Returns whether uncommitted records will take [`Backend::size_in_use`] beyond `bytes`.
+    pub fn will_exceed(&self, bytes: u64) -> bool {
+        // The size is read first, so that a concurrent commit is not counted twice.
+        let room = bytes.saturating_sub(self.size_in_use());
+        // The first test spares most writes the lock.
+        room < self.shared.config.max_pending_bytes as u64
+            && room < self.shared.layers().pending_record_bytes() as u64
+    }
+
     /// Returns whether at most half of the limit on uncommitted bytes is used, so that a small entry
     /// will not wait for a commit.
     pub fn is_keeping_up(&self) -> bool {
@@ -306,12 +315,13 @@ impl Backend {
     /// continue. After an error the old file stays in use, unless [`Backend::failure`] reports a
     /// failure.
     pub fn defrag(&self) -> Result<(), Error> {
-        defrag::run(&self.shared, &|_| true, LongReads::Ignore)
+        defrag::run(&self.shared, &|_| true, Mode::Manual)
     }
 
-    /// Like [`Backend::defrag_while`], but replaces the file even if it has long readers.
+    /// Like [`Backend::defrag_while`], but replaces the file even if it has long readers, unless the
+    /// disk is nearly full.
     pub fn defrag_despite_readers(&self, on_progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
-        defrag::run(&self.shared, on_progress, LongReads::Ignore)
+        defrag::run(&self.shared, on_progress, Mode::Manual)
     }
 
     /// Returns a throttle for a copy of about `length` bytes that starts now.
@@ -324,10 +334,15 @@ impl Backend {
     /// stays in use. It is also aborted if the finished copy cannot replace the file because of
     /// [long readers](Backend::has_long_readers).
     pub fn defrag_while(&self, on_progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
-        defrag::run(&self.shared, on_progress, LongReads::Abort)
+        defrag::run(&self.shared, on_progress, Mode::Automatic)
     }
 
-    /// Runs [`Backend::defrag`] if at least `threshold` bytes of the file are free, and returns
+    /// Like [`Backend::defrag_while`], but reserves no disk space. Nothing else may use the database.
+    pub fn defrag_offline(&self, on_progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
+        defrag::run(&self.shared, on_progress, Mode::Offline)
+    }
+
+    /// Runs [`Backend::defrag_offline`] if at least `threshold` bytes of the file are free, and returns
     /// whether it did. Implements `--bootstrap-defrag-threshold-megabytes`.
     pub fn defrag_if(&self, threshold: u64) -> Result<bool, Error> {
         let (size, in_use) = (self.size(), self.size_in_use());
@@ -343,7 +358,7 @@ impl Backend {
             );
             return Ok(false);
         }
-        self.defrag().map(|()| true)
+        self.defrag_offline(&|_| true).map(|()| true)
     }
 
     /// Replaces the database with the file at `path`, a snapshot received from the leader, and

@@ -22,6 +22,15 @@ pub(crate) fn cost(key: &[u8], change: Option<&Bytes>) -> usize {
     CHANGE_OVERHEAD_BYTES + key.len() + change.map_or(0, Bytes::len)
 }
 
+/// Returns a lower bound on what a change adds to the file. Only the `key` bucket counts, because
+/// puts to the others usually replace a value.
+fn record_bytes(bucket: Bucket, key: &[u8], change: Option<&Bytes>) -> usize {
+    match change {
+        Some(value) if bucket == Bucket::Key => key.len() + value.len(),
+        _ => 0,
+    }
+}
+
 /// The latest change of each key, by bucket. Deletions are recorded too, so that they hide values
 /// in lower layers.
 #[derive(Debug, Default, Clone)]
@@ -29,6 +38,7 @@ pub(crate) struct Layer {
     buckets: [BTreeMap<Key, Change>; Bucket::COUNT],
     ops: usize,
     bytes: usize,
+    record_bytes: usize,
 }
 
 impl Layer {
@@ -38,6 +48,7 @@ impl Layer {
         let counted = changes.inspect(|(key, change)| {
             layer.ops += 1;
             layer.bytes += cost(key, change.as_ref());
+            layer.record_bytes += record_bytes(bucket, key, change.as_ref());
         });
         layer.buckets[bucket.index()] = counted.collect();
         layer
@@ -54,6 +65,11 @@ impl Layer {
         self.bytes
     }
 
+    /// Returns the size of the records that are added to the `key` bucket.
+    pub fn record_bytes(&self) -> usize {
+        self.record_bytes
+    }
+
     pub fn is_empty(&self) -> bool {
         self.ops == 0
     }
@@ -61,6 +77,7 @@ impl Layer {
     pub fn insert(&mut self, bucket: Bucket, key: Key, change: Change) {
         self.ops += 1;
         self.bytes += cost(&key, change.as_ref());
+        self.record_bytes += record_bytes(bucket, &key, change.as_ref());
         self.buckets[bucket.index()].insert(key, change);
     }
 
@@ -106,6 +123,7 @@ impl Layer {
         debug_assert!(newer.bytes >= newer.ops * CHANGE_OVERHEAD_BYTES);
         self.ops += newer.ops;
         self.bytes += newer.bytes;
+        self.record_bytes += newer.record_bytes;
         for (mine, theirs) in self.buckets.iter_mut().zip(newer.buckets) {
             if mine.is_empty() {
                 *mine = theirs;

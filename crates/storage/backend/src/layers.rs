@@ -152,6 +152,12 @@ impl Layers {
         self.frozen_bytes + self.open.bytes() + self.current.layer.bytes()
     }
 
+    /// Returns the size of the uncommitted records of completed entries.
+    pub fn pending_record_bytes(&self) -> usize {
+        let sealed = self.frozen.batches.iter().map(|batch| &batch.layer);
+        sealed.chain([&self.open]).map(Layer::record_bytes).sum()
+    }
+
     pub fn push(&mut self, bucket: Bucket, key: Key, change: Change) {
         self.current.push(bucket, key, change);
     }

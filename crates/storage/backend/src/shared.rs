@@ -18,7 +18,6 @@ use crate::{Config, Error};
 #[derive(Debug)]
 pub(crate) struct Store {
     pub db: bbolt::Db,
-    pub defrag_tracker: Option<DefragTracker>,
 }
 
 #[derive(Debug)]
@@ -29,11 +28,17 @@ pub(crate) struct BackendState {
     pub control: Arc<CommitControl>,
     pub long_readers: LongReaders,
     store: Mutex<Store>,
+    /// Held while waiting for `store`. Mutexes are unfair, so back-to-back commits would otherwise
+    /// starve every other thread.
+    store_turnstile: Mutex<()>,
+    /// Present during a defragmentation. A commit is recorded after it has become readable, and before
+    /// `store` is unlocked.
+    pub defrag_tracker: Mutex<Option<DefragTracker>>,
     /// Held for a whole defragmentation, and by compaction for each batch.
     maintenance: Mutex<()>,
     /// Number of live [`CancelDefragGuard`]s.
     defrag_cancel_count: AtomicUsize,
-    /// A handle to the database for reading statistics. The lock is only held briefly.
+    /// A handle to the database for reading during a commit. The lock is only held briefly.
     handle: Mutex<bbolt::Db>,
     size: AtomicU64,
     in_use: AtomicU64,
@@ -60,10 +65,9 @@ impl BackendState {
             control: Arc::default(),
             long_readers: LongReaders::default(),
             handle: Mutex::new(db.clone()),
-            store: Mutex::new(Store {
-                db,
-                defrag_tracker: None,
-            }),
+            store: Mutex::new(Store { db }),
+            store_turnstile: Mutex::default(),
+            defrag_tracker: Mutex::default(),
             maintenance: Mutex::default(),
             defrag_cancel_count: AtomicUsize::new(0),
             size: AtomicU64::new(0),
@@ -84,6 +88,7 @@ impl BackendState {
 
     pub fn store(&self) -> MutexGuard<'_, Store> {
         threads::roles::assert_may_block();
+        let _next = self.store_turnstile.lock();
         self.store.lock()
     }
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
@@ -15,6 +15,9 @@ use crate::rpc::kv::expect_response;
 use crate::serving::log_serving_status;
 use crate::tasks::versions::storage_version_of;
 use crate::{Member, tasks::large_range_pool};
+
+/// Maximum time for which a defragmentation waits for a running compaction, except during NOSPACE.
+const MAX_COMPACTION_WAIT: Duration = Duration::from_secs(10);
 
 fn unknown(error: &dyn std::fmt::Display) -> api::Error {
     api::Error::Other {
@@ -85,13 +88,19 @@ impl Maintenance for Member {
             Arc::clone(&self.space),
             self.space.throttle_budget(deadline),
         );
-        let full_store = self.alarms.no_space().then(|| Arc::clone(&self.store));
+        let (store, is_full) = (Arc::clone(&self.store), self.alarms.no_space());
+        // Most of the client's time is left to the copy.
+        let compaction_wait = deadline.map_or(MAX_COMPACTION_WAIT, |deadline| {
+            MAX_COMPACTION_WAIT.min(deadline.saturating_duration_since(self.runtime.now()) / 4)
+        });
         // The cleanup runs on the thread too, because the client may disconnect before the end.
         let work = move || {
-            // `compact --physical` waits only for one member. A copy that another one makes before its
-            // deletions would stay over the quota.
-            if let Some(store) = full_store {
+            // The copy suspends a compaction, and includes the records that it has not deleted yet. A
+            // full database would then stay over the quota.
+            if is_full {
                 let _ = store.wait_compaction(store.compact_revision());
+            } else {
+                store.drain_compactions(compaction_wait);
             }
             if stop_serving {
                 tracing::warn!(
@@ -133,7 +142,11 @@ impl Maintenance for Member {
             .await?
             .map_err(apply::store_error)?;
         Ok(pb::HashKvResponse {
-            header: Some(self.header()),
+            // Clients that predate `hash_revision` take this for the revision that was hashed.
+            header: Some(pb::ResponseHeader {
+                revision: hash.current_revision,
+                ..self.header()
+            }),
             hash: hash.hash,
             compact_revision: hash.compact_revision,
             hash_revision: hash.hash_revision,
@@ -196,9 +209,7 @@ impl Maintenance for Member {
             if self.runtime.now() >= deadline {
                 return Err(api::Error::TimeoutLeaderTransfer);
             }
-            self.runtime
-                .sleep(std::time::Duration::from_millis(20))
-                .await;
+            self.runtime.sleep(Duration::from_millis(20)).await;
         }
         Ok(())
     }

@@ -242,9 +242,9 @@ fn rejects_defrag_that_would_fill_the_disk() {
         apply(&mut writer, index);
     }
     backend.flush().unwrap();
-    fs.set_free_space(backend.size_in_use() * 3 / 2);
+    fs.set_free_space(backend.size_in_use());
     let error = backend.defrag().unwrap_err().to_string();
-    assert!(error.contains("No space left on device"), "{error}");
+    assert!(error.contains("not enough disk space"), "{error}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     fs.set_free_space(backend.size_in_use() * 3);
     backend.defrag().unwrap();

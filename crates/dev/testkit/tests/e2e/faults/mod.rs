@@ -18,6 +18,7 @@ mod new_watchers;
 mod refusals;
 mod request_ids;
 mod sigkill;
+mod slow_commits;
 mod succession;
 mod tight_disks;
 mod upstream_bugs;

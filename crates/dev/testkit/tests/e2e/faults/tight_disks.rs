@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use disk::{Fs as _, OpenOptions, RealFs};
 use testkit::grpc::Clients;
 use testkit::inject::tmpfs::Tmpfs;
-use testkit::{Cluster, Server, Version, files, interop, need, own, wait};
+use testkit::{Cluster, Etcdctl, Server, Version, files, interop, need, own, wait};
 
 const PURGED_EARLY: &str = "purged a WAL segment early";
 
@@ -122,6 +122,14 @@ async fn start_without_room_for_a_snapshot_takes_none() {
 }
 
 #[tokio::test]
+async fn no_early_snapshot_is_taken_unless_it_frees_a_segment() {
+    let mount = need!(Tmpfs::mount(220));
+    let server = start(&mount, &[]);
+    write(&server, 0..20).await;
+    assert!(!server.log().contains("triggering snapshot"));
+}
+
+#[tokio::test]
 async fn unused_segment_leaves_the_last_room_to_the_database() {
     let mount = need!(Tmpfs::mount(126));
     let builder = Server::builder(own::etcd()).data_dir(mount.path().join("data"));
@@ -193,20 +201,39 @@ async fn torn_tail_is_repaired_without_room_for_a_copy() {
 }
 
 #[tokio::test]
-async fn manual_defragmentation_on_a_tight_disk_makes_only_a_small_copy() {
+async fn defragmentation_reserves_disk_space_only_for_a_running_member() {
     let mount = need!(Tmpfs::mount(300));
-    let server = start(&mount, &[]);
+    let mut server = start(&mount, &[]);
     let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1_000_000));
-    for number in 0..10 {
+    for number in 0..30 {
         retry(async || clients.put(&number.to_string(), &value).await).await;
     }
     let etcdctl = server.etcdctl(own::etcdctl());
     let defrag = ["defrag", "--command-timeout=60s", "--dial-timeout=60s"];
     // An auth change commits the database.
     etcdctl.ok(&["role", "add", "any", defrag[1], defrag[2]]);
-    leave_free(&mount, 15);
+    leave_free(&mount, 40);
     let error = etcdctl.run(defrag).err();
     assert!(error.contains("not enough disk space"), "{error}");
-    leave_free(&mount, 90);
+    leave_free(&mount, 52);
     etcdctl.ok(&defrag);
+
+    server.stop();
+    leave_free(&mount, 40);
+    let dir = format!("--data-dir={}", server.data_dir().display());
+    Etcdctl::offline(own::etcdutl()).ok(&["defrag", &dir]);
+
+    server.restart().unwrap();
+    let mut clients = Clients::new(&server.url());
+    for key in ["27", "28", "29"] {
+        retry(async || clients.delete(key).await).await;
+    }
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    server.stop();
+    leave_free(&mount, 38);
+    server.set_args(&["--bootstrap-defrag-threshold-megabytes=1"]);
+    server.restart().unwrap();
+    assert!(!server.log().contains("Skipping defragmentation"));
+    assert_written(&server, 27).await;
 }

@@ -1,0 +1,118 @@
+//! Maintenance and the quota while database commits are slow and writes continue.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use testkit::grpc::Clients;
+use testkit::{Server, own, wait};
+
+/// Matches the database and its temporary copy, but not the WAL.
+const DATABASE: &str = "snap/db";
+const SYNC_DELAY: Duration = Duration::from_millis(150);
+
+fn start(args: &[&str]) -> (Server, Clients) {
+    let server = Server::builder(own::etcd())
+        .syncs()
+        .args(args)
+        .start()
+        .unwrap();
+    server.wait_storage_version();
+    let clients = Clients::new(&server.url());
+    (server, clients)
+}
+
+/// Writes one key `megabytes` times, commits that, and returns the revision.
+async fn fill(clients: &mut Clients, megabytes: usize) -> i64 {
+    for _ in 0..megabytes {
+        clients.put("key", &"x".repeat(1_000_000)).await.unwrap();
+    }
+    clients.flush_to_disk().await.unwrap();
+    clients.put("key", "small").await.unwrap()
+}
+
+async fn defragment(clients: &mut Clients) {
+    let call = clients.maintenance.defragment(pb::DefragmentRequest {});
+    let result = tokio::time::timeout(wait::TIMEOUT, call).await;
+    result.expect("the defragmentation finishes").unwrap();
+}
+
+/// Runs `work` during a steady stream of puts, each of `bytes`, at up to 10 MB/s.
+async fn while_writing(server: &Server, bytes: usize, work: impl Future<Output = ()>) {
+    let mut clients = Clients::new(&server.url());
+    let write = async {
+        while clients.put("steady", &"x".repeat(bytes)).await.is_ok() {
+            tokio::time::sleep(Duration::from_micros(bytes as u64 / 10)).await;
+        }
+    };
+    tokio::select! {
+        () = write => panic!("a put failed"),
+        () = work => {}
+    }
+}
+
+#[tokio::test]
+async fn defragmentation_omits_what_a_running_compaction_deletes() {
+    let (server, mut clients) = start(&[]);
+    let revision = fill(&mut clients, 3).await;
+    server.syncs().delay(DATABASE, SYNC_DELAY);
+    clients.compact(revision, false).await.unwrap();
+    defragment(&mut clients).await;
+    let status = clients.maintenance.status(pb::StatusRequest {}).await;
+    let size = status.unwrap().into_inner().db_size;
+    assert!(size < 1_000_000, "{size}");
+}
+
+#[tokio::test]
+async fn slow_compaction_does_not_make_a_defragmentation_time_out() {
+    let (server, mut clients) = start(&[
+        "--compaction-batch-limit=1",
+        "--compaction-sleep-interval=1h",
+    ]);
+    let revision = fill(&mut clients, 1).await;
+    clients.compact(revision, false).await.unwrap();
+    server
+        .etcdctl(own::etcdctl())
+        .ok(&["defrag", "--command-timeout=9s"]);
+}
+
+#[tokio::test]
+async fn back_to_back_commits_do_not_starve_a_defragmentation() {
+    let (server, mut clients) = start(&["--backend-batch-interval=1ms"]);
+    fill(&mut clients, 5).await;
+    server.syncs().delay(DATABASE, Duration::from_millis(250));
+    while_writing(&server, 1_000_000, defragment(&mut clients)).await;
+}
+
+#[tokio::test]
+async fn uncommitted_writes_count_towards_the_quota() {
+    let (server, mut clients) = start(&["--quota-backend-bytes=4000000"]);
+    server.syncs().hang(DATABASE);
+    let mut written = 0;
+    let error = loop {
+        match clients.put("key", &"x".repeat(1_000_000)).await {
+            Ok(_) => written += 1,
+            Err(error) => break error,
+        }
+        assert!(written < 10, "the quota is ignored");
+    };
+    server.syncs().clear();
+    assert!(error.message().contains("space exceeded"), "{error}");
+    assert!(written >= 4, "{written}");
+}
+
+#[tokio::test]
+async fn hash_header_has_the_revision_that_was_hashed() {
+    let (server, mut clients) = start(&[]);
+    fill(&mut clients, 10).await;
+    let hash = async {
+        for _ in 0..30 {
+            let response = clients
+                .maintenance
+                .hash_kv(pb::HashKvRequest { revision: 0 })
+                .await;
+            let response = response.unwrap().into_inner();
+            assert_eq!(response.header.unwrap().revision, response.hash_revision);
+        }
+    };
+    while_writing(&server, 1000, hash).await;
+}
