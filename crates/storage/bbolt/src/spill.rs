@@ -125,9 +125,13 @@ impl Merger<'_> {
     /// Returns whether a node has lost elements and should be merged with a sibling.
     fn is_underfull(&self, node: NodeId) -> bool {
         let node = self.changes.nodes.get(node);
-        let min_elements = if node.is_leaf() { 1 } else { 2 };
-        let limit = self.page_size / 4;
-        node.shrunk && (node.len() < min_elements || size_of(&node.entries, limit) <= limit)
+        let limit = match (node.len(), node.is_leaf()) {
+            (2.., _) => self.page_size / 4,
+            // A larger element would only be split off again.
+            (_, true) => SINGLE_ELEMENT_MIN_PAGES * self.page_size - 1,
+            (_, false) => usize::MAX,
+        };
+        node.shrunk && size_of(&node.entries, limit) <= limit
     }
 
     fn last_is_underfull(&self, kept: &[BranchEntry]) -> bool {

@@ -245,3 +245,29 @@ async fn compacted_space_is_reusable_without_defragmentation() {
     let after = status.await.unwrap().into_inner().db_size;
     assert!(after < before + 2_000_000, "{before} {after}");
 }
+
+/// Three records fill a page, and the compaction leaves one of them. etcd merges such pages too.
+#[tokio::test]
+async fn compaction_frees_pages_where_live_and_old_records_alternate() {
+    let server = Server::fresh(own::etcd());
+    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1100));
+    let mut revision = 0;
+    for number in 0..150 {
+        for key in [&number.to_string(), "busy", "busy"] {
+            revision = clients.put(key, &value).await.unwrap();
+        }
+    }
+    clients.compact(revision, true).await.unwrap();
+    let start = std::time::Instant::now();
+    // The scrubber may pin the old pages until a later commit.
+    loop {
+        let status = clients.maintenance.status(pb::StatusRequest {}).await;
+        let pages = status.unwrap().into_inner().db_size_in_use / 4096;
+        if pages < 100 {
+            break;
+        }
+        assert!(start.elapsed() < wait::TIMEOUT, "{pages} pages");
+        clients.put("small", "").await.unwrap();
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}

@@ -247,12 +247,14 @@ async fn churn_until(server: &Server, message: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_that_an_earlier_compaction_thinned_out_are_rewritten() {
     let server = compacting("1h").start().unwrap();
-    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1100));
+    let mut clients = Clients::new(&server.url());
     let mut revision = 0;
     for number in 0..600 {
-        for key in [&format!("/live/{number}"), "/busy", "/busy"] {
-            revision = clients.put(key, &value).await.unwrap();
+        // A page with a single live record would be merged with its neighbor.
+        for key in [format!("/a/{number}"), format!("/b/{number}")] {
+            clients.put(&key, &"x".repeat(600)).await.unwrap();
         }
+        revision = clients.put("/busy", &"x".repeat(2200)).await.unwrap();
     }
     clients.flush_to_disk().await.unwrap();
     clients.compact(revision, true).await.unwrap();
