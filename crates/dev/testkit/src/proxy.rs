@@ -96,6 +96,11 @@ impl Proxy {
         proxy
     }
 
+    /// Returns the process ID.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Returns the listen address as `host:port`.
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.port.number())

@@ -20,7 +20,14 @@ mod watch;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-use cli::{Command, Echo, Layout, Output, Program};
+use cli::{Command, Echo, Flag, Layout, Output, Program};
+
+/// Bounds the threads of either proxy, with the server's default.
+const MAX_CORES: Flag<u64> = Flag::uint(
+    "max-cores",
+    6,
+    "start threads for at most this many cores; 0 means all",
+);
 
 /// Returns whether the binary's first argument names a command of this crate.
 pub fn is_command(first: &str) -> bool {

@@ -25,11 +25,15 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Accepts and forwards connections forever. Unreachable members are retried at intervals of
 /// `retry`.
-pub(super) fn run(listener: &TcpListener, picker: Picker, retry: Duration) -> io::Result<()> {
+pub(super) fn run(
+    listener: &TcpListener,
+    picker: Picker,
+    retry: Duration,
+    threads: usize,
+) -> io::Result<()> {
     let picker = Arc::new(picker);
-    let count = std::thread::available_parallelism().map_or(1, usize::from);
     let mut workers = Vec::new();
-    for number in 0..count {
+    for number in 0..threads {
         let (queue, connections) = mpsc::channel(MAX_QUEUED_CONNECTIONS);
         workers.push(queue);
         let picker = Arc::clone(&picker);

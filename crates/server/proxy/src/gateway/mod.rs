@@ -66,6 +66,7 @@ pub fn command() -> Command {
     .flag(&CA)
     .flag(&ENDPOINTS)
     .flag(&RETRY)
+    .flag(&crate::MAX_CORES)
     .run(start);
     Command::new(
         "gateway <subcommand>",
@@ -124,6 +125,7 @@ fn start(call: &mut Invocation) -> Result<(), Failure> {
         &listener,
         Picker::new(remotes),
         retry.unwrap_or(DEFAULT_RETRY_DELAY),
+        process::cores(call.flags.get(&crate::MAX_CORES)),
     )
     .map_err(Failure::from)
 }

@@ -90,6 +90,7 @@ pub fn command() -> Command {
         "start",
         "Serves the client API by forwarding calls to the members, until stopped",
     ))
+    .flag(&crate::MAX_CORES)
     .run(run);
     Command::new(
         "grpc-proxy <subcommand>",
@@ -149,6 +150,7 @@ fn config(flags: &Flags) -> Result<Config, String> {
         registry,
         namespace: flags.get(&NAMESPACE),
         profiles: flags.get(&PPROF),
+        threads: process::cores(flags.get(&crate::MAX_CORES)),
         data_dir: flags.get(&DATA_DIR),
         max_send_bytes: size(&MAX_SEND, 2 << 20),
         max_receive_bytes: size(&MAX_RECEIVE, i32::MAX as usize),

@@ -39,6 +39,7 @@ pub(super) struct Config {
     pub registry: registry::Settings,
     pub namespace: String,
     pub profiles: bool,
+    pub threads: usize,
     pub data_dir: String,
     pub max_send_bytes: usize,
     pub max_receive_bytes: usize,
@@ -108,8 +109,7 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
         tracing::info!(path = frontend::http::PPROF, "gRPC proxy enabled pprof");
     }
     let calls = RelayServer::new(Arc::new(service), Arc::clone(&metrics), MAX_REQUEST_BYTES);
-    let count = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = Threads::start(count, CancellationToken::new());
+    let threads = Threads::start(config.threads, CancellationToken::new());
     let threads = threads.map_err(|error| error.to_string())?;
     metrics.watch_runtimes(threads.runtimes());
     let port = |listener, security, calls| {

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 use testkit::grpc::Clients;
+use testkit::proxy::{Kind, Proxy};
 use testkit::{Builder, Server, Skip, need, own, wait};
 
 /// A library that shows a process 96 cores, and no cgroup that would limit them.
@@ -21,7 +22,8 @@ const MANY_CORES: &str = r#"
         return openat(AT_FDCWD, strcmp(path, "/proc/self/cgroup") ? path : "", flags, mode);
     }"#;
 
-fn on_large_host(dir: &TempDir) -> Result<Builder, Skip> {
+/// Compiles [`MANY_CORES`], and returns the library's path.
+fn many_cores(dir: &TempDir) -> Result<String, Skip> {
     fs::write(dir.path().join("cores.c"), MANY_CORES).unwrap();
     let compiled = Command::new("cc")
         .args(["-shared", "-fPIC", "-o", "cores.so", "cores.c"])
@@ -32,8 +34,11 @@ fn on_large_host(dir: &TempDir) -> Result<Builder, Skip> {
             .map_err(|_| Skip::new("needs a C compiler"))?
             .success()
     );
-    let library = dir.path().join("cores.so");
-    Ok(Server::builder(own::etcd()).env("LD_PRELOAD", library.to_str().unwrap()))
+    Ok(dir.path().join("cores.so").display().to_string())
+}
+
+fn on_large_host(dir: &TempDir) -> Result<Builder, Skip> {
+    Ok(Server::builder(own::etcd()).env("LD_PRELOAD", many_cores(dir)?.as_str()))
 }
 
 fn proc_entries(server: &Server, dir: &str) -> impl Iterator<Item = fs::DirEntry> {
@@ -64,6 +69,27 @@ fn thread_pools_are_bounded_on_a_large_host() {
         let counts = || ["frontend-", "passwords-"].map(count);
         wait::until(wait::TIMEOUT, || (counts() == expected).then_some(()));
         assert_eq!(counts(), expected);
+    }
+}
+
+#[tokio::test]
+async fn proxy_threads_are_bounded_on_a_large_host() {
+    let dir = TempDir::new().unwrap();
+    let wrapper = [
+        "env".to_owned(),
+        format!("LD_PRELOAD={}", need!(many_cores(&dir))),
+    ];
+    let server = Server::fresh(own::etcd());
+    for kind in [Kind::Gateway, Kind::Grpc] {
+        for (args, expected) in [(&[][..], 6..20), (&["--max-cores=20"], 20..34)] {
+            let proxy =
+                Proxy::start_wrapped(&wrapper, &own::etcd(), kind, &[server.endpoint()], args);
+            proxy.clients().revision().await.unwrap();
+            let threads = fs::read_dir(format!("/proc/{}/task", proxy.pid()))
+                .unwrap()
+                .count();
+            assert!(expected.contains(&threads), "{kind:?} has {threads}");
+        }
     }
 }
 

@@ -30,6 +30,8 @@ fn outcome(binary: &Path, args: &[&str]) -> (Option<i32>, String, String) {
     let text = |bytes: Vec<u8>| {
         let text = String::from_utf8(bytes).unwrap();
         let lines = text.lines().filter(|line| !line.starts_with('{'));
+        // etcd does not have this flag.
+        let lines = lines.filter(|line| !line.contains("--max-cores"));
         diff::help_structure(&lines.fold(String::new(), |all, line| all + line + "\n"))
     };
     (
