@@ -28,6 +28,9 @@ pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 33;
 /// How long a compaction waits for the backup. The cluster is read-only meanwhile.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKUP_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The operator's way out if no compaction helps. A compaction keeps the tombstones of its own
+/// revision for watchers, and during the alarm only a deletion creates a later revision.
+const ADVICE: &str = "delete keys or raise the quota; the keys of the last deletion take space until another key is deleted";
 
 /// The extension that compacts while the alarm keeps Kubernetes from doing so.
 pub struct NoSpaceCompaction {
@@ -133,6 +136,9 @@ impl NoSpaceCompaction {
         if full.is_empty() {
             return Ok(());
         }
+        if compacted == store.current_revision() {
+            return Err(format!("the whole history is compacted: {ADVICE}"));
+        }
         let revision = old
             .filter(|old| *old > compacted.max(1))
             .ok_or("no history is known to be older than the retention")?;
@@ -194,7 +200,7 @@ impl NoSpaceCompaction {
                 let (left, quota) = (human_bytes(left), human_bytes(report.quota as u64));
                 let id = Hex(report.id);
                 return Err(format!(
-                    "member {id} would still use about {left} of {quota}"
+                    "member {id} would still use about {left} of {quota}: {ADVICE}"
                 ));
             }
         }
