@@ -20,6 +20,7 @@ pub(crate) enum Command {
     Progress(StreamId),
     /// A progress interval has elapsed.
     Tick(StreamId),
+    Interrupt(StreamId),
     /// The receiver has drained its full queue.
     Drained(StreamId),
     Close(StreamId),

@@ -250,6 +250,7 @@ impl Dispatcher {
         match watcher.queue.push_events(item, entry.bytes) {
             Pushed::Queued(waker) => {
                 watcher.active = true;
+                watcher.resume = entry.revision + 1;
                 self.wakers.extend(waker);
                 Stats::add(&self.shared.stats.events, count);
             }
@@ -296,6 +297,7 @@ impl Dispatcher {
             Command::Cancel(stream, id) => self.cancel(stream, id),
             Command::Progress(stream) => self.progress(stream),
             Command::Tick(stream) => self.tick(stream),
+            Command::Interrupt(stream) => self.interrupt(stream),
             Command::Drained(stream) => self.resume_parked(stream),
             Command::Close(stream) => self.close(stream),
             Command::CaughtUp(caught_up) => self.finish_catch_up(*caught_up),
@@ -344,6 +346,7 @@ impl Dispatcher {
             } else {
                 start.max(position + 1)
             },
+            resume: if start == 0 { position } else { start },
             filters: spec.filters,
             prev_kv: spec.prev_kv,
             compacted,
@@ -480,6 +483,30 @@ impl Dispatcher {
                 .then(|| WatchItem::new(id, position, Body::Progress))
         });
         let items: Vec<_> = items.collect();
+        self.wakers
+            .extend(stream.queue.push_ticks(items.into_iter()));
+    }
+
+    /// Implements [`crate::StreamControl::interrupt`]. A client resumes after the last revision that it
+    /// has received, which for a quiet watcher may have been compacted long ago.
+    fn interrupt(&mut self, stream_id: StreamId) {
+        let Some(stream) = self.streams.get(&stream_id) else {
+            return;
+        };
+        let (position, compacted) = (self.position, self.shared.compacted());
+        let mut items = Vec::new();
+        for watcher in stream
+            .watchers
+            .values()
+            .filter_map(|&handle| self.watchers.get(handle))
+        {
+            if watcher.progress_notify && watcher.is_served_up_to(position) {
+                items.push(WatchItem::new(watcher.id, position, Body::Progress));
+            } else if watcher.resume < compacted && watcher.state != State::Terminated {
+                return;
+            }
+        }
+        items.push(WatchItem::new(NO_WATCHER, position, Body::Interrupted));
         self.wakers
             .extend(stream.queue.push_ticks(items.into_iter()));
     }

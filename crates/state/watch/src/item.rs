@@ -45,6 +45,8 @@ pub enum Body {
     /// The watcher was terminated because it needs a corrupt revision. Its ID stays in use until
     /// the client cancels it.
     Corrupt,
+    /// The result of [`crate::StreamControl::interrupt`]. It is not a message: the stream must end here.
+    Interrupted,
 }
 
 /// The events of one response: one revision for a synced watcher, possibly several for an unsynced

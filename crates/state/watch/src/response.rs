@@ -23,7 +23,7 @@ impl WatchItem {
                 response.canceled = true;
                 response.cancel_reason = reason.to_string();
             }
-            Body::Progress | Body::Events(_) => {}
+            Body::Progress | Body::Events(_) | Body::Interrupted => {}
             Body::Canceled => response.canceled = true,
             Body::Compacted { compact_revision } => {
                 response.canceled = true;

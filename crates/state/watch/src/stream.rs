@@ -72,6 +72,13 @@ impl StreamControl {
         self.shared.send(Command::Tick(self.id));
     }
 
+    /// Queues [`crate::Body::Interrupted`] if the client could resume all its watchers on another
+    /// stream. Those that accept progress notifications get one first. Otherwise nothing happens,
+    /// and the caller may try again later.
+    pub fn interrupt(&self) {
+        self.shared.send(Command::Interrupt(self.id));
+    }
+
     fn request(&self, command: impl FnOnce(StreamId) -> Command) -> Result<(), Busy> {
         if !self.queue.start_request() {
             return Err(Busy);

@@ -99,7 +99,7 @@ impl Dispatcher {
             parts.iter().all(|part| part.entry.revision >= watcher.next),
             "an event would be delivered twice"
         );
-        if !parts.is_empty() {
+        if let Some(last) = parts.last().map(|part| part.entry.revision) {
             let count: usize = parts.iter().map(Part::len).sum();
             let bytes = parts.iter().map(|part| part.entry.bytes).sum();
             let body = Body::Events(watcher.events(parts));
@@ -107,6 +107,7 @@ impl Dispatcher {
             match watcher.queue.push_events(item, bytes) {
                 Pushed::Queued(waker) => {
                     watcher.active = true;
+                    watcher.resume = last + 1;
                     self.wake_later(waker);
                 }
                 Pushed::Full => return self.park(handle),

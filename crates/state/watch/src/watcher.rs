@@ -43,6 +43,8 @@ pub(crate) struct Watcher {
     /// The first revision not yet delivered. It is not updated while the watcher is synced: the
     /// effective value is then the later of this and the revision after the dispatcher's position.
     pub next: i64,
+    /// The revision at which the client would resume, not counting progress notifications.
+    pub resume: i64,
     pub filters: Filters,
     pub prev_kv: bool,
     /// The compacted revision when the watcher was created.

@@ -223,7 +223,7 @@ impl<F: Frontend> Services<F> {
                     }
                 }
                 Body::Compacted { .. } => return Ok(None),
-                Body::Corrupt | Body::Rejected { .. } | Body::Canceled => {
+                Body::Corrupt | Body::Rejected { .. } | Body::Canceled | Body::Interrupted => {
                     return Err(closed_early());
                 }
             }
@@ -263,7 +263,7 @@ impl<F: Frontend> Services<F> {
                     }
                 }
                 Body::Compacted { .. } => return Ok(last),
-                Body::Corrupt | Body::Rejected { .. } | Body::Canceled => {
+                Body::Corrupt | Body::Rejected { .. } | Body::Canceled | Body::Interrupted => {
                     return Err(closed_early());
                 }
             }

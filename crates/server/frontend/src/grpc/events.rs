@@ -199,6 +199,10 @@ impl<F: Frontend> WatchResponses<F> {
         match self.current.take() {
             None => {
                 let item = ready!(self.receiver.poll_recv(cx)).ok_or(Error::Stopped)?;
+                if matches!(item.body, Body::Interrupted) {
+                    // Go's client resumes its watchers after this error, but closes them after `no leader`.
+                    return Poll::Ready(Err(Error::Timeout.into()));
+                }
                 self.idle = self.receiver.is_quiet();
                 if let Some(message) = self.begin_item(item) {
                     return Poll::Ready(Ok(message));

@@ -307,7 +307,7 @@ impl<F: Frontend> Services<F> {
             match self.next_watch_item(&mut events).await?.body {
                 Body::Created | Body::Progress => {}
                 Body::Events(_) | Body::Compacted { .. } | Body::Corrupt => return Ok(()),
-                Body::Rejected { .. } | Body::Canceled => {
+                Body::Rejected { .. } | Body::Canceled | Body::Interrupted => {
                     return Err(lost());
                 }
             }

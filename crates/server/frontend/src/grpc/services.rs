@@ -427,13 +427,10 @@ impl<F: Frontend> Services<F> {
         self.metrics
             .server
             .count_client(kind, call.client_api_version()?);
-        // A stuck member can still forward renewals, which keeps the leases of a client without another endpoint.
-        let needs_progress = matches!(
-            call.method,
-            Method::Watch | Method::Observe | Method::RangeStream | Method::HealthCheck
-        );
+        // The proxy finds a stuck member with this probe. To other calls, `no leader` is often final.
+        let is_probe = call.method == Method::HealthCheck;
         if call.requires_leader()
-            && (!self.member.has_leader() || needs_progress && self.member.is_stuck())
+            && (!self.member.has_leader() || is_probe && self.member.is_stuck())
         {
             return Err(Error::NoLeader.into());
         }

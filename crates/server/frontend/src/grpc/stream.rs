@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Error;
-use member_api::method::Method;
 use member_api::{Entrant, Frontend};
 use tonic::Status;
 
@@ -24,8 +23,6 @@ pub(super) struct OpenStream<F> {
     needs: Needs,
     timeout: Option<Duration>,
     requires_leader: bool,
-    /// A stuck member can usually still forward renewals. Their stream ends only if one hangs.
-    is_keep_alive: bool,
     entrant: Option<Entrant>,
 }
 
@@ -38,7 +35,6 @@ impl<F: Frontend> OpenStream<F> {
             needs,
             timeout: call.timeout,
             requires_leader: call.requires_leader(),
-            is_keep_alive: call.method == Method::LeaseKeepAlive,
         }
     }
 
@@ -80,7 +76,6 @@ impl<F: Frontend> OpenStream<F> {
             needs,
             timeout,
             requires_leader,
-            is_keep_alive,
             entrant,
         } = self;
         let leader = requires_leader.then(|| Arc::clone(&services));
@@ -104,7 +99,7 @@ impl<F: Frontend> OpenStream<F> {
             }
         };
         async move {
-            let work = run_while_leader_exists(leader, is_keep_alive, work);
+            let work = run_while_leader_exists(leader, work);
             let result = with_timeout(timeout, work).await;
             tally.end(result.as_ref().err());
             result
@@ -113,29 +108,25 @@ impl<F: Frontend> OpenStream<F> {
 }
 
 /// Runs a stream's work. If the client requires a leader (`services` is set), the stream fails
-/// after three consecutive checks without one, an election timeout apart. Unless it `is_keep_alive`,
-/// a stuck member counts as having none. One check would not do: a member is briefly stuck while a
-/// large entry crosses a slow link.
+/// after three consecutive checks without one, an election timeout apart.
 async fn run_while_leader_exists<F: Frontend>(
     services: Option<Arc<Services<F>>>,
-    is_keep_alive: bool,
     work: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
     match services {
         None => work.await,
         Some(services) => tokio::select! {
             result = work => result,
-            () = leader_lost(&services, is_keep_alive) => Err(Error::NoLeader.into()),
+            () = leader_lost(&services) => Err(Error::NoLeader.into()),
         },
     }
 }
 
-async fn leader_lost<F: Frontend>(services: &Services<F>, is_keep_alive: bool) {
+async fn leader_lost<F: Frontend>(services: &Services<F>) {
     let mut misses = 0;
     while misses < MAX_LEADERLESS_CHECKS {
         tokio::time::sleep(services.settings.election_timeout).await;
-        let is_stuck = !is_keep_alive && services.member.is_stuck();
-        misses = if services.member.has_leader() && !is_stuck {
+        misses = if services.member.has_leader() {
             0
         } else {
             misses + 1

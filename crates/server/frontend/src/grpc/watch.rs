@@ -1,6 +1,7 @@
 //! The Watch service: forwards a client's requests to the watch hub. `events` encodes the
 //! responses.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ use super::trace;
 
 /// Maximum number of traced watchers per stream.
 const MAX_SPANS: usize = 64;
+/// Number of consecutive checks, an election timeout apart, after which a stuck member interrupts a
+/// stream. One would not do: a member is briefly stuck while a large entry crosses a slow link.
+const MAX_STUCK_CHECKS: u32 = 3;
 
 impl<F: Frontend> Services<F> {
     /// Serves a watch stream.
@@ -35,10 +39,41 @@ impl<F: Frontend> Services<F> {
         let origin = services.origin(&call);
         control.set_origin(origin.clone());
         let responses = WatchResponses::new(services, tally, receiver, origin);
+        let failover = call
+            .requires_leader()
+            .then(|| Box::pin(Arc::clone(services).interrupt_while_stuck(control.clone())));
         let requests =
-            Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally));
-        let work = Box::pin(opened.run(requests));
+            Box::pin(Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally)));
+        let work = Box::pin(opened.run(async move {
+            // The checks run beside the requests, because a stuck member can hang in authorizing one.
+            match failover {
+                Some(failover) => tokio::select! {
+                    result = requests => result,
+                    never = failover => match never {},
+                },
+                None => requests.await,
+            }
+        }));
         Response::new(ResponseBody::from_feed(work, Box::new(responses)))
+    }
+
+    /// Makes the client of a stuck member resume its watchers at its next endpoint. New streams are
+    /// still accepted, because that may be this member again.
+    async fn interrupt_while_stuck(self: Arc<Self>, control: StreamControl) -> Infallible {
+        let mut checks = 0;
+        loop {
+            tokio::time::sleep(self.settings.election_timeout).await;
+            // Without a leader, the stream must end with `no leader` instead.
+            let is_stuck = self.member.is_stuck() && self.member.has_leader();
+            checks = if is_stuck {
+                MAX_STUCK_CHECKS.min(checks + 1)
+            } else {
+                0
+            };
+            if checks == MAX_STUCK_CHECKS {
+                control.interrupt();
+            }
+        }
     }
 
     /// Handles requests until the client cancels the stream. A client that only half-closes it

@@ -125,25 +125,6 @@ async fn require_leader_stream_fails_after_leader_loss() {
 }
 
 #[tokio::test]
-async fn require_leader_stream_outlasts_a_brief_stall() {
-    let server = TestServer::start();
-    let checks = [false, true, true, false, true, true, true];
-    *server.fake.stuck_checks.lock().unwrap() = checks.into_iter().rev().collect();
-    server.fake.stuck.store(true, Ordering::SeqCst);
-    let mut request = Request::new(pb::RangeRequest {
-        key: "k".into(),
-        ..Default::default()
-    });
-    request
-        .metadata_mut()
-        .insert("hasleader", "true".parse().unwrap());
-    let mut kv = KvClient::new(server.channel().await);
-    let first = async { kv.range_stream(request).await?.into_inner().message().await };
-    assert_eq!(first.await.unwrap_err().message(), "etcdserver: no leader");
-    assert!(server.fake.stuck_checks.lock().unwrap().is_empty());
-}
-
-#[tokio::test]
 async fn a_snapshot_is_the_image_in_chunks_and_its_digest() {
     let server = TestServer::start();
     // Arbitrary read sizes; the total is a multiple of the message chunk size.

@@ -67,6 +67,17 @@ fn on(key: &'static str, end: &'static str) -> pb::WatchCreateRequest {
 }
 
 #[tokio::test]
+async fn require_leader_stream_outlasts_a_brief_stall() {
+    let server = TestServer::start();
+    let checks = [true, true, false, true, true, true];
+    *server.fake.stuck_checks.lock().unwrap() = checks.into_iter().rev().collect();
+    let mut stream = Stream::open(&server, true).await;
+    let status = stream.responses.message().await.unwrap_err();
+    assert_eq!(status.message(), "etcdserver: request timed out");
+    assert!(server.fake.stuck_checks.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn a_watcher_is_created_served_and_canceled() {
     let server = TestServer::start();
     let mut stream = Stream::open(&server, false).await;

@@ -156,6 +156,7 @@ impl Client {
                 self.cancels -= 1;
                 self.views.remove(&watch_id).unwrap();
             }
+            Body::Interrupted => panic!("the model interrupts no stream"),
             Body::Corrupt => panic!("the model has no corrupt revisions"),
             Body::Compacted { compact_revision } => {
                 let view = self.views.get_mut(&watch_id).unwrap();

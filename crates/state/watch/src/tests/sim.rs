@@ -350,6 +350,7 @@ pub fn summarize(items: &[WatchItem]) -> Vec<String> {
                 Body::Progress => "progress".to_owned(),
                 Body::Canceled => "canceled".to_owned(),
                 Body::Compacted { compact_revision } => format!("compacted {compact_revision}"),
+                Body::Interrupted => "interrupted".to_owned(),
                 Body::Corrupt => "corrupt".to_owned(),
                 Body::Events(events) => {
                     let revisions: Vec<String> = events
