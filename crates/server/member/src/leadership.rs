@@ -22,6 +22,16 @@ const FIRST_CAMPAIGN_DELAY: Duration = Duration::from_millis(50);
 /// Receives a member's view of the leadership. A stopped member knows no leader.
 pub type LeaderReceiver = watch::Receiver<consensus::Leadership>;
 
+/// Another member that has considered this one the leader since a client sent its renewal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Witness {
+    /// There is none to rely on.
+    None,
+    /// The etcd member that has forwarded the renewal. It forwards those of a stream one at a time, so
+    /// they cannot share a ReadIndex round, and it responds to a round only between its syncs.
+    EtcdPeer,
+}
+
 /// The current leadership, and the times of its most recent changes.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
@@ -39,6 +49,8 @@ struct Times {
     lost: Option<(consensus::Leadership, Instant)>,
     /// A leader that this member followed, and that another has replaced without a loss of quorum.
     replaced: Option<consensus::Leadership>,
+    /// While the log has uncommitted entries, the commit index and when it was first seen.
+    awaiting_commit: Option<(u64, Instant)>,
 }
 
 impl Leadership {
@@ -54,6 +66,19 @@ impl Leadership {
     /// Returns, once, the leader that was replaced before `term`.
     pub fn take_replaced_before(&self, term: u64) -> Option<consensus::Leadership> {
         self.lock().replaced.take_if(|former| former.term < term)
+    }
+
+    /// Samples the progress of the commit index for [`Self::commit_stalled_since`].
+    pub fn observe_commit(&self, status: &consensus::Status, now: Instant) {
+        let since = self.commit_stalled_since(status.committed).unwrap_or(now);
+        self.lock().awaiting_commit =
+            (status.last_index > status.committed).then_some((status.committed, since));
+    }
+
+    /// Returns since when entries have waited for the commit index to advance from `committed`.
+    pub fn commit_stalled_since(&self, committed: u64) -> Option<Instant> {
+        let (index, since) = self.lock().awaiting_commit?;
+        (index == committed).then_some(since)
     }
 
     /// Reports to the subscribers that the member has stopped.
@@ -183,9 +208,11 @@ impl Member {
 
     /// Like [`Self::confirm_leadership`], but waits only briefly for apply. A lease must not expire
     /// because its renewal was waiting for another client's slow request.
-    pub(crate) async fn confirm_leadership_for_renewal(&self) -> bool {
+    pub(crate) async fn confirm_leadership_for_renewal(&self, witness: Witness) -> bool {
         self.confirm_leadership_by(async {
-            self.read_index(Awaits::Confirmation).await?;
+            if witness == Witness::None || !self.is_quorum_with_any_peer() {
+                self.read_index(Awaits::Confirmation).await?;
+            }
             // The wait lets a renewal see a revocation that is already committed. After it has timed
             // out once, renewals skip it until apply has caught up.
             let skip_until = &self.renewals.skip_wait_until;
@@ -198,6 +225,16 @@ impl Member {
             Ok(())
         })
         .await
+    }
+
+    /// Returns whether this member and any other one form a quorum. A forwarded renewal does not name
+    /// its sender.
+    fn is_quorum_with_any_peer(&self) -> bool {
+        let membership = self.membership();
+        membership.members().count() <= 3
+            && membership.members().all(|member| !member.is_learner)
+            && membership.local().is_some()
+            && !self.node.status().has_uncommitted_change
     }
 
     async fn confirm_leadership_by(

@@ -8,6 +8,7 @@ use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use peer_transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
 
 use crate::Member;
+use crate::leadership::Witness;
 
 /// Implements [`peer_transport::PeerApi`] for a member.
 pub(crate) struct PeerService(pub Arc<Member>);
@@ -94,7 +95,21 @@ impl peer_transport::PeerApi for PeerService {
     }
 
     fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {
-        Box::pin(async move { self.0.renew_for_peer(id).await.map_err(lease_error) })
+        Box::pin(async move {
+            self.0
+                .renew_for_peer(id, Witness::None)
+                .await
+                .map_err(lease_error)
+        })
+    }
+
+    fn renew_lease_for_etcd(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {
+        Box::pin(async move {
+            self.0
+                .renew_for_peer(id, Witness::EtcdPeer)
+                .await
+                .map_err(lease_error)
+        })
     }
 
     fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<i64>> {

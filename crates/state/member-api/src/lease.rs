@@ -33,6 +33,7 @@ pub trait Lease {
 
     /// Renews, in one step, those leases that need no individual waiting. Returns the TTLs of a prefix
     /// of `ids`. The caller must use [`Self::lease_renew`] for the rest, and where the TTL is 0.
+    /// A negative TTL means that the lease does not exist.
     fn lease_renew_batch(
         &self,
         caller: &Caller,

@@ -145,6 +145,11 @@ pub trait State {
         false
     }
 
+    /// Returns whether entries have waited for a request timeout without any being committed.
+    fn is_commit_stalled(&self) -> bool {
+        false
+    }
+
     /// Returns whether the member is ready, has a leader and is not stuck.
     fn can_serve(&self) -> bool {
         true

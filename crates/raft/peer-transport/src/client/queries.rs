@@ -296,7 +296,7 @@ impl PeerClient {
     }
 
     /// Forwards several renewals to a Stele leader. Returns a TTL in seconds for each ID, or 0 if that
-    /// lease was not renewed.
+    /// lease was not renewed. A negative TTL means that it does not exist.
     pub async fn renew_leases(
         &self,
         urls: &[String],

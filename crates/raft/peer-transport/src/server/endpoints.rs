@@ -156,6 +156,9 @@ impl PeerServer {
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
+        let agent = request.headers().get("user-agent");
+        let is_from_etcd =
+            agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Go-http-client/"));
         let request: LeaseKeepAliveRequest = match read_message(request, self.read_timeout()).await
         {
             Ok(request) => request,
@@ -163,7 +166,12 @@ impl PeerServer {
         };
         let id = request.id;
         failpoint::pass_async!(beforeServeHTTPLeaseRenew);
-        match self.api.renew_lease(id).await {
+        let renewal = if is_from_etcd {
+            self.api.renew_lease_for_etcd(id)
+        } else {
+            self.api.renew_lease(id)
+        };
+        match renewal.await {
             Ok(ttl) => reply::protobuf(&LeaseKeepAliveResponse {
                 id,
                 ttl,

@@ -164,7 +164,8 @@ impl<F: Frontend> Responder<'_, F> {
         tokio::select! {
             biased;
             renewed = renewal => Ok(renewed),
-            () = stuck, if self.requires_leader => Err(Error::NoLeader),
+            // After `no leader`, Go's client would stop renewing the leases that require one.
+            () = stuck, if self.requires_leader => Err(Error::Timeout),
         }
     }
 
@@ -197,7 +198,7 @@ impl<F: Frontend> Responder<'_, F> {
             .await?;
         let batch_renewed = Instant::now();
         ttls.resize(ids.len(), 0);
-        let is_left = |(id, ttl): (i64, &i64)| (*ttl <= 0).then_some(id);
+        let is_left = |(id, ttl): (i64, &i64)| (*ttl == 0).then_some(id);
         let left: Vec<i64> = ids.into_iter().zip(&ttls).filter_map(is_left).collect();
         let mut individual = futures_util::stream::iter(left)
             .map(|id| async move { (member.lease_renew(&self.caller, id).await, Instant::now()) })
@@ -205,7 +206,8 @@ impl<F: Frontend> Responder<'_, F> {
         for (sent, (request, ttl)) in requests.iter().zip(ttls).enumerate() {
             let (ttl, renewed) = match ttl {
                 1.. => (Ok(ttl), batch_renewed),
-                _ => self
+                ..0 => (Ok(0), batch_renewed),
+                0 => self
                     .unless_stuck(pin!(individual.next()))
                     .await?
                     .ok_or(Error::Stopped)?,

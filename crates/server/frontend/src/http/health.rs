@@ -66,6 +66,10 @@ impl<F: Frontend> Endpoints<F> {
             let reason = "authentication is not set up yet";
             return Err(Error::other(api::Code::Unavailable, reason));
         }
+        // Unlike in etcd, a read waits for no disk, so it succeeds even while those of a quorum hang.
+        if !serializable && self.member.is_commit_stalled() {
+            return Err(Error::Timeout);
+        }
         let request = pb::RangeRequest {
             key: vec![0].into(),
             limit: 1,

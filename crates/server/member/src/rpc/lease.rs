@@ -9,6 +9,7 @@ use lease::Renewal;
 use member_api::{Auth as _, Caller, Lease, Requirement, State as _};
 
 use crate::Member;
+use crate::leadership::Witness;
 use crate::rpc::kv::expect_response;
 use crate::tasks::leases;
 
@@ -60,8 +61,8 @@ impl Lease for Member {
         loop {
             let renewed = match self.leader_urls() {
                 Some(urls) => self.renew_at_leader(&urls, id).await,
-                None if self.confirm_leadership_for_renewal().await => {
-                    self.renew_locally(id).await?
+                None if self.prepare_renewal(&[id], Witness::None).await => {
+                    self.renew_locally(id, deadline).await?
                 }
                 None => None,
             };
@@ -188,11 +189,19 @@ impl Member {
 
     /// Renews a lease in the local lessor. Returns the TTL, 0 if the lease does not exist, or
     /// `None` if the caller must retry.
-    async fn renew_locally(&self, id: i64) -> Result<Option<i64>, api::Error> {
+    async fn renew_locally(&self, id: i64, deadline: Instant) -> Result<Option<i64>, api::Error> {
         // Unlike in etcd, the lookup, the checkpoint reset and the renewal are a single step.
         failpoint::pass_async!(beforeCheckpointInLeaseRenew);
         let term = self.node.term();
         let mut renewal = self.lessor().renew(id, self.now());
+        // The stream's later renewals wait too, so the revocation is awaited without further confirmations.
+        while matches!(renewal, Ok(Renewal::Expired)) {
+            self.wait_before_lease_retry(deadline).await?;
+            if self.node.term() != term {
+                return Ok(None);
+            }
+            renewal = self.lessor().renew(id, self.now());
+        }
         if matches!(renewal, Err(lease::Error::NotFound)) {
             // The grant may be committed but not applied yet.
             self.wait_applied_committed(APPLY_TIMEOUT).await?;
@@ -230,8 +239,10 @@ impl Member {
 
     /// Forwards a renewal to the leader. Returns `None` if the caller must retry.
     async fn renew_at_leader(&self, urls: &[String], id: i64) -> Option<i64> {
-        if let Some(&ttl @ 1..) = self.forward_in_batch(&[id]).await.first() {
-            return Some(ttl);
+        if let Some(&ttl) = self.forward_in_batch(&[id]).await.first()
+            && ttl != 0
+        {
+            return Some(ttl.max(0));
         }
         if self.leader_urls().as_deref() != Some(urls) {
             return None;
@@ -251,10 +262,14 @@ impl Member {
     }
 
     /// Renews a lease for a peer that considers this member the leader.
-    pub(crate) async fn renew_for_peer(&self, id: i64) -> Result<i64, api::Error> {
+    pub(crate) async fn renew_for_peer(
+        &self,
+        id: i64,
+        witness: Witness,
+    ) -> Result<i64, api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
-        while self.confirm_leadership_for_renewal().await {
-            match self.renew_locally(id).await? {
+        while self.prepare_renewal(&[id], witness).await {
+            match self.renew_locally(id, deadline).await? {
                 Some(0) => return Err(api::Error::LeaseNotFound),
                 Some(ttl) => return Ok(ttl),
                 None => self.wait_before_lease_retry(deadline).await?,

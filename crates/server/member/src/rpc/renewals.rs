@@ -14,6 +14,7 @@ use lease::Renewal;
 use primitives::{Mutex, MutexGuard};
 
 use crate::Member;
+use crate::leadership::Witness;
 use crate::propose::waiter::{Slot, WakeBatch};
 
 /// Maximum number of renewals in one request.
@@ -79,7 +80,8 @@ impl Renewals {
 
 impl Member {
     /// Renews leases at the leader as part of a batch. Returns the TTLs of a prefix of `ids`. The
-    /// caller must forward the rest on its own, and those whose TTL is 0.
+    /// caller must forward the rest on its own, and those whose TTL is 0. A negative TTL means that
+    /// the lease does not exist.
     pub(crate) async fn forward_in_batch(&self, ids: &[i64]) -> Vec<i64> {
         let renewed = {
             let mut queue = self.renewals.queue();
@@ -144,21 +146,39 @@ impl Member {
         self.renew_batch_locally(ids).await
     }
 
-    /// Renews leases with one confirmation that this member is the leader. Returns a TTL for each, or
-    /// 0 if it was not renewed.
+    /// Extends the leases, so that they do not expire while a slow quorum responds, and returns whether
+    /// this member is confirmed as the leader. Only the acknowledgement depends on that. The caller
+    /// then renews them again, because clients count the TTL from the response.
+    pub(crate) async fn prepare_renewal(&self, ids: &[i64], witness: Witness) -> bool {
+        {
+            let (mut lessor, now) = (self.lessor(), self.now());
+            for id in ids {
+                let _ = lessor.renew(*id, now);
+            }
+        }
+        self.confirm_leadership_for_renewal(witness).await
+    }
+
+    /// Renews leases with one confirmation that this member is the leader. Returns a TTL for each, -1
+    /// if it does not exist, or 0 if it must be renewed individually.
     pub(crate) async fn renew_batch_locally(&self, ids: &[i64]) -> Vec<i64> {
         // etcd's failpoints delay single renewals.
         let may_sleep = failpoint::may_sleep!(beforeCheckpointInLeaseRenew);
-        if may_sleep || !self.confirm_leadership_for_renewal().await {
+        let committed = self.node.status().committed;
+        if may_sleep || !self.prepare_renewal(ids, Witness::None).await {
             return vec![0; ids.len()];
         }
         failpoint::pass!(beforeCheckpointInLeaseRenew);
+        let has_applied_grants = self.applied() >= committed;
         let (mut lessor, now) = (self.lessor(), self.now());
+        // A client that misses a lease must not find its keys afterwards.
+        let is_absence_final = has_applied_grants && !lessor.is_revoking();
         let renew = |id: &i64| match lessor.renew(*id, now) {
             Ok(Renewal::Renewed {
                 ttl,
                 clear_checkpoint: false,
             }) => ttl,
+            Err(lease::Error::NotFound) if is_absence_final => -1,
             _ => 0,
         };
         ids.iter().map(renew).collect()

@@ -55,6 +55,12 @@ impl State for Member {
         self.limits.fast_failover && self.node.is_stuck()
     }
 
+    fn is_commit_stalled(&self) -> bool {
+        let committed = self.node.status().committed;
+        let since = self.leadership.commit_stalled_since(committed);
+        since.is_some_and(|since| self.runtime.since(since) >= self.limits.request_timeout)
+    }
+
     fn can_serve(&self) -> bool {
         self.serving.is_published() && self.proposer.has_route() && !self.is_stuck()
     }

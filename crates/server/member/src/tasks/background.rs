@@ -148,6 +148,7 @@ async fn expire_requests(member: Arc<Member>) {
         }
         member.read_rounds.start(start);
         member.retest_route();
+        member.leadership.observe_commit(&member.node.status(), now);
         let stall = if member.node.is_stuck() {
             limit
         } else {

@@ -11,7 +11,7 @@ use testkit::grpc::{WatchStream, watch_key};
 use testkit::inject::links::Cut;
 use testkit::proxy::{Kind, Proxy};
 use testkit::raw::http::{Until, exchange};
-use testkit::{Builder, Cluster, Server, own, wait};
+use testkit::{Builder, Cluster, Server, own, wait, web};
 
 use super::corruption::{clients, eventually, metric, put, status, value};
 use super::disruptions::enable_auth;
@@ -172,10 +172,78 @@ async fn follower_with_a_hung_disk_refuses_calls_and_ends_reads_and_streams() {
     );
     assert_refuses(server).await;
     let ended = tokio::time::timeout(wait::TIMEOUT, watch.message()).await;
-    assert_eq!(ended.unwrap(), Err(Error::NoLeader.into()));
+    assert_eq!(ended.unwrap(), Err(Error::Timeout.into()));
     server.syncs().clear();
     assert_recovers(server).await;
     assert_eq!(plain.expect().await.events.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stuck_member_ends_only_the_watch_streams_that_can_resume() {
+    let cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
+    cluster.move_leader(1).await;
+    let server = &cluster.servers[0];
+    let client = one_attempt(server).await.without_deadline().with_leader();
+    let open = async |key, progress_notify| {
+        let create = pb::WatchCreateRequest {
+            progress_notify,
+            ..watch_key(key, 0)
+        };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let mut stream = client.watch_stream().await.unwrap();
+        stream
+            .send(&pb::WatchRequest { request_union })
+            .await
+            .unwrap();
+        assert!(stream.message().await.unwrap().unwrap().created);
+        stream
+    };
+    let scenario = async {
+        let mut quiet = open("quiet", false).await;
+        let mut notified = open("quiet", true).await;
+        let mut busy = open("busy", false).await;
+        let revision = clients(server).put("busy", "v").await.unwrap();
+        clients(server).compact(revision, true).await.unwrap();
+        server.syncs().hang(".wal");
+        put(&mut clients(&cluster.servers[1]), "quiet", "v").await;
+        for stream in [&mut notified, &mut busy] {
+            let last = stream.message().await.unwrap().unwrap();
+            assert_eq!(last.header.unwrap().revision, revision);
+            assert_eq!(stream.message().await, Err(Error::Timeout.into()));
+        }
+        // A client without another endpoint comes back.
+        open("quiet", true).await;
+        server.syncs().clear();
+        assert_eq!(quiet.message().await.unwrap().unwrap().events.len(), 1);
+    };
+    tokio::time::timeout(wait::TIMEOUT, Box::pin(scenario))
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_checks_fail_while_the_disks_of_a_quorum_hang() {
+    let start = |count| Cluster::start_with(&vec![own::etcd(); count], &[], Builder::syncs);
+    let clusters = [1, 3].map(start);
+    for cluster in &clusters {
+        cluster.leader().await;
+        for server in cluster.servers.iter().take(2) {
+            server.syncs().hang(".wal");
+        }
+        let mut writer = clients(&cluster.servers[0]);
+        tokio::spawn(async move { writer.put("k", "v").await });
+    }
+    let servers = || clusters.iter().flat_map(|cluster| &cluster.servers);
+    let code = |server: &Server, path| web::get(&server.endpoint(), path).status;
+    for server in servers() {
+        until("not ready", async || code(server, "/readyz") == 503).await;
+        let paths = ["/health", "/livez", "/health?serializable=true"];
+        assert_eq!(paths.map(|path| code(server, path)), [503, 200, 200]);
+    }
+    servers().for_each(|server| server.syncs().clear());
+    for server in servers() {
+        until("ready", async || code(server, "/readyz") == 200).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,7 +261,7 @@ async fn stuck_member_keeps_a_keep_alive_stream_while_it_can_renew() {
     put(&mut clients(&cluster.servers[1]), "k", "v").await;
     // The older stream has been checked too by the time that the watch ends.
     let ended = tokio::time::timeout(wait::TIMEOUT, watch.message()).await;
-    assert_eq!(ended.unwrap(), Err(Error::NoLeader.into()));
+    assert_eq!(ended.unwrap(), Err(Error::Timeout.into()));
     for _ in 0..100 {
         requests.send(&renewal).await.unwrap();
         assert!(responses.message().await.unwrap().unwrap().ttl > 0);
@@ -218,7 +286,7 @@ async fn stuck_member_ends_a_keep_alive_stream_whose_renewal_hangs() {
     let (requests, mut responses) = client.lease_keep_alive_stream().await.unwrap().split();
     let renewal = pb::LeaseKeepAliveRequest { id: 1 };
     requests.send(&renewal).await.unwrap();
-    assert_eq!(responses.message().await, Err(Error::NoLeader.into()));
+    assert_eq!(responses.message().await, Err(Error::Timeout.into()));
     server.syncs().clear();
 }
 

@@ -10,7 +10,7 @@ use prost::Message as _;
 use testkit::grpc::Clients;
 use testkit::inject::links::{Impairment, Shape};
 use testkit::raw::{self, RawConnection, kind};
-use testkit::{Cluster, Server, Version, interop, need, own, scrape, wait};
+use testkit::{Builder, Cluster, Server, Version, interop, need, own, scrape, wait};
 
 const LEASES: i64 = 60;
 
@@ -92,7 +92,8 @@ async fn renewals_of_one_stream_share_round_trips() {
 }
 
 /// A batch takes more than a quarter of the election timeout here. If it timed out, the follower
-/// would forward the renewals individually, for minutes.
+/// would forward the renewals individually, for minutes. The same holds if the batch did not report
+/// the leases that no longer exist.
 #[tokio::test(flavor = "multi_thread")]
 async fn batch_of_renewals_outlasts_long_round_trips() {
     let binaries = [own::etcd(), own::etcd()];
@@ -106,8 +107,51 @@ async fn batch_of_renewals_outlasts_long_round_trips() {
     });
     let follower = &cluster.servers[1 - leader];
     let mut connection = Unread::open(&follower.endpoint()).await;
-    connection.renew(1, 4000).await;
-    wait_for_renewals(follower, 4000).await;
+    connection.renew(2, 2000).await;
+    connection.renew(1, 2000).await;
+    wait_for_renewals(follower, 2000).await;
+}
+
+/// etcd forwards these renewals one at a time. If each waited for a sync, they would take minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_through_an_etcd_follower_do_not_wait_for_its_disk() {
+    let binaries = [own::etcd(), need!(interop::etcd(Version::V37))];
+    let cluster = Cluster::start_with(&binaries, &[], Builder::syncs);
+    cluster.move_leader(0).await;
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for id in (1..=LEASES).filter(|id| ttl(*id) > 0) {
+        clients.grant(id, ttl(id)).await.unwrap();
+    }
+    let follower = &cluster.servers[1];
+    let client = Client::new(Config::new([follower.endpoint()]))
+        .await
+        .unwrap();
+    follower.syncs().delay(".wal", Duration::from_millis(300));
+    tokio::spawn(async move { while clients.put("k", "v").await.is_ok() {} });
+    let renewals = renew_on_one_stream(&client, 20 * LEASES);
+    tokio::time::timeout(wait::TIMEOUT, renewals).await.unwrap();
+    follower.syncs().clear();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lease_is_extended_while_its_renewal_waits_for_a_quorum() {
+    let cluster = Cluster::start(&[own::etcd(), own::etcd()], &["--election-timeout=3000"]);
+    let leader = cluster.leader().await;
+    let (leader, follower) = (&cluster.servers[leader], &cluster.servers[1 - leader]);
+    let mut clients = Clients::new(&leader.url());
+    clients.grant(1, 1000).await.unwrap();
+    let mut connection = Unread::open(&leader.endpoint()).await;
+    let mut until_fresh = async |is_fresh| {
+        while (clients.time_to_live(1).await.unwrap().0 >= 998) != is_fresh {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    until_fresh(false).await;
+    follower.pause();
+    connection.renew(1, 1).await;
+    until_fresh(true).await;
+    follower.resume();
+    wait_for_renewals(leader, 1).await;
 }
 
 /// An HTTP/2 connection with large windows that never reads.
