@@ -182,6 +182,29 @@ fn a_received_database_appears_only_when_complete() {
     assert_eq!(std::fs::read(dir.snapper.db_path(0x1f)).unwrap(), b"abcde");
 }
 
+#[test]
+fn a_received_database_is_complete_or_absent_after_a_power_loss() {
+    let root = tempfile::tempdir().unwrap();
+    let fs = disk::testing::RecordingFs::new(root.path()).unwrap();
+    let observer = Arc::new(crate::NoObserver);
+    let snapper = Snapshotter::new(Arc::new(fs.clone()), root.path(), observer);
+    let content = vec![7; 10_000];
+    let mut receiver = snapper.receive_db(1).unwrap();
+    receiver.write(&content).unwrap();
+    receiver.finish().unwrap();
+    for ops in 0..=fs.op_count() {
+        for seed in 0..4 {
+            let image = Dir::new();
+            fs.crash_image(ops, seed, image.dir.path()).unwrap();
+            let is_valid = match std::fs::read(image.snapper.db_path(1)) {
+                Ok(found) => found == content,
+                Err(_) => ops < fs.op_count(),
+            };
+            assert!(is_valid, "operation {ops}, seed {seed}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]

@@ -62,20 +62,28 @@ async fn lease_renewed_after_a_reelection_is_not_revoked_for_the_old_term() {
     let mut cluster = Cluster::start_linked(&[own::etcd(), own::etcd()], &[]).await;
     let leader = cluster.leader().await;
     grant_all(&cluster.servers[leader], COUNT, TTL.as_secs() as i64).await;
-    eventually(async || renew_all(&cluster.servers[leader], COUNT).await).await;
+    let first_sent = Instant::now();
+    let before = eventually(async || renew_all(&cluster.servers[leader], COUNT).await).await;
     tokio::time::sleep(TTL.mul_f64(0.92)).await;
     cluster.servers[1 - leader].kill();
+    let was_due_with_quorum = first_sent.elapsed() >= TTL;
     // The longer log wins the election.
     let mut writer = clients(&cluster.servers[leader]);
     tokio::spawn(async move { writer.put("longest", "log").await });
     until_leaderless(&cluster.servers[leader]).await;
     delay_links(&cluster, 40);
+    let respawned = Instant::now();
     cluster.servers[1 - leader].respawn();
 
     let server = &cluster.servers[leader];
     put(&mut clients(server), "elected", "again").await;
     let sent = Instant::now();
     let mut renewed = eventually(async || renew_all(server, COUNT).await).await;
+    // No client could renew without a quorum, so the leader must not have logged an expiry.
+    if !was_due_with_quorum && respawned.elapsed() < TTL {
+        let lost = (before.iter()).filter(|(id, ttl)| **ttl > 0 && renewed.get(id) == Some(&0));
+        assert_eq!(lost.count(), 0, "leases have expired without a quorum");
+    }
     renewed.retain(|_, ttl| *ttl > 0);
     until("the end of the TTL", async || {
         let alive = leases(server).await;

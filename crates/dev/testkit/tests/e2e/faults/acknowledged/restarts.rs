@@ -24,6 +24,24 @@ async fn local_read(server: &Server) -> Result<i64, Status> {
     Ok(clients(server).kv.range(read).await?.into_inner().count)
 }
 
+/// Of two members, both must have voted for the leader.
+#[tokio::test(flavor = "multi_thread")]
+async fn votes_survive_a_kill() {
+    let mut cluster = cluster(2, &[]);
+    let leader = cluster.leader().await;
+    let elected = super::status(&cluster.servers[leader]).await;
+    for server in &mut cluster.servers {
+        server.kill();
+        let dir = server.data_dir().join("member/wal");
+        let stored = wal::verify(&disk::RealFs, &dir, &wal::WalSnapshot::default()).unwrap();
+        let has_reelection = elected.leader == 0 || stored.term > elected.raft_term;
+        assert!(
+            has_reelection || stored.vote == elected.leader,
+            "{stored:?}"
+        );
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn auth_enable_survives_a_kill_of_all_members() {
     let mut cluster = cluster(2, &FLAGS);
