@@ -122,7 +122,7 @@ pub(crate) fn load(
     for chunk in missing.chunks(MAX_VALUES_PER_LOOKUP) {
         if is_point_read {
             for i in chunk {
-                let value = values.get(&rows[*i].meta.modified.key(false))?;
+                let value = values.get(rows[*i].meta.modified.key(false))?;
                 fill(&mut rows[*i], value);
             }
             continue;

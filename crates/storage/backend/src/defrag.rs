@@ -254,7 +254,7 @@ impl Copier<'_> {
         }
         if more {
             with_tracker(self.shared, |tracker| {
-                tracker.end_step(&self.name, &self.key)
+                tracker.end_step(&self.name, &self.key);
             });
         }
         Ok(more)
