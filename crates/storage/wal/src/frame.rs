@@ -186,6 +186,17 @@ impl<'a> Record<'a> {
     }
 }
 
+/// Returns the length of the record that starts with `bytes`, according to its own header.
+pub(crate) fn declared_length(bytes: &[u8]) -> Option<u64> {
+    let (mut rest, mut value) = (bytes, 0);
+    // The type, the checksum and the length of the data.
+    for tag in [0x08, 0x10, 0x1a] {
+        rest = rest.strip_prefix(&[tag])?;
+        value = take_varint(&mut rest)?;
+    }
+    value.checked_add((bytes.len() - rest.len()) as u64)
+}
+
 fn take<'a>(bytes: &mut &'a [u8], n: usize) -> Option<&'a [u8]> {
     let (head, rest) = bytes.split_at_checked(n)?;
     *bytes = rest;

@@ -297,7 +297,7 @@ impl Decoder {
 
 /// Returns whether an invalid frame looks like a torn write: its part within some sector is all
 /// zeros. `offset` is the file offset of `data`.
-fn is_torn(data: &[u8], offset: u64) -> bool {
+pub(crate) fn is_torn(data: &[u8], offset: u64) -> bool {
     let first = SECTOR_BYTES - (offset % SECTOR_BYTES as u64) as usize;
     let (head, tail) = data.split_at(first.min(data.len()));
     std::iter::once(head)

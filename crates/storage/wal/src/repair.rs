@@ -7,9 +7,11 @@ use disk::{File, Fs, LockKind, OpenOptions};
 
 use crate::Error;
 use crate::error::WithPath;
-use crate::frame::{LENGTH_WORD_BYTES, Record, kind, length_word, parse_length_word};
+use crate::frame::{
+    LENGTH_WORD_BYTES, Record, declared_length, kind, length_word, parse_length_word,
+};
 use crate::names::list_segments;
-use crate::reader::{Decoder, Source};
+use crate::reader::{Decoder, Source, is_torn};
 
 /// Size of one read and write when copying a segment.
 const COPY_CHUNK_BYTES: usize = 64 << 10;
@@ -65,6 +67,8 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
 
 /// Maximum number of bytes of a frame that are searched for records.
 const MAX_SEARCH_BYTES: u64 = 128 << 20;
+/// Maximum size of the fields before the data of a record, rounded up to the alignment of frames.
+const MAX_HEADER_BYTES: usize = 16;
 
 /// Returns whether the claimed length of the frame at `position` spans further records. In that
 /// case the length word is corrupt rather than torn, and truncating the log there would discard
@@ -80,6 +84,12 @@ fn spans_later_records(file: &dyn File, position: u64) -> io::Result<bool> {
     let (length, _) = parse_length_word(u64::from_le_bytes(word));
     let mut claimed = vec![0; length.min(size - start).min(MAX_SEARCH_BYTES) as usize];
     file.read_exact_at(&mut claimed, start)?;
+    // A value can contain frames too. They prove nothing if the record confirms the length word, or
+    // if the tear begins right after that word.
+    let header = &claimed[..claimed.len().min(MAX_HEADER_BYTES)];
+    if declared_length(header) == Some(length) || is_torn(header, start) {
+        return Ok(false);
+    }
     let frames = (8..claimed.len()).step_by(8);
     Ok(frames
         .filter_map(|at| frame_at(&claimed[at..]).map(|(record, len)| (record, at + len)))

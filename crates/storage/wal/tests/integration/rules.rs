@@ -418,6 +418,30 @@ fn corrupt_length_is_not_treated_as_end_of_log() {
     assert_eq!(open(&dir).unwrap().1.entries.len(), 8);
 }
 
+#[test]
+fn torn_entry_that_contains_frames_is_repaired() {
+    // The first entry moves the header of the second across a sector boundary.
+    for first_len in (350..450).step_by(8) {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("wal");
+        let path = dir.join(FIRST_SEGMENT);
+        let mut wal = create(&dir);
+        wal.save(None, &[entry(1, 1, first_len)]).unwrap();
+        let mut torn = entry(1, 2, 0);
+        // An odd length puts the copies at every alignment.
+        torn.data = std::fs::read(&path).unwrap()[..201].repeat(40).into();
+        wal.save(None, &[torn]).unwrap();
+        wal.close().unwrap();
+        let whole = std::fs::read(&path).unwrap();
+        for lost in [512..1024, 4096..whole.len()] {
+            let mut bytes = whole.clone();
+            bytes[lost].fill(0);
+            std::fs::write(&path, bytes).unwrap();
+            assert!(open(&dir).unwrap().1.entries.len() < 2);
+        }
+    }
+}
+
 /// Entries that the database has applied were acknowledged, so the WAL must contain them.
 #[test]
 fn rejects_log_that_ends_before_applied_index() {
