@@ -50,7 +50,7 @@ pub(crate) struct Driver {
     /// Index of the last local snapshot.
     snapshot_index: u64,
     /// The WAL retains the entries after this index.
-    retained_after: u64,
+    retained_after: (u64, bool),
     /// When a rejected message was last logged.
     rejection_logged_at: Option<Instant>,
 }
@@ -84,7 +84,7 @@ impl Driver {
             heartbeats: HashMap::new(),
             rejected: 0,
             snapshot_index: 0,
-            retained_after: u64::MAX,
+            retained_after: (u64::MAX, false),
             rejection_logged_at: None,
         }
     }
@@ -172,9 +172,10 @@ impl Driver {
     /// Keeps a local snapshot from releasing the WAL segments that a follower needs.
     fn update_retention(&mut self) {
         let needed = Some(self.core.needed_after()).filter(|index| *index < self.snapshot_index);
-        let needed = needed.unwrap_or(u64::MAX);
-        if mem::replace(&mut self.retained_after, needed) != needed {
-            self.sinks.log.push([Job::Retain(needed)]);
+        let is_leader = needed.is_some() && self.core.leadership().role == Role::Leader;
+        let index = needed.unwrap_or(u64::MAX);
+        if mem::replace(&mut self.retained_after, (index, is_leader)) != (index, is_leader) {
+            self.sinks.log.push([Job::Retain { index, is_leader }]);
         }
     }
 

@@ -20,7 +20,12 @@ pub enum Job {
         reply: oneshot::Sender<()>,
     },
     /// Keeps the entries after this index readable, although a local snapshot covers them.
-    Retain(u64),
+    Retain {
+        /// The last entry that no other member needs.
+        index: u64,
+        /// Any other member keeps the entries only in case it becomes the leader.
+        is_leader: bool,
+    },
     /// Reads evicted entries back.
     Read(LogRead),
     /// Writes the queued jobs, then stops the thread.
@@ -31,7 +36,7 @@ impl Job {
     pub(crate) fn entry_count(&self) -> usize {
         match self {
             Self::Persist(persist) => persist.entries.len(),
-            Self::Snapshot { .. } | Self::Retain(_) | Self::Read(_) | Self::Stop => 0,
+            Self::Snapshot { .. } | Self::Retain { .. } | Self::Read(_) | Self::Stop => 0,
         }
     }
 }
@@ -147,7 +152,7 @@ impl LogWriter {
                     }
                 }
                 Job::Snapshot { snapshot, reply } => snapshots.push((snapshot, reply)),
-                Job::Retain(index) => self.store.retain_after(index),
+                Job::Retain { index, is_leader } => self.store.retain_after(index, is_leader),
                 Job::Read(_) => {}
                 // The commit index is normally not synced, but a clean shutdown leaves nothing
                 // unsynced.

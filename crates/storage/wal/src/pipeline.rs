@@ -2,6 +2,7 @@
 //!
 //! Like etcd, it alternates between `0.tmp` and `1.tmp`, and locks and preallocates each file.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,13 +14,35 @@ use disk::{File, Fs, LockKind, OpenOptions};
 use crate::error::WithPath;
 use crate::{Error, Options, Preallocation, purge};
 
-/// A segment that is ready for use: locked, preallocated and all zeros.
+/// Free disk space, in segments, that a preallocation needs: one for itself, one for a current
+/// segment that grows as it is written, and one for the database or its defragmentation.
+const MIN_FREE_SEGMENTS: u64 = 3;
+
+/// Returns whether the disk of `dir` can spare the room for a segment that is not written yet.
+pub(crate) fn can_preallocate(fs: &dyn Fs, dir: &Path, size: u64) -> bool {
+    !purge::is_short(fs, dir, size.saturating_mul(MIN_FREE_SEGMENTS))
+}
+
+/// Extends a segment in `dir` to `size` if the disk can spare the room. Otherwise the segment grows
+/// as it is written.
+pub(crate) fn preallocate(fs: &dyn Fs, dir: &Path, file: &dyn File, size: u64) -> io::Result<()> {
+    let len = file.len()?;
+    if len < size
+        && can_preallocate(fs, dir, size)
+        && let Err(error) = file.allocate(size)
+    {
+        tracing::warn!(%error, "failed to preallocate space for a WAL segment");
+        // ext4 keeps the blocks that a failed call has taken.
+        file.set_len(len)?;
+    }
+    Ok(())
+}
+
+/// A segment that is ready for use: locked, and empty or all zeros.
 #[derive(Debug)]
 pub(crate) struct PreallocatedSegment {
     pub file: Arc<dyn File>,
     pub path: PathBuf,
-    /// The size of a file that stays empty until it is needed, because disk space is short.
-    postponed_size: Option<u64>,
 }
 
 /// Source of preallocated segments.
@@ -37,8 +60,6 @@ pub(crate) struct SegmentAllocator {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     size: u64,
-    /// Free disk space below which the database needs the room more than an unused segment does.
-    min_free_bytes: u64,
     count: u64,
     /// Whether to keep the unused file on shutdown.
     keep_unused: Arc<AtomicBool>,
@@ -58,11 +79,6 @@ impl Pipeline {
             fs,
             dir: dir.to_path_buf(),
             size: options.segment_size,
-            min_free_bytes: if options.makes_room {
-                options.segment_size.saturating_mul(2)
-            } else {
-                0
-            },
             count: 0,
             keep_unused: Arc::default(),
         };
@@ -82,18 +98,10 @@ impl Pipeline {
 
     /// Returns the next segment, blocking until it is ready.
     pub fn take(&mut self) -> Result<PreallocatedSegment, Error> {
-        let segment = match self {
+        match self {
             Pipeline::OnDemand(allocator) => allocator.create_segment(),
             Pipeline::Thread(worker) => worker.take(),
-        }?;
-        if let Some(size) = segment.postponed_size
-            && let Err(error) = segment.file.allocate(size)
-        {
-            // The segment grows as it is written, and the next snapshot frees the previous one.
-            tracing::warn!(%error, "failed to preallocate space for a WAL segment");
-            segment.file.set_len(0).at(&segment.path)?;
         }
-        Ok(segment)
     }
 }
 
@@ -154,25 +162,16 @@ impl SegmentAllocator {
             ..OpenOptions::create()
         };
         let file = self.fs.open(&path, options).at(&path)?;
-        let is_short = purge::is_short(self.fs.as_ref(), &self.dir, self.min_free_bytes);
         let prepare = || {
             file.try_lock(LockKind::OpenFileWrite)?;
-            if is_short {
-                Ok(())
-            } else {
-                file.allocate(self.size)
-            }
+            preallocate(self.fs.as_ref(), &self.dir, file.as_ref(), self.size)
         };
         if let Err(source) = prepare() {
             let _ = self.fs.remove_file(&path); // Report the original error instead.
             return Err(Error::Io { path, source });
         }
         self.count += 1;
-        Ok(PreallocatedSegment {
-            file,
-            path,
-            postponed_size: is_short.then_some(self.size),
-        })
+        Ok(PreallocatedSegment { file, path })
     }
 }
 

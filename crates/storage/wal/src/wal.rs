@@ -14,7 +14,7 @@ use crate::error::WithPath;
 use crate::frame::kind;
 use crate::locations::Locations;
 use crate::names::{SegmentName, is_preallocated, was_interrupted};
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, can_preallocate, preallocate};
 use crate::reader::{Decoder, Source};
 use crate::replay::{OpenSegment, Recovered, Replay, TailPolicy, open_segments};
 use crate::{Error, Options, WalSnapshot, purge, repair};
@@ -41,6 +41,8 @@ pub struct Wal {
     released_to: u64,
     /// The entries after this index are kept for [`Wal::read`], even if replay does not need them.
     retained_after: u64,
+    /// Whether a member lags. Only a leader knows that; others retain entries as a precaution.
+    has_lagging_member: bool,
     appender: Appender,
     pipeline: Pipeline,
     /// The last hard state that was appended.
@@ -112,6 +114,7 @@ impl Wal {
             locations: Locations::default(),
             released_to: 0,
             retained_after: u64::MAX,
+            has_lagging_member: false,
             appender,
             pipeline,
             state: HardState::default(),
@@ -172,10 +175,17 @@ impl Wal {
         read?;
 
         let offset = decoder.valid_offset();
-        if !options.no_sync {
-            make_durable(fs.as_ref(), dir, file.as_ref(), offset).at(&path)?;
+        let is_tight = !can_preallocate(fs.as_ref(), dir, options.segment_size);
+        let mut synced = 0;
+        if is_tight && was_interrupted(fs.as_ref(), dir) {
+            empty_unused_segments(fs.as_ref(), dir);
+            // On a copy-on-write file system, a rewrite takes as much room as a new write.
+            synced = end_of_applied(&tail.source, options.applied)?;
         }
-        clear_tail(file.as_ref(), offset, &options).at(&path)?;
+        if !options.no_sync {
+            make_durable(fs.as_ref(), dir, file.as_ref(), synced..offset).at(&path)?;
+        }
+        clear_tail(fs.as_ref(), dir, file.as_ref(), offset, &options).at(&path)?;
         let mut appender = Appender::new(file, path, offset, decoder.crc(), &options);
         let metadata = replay
             .has_metadata()
@@ -189,7 +199,7 @@ impl Wal {
         }
         // Only now is the snapshot record known to be durable. The pipeline needs the room.
         if replay.matched && options.applied >= start.index {
-            make_room_at_start(fs.as_ref(), dir, min_free_bytes(&options));
+            purge::make_room(fs.as_ref(), dir, min_free_bytes(&options));
         }
         let pipeline = Pipeline::start(Arc::clone(&fs), dir, &options)?;
         let wal = Self {
@@ -201,6 +211,7 @@ impl Wal {
             locations: replay.locations,
             released_to: 0,
             retained_after: u64::MAX,
+            has_lagging_member: false,
             appender,
             pipeline,
             state,
@@ -343,9 +354,10 @@ impl Wal {
     }
 
     /// Exempts the entries after `index` from [`Wal::release_to`] until the next call, but only
-    /// while more disk space is free than their segments take.
-    pub fn retain_after(&mut self, index: u64) {
+    /// while more disk space is free than their segments take. A leader logs it if that ends.
+    pub fn retain_after(&mut self, index: u64, is_leader: bool) {
         self.retained_after = index;
+        self.has_lagging_member = is_leader;
         self.release();
     }
 
@@ -360,7 +372,7 @@ impl Wal {
     fn can_retain(&self, count: usize) -> bool {
         let needed = (count as u64 + SPARE_SEGMENTS).saturating_mul(self.options.segment_size);
         let free = self.fs.free_space(&self.dir).unwrap_or(0);
-        if free < needed {
+        if free < needed && self.has_lagging_member {
             tracing::warn!(
                 segments = count,
                 "free-bytes" = free,
@@ -495,14 +507,28 @@ fn min_free_bytes(options: &Options) -> u64 {
     }
 }
 
-/// Frees the space that the previous process has left allocated, if the disk is short of it.
-fn make_room_at_start(fs: &dyn Fs, dir: &Path, min_free: u64) {
-    if purge::is_short(fs, dir, min_free) {
-        // The pipeline begins with `0.tmp`, and would reuse this file only after the next cut.
-        let unused = fs.open(&dir.join("1.tmp"), OpenOptions::write());
+/// Frees the segments that the previous process has preallocated. The files stay, because they show
+/// that the WAL was not closed cleanly.
+fn empty_unused_segments(fs: &dyn Fs, dir: &Path) {
+    for name in ["0.tmp", "1.tmp"] {
+        let unused = fs.open(&dir.join(name), OpenOptions::write());
         let _ = unused.and_then(|file| file.set_len(0));
-        purge::make_room(fs, dir, min_free);
     }
+}
+
+/// Returns the offset after the last applied entry of a segment, or 0. A member syncs an entry
+/// before it applies it.
+fn end_of_applied(segment: &Source, applied: u64) -> Result<u64, Error> {
+    let mut decoder = Decoder::new(vec![segment.clone()])?;
+    let mut end = 0;
+    while let Some(record) = decoder.next()? {
+        if record.kind == kind::ENTRY
+            && Entry::decode(record.data).is_ok_and(|entry| entry.index <= applied)
+        {
+            end = decoder.valid_offset();
+        }
+    }
+    Ok(end)
 }
 
 /// Directory that a file system creates in its root.
@@ -589,13 +615,13 @@ fn first_segment(
         )
         .at(&path)?;
     file.try_lock(LockKind::OpenFileWrite).at(&path)?;
-    file.allocate(options.segment_size).at(&path)?;
+    let dir = disk::parent(&path);
+    preallocate(fs, &dir, file.as_ref(), options.segment_size).at(&path)?;
     let mut appender = Appender::new(file, path, 0, 0, options);
     appender.put_crc();
     appender.put_data(kind::METADATA, metadata);
     appender.put_data(kind::SNAPSHOT, &WalSnapshot::default().encode_to_vec());
     appender.sync()?;
-    let dir = disk::parent(&appender.path);
     fs.sync_dir(&dir).at(&dir)?;
     Ok(appender)
 }
@@ -605,15 +631,20 @@ fn first_segment(
 ///
 /// [`clear_tail`] syncs those records. After a failed sync, however, the kernel considers their
 /// pages clean, so they are rewritten here unless the WAL was closed cleanly.
-fn make_durable(fs: &dyn Fs, dir: &Path, file: &dyn File, end: u64) -> std::io::Result<()> {
+fn make_durable(
+    fs: &dyn Fs,
+    dir: &Path,
+    file: &dyn File,
+    records: Range<u64>,
+) -> std::io::Result<()> {
     const REWRITE_CHUNK_BYTES: u64 = 1 << 20;
     disk::sync_dir_if_supported(fs, dir)?;
     disk::sync_dir_if_supported(fs, &disk::parent(dir))?;
     if !was_interrupted(fs, dir) {
         return Ok(());
     }
-    let mut chunk = Vec::new();
-    for offset in (0..end).step_by(REWRITE_CHUNK_BYTES as usize) {
+    let (mut chunk, end) = (Vec::new(), records.end);
+    for offset in records.step_by(REWRITE_CHUNK_BYTES as usize) {
         chunk.resize((end - offset).min(REWRITE_CHUNK_BYTES) as usize, 0);
         file.read_exact_at(&mut chunk, offset)?;
         file.write_all_at(&chunk, offset)?;
@@ -624,18 +655,15 @@ fn make_durable(fs: &dyn Fs, dir: &Path, file: &dyn File, end: u64) -> std::io::
 /// Clears the remnants of a torn write after the end of the log, and preallocates the space again.
 /// This is synced before any append. Otherwise a second crash could mix the remnants into a new
 /// record, which would look corrupt instead of torn.
-fn clear_tail(file: &dyn File, offset: u64, options: &Options) -> std::io::Result<()> {
-    let size = file.len()?;
+fn clear_tail(
+    fs: &dyn Fs,
+    dir: &Path,
+    file: &dyn File,
+    offset: u64,
+    options: &Options,
+) -> std::io::Result<()> {
     file.set_len(offset)?;
-    let reserve = if offset < options.segment_size {
-        options.segment_size
-    } else {
-        0
-    };
-    if let Err(error) = file.allocate(size.max(reserve)) {
-        // Not fatal: the segment grows as it is written.
-        tracing::warn!(%error, "failed to preallocate space for a WAL segment");
-    }
+    preallocate(fs, dir, file, options.segment_size)?;
     if options.no_sync {
         Ok(())
     } else {

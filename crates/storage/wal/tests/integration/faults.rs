@@ -121,7 +121,6 @@ fn any_fault_poisons_wal_and_keeps_acknowledged_records() {
         OpKind::SetLen,
         OpKind::Rename,
         OpKind::SyncDir,
-        OpKind::Allocate,
         OpKind::Open,
         OpKind::Create,
         OpKind::Lock,
@@ -149,7 +148,6 @@ fn failed_create_can_be_retried() {
         OpKind::Sync,
         OpKind::Rename,
         OpKind::SyncDir,
-        OpKind::Allocate,
         OpKind::Create,
         OpKind::Lock,
     ] {
@@ -266,14 +264,14 @@ fn unreadable_directory_is_not_treated_as_empty() {
     }
 }
 
-/// A disk that was full during preallocation may have space again when the segment is needed.
+/// A disk that was full when a segment was created may have space again when the segment is needed.
 #[test]
-fn failed_preallocation_is_retried_at_cut() {
+fn failed_preparation_is_retried_at_cut() {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
     fs.fail(Fault {
-        kind: OpKind::Allocate,
+        kind: OpKind::Lock,
         skip: 1,
         errno: ENOSPC,
         forever: false,
@@ -289,12 +287,12 @@ fn failed_preallocation_is_retried_at_cut() {
 }
 
 #[test]
-fn persistent_preallocation_failure_is_reported_at_cut() {
+fn persistent_preparation_failure_is_reported_at_cut() {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
     fs.fail(Fault {
-        kind: OpKind::Allocate,
+        kind: OpKind::Lock,
         skip: 1,
         errno: ENOSPC,
         forever: true,

@@ -94,10 +94,10 @@ fn retained_segments_are_released_before_the_disk_runs_low() {
     let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
     let mut wal = Wal::create(disk.clone(), &root.path().join("wal"), METADATA, options()).unwrap();
     write(&mut wal, 1..=300);
-    wal.retain_after(50);
+    wal.retain_after(50, true);
     wal.release_to(290);
     assert!((20..=51).contains(&first_readable(&wal)));
-    wal.retain_after(100);
+    wal.retain_after(100, true);
     assert!((70..=101).contains(&first_readable(&wal)));
     // The retained entries take about 190 kB.
     disk.set_free_space(150_000);
