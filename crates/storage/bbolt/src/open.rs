@@ -1,5 +1,6 @@
 //! Opening a file: creation, detection of the page size and the latest state, and mapping.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use disk::{File, Fs, Map};
@@ -239,9 +240,14 @@ pub(crate) fn map(
     failpoint::fail!(unmapError => Error::io("unmap database"));
     let len = map_len(options, needed);
     failpoint::fail!(mapError => Error::io("map database"));
-    let map = file.map(len).map_err(Error::io("map database"))?;
+    let map = file.map(len).or_else(|error| match error.kind() {
+        // A limited address space may not hold the initial size twice, as a defragmentation needs.
+        ErrorKind::OutOfMemory => file.map(map_len(&Options::default(), needed)),
+        _ => Err(error),
+    });
+    let map = map.map_err(Error::io("map database"))?;
     if options.mlock {
-        lock(&map, file_len.min(len))?;
+        lock(&map, file_len.min(map.len() as u64))?;
     }
     Ok(map)
 }
