@@ -142,6 +142,7 @@ impl Bootstrap<'_> {
     /// Like [`Bootstrap::run`], but a `placement` overrides the flags of a member without a WAL.
     pub fn run_with(&self, placement: Option<Placement>) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
+        self.reclaim_if_full(&dirs);
         let timeout = self.config.backend.lock_timeout;
         let lock = DatabaseLock::acquire(self.fs.as_ref(), &dirs, timeout)?;
         dirs.prepare(self.fs.as_ref())?;
@@ -153,6 +154,9 @@ impl Bootstrap<'_> {
         let (backend, db) = files.open_database(&origin)?;
         tracing::info!("bootstrapping raft");
         let mut identity = files.identity(&origin, &backend)?;
+        if initialized {
+            self.remove_unrecorded_databases(&files.dirs, files.snapshot.index);
+        }
         super::compat::members::tag_log(&mut identity.wal, identity.oldest_release)?;
         identity.start.may_be_old_copy = !self.config.integrity_report_only;
         if self.config.force_new_cluster {

@@ -17,6 +17,7 @@ mod join;
 mod lock;
 mod members;
 mod page_scan;
+mod reclaim;
 mod short_log;
 mod wiped;
 

@@ -71,6 +71,8 @@ impl DataDir {
 
     /// Creates missing directories and checks that they are writable.
     pub fn prepare(&self, fs: &dyn Fs) -> Result<(), PrepareError> {
+        // On a full disk, the checks below need the room.
+        self.remove_partial_snapshots(fs);
         touch_dir(fs, &self.root)
             .map_err(|e| PrepareError::Failed(format!("cannot access data directory: {e}")))?;
         touch_dir(fs, &self.member)
@@ -79,7 +81,6 @@ impl DataDir {
             message: "failed to create snapshot directory",
             error: e,
         })?;
-        self.remove_partial_snapshots(fs);
         // A killed process may have left unsynced creations or renames in them.
         for dir in [
             &self.snap,

@@ -416,7 +416,7 @@ impl StepBudget {
 
 /// Removes temporary files left by a crash during defragmentation. The caller holds the database
 /// lock, so no other process is defragmenting.
-pub(crate) fn remove_orphaned_files(fs: &dyn disk::Fs, dir: &Path) -> Vec<PathBuf> {
+pub fn remove_orphaned_files(fs: &dyn disk::Fs, dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs.read_dir(dir) else {
         return Vec::new();
     };

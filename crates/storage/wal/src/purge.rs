@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use disk::{Fs, LockKind, OpenOptions};
 
-use crate::Error;
 use crate::error::WithPath;
-use crate::names::SegmentName;
+use crate::names::{SegmentName, parse_hex};
+use crate::{Error, LogRecord, Scan};
 
 /// Deletes the oldest segments until `keep` remain (`--max-wals`); 0 keeps all. Locked segments are
 /// kept. Returns the deleted paths.
@@ -98,6 +98,42 @@ pub fn snapshots(
     let databases = remove(fs, &databases, false);
     let snapshots = remove(fs, &surplus(fs, dir, ".snap", keep)?, false);
     Ok([databases?, snapshots?].concat())
+}
+
+/// Deletes the databases in `snap_dir` that were received for a snapshot after `start`, of which the
+/// WAL has no record. Only the process that received them could have installed them, so call this
+/// at startup.
+///
+/// A record above the commit index counts too: a later start uses it once that index has caught up.
+pub fn unrecorded_databases(
+    fs: &dyn Fs,
+    snap_dir: &Path,
+    wal_dir: &Path,
+    start: u64,
+) -> Result<(), Error> {
+    let index_of = |name: &str| name.strip_suffix(".snap.db").and_then(parse_hex);
+    let mut orphans = fs.read_dir(snap_dir).at(snap_dir)?;
+    orphans.retain(|file| index_of(&file.name) > Some(start));
+    if orphans.is_empty() {
+        return Ok(());
+    }
+    let mut scan = Scan::from_index(fs, wal_dir, start)?;
+    loop {
+        match scan.next() {
+            Ok(Some(LogRecord::Snapshot(recorded))) => {
+                orphans.retain(|file| index_of(&file.name) != Some(recorded.index));
+            }
+            Ok(Some(_)) => {}
+            Err(error) if !error.is_unexpected_eof() => return Err(error),
+            Ok(None) | Err(_) => break,
+        }
+    }
+    for file in orphans {
+        tracing::info!(path = file.name, "found orphaned .snap.db file; deleting");
+        let path = snap_dir.join(file.name);
+        fs.remove_file(&path).at(&path)?;
+    }
+    Ok(())
 }
 
 /// Returns the files with `suffix` except for the last `keep`.

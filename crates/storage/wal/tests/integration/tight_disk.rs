@@ -1,10 +1,11 @@
-//! Deletion of segments while disk space is short.
+//! Preallocation and deletion of segments while disk space is short.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use api::raftpb::HardState;
-use disk::testing::RecordingFs;
+use disk::testing::{Fault, OpKind, RecordingFs};
+use disk::{Fs as _, OpenOptions};
 use wal::{Options, Preallocation, Wal};
 
 use crate::common::{METADATA, entry, segment_names, small_segments, snapshot};
@@ -81,4 +82,40 @@ fn start_deletes_segments_only_if_space_is_short_and_the_database_covers_them() 
     assert!(!deletes(0, 60, options(true, 59)));
     assert!(!deletes(0, 70, options(true, 70)), "no such snapshot");
     assert!(deletes(0, 60, options(true, 60)));
+}
+
+#[test]
+fn segments_grow_if_preallocation_fails() {
+    const ENOSPC: i32 = 28;
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
+    let dir = root.path().join("wal");
+    disk.fail(Fault {
+        kind: OpKind::Allocate,
+        skip: 0,
+        errno: ENOSPC,
+        forever: true,
+    });
+    drop(write(&disk, &dir, 60));
+    let (_, log) = Wal::open(disk, &dir, &snapshot(1, 60), options(true, 60)).unwrap();
+    assert_eq!(log.entries.len() as u64, LAST - 60);
+}
+
+#[test]
+fn received_database_is_kept_if_the_log_has_even_an_uncommitted_record_of_it() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
+    let dir = root.path().join("wal");
+    write(&disk, &dir, 60)
+        .save_snapshot(&snapshot(1, 100))
+        .unwrap();
+    let paths = [60, 90, 100, 110].map(|index| root.path().join(format!("{index:016x}.snap.db")));
+    for path in &paths {
+        disk.open(path, OpenOptions::create()).unwrap();
+    }
+    wal::purge::unrecorded_databases(disk.as_ref(), root.path(), &dir, 60).unwrap();
+    assert_eq!(
+        paths.map(|path| disk.exists(&path)),
+        [true, false, true, false]
+    );
 }

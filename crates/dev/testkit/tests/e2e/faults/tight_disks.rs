@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
+use std::process::Command;
 
 use disk::{Fs as _, OpenOptions, RealFs};
 use testkit::grpc::Clients;
@@ -13,11 +14,14 @@ const PURGED_EARLY: &str = "purged a WAL segment early";
 
 fn start(mount: &Tmpfs, args: &[&str]) -> Server {
     let builder = Server::builder(own::etcd()).data_dir(mount.path().join("data"));
+    let has_room = RealFs.free_space(mount.path()).unwrap() > 4 * wal::SEGMENT_SIZE;
     let server = builder.args(args).start().unwrap();
-    // The free space is stable only once the next segment is preallocated.
-    let next = server.data_dir().join("member/wal/0.tmp");
-    let is_allocated = || (fs::metadata(&next).ok()?.len() == wal::SEGMENT_SIZE).then_some(());
-    wait::until(wait::TIMEOUT, is_allocated).unwrap();
+    if has_room {
+        // The free space is stable only once the next segment is preallocated.
+        let next = server.data_dir().join("member/wal/0.tmp");
+        let is_allocated = || (fs::metadata(&next).ok()?.len() == wal::SEGMENT_SIZE).then_some(());
+        wait::until(wait::TIMEOUT, is_allocated).unwrap();
+    }
     server
 }
 
@@ -114,11 +118,23 @@ async fn start_without_room_for_a_snapshot_takes_none() {
     server.wait_storage_version();
     write(&server, 0..66).await;
     server.stop();
+    // The first start gives up the preallocated space.
+    leave_free(&mount, 0);
+    server.restart().unwrap();
+    server.stop();
     leave_free(&mount, 0);
     // Without timed commits, the database needs no room either.
     server.set_args(&["--backend-batch-interval=1h"]);
+    let filler = File::options()
+        .write(true)
+        .open(mount.path().join("filler"))
+        .unwrap();
+    filler
+        .set_len(filler.metadata().unwrap().len() - (512 << 10))
+        .unwrap();
     server.restart().unwrap();
     assert_written(&server, 66).await;
+    assert_eq!(segments(&server), 2);
 }
 
 #[tokio::test]
@@ -142,6 +158,74 @@ async fn unused_segment_leaves_the_last_room_to_the_database() {
     write(&server, 0..80).await;
     server.wait_for_log(PURGED_EARLY);
     assert_written(&server, 80).await;
+}
+
+#[tokio::test]
+async fn neither_a_cut_nor_a_restart_takes_the_last_room() {
+    let mount = need!(Tmpfs::mount(170));
+    let mut server = start(&mount, &[]);
+    let assert_room = || assert!(RealFs.free_space(mount.path()).unwrap() > 50 << 20);
+    write(&server, 0..62).await;
+    leave_free(&mount, 67);
+    write(&server, 62..66).await;
+    assert_room();
+    server.kill();
+    server.set_args(&["--max-wals=0"]);
+    server.restart().unwrap();
+    assert_room();
+}
+
+/// Without free inodes, a tmpfs cannot create an empty file, like a full XFS.
+#[tokio::test]
+async fn start_frees_segments_before_it_creates_a_file() {
+    let mount = need!(Tmpfs::mount(300));
+    let mut server = start(&mount, &["--max-wals=0", "--snapshot-count=4"]);
+    write(&server, 0..72).await;
+    server.stop();
+    leave_free(&mount, 0);
+    let stats = rustix::fs::statvfs(mount.path()).unwrap();
+    let options = format!("-oremount,nr_inodes={}", stats.f_files - stats.f_ffree);
+    let status = Command::new("mount")
+        .arg(options)
+        .arg(mount.path())
+        .status();
+    assert!(status.unwrap().success());
+    server.set_args(&[]);
+    server.restart().unwrap();
+    assert_written(&server, 72).await;
+}
+
+#[test]
+fn start_deletes_a_received_database_that_it_cannot_install() {
+    let mut server = Server::fresh(own::etcd());
+    server.kill();
+    let orphan = server
+        .data_dir()
+        .join("member/snap/0000000000001000.snap.db");
+    fs::write(&orphan, "").unwrap();
+    server.restart().unwrap();
+    assert!(!orphan.exists());
+}
+
+#[test]
+fn defragmentation_needs_no_second_full_mapping() {
+    let server = Server::fresh(own::etcd());
+    let pid = server.pid().unwrap().to_string();
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let size = status
+        .split_once("VmSize:")
+        .unwrap()
+        .1
+        .split_whitespace()
+        .next();
+    let kibibytes: u64 = size.unwrap().parse().unwrap();
+    let limit = format!("--as={}", (kibibytes << 10) + (4 << 30));
+    let limited = Command::new("prlimit")
+        .args([&limit, "--pid", &pid])
+        .status();
+    assert!(limited.unwrap().success());
+    let etcdctl = server.etcdctl(own::etcdctl());
+    etcdctl.ok(&["defrag", "--command-timeout=60s", "--dial-timeout=60s"]);
 }
 
 /// Raft's log still lists the entries that the follower needs, but neither memory nor the WAL of
