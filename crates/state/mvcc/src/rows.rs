@@ -12,7 +12,7 @@ use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 /// are blocked.
 const MAX_VALUES_PER_LOOKUP: usize = 256;
 /// Maximum number of values that a read loads without read-ahead.
-const MAX_POINT_READS: usize = 16;
+const MAX_POINT_READS: usize = 128;
 
 /// How much of a read its rows are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
