@@ -205,9 +205,13 @@ pub enum Action {
     TryFailover,
     /// Trial: a member with `--auto-join` is wiped while `--strict-reconfig-check` forbids additions.
     TryBlockedRejoin,
+    /// Trial: a disk hangs while the leader hears only a minimal quorum. The links to the others fail
+    /// in one direction if `b` is 0, and otherwise in both. If `b` is 2, the disk is a follower's.
+    /// If it is 3, the others are down, and the leader's disk is only slow.
+    TryMinimalQuorum,
 }
 
-const ACTION_NAMES: [(Action, &str); 68] = [
+const ACTION_NAMES: [(Action, &str); 69] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -276,6 +280,7 @@ const ACTION_NAMES: [(Action, &str); 68] = [
     (Action::LargePackets, "large-packets"),
     (Action::TryFailover, "try-failover"),
     (Action::TryBlockedRejoin, "try-blocked-rejoin"),
+    (Action::TryMinimalQuorum, "try-minimal-quorum"),
 ];
 
 impl Action {
@@ -304,7 +309,10 @@ impl Action {
             || Self::AUTO_JOIN_TRIALS.contains(&self)
             || matches!(
                 self,
-                Self::TryFailover | Self::TryBlockedRejoin | Self::TryFullHistory
+                Self::TryFailover
+                    | Self::TryBlockedRejoin
+                    | Self::TryFullHistory
+                    | Self::TryMinimalQuorum
             )
     }
 

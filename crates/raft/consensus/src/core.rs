@@ -225,7 +225,7 @@ impl Core {
     /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         self.ticks += 1;
-        if self.node.raft.state == StateRole::Leader || self.may_campaign() {
+        if !self.is_silent() && (self.node.raft.state == StateRole::Leader || self.may_campaign()) {
             self.extend_timer();
             self.node.tick();
         }
@@ -617,6 +617,9 @@ impl Core {
     /// instead.
     fn send(&mut self, messages: Vec<eraftpb::Message>) {
         for mut message in messages {
+            if self.is_silenced(&message) {
+                continue;
+            }
             self.mark_vote_request(&mut message);
             self.mark_early_request(&mut message);
             self.observe_sent(&message);

@@ -114,7 +114,12 @@ pub fn mishaps(seed: u64) -> Script {
 
 /// Returns a script for `seed` with rejecting firewalls, lost large packets or one failing member.
 pub fn failovers(seed: u64) -> Script {
-    let kinds = [Action::Firewall, Action::LargePackets, Action::TryFailover];
+    let kinds = [
+        Action::Firewall,
+        Action::LargePackets,
+        Action::TryFailover,
+        Action::TryMinimalQuorum,
+    ];
     focused_on(Rng::new(seed ^ 0xfa11_07e4).pick(&kinds), seed)
 }
 
@@ -272,6 +277,10 @@ fn trial(action: Action, seed: u64) -> Script {
         Action::TrySlowElection | Action::TrySlowPartition => (sync_millis, 0),
         Action::TryThinLink => (rng.pick(&[150, 250, 400]), 0),
         Action::TryFailover => (seed % FAULT_COUNT, seed / FAULT_COUNT % 4),
+        Action::TryMinimalQuorum => {
+            initial_members = if matches!(seed % 8, 0 | 1 | 3) { 3 } else { 5 };
+            (0, seed % 4)
+        }
         Action::TryStalledApply | Action::TryFullHistory => (0, seed % 3),
         Action::TryWipe => {
             if seed % 4 == 2 {

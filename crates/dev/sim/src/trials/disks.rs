@@ -20,6 +20,8 @@ const MAX_ELECTION_TIME: u64 = 150 * ELECTION;
 /// Time allowed for a partitioned leader to step down. A busy etcd leader ticks once per sync, and
 /// needs up to two election timeouts of ticks.
 const MAX_STEP_DOWN_TIME: u64 = 40 * ELECTION;
+/// Time allowed for replacing a leader whose quorum includes a hung disk.
+const MAX_REPLACEMENT_TIME: u64 = 15 * ELECTION;
 
 impl World {
     fn slow_down(&mut self, members: &[usize], sync_time: u64) {
@@ -75,6 +77,39 @@ impl World {
         meter.drive(self, &load, LOAD_TIME / 2);
         meter.limit_terms(self, 0)?;
         meter.require_service(self)
+    }
+
+    /// The healthy members replace a leader that cannot commit, although it does not hear them all.
+    pub(super) fn try_hung_minimal_quorum(
+        &mut self,
+        roles: &Roles,
+        variant: u64,
+    ) -> Result<(), String> {
+        let (leader, (heard, unheard)) = (roles.leader, roles.split_quorum());
+        let (mut load, lead_time) = (Load::light(), 3 * ELECTION);
+        let until = self.now + lead_time + MAX_REPLACEMENT_TIME;
+        for member in unheard {
+            self.cut(*member, leader, until);
+            if variant > 0 {
+                self.cut(leader, *member, until);
+            }
+        }
+        Meter::start(self).drive(self, &load, lead_time);
+        let hung = if variant == 2 { heard[0] } else { leader };
+        self.hosts[hung].log_until = until;
+        load.members = vec![heard[heard.len() - 1]];
+        // Writes that were already synced may still succeed.
+        Meter::start(self).drive(self, &load, ELECTION);
+        self.require_write_within(&load, MAX_REPLACEMENT_TIME - 2 * ELECTION)
+    }
+
+    /// The leader stays, because its vote would take longer than any successor waits.
+    pub(super) fn try_slow_minimal_quorum(&mut self, roles: &Roles) -> Result<(), String> {
+        self.hold_down(roles.split_quorum().1);
+        self.slow_down(&[roles.leader], 5 * ELECTION);
+        let mut meter = Meter::start(self);
+        meter.drive(self, &Load::light(), LOAD_TIME);
+        meter.limit_terms(self, 0)
     }
 
     /// The leader steps down although it is always syncing, and the others replace it.

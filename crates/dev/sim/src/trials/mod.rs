@@ -94,6 +94,8 @@ impl World {
                 self.try_full_history(roles, step.member % self.initial_members, b)
             }
             Action::TryFailover => self.try_failover(roles, a, b),
+            Action::TryMinimalQuorum if b == 3 => self.try_slow_minimal_quorum(roles),
+            Action::TryMinimalQuorum => self.try_hung_minimal_quorum(roles, b),
             action => Err(format!("{action:?} is not a trial")),
         }
     }

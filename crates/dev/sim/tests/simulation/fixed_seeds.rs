@@ -238,6 +238,11 @@ fn one_failing_member_fails_no_call_and_loses_no_lease() {
 }
 
 #[test]
+fn leader_that_needs_a_stalled_disk_is_replaced_only_if_the_others_form_a_quorum() {
+    pass(Action::TryMinimalQuorum, 8);
+}
+
+#[test]
 fn reads_and_leases_stay_safe_beside_a_live_leader_behind_a_firewall() {
     let reports = pass(Action::Firewall, 12);
     assert!(reports.iter().any(|report| report.peers_down > 0));

@@ -1,11 +1,13 @@
-//! Stalls: whether this member is [stuck], and whether a leader should [yield](yielding).
+//! Stalls: whether this member is [stuck], and whether a leader should [yield](yielding) or
+//! [pause its heartbeats](silence).
 //!
 //! Heartbeats wait neither for a disk nor for appends, so Raft does not notice when those stall.
 //!
-//! Both verdicts have a price. A stuck member turns clients away, and a new leader restarts every
+//! These verdicts have a price. A stuck member turns clients away, and a new leader restarts every
 //! lease. Being slow is therefore never enough: each rule needs evidence that other members are
 //! doing better, so that it does not fire when all of them are slow.
 
+mod silence;
 mod stuck;
 mod yielding;
 
@@ -20,6 +22,7 @@ use super::Core;
 pub(super) struct Stall {
     own: stuck::State,
     leader: yielding::State,
+    silence: silence::State,
 }
 
 /// How long an index that should advance has not done so.
@@ -43,6 +46,7 @@ impl Core {
     pub(super) fn check_stalls(&mut self) {
         self.update_stuck();
         self.yield_if_stalled();
+        self.update_silence();
     }
 
     /// Collects the evidence in a peer's message.

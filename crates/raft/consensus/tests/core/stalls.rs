@@ -104,6 +104,50 @@ fn leader_whose_wal_stays_hung_after_a_shared_stall_yields() {
 }
 
 #[test]
+fn leader_whose_minimal_quorum_has_a_hung_wal_is_replaced() {
+    let cuts: [fn(&Message) -> bool; 2] = [
+        |it| it.to == 1 && it.from % 2 == 1,
+        |it| it.to.min(it.from) == 1 && it.to.max(it.from) % 2 == 1,
+    ];
+    for cut in cuts {
+        for (count, hung, timeouts) in [(3, 1, 6), (4, 1, 6), (5, 1, 6), (5, 4, 9)] {
+            let mut group = Group::new(count);
+            group.loses = cut;
+            group.write(1);
+            group.run(3 * TIMEOUT);
+            let committed = group.member(2).core.committed();
+            group.member(hung).wal_hangs = true;
+            for _ in 0..timeouts * TIMEOUT {
+                group.write(1);
+                group.run(1);
+            }
+            assert!(
+                group.member(2).core.committed() > committed,
+                "{hung} of {count}"
+            );
+        }
+    }
+}
+
+#[test]
+fn leader_whose_wal_hangs_keeps_its_term_if_the_unheard_voter_is_down() {
+    for timeouts in [3, 5, 8, 40] {
+        let mut group = Group::new(3);
+        group.loses = |it| it.to == 3 || it.from == 3;
+        let committed = group.member(2).core.committed();
+        group.member(1).wal_hangs = true;
+        for _ in 0..timeouts {
+            group.write(1);
+            assert_calm(&mut group, 1);
+        }
+        group.member(1).wal_hangs = false;
+        group.run(2);
+        assert_eq!(group.member(2).core.committed(), committed + timeouts);
+        assert_calm(&mut group, 5);
+    }
+}
+
+#[test]
 fn leader_whose_apply_hangs_yields_to_a_member_that_applies() {
     for (hung, timeouts) in [(1, 5), (2, 13)] {
         let mut group = Group::new(3);

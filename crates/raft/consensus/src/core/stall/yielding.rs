@@ -12,6 +12,7 @@ use raft::{Progress, ProgressState, StateRole};
 
 use super::Wait;
 use crate::Core;
+use crate::core::Unpersisted;
 
 /// How many times longer than the followers the leader must have taken to sync an entry. With
 /// equal disks the factor reaches 6: an entry can wait for the previous sync and for the four syncs
@@ -19,7 +20,7 @@ use crate::Core;
 const MIN_SLOWDOWN: u64 = 8;
 /// A lead of a follower that suffices whatever the factor, in election timeouts. After a stall of
 /// all disks, the followers' time says nothing about their speed.
-const DECISIVE_LEAD_TIMEOUTS: u64 = 12;
+pub(super) const DECISIVE_LEAD_TIMEOUTS: u64 = 12;
 /// How long a quorum must have kept applying without the leader, in election timeouts.
 const APPLY_LEAD_TIMEOUTS: u64 = 4;
 /// How often the stream to a follower must have broken since its last acknowledgement. The first
@@ -29,7 +30,7 @@ const MIN_BREAKS: u32 = 2;
 const MIN_BREAK_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a stall must last if it is unknown whether a quorum would be faster, in election
 /// timeouts. It exceeds the few slow syncs of a database commit or a new WAL segment.
-const LONG_STALL_TIMEOUTS: u64 = 5;
+pub(super) const LONG_STALL_TIMEOUTS: u64 = 5;
 /// Time between a member's first two transfers, in election timeouts.
 const MIN_BACKOFF_TIMEOUTS: u64 = 4;
 /// Factor by which that time grows with each transfer.
@@ -228,16 +229,8 @@ impl Core {
             .iter()
             .map(|job| (job, self.ticks - job.submitted_at));
         let mut overdue = jobs.take_while(|(_, waited)| *waited >= self.timeouts(1));
-        let lead = self.timeouts(DECISIVE_LEAD_TIMEOUTS);
         overdue.find_map(|(job, waited)| {
-            let is_faster =
-                |it: &&Replicated| (MIN_SLOWDOWN * it.ticks).min(it.ticks + lead) <= waited;
-            let faster: Vec<_> = job
-                .replicated
-                .iter()
-                .filter(is_faster)
-                .map(|it| it.voter)
-                .collect();
+            let faster = self.faster_voters(job);
             if faster.is_empty()
                 || (!self.is_quorum(faster.len()) && waited < self.timeouts(LONG_STALL_TIMEOUTS))
             {
@@ -245,6 +238,17 @@ impl Core {
             }
             Some((waited, self.transferee_among(&faster)?))
         })
+    }
+
+    /// Returns the voters that have synced the entries of `job` much faster than this member.
+    pub(super) fn faster_voters(&self, job: &Unpersisted) -> Vec<u64> {
+        let (waited, lead) = (
+            self.ticks - job.submitted_at,
+            self.timeouts(DECISIVE_LEAD_TIMEOUTS),
+        );
+        let is_faster = |it: &&Replicated| (MIN_SLOWDOWN * it.ticks).min(it.ticks + lead) <= waited;
+        let faster = job.replicated.iter().filter(is_faster);
+        faster.map(|it| it.voter).collect()
     }
 
     /// Returns the successor if apply has stalled here but not on a quorum, or for much longer not
@@ -278,6 +282,11 @@ impl Core {
             .filter(|(_, link)| link.heard_at.is_some())
     }
 
+    pub(super) fn responsive_progress(&self) -> impl Iterator<Item = (u64, &Progress)> {
+        self.responsive()
+            .filter_map(|(id, _)| Some((*id, self.node.raft.prs().get(*id)?)))
+    }
+
     /// Returns the best of `voters` that receives appends and has the entry that is due here.
     fn transferee_among(&self, voters: &[u64]) -> Option<u64> {
         self.successor(|id, it| {
@@ -290,8 +299,7 @@ impl Core {
     /// Returns the responsive, eligible voter with the longest log.
     fn successor(&self, is_eligible: impl Fn(u64, &Progress) -> bool) -> Option<u64> {
         // Ties go to the next higher ID, so that a series of transfers reaches every voter.
-        self.responsive()
-            .filter_map(|(id, _)| Some((*id, self.node.raft.prs().get(*id)?)))
+        self.responsive_progress()
             .filter(|(id, it)| is_eligible(*id, it))
             .max_by_key(|(id, it)| (it.matched, Reverse(id.wrapping_sub(self.config.id))))
             .map(|(id, _)| id)
