@@ -379,11 +379,12 @@ impl World {
         if !self.trials.is_empty() {
             flags.add(&format!("--snapshot-catchup-entries={CATCHUP_ENTRIES}"));
         }
-        if self
-            .trials
-            .iter()
-            .any(|it| matches!(it.action, Action::TryFailover | Action::TryBlockedRejoin))
-        {
+        if self.trials.iter().any(|it| {
+            matches!(
+                it.action,
+                Action::TryFailover | Action::TryBlockedRejoin | Action::TryMinimalQuorum
+            )
+        }) {
             // Their requirements hold for the default flags.
             flags.add("--strict-reconfig-check=true");
             flags.add("--pre-vote=true");
