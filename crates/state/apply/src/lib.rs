@@ -20,6 +20,7 @@ mod request;
 mod rules;
 mod snapshot_plan;
 mod txn;
+mod unknown_fields;
 
 pub use alarm::{AlarmView, Alarms};
 pub use digests::{DIGEST_SPAN, Digest, Digests};

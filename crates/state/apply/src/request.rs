@@ -142,7 +142,8 @@ impl Request {
             return Ok(Self::from_legacy(id, request));
         }
         let decoded = api::decode_internal(data.clone()).or_else(|error| {
-            let replaced = crate::invalid_utf8::replace(data.clone());
+            let replaced =
+                crate::unknown_fields::strip(data).and_then(crate::invalid_utf8::replace);
             let decoded = replaced.and_then(|data| api::decode_internal(data).ok());
             decoded.ok_or(error)
         });

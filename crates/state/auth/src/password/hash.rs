@@ -135,8 +135,13 @@ pub fn wrap_hash(hash: &str) -> String {
     general_purpose::STANDARD.encode(hash)
 }
 
+/// Decodes a request's hash, which a client can supply. Like Go's decoder, this ignores line breaks
+/// and trailing bits; otherwise only etcd members would apply the entry.
 pub(crate) fn unwrap_hash(text: &str) -> Option<bytes::Bytes> {
-    general_purpose::STANDARD.decode(text).ok().map(Into::into)
+    let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+    let engine = GeneralPurpose::new(&alphabet::STANDARD, config);
+    let decoded = engine.decode(text.replace(['\r', '\n'], ""));
+    decoded.ok().map(Into::into)
 }
 
 /// Derives a salt for a plaintext password in the log, so that all members store the same hash. A

@@ -7,6 +7,7 @@ mod long_log;
 mod lost_quorum;
 mod migration;
 mod migration_check;
+mod odd_encodings;
 mod old_clusters;
 mod old_directories;
 mod old_flags;
