@@ -505,10 +505,13 @@ fn users_and_permissions_survive_restart() {
 
     let member = start(home.path());
     let login = |password: &str| {
-        run(member.running.member.authenticate(pb::AuthenticateRequest {
-            name: "root".into(),
-            password: password.into(),
-        }))
+        run(member.running.member.authenticate(
+            None,
+            pb::AuthenticateRequest {
+                name: "root".into(),
+                password: password.into(),
+            },
+        ))
     };
     assert_eq!(login("wrong"), Err(api::Error::AuthFailed));
     let caller = Caller::Token(login("secret").unwrap().into());

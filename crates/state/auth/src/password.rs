@@ -3,6 +3,7 @@
 mod cache;
 mod hash;
 mod pool;
+mod turns;
 
 pub use hash::{Cost, HashError, MAX_PASSWORD_BYTES, hash, significant_part, verify, wrap_hash};
 pub(crate) use hash::{derived_salt, hash_truncated, unwrap_hash};

@@ -1,6 +1,7 @@
 //! The Auth service.
 
 use std::future::Future;
+use std::net::SocketAddr;
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -31,9 +32,10 @@ pub trait Auth {
         op: AuthOp,
     ) -> impl Future<Output = Result<AuthResponse, Error>> + Send;
 
-    /// Exchanges a password for a token.
+    /// Exchanges a password for a token. The password checks of different clients take turns.
     fn authenticate(
         &self,
+        client: Option<SocketAddr>,
         request: pb::AuthenticateRequest,
     ) -> impl Future<Output = Result<String, Error>> + Send;
 }

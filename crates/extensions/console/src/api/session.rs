@@ -56,7 +56,7 @@ impl<F: Frontend> Console<F> {
     pub(super) async fn login(&self, Login { name, password }: Login) -> Response {
         let token = self
             .member
-            .authenticate(AuthenticateRequest { name, password })
+            .authenticate(None, AuthenticateRequest { name, password })
             .await?;
         Ok(json!({ "token": token }))
     }

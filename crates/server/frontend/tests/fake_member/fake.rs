@@ -306,7 +306,11 @@ impl Auth for Fake {
         Err(Error::AuthNotEnabled)
     }
 
-    async fn authenticate(&self, _: pb::AuthenticateRequest) -> Result<String, Error> {
+    async fn authenticate(
+        &self,
+        _: Option<std::net::SocketAddr>,
+        _: pb::AuthenticateRequest,
+    ) -> Result<String, Error> {
         Err(Error::AuthNotEnabled)
     }
 }

@@ -1,5 +1,6 @@
 //! Auth API: caller identification, permission checks, logins, and changes to users and roles.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,10 +96,16 @@ impl Auth for Member {
 
     /// Exchanges a password for a token. The password is checked again if users, roles or
     /// permissions changed before the login was applied.
-    async fn authenticate(&self, request: pb::AuthenticateRequest) -> Result<String, Error> {
+    async fn authenticate(
+        &self,
+        client: Option<SocketAddr>,
+        request: pb::AuthenticateRequest,
+    ) -> Result<String, Error> {
         self.linearizable().await?;
         loop {
-            let checked = self.check_password(&request.name, &request.password).await;
+            let checked = self
+                .check_password(client, &request.name, &request.password)
+                .await;
             let revision = checked.inspect_err(|error| log_failed_login(&request.name, error))?;
             let login = self.propose_login(&request.name).await?;
             if login.revision == revision {
@@ -186,21 +193,27 @@ impl Member {
         let _interest = self.pools.passwords.hash(password, salt, move |hash| {
             let _ = done.send(hash);
         })?;
-        Ok(result.await.map_err(|_| Error::Stopped)??)
+        Ok(result.await.map_err(|_| Error::TooManyRequests)??)
     }
 
     /// Verifies a user's password, and returns the auth revision at which it was valid.
-    async fn check_password(&self, name: &str, password: &str) -> Result<u64, Error> {
+    async fn check_password(
+        &self,
+        client: Option<SocketAddr>,
+        name: &str,
+        password: &str,
+    ) -> Result<u64, Error> {
         let check = self.auth.permissions().login(name)?;
         let revision = check.revision;
         let (done, result) = oneshot::channel();
         let _interest = self
             .pools
             .passwords
-            .check(check, password, move |is_valid| {
+            .check(client, check, password, move |is_valid| {
                 let _ = done.send(is_valid);
             })?;
-        if result.await.map_err(|_| Error::Stopped)? {
+        // The pool drops a check to make room for a client that has fewer.
+        if result.await.map_err(|_| Error::TooManyRequests)? {
             Ok(revision)
         } else {
             tracing::info!("user-name" = name, "invalid password");

@@ -1,6 +1,6 @@
 //! Thread pool for bcrypt.
 
-use std::collections::{HashMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 
@@ -9,6 +9,7 @@ use primitives::{Condvar, Mutex};
 
 use super::cache::{Fingerprint, VerifiedCache};
 use super::hash::{self, Cost, HashError};
+use super::turns::Turns;
 use crate::permissions::PasswordCheck;
 
 /// Configuration of a [`PasswordPool`]. It omits `Debug` so that the key cannot end up in a log.
@@ -21,8 +22,6 @@ pub struct PoolConfig {
     /// Maximum number of new passwords among the queued jobs. Their callers hold requests with any
     /// name, whereas a login waits only for an existing user.
     pub hashes: usize,
-    /// Maximum number of callers waiting for a check that another caller has already requested.
-    pub waiters: usize,
     /// Maximum number of cached verified passwords; 0 disables the cache.
     pub cache_capacity: usize,
     /// `--bcrypt-cost`.
@@ -37,9 +36,8 @@ impl PoolConfig {
     pub fn new(cores: usize, cost: Cost, key: [u8; 32]) -> Self {
         Self {
             threads: (cores / 2).max(1),
-            queue: 4096,
+            queue: 8192,
             hashes: 256,
-            waiters: 4096,
             cache_capacity: 1024,
             cost,
             key,
@@ -72,11 +70,11 @@ impl<T> Callback<T> {
 }
 
 enum Job {
-    /// Verifies a password. The callbacks are in `State::checks`.
     Check {
         id: Fingerprint,
         check: PasswordCheck,
         password: String,
+        callback: Callback<bool>,
     },
     Hash {
         password: String,
@@ -85,32 +83,39 @@ enum Job {
     },
 }
 
+impl Job {
+    fn is_abandoned(&self) -> bool {
+        match self {
+            Self::Check { callback, .. } => !callback.is_wanted(),
+            Self::Hash { callback, .. } => !callback.is_wanted(),
+        }
+    }
+
+    fn checks(&self, fingerprint: &Fingerprint) -> bool {
+        matches!(self, Self::Check { id, .. } if id == fingerprint)
+    }
+}
+
+/// A group of jobs that takes turns with others. No single level identifies a client: one client
+/// may open many connections, and a proxy carries many users on one.
+#[derive(Clone, PartialEq)]
+enum Group {
+    NewPasswords,
+    Host(Option<IpAddr>),
+    User(Arc<str>),
+    Port(Option<u16>),
+}
+
 struct State {
-    jobs: VecDeque<Job>,
-    /// The callbacks waiting for each queued or running check.
-    checks: HashMap<Fingerprint, Vec<Callback<bool>>>,
-    waiters: usize,
+    jobs: Turns<Group, Job>,
     verified: VerifiedCache,
     stopping: bool,
 }
 
 impl State {
-    /// Discards the queued jobs and the callbacks of callers that have left.
+    /// Discards the queued jobs of callers that have left.
     fn discard_abandoned(&mut self) {
-        self.jobs.retain(|job| match job {
-            Job::Hash { callback, .. } => callback.is_wanted(),
-            Job::Check { id, .. } => {
-                let callbacks = self.checks.entry(*id).or_default();
-                self.waiters -= callbacks.len().saturating_sub(1);
-                callbacks.retain(Callback::is_wanted);
-                self.waiters += callbacks.len().saturating_sub(1);
-                let is_wanted = !callbacks.is_empty();
-                if !is_wanted {
-                    self.checks.remove(id);
-                }
-                is_wanted
-            }
-        });
+        self.jobs.extract(&Job::is_abandoned);
     }
 }
 
@@ -124,8 +129,9 @@ struct PoolInner {
 /// Runs bcrypt on dedicated threads, so that it blocks no other work.
 ///
 /// A verified password is cached, as a keyed hash, until users, roles or permissions change.
-/// Identical concurrent checks are computed once. When the pool is full, new work is rejected
-/// immediately. Dropping the pool drops queued jobs without calling their callbacks.
+/// Clients take turns, and a check also completes the identical ones in the queue. When the queue
+/// is full, the client with the most jobs loses its newest. That job's callback is dropped without
+/// being called, as all are when the pool is dropped.
 pub struct PasswordPool {
     inner: Arc<PoolInner>,
     threads: Vec<JoinHandle<()>>,
@@ -137,9 +143,7 @@ impl PasswordPool {
         let inner = Arc::new(PoolInner {
             key: hmac::Key::new(hmac::HMAC_SHA256, &config.key),
             state: Mutex::new(State {
-                jobs: VecDeque::new(),
-                checks: HashMap::new(),
-                waiters: 0,
+                jobs: Turns::new(),
                 verified: VerifiedCache::new(config.cache_capacity),
                 stopping: false,
             }),
@@ -160,10 +164,11 @@ impl PasswordPool {
     }
 
     /// Verifies a password and passes the result to `done`: immediately if the password is cached,
-    /// and otherwise on a pool thread, where `done` must not block. If the pool is full, drops
-    /// `done` and returns `TooManyRequests`.
+    /// and otherwise on a pool thread, where `done` must not block. Returns `TooManyRequests` if
+    /// the queue has no room for `client`.
     pub fn check(
         &self,
+        client: Option<SocketAddr>,
         check: PasswordCheck,
         password: &str,
         done: impl FnOnce(bool) + Send + 'static,
@@ -176,29 +181,18 @@ impl PasswordPool {
             done(true);
             return Ok(interest);
         }
-        let config = &self.inner.config;
-        if state.jobs.len() >= config.queue || state.waiters >= config.waiters {
-            state.discard_abandoned();
-        }
-        if state.checks.contains_key(&id) {
-            if state.waiters >= config.waiters {
-                return Err(api::Error::TooManyRequests);
-            }
-            state.waiters += 1;
-        } else {
-            let password = password.to_owned();
-            self.inner.push(
-                &mut state,
-                Job::Check {
-                    id,
-                    check,
-                    password,
-                },
-            )?;
-        }
-        let callback = Callback::new(&interest, done);
-        state.checks.entry(id).or_default().push(callback);
-        Ok(interest)
+        let path = [
+            Group::Host(client.map(|address| address.ip())),
+            Group::User(Arc::clone(&check.username)),
+            Group::Port(client.map(|address| address.port())),
+        ];
+        let job = Job::Check {
+            id,
+            check,
+            password: password.to_owned(),
+            callback: Callback::new(&interest, done),
+        };
+        self.inner.push(&mut state, &path, job, interest)
     }
 
     /// Hashes a new password and passes the hash to `done` on a pool thread, where `done` must not
@@ -222,12 +216,11 @@ impl PasswordPool {
         };
         let mut state = self.inner.state.lock();
         state.discard_abandoned();
-        let is_hash = |job: &&Job| matches!(job, Job::Hash { .. });
-        if state.jobs.iter().filter(is_hash).count() >= self.inner.config.hashes {
+        if state.jobs.len_of(&Group::NewPasswords) >= self.inner.config.hashes {
             return Err(api::Error::TooManyRequests);
         }
-        self.inner.push(&mut state, job)?;
-        Ok(interest)
+        self.inner
+            .push(&mut state, &[Group::NewPasswords], job, interest)
     }
 
     /// Clears the cache. This is not needed after user changes, which the auth revision already
@@ -254,13 +247,27 @@ impl Drop for PasswordPool {
 }
 
 impl PoolInner {
-    fn push(&self, state: &mut State, job: Job) -> Result<(), api::Error> {
+    fn push(
+        &self,
+        state: &mut State,
+        path: &[Group],
+        job: Job,
+        interest: Interest,
+    ) -> Result<Interest, api::Error> {
         if state.jobs.len() >= self.config.queue {
+            state.discard_abandoned();
+        }
+        state.jobs.push(path, job);
+        if state.jobs.len() > self.config.queue {
+            state.jobs.evict();
+        }
+        // Only the job's callback refers to the interest.
+        let is_evicted = Arc::weak_count(&interest.0) == 0;
+        if is_evicted {
             return Err(api::Error::TooManyRequests);
         }
-        state.jobs.push_back(job);
         self.work.notify_one();
-        Ok(())
+        Ok(interest)
     }
 
     fn fingerprint(&self, check: &PasswordCheck, password: &str) -> Fingerprint {
@@ -282,17 +289,20 @@ impl PoolInner {
                     id,
                     check,
                     password,
+                    callback,
                 } => {
                     let matches = hash::verify(&password, &check.hash);
                     let mut state = self.state.lock();
                     if matches {
                         state.verified.insert(check.revision, id);
                     }
-                    let waiting = state.checks.remove(&id).unwrap_or_default();
-                    state.waiters -= waiting.len().saturating_sub(1);
+                    let identical = state.jobs.extract(&|job| job.checks(&id));
                     drop(state);
-                    for callback in waiting {
-                        (callback.done)(matches);
+                    (callback.done)(matches);
+                    for job in identical {
+                        if let Job::Check { callback, .. } = job {
+                            (callback.done)(matches);
+                        }
                     }
                 }
                 Job::Hash {
@@ -314,7 +324,7 @@ impl PoolInner {
                 return None;
             }
             state.discard_abandoned();
-            match state.jobs.pop_front() {
+            match state.jobs.pop() {
                 Some(job) => return Some(job),
                 None => {
                     state = self.work.wait(state);

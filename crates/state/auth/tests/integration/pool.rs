@@ -28,7 +28,7 @@ fn check_of(user: &str, password: &str, revision: u64) -> PasswordCheck {
 fn check(pool: &PasswordPool, check: &PasswordCheck, password: &str) -> bool {
     let (sender, receiver) = mpsc::channel();
     let _interest = pool
-        .check(check.clone(), password, move |matches| {
+        .check(None, check.clone(), password, move |matches| {
             sender.send(matches).unwrap();
         })
         .unwrap();
@@ -98,7 +98,7 @@ fn verified_password_is_cached_until_revision_changes() {
     ] {
         let sender = sender.clone();
         let done = move |matches| sender.send(matches).unwrap();
-        interests.push(pool.check(check, password, done).unwrap());
+        interests.push(pool.check(None, check, password, done).unwrap());
     }
     assert_eq!(pool.queued(), 4);
     assert!(receiver.try_recv().is_err(), "no other check is cached");
@@ -109,31 +109,44 @@ fn verified_password_is_cached_until_revision_changes() {
 
 #[test]
 fn identical_checks_are_merged() {
-    let pool = PasswordPool::start(PoolConfig {
-        waiters: 5,
-        ..config()
-    })
-    .unwrap();
+    let logins = ["a", "b", "a"].map(|password| ("10.0.0.1:1", "ann", password));
+    assert_eq!(completion_order(3, &logins), [0, 2, 1]);
+}
+
+/// Queues logins, given by address, user and password. Returns the positions of those that complete.
+fn completion_order(queue: usize, logins: &[(&str, &str, &str)]) -> Vec<usize> {
+    let pool = PasswordPool::start(PoolConfig { queue, ..config() }).unwrap();
     let blocked = block(&pool);
     let (sender, receiver) = mpsc::channel();
-    let ann = check_of("ann", "pw", 1);
-    let submit = || {
-        let sender = sender.clone();
-        pool.check(ann.clone(), "pw", move |matches| {
-            sender.send(matches).unwrap();
-        })
-    };
-    let _interests: Vec<_> = (0..6).map(|_| submit().unwrap()).collect();
-    assert_eq!(pool.queued(), 1);
-    assert_eq!(submit().err(), Some(Error::TooManyRequests));
-    drop(blocked);
-    assert_eq!(receiver.iter().take(6).collect::<Vec<_>>(), [true; 6]);
-    // The waiter slots are free again.
-    pool.clear_cache();
-    let blocked = block(&pool);
-    let _interests: Vec<_> = (0..6).map(|_| submit().unwrap()).collect();
-    drop(blocked);
-    assert_eq!(receiver.iter().take(6).count(), 6);
+    let mut interests = Vec::new();
+    for (position, (address, user, password)) in logins.iter().enumerate() {
+        let (sender, check) = (sender.clone(), check_of(user, "pw", 1));
+        let done = move |_| sender.send(position).unwrap();
+        interests.push(pool.check(address.parse().ok(), check, password, done));
+    }
+    drop((sender, blocked));
+    receiver.iter().collect()
+}
+
+#[test]
+fn clients_take_turns_even_in_a_full_queue() {
+    let one_connection = ["10.0.0.1:1"; 3];
+    let many_connections = ["10.0.0.1:1", "10.0.0.1:2", "10.0.0.1:3"];
+    for (flood, address, user) in [
+        (one_connection, "10.0.0.1:9", "ann"),
+        (one_connection, "10.0.0.1:1", "bob"),
+        (many_connections, "10.0.0.1:9", "bob"),
+        (many_connections, "10.0.0.2:9", "ann"),
+    ] {
+        let logins = [
+            (flood[0], "ann", "a"),
+            (flood[1], "ann", "b"),
+            (flood[2], "ann", "c"),
+            (address, user, "pw"),
+        ];
+        assert_eq!(completion_order(4, &logins), [0, 3, 1, 2]);
+        assert_eq!(completion_order(3, &logins), [0, 3, 1]);
+    }
 }
 
 #[test]
@@ -144,7 +157,7 @@ fn full_pool_rejects_work() {
     })
     .unwrap();
     let blocked = block(&pool);
-    let submit = |password: &str| pool.check(check_of("ann", "pw", 1), password, |_| {});
+    let submit = |password: &str| pool.check(None, check_of("ann", "pw", 1), password, |_| {});
     let _first = submit("1").unwrap();
     let _second = pool.hash("2".into(), [0; 16], |_| {}).unwrap();
     assert_eq!(submit("3").err(), Some(Error::TooManyRequests));
@@ -152,7 +165,6 @@ fn full_pool_rejects_work() {
         pool.hash("4".into(), [0; 16], |_| {}).err(),
         Some(Error::TooManyRequests)
     );
-    let _merged = submit("1").unwrap();
     drop(blocked);
 }
 
@@ -167,7 +179,9 @@ fn new_passwords_leave_room_for_logins() {
     let hash = || pool.hash("new".into(), [0; 16], |_| {});
     let _first = hash().unwrap();
     assert_eq!(hash().err(), Some(Error::TooManyRequests));
-    let _login = pool.check(check_of("ann", "pw", 1), "pw", |_| {}).unwrap();
+    let _login = pool
+        .check(None, check_of("ann", "pw", 1), "pw", |_| {})
+        .unwrap();
     drop(blocked);
 }
 
@@ -183,7 +197,7 @@ fn abandoned_checks_leave_the_queue() {
     let submit = |password: &'static str| {
         let sender = sender.clone();
         let done = move |_| sender.send(password).unwrap();
-        pool.check(check_of("ann", "pw", 1), password, done)
+        pool.check(None, check_of("ann", "pw", 1), password, done)
             .unwrap()
     };
     for password in ["1", "2", "3", "pw"] {
@@ -208,7 +222,7 @@ fn dropping_the_pool_releases_waiters() {
     let blocked = block(&pool);
     let (sender, receiver) = mpsc::channel();
     let _interest = pool
-        .check(check_of("ann", "pw", 1), "pw", move |matches| {
+        .check(None, check_of("ann", "pw", 1), "pw", move |matches| {
             sender.send(matches).unwrap();
         })
         .unwrap();

@@ -378,3 +378,36 @@ async fn range_stream_ends_when_its_permission_is_revoked() {
     let errors = ["permission denied", "revision of auth store is old"];
     assert!(errors.iter().any(|it| result.ends_with(it)), "{result}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_passwords_of_one_client_do_not_delay_another() {
+    let server = start(&own::etcd(), &["--max-cores=2".to_owned()]);
+    let mut root = enable_auth(&server).await;
+    add_user(&mut root, "ann").await;
+    let mut guesses = tokio::task::JoinSet::new();
+    for number in 0..300 {
+        let clients = root.clone();
+        guesses.spawn(async move { login(&clients, "ann", &number.to_string()).await });
+    }
+    for _ in 0..3 {
+        guesses.join_next().await;
+    }
+    login(&Clients::new(&server.url()), "ann", "pw")
+        .await
+        .unwrap();
+    while guesses.try_join_next().is_some() {}
+    assert!(guesses.len() > 100, "{} were overtaken", guesses.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn token_whose_login_is_never_applied_is_rejected() {
+    let args = ["--heartbeat-interval=10", "--election-timeout=100"];
+    let server = start(&own::etcd(), &args.map(str::to_owned));
+    let root = enable_auth(&server).await;
+    let mut stale = root.with(Credentials::token("abcdefghijklmnop.1000000"));
+    let read = tokio::time::timeout(wait::TIMEOUT, stale.get("k", 0)).await;
+    assert_eq!(
+        outcome(read.unwrap()),
+        "Unauthenticated: etcdserver: invalid auth token"
+    );
+}
