@@ -63,8 +63,8 @@ struct PermissionEntry {
     access: Access,
     key: Option<String>,
     range_end: Option<String>,
-    prefix: Option<String>,
-    from_key: Option<String>,
+    prefix: Option<Spanned<String>>,
+    from_key: Option<Spanned<String>>,
     #[serde(default)]
     base64: bool,
 }
@@ -93,7 +93,7 @@ impl AuthFile {
             return Err(file.error(1, "expected users or roles"));
         }
         for role in roles.into_iter().flatten() {
-            file.add_role(role)?;
+            file.add_role(role, &content)?;
         }
         for user in users.into_iter().flatten() {
             file.add_user(user)?;
@@ -166,12 +166,12 @@ impl AuthFile {
         Err(self.error_at(name, &problem))
     }
 
-    fn add_role(&mut self, role: RoleEntry) -> Result<(), Error> {
+    fn add_role(&mut self, role: RoleEntry, content: &[u8]) -> Result<(), Error> {
         self.check_name(&role.name, &self.accounts.roles)?;
         let (mut permissions, mut ranges) = (Vec::new(), BTreeSet::new());
         for entry in &role.permissions {
             let error = |problem| self.error_at(entry, problem);
-            let (key, range_end) = entry.value.range().map_err(error)?;
+            let (key, range_end) = entry.value.range(content).map_err(error)?;
             if !ranges.insert((key.clone(), range_end.clone())) {
                 return Err(error("the role lists this range twice"));
             }
@@ -233,16 +233,23 @@ impl AuthFile {
 
 impl PermissionEntry {
     /// Returns the key and range end that `etcdctl role grant-permission` would send.
-    fn range(&self) -> Result<(Bytes, Bytes), &'static str> {
+    fn range(&self, content: &[u8]) -> Result<(Bytes, Bytes), &'static str> {
         match (&self.key, &self.range_end, &self.prefix, &self.from_key) {
-            (None, None, Some(all), None) | (None, None, None, Some(all)) if all.is_empty() => {
+            (None, None, Some(all), None) | (None, None, None, Some(all))
+                if all.value.is_empty() =>
+            {
+                if !is_empty_quotes(all, content) {
+                    return Err(
+                        "YAML reads this key as empty; quote it, or write \"\" for all keys",
+                    );
+                }
                 Ok((ZERO_KEY, ZERO_KEY))
             }
             (None, None, Some(prefix), None) => {
-                let key = self.decode(prefix)?;
+                let key = self.decode(&prefix.value)?;
                 Ok((key.clone(), client::prefix_end(&key)))
             }
-            (None, None, None, Some(from)) => Ok((self.decode(from)?, ZERO_KEY)),
+            (None, None, None, Some(from)) => Ok((self.decode(&from.value)?, ZERO_KEY)),
             (Some(key), None, None, None) => Ok((self.decode(key)?, Bytes::new())),
             (Some(key), Some(end), None, None) => {
                 let (key, end) = (self.decode(key)?, self.decode(end)?);
@@ -265,6 +272,14 @@ impl PermissionEntry {
         let decoded = BASE64_STANDARD.decode(key);
         decoded.map(Bytes::from).map_err(|_| "invalid base64")
     }
+}
+
+/// Returns whether a value is written as `""` or `''`. A bare `!`, `|` or `>` is an empty string
+/// too, but its author did not mean to grant all keys.
+fn is_empty_quotes(value: &Spanned<String>, content: &[u8]) -> bool {
+    let offset = value.defined.span().byte_offset();
+    let source = offset.and_then(|offset| content.get(usize::try_from(offset).ok()?..));
+    matches!(source, Some([b'"', b'"', ..] | [b'\'', b'\'', ..]))
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use primitives::Mutex;
 use serde::Deserialize;
-use serde_saphyr::UserMessageFormatter;
+use serde_saphyr::{Spanned, UserMessageFormatter};
 
 use crate::PrefixLimits;
 use crate::rules::{Mode, Rule, Rules};
@@ -30,7 +30,7 @@ struct Document {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Entry {
-    prefix: String,
+    prefix: Spanned<String>,
     #[serde(default)]
     depth: u8,
     max_keys: Option<u64>,
@@ -87,8 +87,13 @@ fn parse(source: String) -> Result<Rules, String> {
     }
     let (mut list, mut seen) = (Vec::new(), BTreeSet::new());
     for (number, entry) in (1..).zip(entries) {
-        let name = format!("rule {number} ({:?})", entry.prefix);
-        if !seen.insert((entry.prefix.clone(), entry.depth)) {
+        let name = format!("rule {number} ({:?})", entry.prefix.value);
+        if entry.prefix.value.is_empty() && !is_empty_quotes(&entry.prefix, &source) {
+            return Err(format!(
+                "{name}: YAML reads this prefix as empty; quote it, or write \"\" for all keys"
+            ));
+        }
+        if !seen.insert((entry.prefix.value.clone(), entry.depth)) {
             return Err(format!(
                 "{name}: an earlier rule has the same prefix and depth"
             ));
@@ -96,6 +101,14 @@ fn parse(source: String) -> Result<Rules, String> {
         list.push(rule(entry, mode).map_err(|error| format!("{name}: {error}"))?);
     }
     Ok(Rules { list, source })
+}
+
+/// Returns whether a value is written as `""` or `''`. A bare `!`, `|` or `>` is an empty string
+/// too, but its author did not mean to limit all keys.
+fn is_empty_quotes(value: &Spanned<String>, source: &str) -> bool {
+    let offset = value.defined.span().byte_offset();
+    let rest = offset.and_then(|offset| source.get(usize::try_from(offset).ok()?..));
+    rest.is_some_and(|rest| rest.starts_with("\"\"") || rest.starts_with("''"))
 }
 
 fn rule(entry: Entry, default_mode: Mode) -> Result<Rule, String> {
@@ -118,7 +131,7 @@ fn rule(entry: Entry, default_mode: Mode) -> Result<Rule, String> {
         return Err("a limit must be at least 1; leave it out for none".to_owned());
     }
     Ok(Rule {
-        prefix: entry.prefix,
+        prefix: entry.prefix.value,
         depth: entry.depth,
         max_keys: entry.max_keys,
         max_bytes,
@@ -195,6 +208,19 @@ impl PrefixLimits {
                     "failed to reload the prefix limits; keeping the previous ones"
                 );
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn only_empty_quotes_limit_all_keys() {
+        for (prefix, is_valid) in [("''", true), ("\"\"", true), ("!", false), ("|", false)] {
+            let source = format!("\u{feff}limits:\n- prefix: {prefix}\n  max-keys: 1\n");
+            assert_eq!(parse(source).is_ok(), is_valid, "{prefix}");
         }
     }
 }

@@ -84,3 +84,27 @@ fn a_new_member_exits_before_it_creates_data() {
         assert!(!server.data_dir().join("member").exists());
     }
 }
+
+#[test]
+fn only_empty_quotes_grant_all_keys() {
+    let server = Server::fresh(own::etcd());
+    let plan = |range: &str| {
+        let files = Files::new(format!(
+            "\u{feff}roles:\n- name: é\n  permissions: &shared\n  - {range}\n    \"access\": read\n\
+             - {{name: b, permissions: *shared}}\n"
+        ));
+        run(&server, &["auth", "apply", "--dry-run", &files.path()])
+    };
+    for field in ["prefix", "from-key"] {
+        for value in [
+            "!", "! # ''", "!!str", "!!binary", "!a/", "&a/", "|", ">", "|-", "#a/",
+        ] {
+            assert_fails(&plan(&format!("{field}: {value}")), "auth.yaml: line ");
+        }
+        for value in ["''", "\"\"", "&all ''", "!!str ''"] {
+            let output = plan(&format!("{field}: {value}")).ok();
+            assert!(output.contains("prefix: \"\""), "{output}");
+        }
+    }
+    plan("<<: {prefix: ''}").ok();
+}
