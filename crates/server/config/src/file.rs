@@ -86,7 +86,7 @@ pub(crate) fn apply(
         }
     }
     quote_integer_retention(&mut root);
-    normalize_own_options(&mut root)?;
+    normalize_own_options(&mut root, records)?;
     let removed = find_removed(&root);
     let mut found = find_values(&root);
     found.retain(|(flag, ..)| removed.iter().all(|one| one.option.name != flag.name));
@@ -111,7 +111,10 @@ fn quote_integer_retention(root: &mut Map<String, Json>) {
 }
 
 /// Lets a file give the options that etcd lacks as their flags take them.
-fn normalize_own_options(root: &mut Map<String, Json>) -> Result<(), FileError> {
+fn normalize_own_options(
+    root: &mut Map<String, Json>,
+    records: &mut Vec<Record>,
+) -> Result<(), FileError> {
     for (key, value) in root {
         let flag = table::find(&key.to_ascii_lowercase());
         let Some(flag) = flag.filter(|flag| flag.section == Section::Own) else {
@@ -121,6 +124,17 @@ fn normalize_own_options(root: &mut Map<String, Json>) -> Result<(), FileError> 
             (Kind::Duration, Json::String(text)) => parse_duration(text)
                 .map_err(|cause| FileError::Invalid(format!("invalid value for {key}: {cause}")))?
                 .into(),
+            (Kind::Duration, Json::Number(number)) if signed(value) != Some(0) => {
+                // Read as nanoseconds, this one would discard all history. The others have been
+                // released with that meaning.
+                if flag.name == table::AUTO_COMPACT_ON_NOSPACE.name {
+                    let problem = format!("invalid value for {key}: {number} needs a unit");
+                    return Err(FileError::Invalid(problem));
+                }
+                let message = "duration without a unit in the configuration file means nanoseconds";
+                records.push(Record::new(Level::Warn, message).field("key", flag.name));
+                continue;
+            }
             (Kind::TextList | Kind::TextSet, Json::String(text)) => text.split(',').collect(),
             (_, Json::Number(release)) if flag.name == table::ACT_AS_RELEASE.name => {
                 release.to_string().into()
@@ -491,6 +505,20 @@ mod tests {
             let mut records = Vec::new();
             parse_yaml(text.as_bytes(), &mut records).unwrap();
             assert_eq!(records.len(), warnings, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn warns_about_own_durations_without_a_unit() {
+        for (text, warnings) in [
+            ("backup-retention: 168", 1),
+            ("backup-retention: 168h", 0),
+            ("backup-retention: 0", 0),
+            ("grpc-keepalive-interval: 168", 0),
+        ] {
+            let (mut settings, mut records) = (Settings::defaults(), Vec::new());
+            apply("/c", Ok(text.into()), &mut settings, &mut records).unwrap();
+            assert_eq!(records.len(), warnings, "{text}");
         }
     }
 
