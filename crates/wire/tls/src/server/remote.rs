@@ -127,6 +127,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn lookups_per_certificate_are_bounded() {
+        let mut names = vec!["c.example"; MAX_LOOKUPS];
+        names.push("b.example");
+        assert_eq!(check_remote(&names[1..], &[], "10.0.0.2").await, Ok(()));
+        assert!(check_remote(&names, &[], "10.0.0.2").await.is_err());
+    }
+
+    #[tokio::test]
     async fn mismatch_errors_match_etcd() {
         assert_eq!(
             check_remote(&[], &["10.9.9.9"], "127.0.0.1")

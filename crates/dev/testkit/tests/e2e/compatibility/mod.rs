@@ -4,6 +4,7 @@ mod auth_tokens;
 mod auto_compaction;
 mod bad_input;
 mod containers;
+mod differences;
 mod differential_auth;
 mod differential_etcdctl;
 mod differential_gateway;
