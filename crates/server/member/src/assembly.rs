@@ -223,6 +223,7 @@ impl<'a> Loaded<'a> {
             log.snapshot_at,
         );
         let (serving, report_only) = (Arc::default(), settings.limits.report_only);
+        let local_data = LocalData::new(&log.start, log.initialized, self.markers.has_short_log);
         let corruption = Corruption::new(
             self.markers,
             &log.start,
@@ -231,7 +232,6 @@ impl<'a> Loaded<'a> {
             &serving,
             &env.metrics,
         );
-        let local_data = LocalData::new(&log.start, log.initialized);
         let node = start_node(settings.raft.clone(), log.start, wiring).map_err(failed)?;
         self.peer_sink.start(&node);
         speed_up_first_election(config, &node, log.is_sole_voter, &env);
@@ -250,11 +250,13 @@ impl<'a> Loaded<'a> {
             disk_reserve_bytes: settings.disk_reserve_bytes,
             wal_min_free_bytes,
             defrags: Mutex::new(0),
+            disk_reading: Mutex::default(),
             backend: Arc::clone(&state.backend),
             files: log.files.clone(),
             metrics: Arc::clone(&env.metrics),
             extensions: Arc::clone(&state.extensions),
         });
+        space.read_disk();
         let read_rounds = Arc::new(ReadRounds {
             reads: Arc::<PendingReads>::default(),
             node: node.clone(),

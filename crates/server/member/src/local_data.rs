@@ -14,6 +14,8 @@ use crate::Member;
 pub(crate) struct LocalData {
     /// Whether a WAL already existed.
     has_run_before: bool,
+    /// Whether the log was incomplete only because the database was ahead of it.
+    has_short_log: bool,
     /// Whether the log starts at a snapshot from before the first election, such as a restore writes.
     starts_at_initial_snapshot: bool,
     /// The last auth change in the log that was not known to be committed, or 0. Another member may
@@ -22,7 +24,7 @@ pub(crate) struct LocalData {
 }
 
 impl LocalData {
-    pub fn new(start: &consensus::Start, has_run_before: bool) -> Self {
+    pub fn new(start: &consensus::Start, has_run_before: bool, has_short_log: bool) -> Self {
         let changes_auth = |entry: &&Entry| {
             entry.r#type == EntryType::Normal as i32
                 && Request::decode(&entry.data).is_ok_and(|request| request.op.changes_auth())
@@ -35,6 +37,7 @@ impl LocalData {
             .take_while(|entry| entry.index > known);
         Self {
             has_run_before,
+            has_short_log,
             starts_at_initial_snapshot: start.snapshot.term == 1,
             auth_change_index: tail.find(changes_auth).map_or(0, |entry| entry.index),
         }
@@ -54,7 +57,9 @@ impl Member {
         let has_caught_up_once =
             (self.membership().local()).is_some_and(|own| !own.client_urls.is_empty());
         let is_restored = local.starts_at_initial_snapshot && self.store.current_revision() > 1;
-        let has_data = local.has_run_before && (has_caught_up_once || is_restored);
+        // After the loss of a volume, both can stem from a replay of the cluster's early history.
+        let is_replaying = self.corruption.findings().catching_up && !local.has_short_log;
+        let has_data = local.has_run_before && !is_replaying && (has_caught_up_once || is_restored);
         if has_data && self.applied() >= local.auth_change_index {
             Ok(())
         } else {

@@ -23,6 +23,8 @@ pub(crate) struct Markers {
     pub corrupt: Option<CorruptList>,
     /// Why the majority contradicts this member.
     pub diverged: Option<String>,
+    /// Whether the log ended before the database at startup, although no volume was lost.
+    pub has_short_log: bool,
 }
 
 /// Content of `member/corrupt-records`. The file ends with the CRC-32C of this message, in big-endian order.
@@ -93,9 +95,12 @@ impl Markers {
             }
         }
         let reason = |content: Vec<u8>| String::from_utf8_lossy(&content).trim().to_owned();
+        let has_short_log =
+            read(Marker::IncompleteLog).is_some_and(|content| content != bootstrap::LOST_VOLUME);
         Ok(Self {
             corrupt,
             diverged: read(Marker::Quarantined).map(reason),
+            has_short_log,
         })
     }
 }

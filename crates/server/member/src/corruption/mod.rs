@@ -55,7 +55,7 @@ pub struct Findings {
     generation: u64,
     /// The committed entry that needs a record which no peer has supplied.
     blocked_at: Option<u64>,
-    catching_up: bool,
+    pub(crate) catching_up: bool,
 }
 
 impl Findings {

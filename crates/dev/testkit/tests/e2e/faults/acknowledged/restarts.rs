@@ -133,3 +133,21 @@ async fn member_with_data_serves_it_unless_its_log_ends_in_an_auth_change() {
         server.kill();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_restarts_while_it_replaces_a_lost_volume_serves_no_data() {
+    let mut cluster = cluster(2, &[]);
+    put(&mut clients(&cluster.servers[0]), "k", "v").await;
+    cluster.servers[0].stop();
+    cluster.servers[1].kill();
+    let server = &mut cluster.servers[0];
+    server.add_arg("--election-timeout=500");
+    // An empty marker means that only the log is short, and that the database is current.
+    for (marker, serves) in [("lost-volume\n", false), ("", true)] {
+        std::fs::write(server.data_dir().join("member/incomplete-log"), marker).unwrap();
+        server.respawn();
+        assert_eq!(local_read(server).await.is_ok(), serves);
+        assert_eq!(clients(server).flush_to_disk().await.is_ok(), serves);
+        server.kill();
+    }
+}
