@@ -8,7 +8,7 @@ mod monitor;
 mod stream;
 
 use primitives::{Mutex, MutexGuard};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -104,6 +104,11 @@ impl Upstream {
         }
     }
 
+    /// Returns whether a member has passed the last probe. A single member is not probed.
+    fn may_serve(&self) -> bool {
+        self.has_serving_member.load(Ordering::Relaxed) || self.member_count() < 2
+    }
+
     /// Makes a unary call with the metadata in `headers`.
     pub async fn unary(
         &self,
@@ -119,7 +124,14 @@ impl Upstream {
         let member_lost = self.member_lost.notified();
         let stranded = async {
             member_lost.await;
-            tokio::time::sleep(STRANDED_TIMEOUT).await;
+            // While no member serves, the call is more likely waiting for a quorum, and its client has no alternative.
+            loop {
+                let could_serve = self.may_serve();
+                tokio::time::sleep(STRANDED_TIMEOUT).await;
+                if could_serve && self.may_serve() {
+                    break;
+                }
+            }
         };
         tokio::select! {
             biased;

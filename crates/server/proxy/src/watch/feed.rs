@@ -24,9 +24,9 @@ use crate::upstream::MemberStream;
 const CREATE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a feed waits for a progress response. A member ignores the request while the watcher is unsynced.
 const PROGRESS_TIMEOUT: Duration = Duration::from_millis(100);
-/// Interval of the feed's own progress requests. They keep the subscribers of a quiet range ahead of compaction, in case
+/// Interval of the proxy's own progress requests. They keep the watchers of a quiet range ahead of compaction, in case
 /// they have to resume.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The number of a session and the route of a watcher in it.
 pub(super) type SubscriberId = (u64, i64);

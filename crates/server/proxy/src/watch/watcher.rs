@@ -34,6 +34,8 @@ pub(super) struct Watcher {
     created_at: Option<i64>,
     /// The revision that the watcher must reach to count as caught up.
     caught_up_at: i64,
+    /// The revision of the last periodic progress report, unless events have followed it.
+    refreshed: Option<i64>,
 }
 
 impl Watcher {
@@ -51,6 +53,7 @@ impl Watcher {
             confirmed: 0,
             created_at: None,
             caught_up_at: 0,
+            refreshed: None,
         }
     }
 
@@ -79,7 +82,7 @@ impl Watcher {
     pub fn advance(&mut self, revision: i64) {
         self.confirmed = self.confirmed.max(revision);
         self.next = self.next.max(revision + 1);
-        self.created_at = None;
+        (self.created_at, self.refreshed) = (None, None);
     }
 
     /// Records a progress report for all watchers of the private stream.
@@ -91,6 +94,24 @@ impl Watcher {
         } else {
             self.advance(revision);
         }
+    }
+
+    /// Records a progress report that counts only if the watcher has to resume. Old releases of etcd can report a
+    /// revision before its events, which must not be dropped as duplicates.
+    pub fn on_refresh(&mut self, revision: i64) {
+        self.refreshed = Some(revision);
+    }
+
+    /// Skips the revisions that [`Self::on_refresh`] has shown to have no events.
+    pub fn skip_refreshed(&mut self) {
+        if let Some(revision) = self.refreshed.take() {
+            self.on_stream_progress(revision);
+        }
+    }
+
+    /// Returns whether the feed of the watcher's topic is running.
+    pub fn has_feed(&self) -> bool {
+        self.interest.iter().any(|i| i.feed.is_running())
     }
 
     /// Returns whether the watcher is neither replaying history nor ahead of its member.

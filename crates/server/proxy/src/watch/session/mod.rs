@@ -17,6 +17,7 @@ use tonic::{Code, Status};
 
 use super::batch::Output;
 use super::empty_response;
+use super::feed::REFRESH_INTERVAL;
 use super::hub::WatchService;
 use super::inbox::Inbox;
 use super::progress::Round;
@@ -88,6 +89,7 @@ impl Session {
     pub async fn run(mut self, mut requests: Requests, responses: Responses) -> Result<(), Status> {
         let mut ticks = tokio::time::interval(SHARE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut refreshed_at = Instant::now();
         let mut half_closed = false;
         loop {
             let is_busy = self.deferred.is_some() || self.creating_bytes >= MAX_CREATING_BYTES;
@@ -110,6 +112,10 @@ impl Session {
                 }
                 _ = ticks.tick() => {
                     self.share_watchers();
+                    if refreshed_at.elapsed() >= REFRESH_INTERVAL {
+                        refreshed_at = Instant::now();
+                        self.refresh_private();
+                    }
                     Ok(())
                 }
             };

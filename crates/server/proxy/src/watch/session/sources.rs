@@ -45,6 +45,7 @@ impl Session {
         compacted: i64,
     ) -> Result<(), Status> {
         let route = self.last_route + 1;
+        watcher.skip_refreshed();
         let start = watcher.resume_revision();
         let create = pb::WatchCreateRequest {
             start_revision: if compacted > 0 {
@@ -90,7 +91,11 @@ impl Session {
         if route == NO_WATCHER {
             let watchers = self.watchers.values_mut();
             for watcher in watchers.filter(|watcher| watcher.source == Source::Private) {
-                watcher.on_stream_progress(header.revision);
+                if self.round.is_some() || watcher.has_feed() {
+                    watcher.on_stream_progress(header.revision);
+                } else {
+                    watcher.on_refresh(header.revision);
+                }
             }
             self.on_progress(header);
             self.share_caught_up();
@@ -256,19 +261,24 @@ impl Session {
 
     /// Returns whether private watchers remain whose feed is running.
     fn share_caught_up(&mut self) -> bool {
-        let has_feed = |watcher: &Watcher| {
-            watcher.source == Source::Private
-                && watcher.interest.iter().any(|i| i.feed.is_running())
-        };
         let candidates = self
             .watchers
             .iter()
-            .filter(|(_, watcher)| has_feed(watcher));
+            .filter(|(_, watcher)| watcher.source == Source::Private && watcher.has_feed());
         let routes: Vec<i64> = candidates.map(|(route, _)| *route).collect();
         for route in &routes {
             self.share(*route);
         }
         routes.iter().any(|route| self.watchers.contains_key(route))
+    }
+
+    /// Requests progress for the private watchers, so that quiet ones can resume after a compaction.
+    pub(super) fn refresh_private(&mut self) {
+        if let Some(private) = &mut self.private
+            && private.has_responded()
+        {
+            private.send(&progress_request());
+        }
     }
 
     /// Shares what can be shared, and closes the private stream if nothing is left on it.

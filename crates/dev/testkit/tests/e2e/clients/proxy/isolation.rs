@@ -402,3 +402,53 @@ fn a_gateway_retries_its_members_at_once_when_none_is_active() {
         200
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quiet_unshared_watcher_resumes_after_a_compaction() {
+    let (mut server, proxy) = start(&[], &[]);
+    let mut clients = proxy.clients();
+    let mut quiet = watch(&clients, "k", 0).await;
+    clients.put("other", "1").await.unwrap();
+    let revision = clients.put("other", "2").await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    let sent = || {
+        let metrics = testkit::scrape::scrape(&server.endpoint());
+        metrics["grpc_server_msg_sent_total"]
+            .samples
+            .values()
+            .sum::<f64>()
+    };
+    let before = sent();
+    let has_reported = || {
+        std::thread::sleep(10 * POLL_INTERVAL);
+        (sent() > before).then_some(())
+    };
+    block_in_place(|| wait::until(wait::TIMEOUT, has_reported)).expect("a progress report");
+    server.stop();
+    block_in_place(|| server.restart()).unwrap();
+    Clients::new(&server.url()).put("k", "v").await.unwrap();
+    assert_eq!(next_value(&mut quiet).await, "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_put_outlasts_the_loss_of_the_quorum() {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
+    let endpoints: Vec<_> = cluster.servers.iter().map(Server::endpoint).collect();
+    cluster.servers.iter_mut().for_each(Server::kill);
+    let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &endpoints, &[]);
+    let client = client::Client::builder([proxy.endpoint()])
+        .build()
+        .await
+        .unwrap();
+    let request = pb::PutRequest {
+        key: "k".into(),
+        ..Default::default()
+    };
+    let mut put = tokio::spawn(async move { client.without_deadline().put(request).await });
+    cluster.servers[0].respawn();
+    proxy.wait_for_log("member is unresponsive");
+    // Longer than the proxy waits for a call at a frozen member.
+    timeout(Duration::from_millis(2500), &mut put)
+        .await
+        .unwrap_err();
+}
