@@ -172,10 +172,11 @@ pub(super) fn revision(header: Option<&pb::ResponseHeader>) -> i64 {
 }
 
 /// Converts an error into a status with the usual message but code `Unknown`. Deadline,
-/// cancellation and shutdown errors keep their codes, because clients act on them.
+/// cancellation, shutdown and prefix limit errors keep their codes, because clients act on them.
 pub(super) fn recipe_status(error: Error) -> Status {
     match error {
         Error::DeadlineExceeded | Error::ContextCanceled | Error::Stopped => error.into(),
+        error if error.text().starts_with(member_api::PREFIX_LIMIT_EXCEEDED) => error.into(),
         error => Status::unknown(error.to_string()),
     }
 }
@@ -428,6 +429,13 @@ mod tests {
             recipe_status(Error::DeadlineExceeded).code(),
             tonic::Code::DeadlineExceeded
         );
+    }
+
+    #[test]
+    fn prefix_limit_keeps_its_code() {
+        let code = api::Code::ResourceExhausted;
+        let error = Error::other(code, member_api::PREFIX_LIMIT_EXCEEDED);
+        assert_eq!(recipe_status(error).code(), code);
     }
 
     #[tokio::test]
