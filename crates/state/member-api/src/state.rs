@@ -101,7 +101,7 @@ pub struct Gauges {
 /// A call that needs a quorum, from a client that tries another member if it is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entrant {
-    /// A unary call with `client-api-version`. Clients that send this header retry as Go's does.
+    /// A call with `client-api-version`. Clients that send this header retry as Go's does.
     Retrying {
         /// The time until the call's deadline, if it has one.
         remaining: Option<Duration>,

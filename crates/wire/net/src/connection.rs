@@ -128,6 +128,9 @@ pub(super) async fn serve(
     };
     trace.debug("a client has connected");
     let result = if first.starts_with(b"PRI ") {
+        if let Some(delay) = connection_service.handler.preface_delay() {
+            stop.run_until_cancelled(tokio::time::sleep(delay)).await;
+        }
         let options = options.http2(connection_service.secured.is_some());
         let trace = trace.clone();
         let connection = async move {

@@ -26,6 +26,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
 
@@ -51,6 +52,11 @@ pub trait Handler: Clone + Send + Sync + Unpin + 'static {
     /// request.
     fn connected(&mut self, remote: SocketAddr) {
         let _ = remote;
+    }
+
+    /// Returns how long a new HTTP/2 connection waits for the server's preface, if at all.
+    fn preface_delay(&self) -> Option<Duration> {
+        None
     }
 
     /// Handles one request.

@@ -1,5 +1,6 @@
 //! The Auth service.
 
+use api::Error;
 use api::etcdserverpb as pb;
 use auth::{AuthOp, AuthResponse};
 use member_api::method::Method;
@@ -82,10 +83,25 @@ impl<F: Frontend> Services<F> {
             call.request = request.encode_to_vec().into();
             call.messages.upload.release();
         }
-        let token = self.member.authenticate(request).await?;
+        let token = match self.member.authenticate(call.remote, request).await {
+            // The login may be for a stream that a stuck member has ended, and that etcd would have kept.
+            Err(
+                Error::Timeout
+                | Error::TimeoutConnLost
+                | Error::TimeoutLeaderFail
+                | Error::LeaderChanged,
+            ) if call.requires_leader() && call.fails_over() => return Err(retry_login()),
+            result => result?,
+        };
         Ok(pb::AuthenticateResponse {
             header: Some(self.member.header()),
             token,
         })
     }
+}
+
+/// Returns the status that makes Go's client repeat a login. The client matches this message. It also repeats a
+/// login after `DeadlineExceeded`, but then closes its watches once it runs out of attempts.
+pub(super) fn retry_login() -> Status {
+    Status::unavailable("there is no connection available")
 }

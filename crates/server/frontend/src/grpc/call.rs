@@ -161,14 +161,23 @@ impl Call {
         self.head.requires_leader
     }
 
+    /// Returns whether the client is known to retry calls and resume streams on another member.
+    pub fn fails_over(&self) -> bool {
+        !self.head.is_json && self.head.headers.contains_key("client-api-version")
+    }
+
+    /// Returns whether the call waits for a starting member beyond the request timeout, as it would wait for a
+    /// connection to etcd.
+    pub fn outwaits_start(&self) -> bool {
+        !self.head.is_json && (self.timeout.is_some() || self.method.info().kind != Kind::Unary)
+    }
+
     /// Describes a call that began at `started`, if it may be refused early.
     pub fn entrant(&self, started: Instant) -> Option<Entrant> {
         if self.head.is_json {
             return Some(Entrant::Json);
         }
-        let retries = self.method.info().kind == Kind::Unary
-            && self.head.headers.contains_key("client-api-version");
-        retries.then(|| Entrant::Retrying {
+        self.fails_over().then(|| Entrant::Retrying {
             remaining: self
                 .timeout
                 .map(|timeout| timeout.saturating_sub(started.elapsed())),

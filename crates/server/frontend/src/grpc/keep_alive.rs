@@ -94,7 +94,8 @@ struct Responder<'a, F> {
     services: &'a Services<F>,
     caller: Caller,
     origin: watch::Origin,
-    requires_leader: bool,
+    /// Whether the client requires a leader, and reopens the stream on another member.
+    leaves_if_stuck: bool,
     out: ResponseSender,
 }
 
@@ -109,7 +110,7 @@ impl<F: Frontend> Services<F> {
             services: &self,
             caller: call.caller(),
             origin: self.origin(&call),
-            requires_leader: call.requires_leader(),
+            leaves_if_stuck: call.requires_leader() && call.fails_over(),
             out,
         };
         let mut stopped = pin!(self.stop.cancelled());
@@ -146,7 +147,7 @@ impl<F: Frontend> Services<F> {
 }
 
 impl<F: Frontend> Responder<'_, F> {
-    /// Awaits a renewal. If the client requires a leader, fails once the renewal has taken an election
+    /// Awaits a renewal. With `leaves_if_stuck`, fails once the renewal has taken an election
     /// timeout and the member is stuck, so that the client tries another member. A stream whose renewals
     /// succeed must stay open: its client may have no other endpoint, and cannot log in here again.
     async fn unless_stuck<T>(
@@ -165,7 +166,7 @@ impl<F: Frontend> Responder<'_, F> {
             biased;
             renewed = renewal => Ok(renewed),
             // After `no leader`, Go's client would stop renewing the leases that require one.
-            () = stuck, if self.requires_leader => Err(Error::Timeout),
+            () = stuck, if self.leaves_if_stuck => Err(Error::Timeout),
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode, header};
-use member_api::method::{self, Method};
+use member_api::method::{self, Kind, Method};
 use member_api::{
     ActivityRecorder, AuditEntry, AuditedCall, Auditor, Backup, Connection, Frontend,
 };
@@ -23,6 +23,7 @@ use tonic::{Code, Status};
 
 use super::ResponseFuture;
 use super::admission::Admission;
+use super::auth::retry_login;
 use super::body::ResponseBody;
 use super::call::{self, Call, CallHead};
 use super::frame::{self, Encoding, LocalMessages, Messages};
@@ -154,7 +155,12 @@ impl<F: Frontend> Services<F> {
         self.settings.max_receive_bytes()
     }
 
-    async fn dispatch(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+    async fn dispatch(self: Arc<Self>, mut call: Box<Call>) -> Response<ResponseBody> {
+        if !self.member.is_ready(false)
+            && let Some(refusal) = erase(self.hold_stream(&mut call)).await
+        {
+            return refusal;
+        }
         // Only the hot methods are inlined into this future. The others are boxed to keep it small.
         match call.method {
             Method::Range => self.range(call).await,
@@ -167,6 +173,21 @@ impl<F: Frontend> Services<F> {
             Method::LeaseKeepAlive => self.keep_alive_stream(call),
             _ => Box::pin(self.dispatch_cold(call)).await,
         }
+    }
+
+    /// Briefly holds a new stream on a starting member, and returns its refusal if that does not help.
+    ///
+    /// The refusal is `REFUSED_STREAM`, after which gRPC itself tries the next endpoint. Any of etcd's errors would
+    /// be final for Go's `KeepAliveOnce`, and would cost a watch another login.
+    async fn hold_stream(&self, call: &mut Call) -> Option<Response<ResponseBody>> {
+        let is_stream = call.method.info().kind != Kind::Unary;
+        if !is_stream || !call.fails_over() || Needs::of_stream(call.method) != Needs::Cluster {
+            return None;
+        }
+        let entrant = call.entrant(Instant::now())?;
+        self.member.hold_or_refuse(entrant).await.err()?;
+        let response = finish(Err(Error::NoLeader.into()), &self.begin(call));
+        Some(response.map(|_| ResponseBody::refused()))
     }
 
     async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
@@ -332,11 +353,7 @@ impl<F: Frontend> Services<F> {
         call: &Call,
     ) -> Result<OpenStream<F>, Box<Response<ResponseBody>>> {
         let tally = Arc::new(self.begin(call));
-        let needs = match call.method {
-            Method::HealthWatch => Needs::Nothing,
-            Method::Snapshot => Needs::LocalData,
-            _ => Needs::Cluster,
-        };
+        let needs = Needs::of_stream(call.method);
         match self.check_member_state(call, needs, "stream") {
             Ok(()) => Ok(OpenStream::new(self, call, needs, tally)),
             Err(status) => Err(Box::new(finish(Err(status), &tally))),
@@ -395,23 +412,43 @@ impl<F: Frontend> Services<F> {
             && let Some(entrant) = call.entrant(tally.started())
             && !(self.member.is_ready(false) && is_local(&request))
         {
-            erase(self.member.hold_or_refuse(entrant)).await?;
+            let held = erase(self.member.hold_or_refuse(entrant)).await;
+            held.map_err(|error| match call.method {
+                Method::Authenticate if call.fails_over() => retry_login(),
+                _ => error.into(),
+            })?;
         }
-        self.wait_until_ready(needs).await?;
+        self.wait_until_ready(needs, call.outwaits_start()).await?;
         if matches!(call.method, Method::Put | Method::Txn) {
             call.turn = self.admission.wait_for_turn(length + overhead).await;
         }
         Ok(request)
     }
 
-    /// Waits until the member can serve a request with these requirements.
-    pub(super) async fn wait_until_ready(&self, needs: Needs) -> Result<(), Status> {
+    /// Waits until the member can serve a request with these requirements. See [`Call::outwaits_start`].
+    pub(super) async fn wait_until_ready(
+        &self,
+        needs: Needs,
+        outwaits_start: bool,
+    ) -> Result<(), Status> {
         let local_only = needs != Needs::Cluster;
         if needs != Needs::Nothing && !self.member.is_ready(local_only) {
             // This path is rare. Boxing keeps the future of every call small.
-            Box::pin(self.member.wait_until_ready()).await?;
+            erase(self.wait_for_start(outwaits_start && !local_only)).await?;
         }
         Ok(())
+    }
+
+    async fn wait_for_start(&self, ignores_timeout: bool) -> Result<(), Error> {
+        loop {
+            let ready = self
+                .stop
+                .run_until_cancelled(self.member.wait_until_ready());
+            match ready.await.ok_or(Error::Stopped)? {
+                Err(Error::NoLeader | Error::Timeout) if ignores_timeout => {}
+                result => return result,
+            }
+        }
     }
 
     /// Applies the learner, client version and leader checks that are common to all methods.
@@ -429,7 +466,11 @@ impl<F: Frontend> Services<F> {
             .count_client(kind, call.client_api_version()?);
         // The proxy finds a stuck member with this probe. To other calls, `no leader` is often final.
         let is_probe = call.method == Method::HealthCheck;
+        // A starting etcd does not respond at all, so its clients carry on with the other members.
+        let is_refused_later =
+            || needs == Needs::Cluster && !self.member.is_ready(false) && call.fails_over();
         if call.requires_leader()
+            && !is_refused_later()
             && (!self.member.has_leader() || is_probe && self.member.is_stuck())
         {
             return Err(Error::NoLeader.into());
@@ -485,6 +526,16 @@ pub(super) enum Needs {
     Voter,
     /// A voting member that is participating in its cluster.
     Cluster,
+}
+
+impl Needs {
+    const fn of_stream(method: Method) -> Self {
+        match method {
+            Method::HealthWatch => Self::Nothing,
+            Method::Snapshot => Self::LocalData,
+            _ => Self::Cluster,
+        }
+    }
 }
 
 /// The sink for the responses of a streaming method.

@@ -23,13 +23,18 @@ pub(super) struct OpenStream<F> {
     needs: Needs,
     timeout: Option<Duration>,
     requires_leader: bool,
+    outwaits_start: bool,
     entrant: Option<Entrant>,
 }
 
 impl<F: Frontend> OpenStream<F> {
     pub fn new(services: Arc<Services<F>>, call: &Call, needs: Needs, tally: Arc<Tally>) -> Self {
         Self {
-            entrant: call.entrant(tally.started()),
+            // Inside a gRPC stream, a refusal would be final.
+            entrant: call
+                .entrant(tally.started())
+                .filter(|entrant| *entrant == Entrant::Json),
+            outwaits_start: call.outwaits_start(),
             services,
             tally,
             needs,
@@ -76,6 +81,7 @@ impl<F: Frontend> OpenStream<F> {
             needs,
             timeout,
             requires_leader,
+            outwaits_start,
             entrant,
         } = self;
         let leader = requires_leader.then(|| Arc::clone(&services));
@@ -88,7 +94,7 @@ impl<F: Frontend> OpenStream<F> {
             {
                 Box::pin(services.member.hold_or_refuse(entrant)).await?;
             }
-            services.wait_until_ready(needs).await?;
+            services.wait_until_ready(needs, outwaits_start).await?;
             if needs == Needs::Nothing {
                 return work.await;
             }

@@ -39,8 +39,9 @@ impl<F: Frontend> Services<F> {
         let origin = services.origin(&call);
         control.set_origin(origin.clone());
         let responses = WatchResponses::new(services, tally, receiver, origin);
-        let failover = call
-            .requires_leader()
+        // The holder of a token may be unable to resume: it needs a new login, or a token that is still valid.
+        let can_resume = call.fails_over() && !matches!(call.caller(), Caller::Token(_));
+        let failover = (call.requires_leader() && can_resume)
             .then(|| Box::pin(Arc::clone(services).interrupt_while_stuck(control.clone())));
         let requests =
             Box::pin(Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally)));

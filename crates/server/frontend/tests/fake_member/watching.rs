@@ -24,9 +24,9 @@ impl Stream {
         let (requests, receiver) = mpsc::channel(8);
         let mut request = Request::new(ReceiverStream::new(receiver));
         if hasleader {
-            request
-                .metadata_mut()
-                .insert("hasleader", "true".parse().unwrap());
+            let metadata = request.metadata_mut();
+            metadata.insert("hasleader", "true".parse().unwrap());
+            metadata.insert("client-api-version", "3.7".parse().unwrap());
         }
         let mut client =
             WatchClient::new(server.channel().await).max_decoding_message_size(usize::MAX);

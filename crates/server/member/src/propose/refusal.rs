@@ -39,7 +39,9 @@ impl Member {
             Entrant::Retrying { .. } => self.can_serve(),
             Entrant::Json => self.leadership.changes() > 0,
         };
-        if !self.limits.fast_failover || may_enter() {
+        // etcd is silent until it has published itself, so it would not have received the call.
+        let may_refuse = self.limits.fast_failover || !self.serving.is_published();
+        if !may_refuse || may_enter() {
             return Ok(());
         }
         // Without memory for the hold, the bounded queues take the call like that of any other client.

@@ -184,7 +184,9 @@ async fn stuck_member_ends_only_the_watch_streams_that_can_resume() {
     cluster.move_leader(1).await;
     let server = &cluster.servers[0];
     let client = one_attempt(server).await.without_deadline().with_leader();
-    let open = async |key, progress_notify| {
+    let builder = Client::builder([server.url()]).token("any.1");
+    let user = builder.build().await.unwrap().with_leader();
+    let open = async |client: &Client, key, progress_notify| {
         let create = pb::WatchCreateRequest {
             progress_notify,
             ..watch_key(key, 0)
@@ -199,9 +201,10 @@ async fn stuck_member_ends_only_the_watch_streams_that_can_resume() {
         stream
     };
     let scenario = async {
-        let mut quiet = open("quiet", false).await;
-        let mut notified = open("quiet", true).await;
-        let mut busy = open("busy", false).await;
+        let mut quiet = open(&client, "quiet", false).await;
+        let mut with_token = open(&user, "quiet", true).await;
+        let mut notified = open(&client, "quiet", true).await;
+        let mut busy = open(&client, "busy", false).await;
         let revision = clients(server).put("busy", "v").await.unwrap();
         clients(server).compact(revision, true).await.unwrap();
         server.syncs().hang(".wal");
@@ -212,9 +215,11 @@ async fn stuck_member_ends_only_the_watch_streams_that_can_resume() {
             assert_eq!(stream.message().await, Err(Error::Timeout.into()));
         }
         // A client without another endpoint comes back.
-        open("quiet", true).await;
+        open(&client, "quiet", true).await;
         server.syncs().clear();
-        assert_eq!(quiet.message().await.unwrap().unwrap().events.len(), 1);
+        for stream in [&mut quiet, &mut with_token] {
+            assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
+        }
     };
     tokio::time::timeout(wait::TIMEOUT, Box::pin(scenario))
         .await
@@ -420,4 +425,44 @@ fn member_that_starts_without_a_leader_refuses_json_calls_or_stays_silent() {
     assert!(!cluster.servers[1].log().contains("found no leader"));
     cluster.servers[2].respawn();
     cluster.servers[1].wait_ready().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_starts_without_a_leader_fails_no_grpc_call_for_good() {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &["--fast-failover=false"]);
+    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.servers[0].respawn();
+    let server = &cluster.servers[0];
+    server.wait_for_log("found no leader");
+    let began = Instant::now();
+    status(server).await;
+    // Meanwhile, `pick_first` has tried two more addresses.
+    assert!(began.elapsed() > Duration::from_millis(500));
+    let mut plain = WatchStream::open(&clients(server), watch_key("k", 1))
+        .await
+        .unwrap();
+    let request_timeout = tokio::time::sleep(Duration::from_millis(7500));
+
+    let client = one_attempt(server).await;
+    for client in [client.with_leader(), client] {
+        let watch = async { client.watch_stream().await?.message().await };
+        let error = watch.await.unwrap_err();
+        assert!(error.to_string().contains("REFUSED_STREAM"), "{error}");
+        assert_eq!(
+            client.put(write("refused")).await,
+            Err(Error::DeadlineExceeded.into())
+        );
+        let login = client.relay("/etcdserverpb.Auth/Authenticate", Vec::new().into());
+        let error = login.await.unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("there is no connection available"),
+            "{error}"
+        );
+    }
+    request_timeout.await;
+    cluster.servers[1].restart().unwrap();
+    assert_recovers(&cluster.servers[0]).await;
+    assert!(plain.expect().await.created);
 }
