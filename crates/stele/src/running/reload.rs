@@ -2,8 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::thread::JoinHandle;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use auth::AuthView;
@@ -12,13 +11,16 @@ use tls::ServerTls;
 /// Interval between checks. Certificates are also checked for every connection; polling detects
 /// invalid or expiring ones on idle ports.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a stop waits for a check, which never returns on a hung mount.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handle of the reload thread.
 #[derive(Debug)]
 pub(super) struct Reloader {
     /// Dropping this stops the thread.
     stop: Sender<()>,
-    thread: JoinHandle<()>,
+    /// Disconnects when the thread exits.
+    exited: Receiver<()>,
 }
 
 impl Reloader {
@@ -32,17 +34,21 @@ impl Reloader {
                 reload_keys(&auth, &mut last_error);
             }
         };
-        Ok(Self {
-            stop,
-            thread: threads::spawn("reload", poll)?,
-        })
+        let (running, exited) = channel();
+        let subscriber = tracing::dispatcher::get_default(Clone::clone);
+        // Not `threads::spawn`: a server waits for the threads of its group.
+        let thread = std::thread::Builder::new().name("reload".to_owned());
+        thread.spawn(move || {
+            tracing::dispatcher::with_default(&subscriber, poll);
+            drop(running);
+        })?;
+        Ok(Self { stop, exited })
     }
 
     /// Stops the thread.
     pub fn stop(self) {
         drop(self.stop);
-        // A thread that panicked has already reported it.
-        let _ = self.thread.join();
+        let _ = self.exited.recv_timeout(STOP_TIMEOUT);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::trust_file::{now, watch_trust};
 use crate::verify::allowlist::Allowlist;
 use crate::verify::server_verifier::ConnectionVerifier;
 use crate::verify::trust::TrustStore;
-use crate::watched::Watched;
+use crate::watched::{Watched, latest_of};
 use crate::{ClientStream, Error, HANDSHAKE_TIMEOUT, Protocol, TlsFiles, formats::pem, go};
 
 /// Options of a TLS client.
@@ -74,8 +74,18 @@ struct Inner {
 enum TrustSource {
     /// Any certificate is accepted.
     SkipVerify,
-    File(Box<Watched<TrustStore>>),
+    File(Watched<TrustStore>),
     System(Arc<TrustStore>),
+}
+
+impl TrustSource {
+    async fn latest(&self) -> Result<Option<Arc<TrustStore>>, Error> {
+        Ok(match self {
+            Self::SkipVerify => None,
+            Self::File(watched) => Some(watched.latest().await?),
+            Self::System(trust) => Some(Arc::clone(trust)),
+        })
+    }
 }
 
 fn trust(files: &TlsFiles, options: &ClientOptions) -> Result<TrustSource, Error> {
@@ -95,7 +105,7 @@ fn trust(files: &TlsFiles, options: &ClientOptions) -> Result<TrustSource, Error
     };
     Ok(match file {
         _ if skip_verify => TrustSource::SkipVerify,
-        Some(file) => TrustSource::File(Box::new(file)),
+        Some(file) => TrustSource::File(file),
         None => TrustSource::System(Arc::new(TrustStore::system(now()))),
     })
 }
@@ -153,6 +163,7 @@ impl ClientTls {
         let name = ServerName::try_from(bare).map_or(NO_SNI_ADDRESS.into(), |name| name.to_owned());
         let (config, verifier) = self
             .connection_config(bare)
+            .await
             .map_err(|error| HandshakeError(error.to_string()))?;
         let handshake = TlsConnector::from(config).connect(name, io);
         match timeout(HANDSHAKE_TIMEOUT, handshake).await {
@@ -163,17 +174,12 @@ impl ClientTls {
     }
 
     /// Builds the configuration of one connection from the latest files.
-    fn connection_config(
+    async fn connection_config(
         &self,
         host: &str,
     ) -> Result<(Arc<ClientConfig>, Arc<ConnectionVerifier>), Error> {
         let inner = &self.0;
-        let trust = match &inner.trust {
-            TrustSource::SkipVerify => None,
-            TrustSource::File(watched) => Some(watched.get()?),
-            TrustSource::System(trust) => Some(Arc::clone(trust)),
-        };
-        let pair = inner.pair.as_ref().map(Watched::get).transpose()?;
+        let (trust, pair) = tokio::try_join!(inner.trust.latest(), latest_of(inner.pair.as_ref()))?;
         let provider = inner.protocol.provider();
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Arc::new(ConnectionVerifier::new(

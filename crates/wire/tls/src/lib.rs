@@ -16,6 +16,7 @@
 // The shared modules contain a few checks that only listeners call.
 #![cfg_attr(not(feature = "server"), allow(dead_code))]
 
+mod checker;
 mod client;
 mod error;
 mod files;

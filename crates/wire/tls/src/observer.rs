@@ -25,7 +25,7 @@ impl Material {
     }
 }
 
-/// Receives file and rejection events. The methods run on connection tasks and must not block.
+/// Receives file and rejection events. The methods delay handshakes and must not block.
 pub trait Observer: Send + Sync + 'static {
     /// Called when files are loaded, at startup or after a change. `expiry` is the Unix time at
     /// which the first certificate expires, or at which the next CRL is due.
@@ -33,7 +33,7 @@ pub trait Observer: Send + Sync + 'static {
         let _ = (material, expiry);
     }
 
-    /// Called when changed files are invalid. The previous ones stay in use.
+    /// Called when changed files are invalid, or a check times out. The previous ones stay in use.
     fn failed(&self, material: Material) {
         let _ = material;
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use primitives::Mutex;
 
 use crate::Error;
+use crate::checker::{Check, Checker};
 use crate::observer::{Material, Observer};
 
 /// Maximum file size, far above that of any real certificate file.
@@ -56,11 +57,19 @@ impl Stamp {
 /// A set of files and their parsed content. Valid changes replace the content. Invalid ones are
 /// logged once, and the previous content stays in use.
 pub(crate) struct Watched<T> {
+    files: Arc<Files<T>>,
+    checker: Checker,
+}
+
+struct Files<T> {
     material: Material,
     paths: Vec<String>,
     parse: Parse<T>,
     observer: Arc<dyn Observer>,
+    /// Locked during file access, which can hang.
     state: Mutex<State<T>>,
+    /// The result of the last check.
+    latest: Mutex<Option<Result<Arc<T>, Error>>>,
 }
 
 struct State<T> {
@@ -73,7 +82,7 @@ struct State<T> {
     reported: Option<Error>,
 }
 
-impl<T> Watched<T> {
+impl<T: Send + Sync + 'static> Watched<T> {
     /// Creates the watcher. The files are first read by `get`.
     pub(crate) fn new(
         material: Material,
@@ -81,7 +90,7 @@ impl<T> Watched<T> {
         observer: &Arc<dyn Observer>,
         parse: impl Fn(&[Vec<u8>]) -> Result<Parsed<T>, Error> + Send + Sync + 'static,
     ) -> Self {
-        Self {
+        let files = Arc::new(Files {
             material,
             paths: paths.iter().map(|&path| path.to_owned()).collect(),
             parse: Box::new(parse),
@@ -94,22 +103,66 @@ impl<T> Watched<T> {
                 error: None,
                 reported: None,
             }),
-        }
+            latest: Mutex::default(),
+        });
+        let checker = Checker::new(Arc::clone(&files) as _);
+        Self { files, checker }
     }
 
     /// Returns the latest valid content. Fails with the current error only if the files have never
-    /// been valid.
+    /// been valid. Blocks.
     pub(crate) fn get(&self) -> Result<Arc<T>, Error> {
+        self.files.get()
+    }
+
+    /// Like [`Self::get`], but returns the previous result if the file system does not respond. Does
+    /// not block once the files have been read.
+    pub(crate) async fn latest(&self) -> Result<Arc<T>, Error> {
+        self.checker.check().await;
+        let latest = self.files.latest.lock().clone();
+        latest.unwrap_or_else(|| self.get())
+    }
+}
+
+/// Returns [`Watched::latest`] of files that are optional.
+pub(crate) async fn latest_of<T: Send + Sync + 'static>(
+    watched: Option<&Watched<T>>,
+) -> Result<Option<Arc<T>>, Error> {
+    match watched {
+        Some(watched) => watched.latest().await.map(Some),
+        None => Ok(None),
+    }
+}
+
+impl<T: Send + Sync + 'static> Check for Files<T> {
+    fn check(&self) {
+        let _ = self.get();
+    }
+
+    fn report_overdue(&self) {
+        self.observer.failed(self.material);
+        tracing::warn!(
+            kind = self.material.name(),
+            files = ?log_list(&self.paths),
+            "timed out checking TLS files for changes; the previous ones stay in use"
+        );
+    }
+}
+
+impl<T> Files<T> {
+    fn get(&self) -> Result<Arc<T>, Error> {
         let stamps = self.stamps();
         let mut state = self.state.lock();
         if !(state.settled && state.stamps == stamps) {
             self.refresh(&mut state);
         }
-        match (&state.value, &state.error) {
+        let result = match (&state.value, &state.error) {
             (Some(value), _) => Ok(Arc::clone(value)),
             (None, Some(error)) => Err(error.clone()),
             (None, None) => unreachable!("a refresh leaves a value or an error"),
-        }
+        };
+        *self.latest.lock() = Some(result.clone());
+        result
     }
 
     fn stamps(&self) -> Vec<Option<Stamp>> {

@@ -24,7 +24,7 @@ use crate::server::{hello, remote, server_name};
 use crate::trust_file::{now, watch_trust};
 use crate::verify::allowlist::Allowlist;
 use crate::verify::trust::TrustStore;
-use crate::watched::Watched;
+use crate::watched::{Watched, latest_of};
 use crate::{
     Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles, formats::pem,
     go, pair,
@@ -181,7 +181,7 @@ struct Inner {
 }
 
 enum TrustSource {
-    File(Box<Watched<TrustStore>>),
+    File(Watched<TrustStore>),
     System(Arc<TrustStore>),
 }
 
@@ -246,7 +246,7 @@ impl ServerTls {
 
     /// Checks all files for changes now instead of at the next handshake, so that an idle listener
     /// also reports invalid files and keeps its metrics current. Costs one `stat` per file if
-    /// nothing has changed.
+    /// nothing has changed. Blocks.
     pub fn refresh(&self) {
         let inner = &self.0;
         let _ = inner.pair.get();
@@ -255,6 +255,15 @@ impl ServerTls {
             let _ = trust.get();
         }
         let _ = inner.revoked.as_ref().map(Watched::get);
+    }
+
+    /// Like [`Self::refresh`], but does not block the thread.
+    pub async fn refresh_async(&self) {
+        let inner = &self.0;
+        let _ = inner.pair.latest().await;
+        let _ = latest_of(inner.client_pair.as_ref()).await;
+        let _ = self.verifier().await;
+        let _ = latest_of(inner.revoked.as_ref()).await;
     }
 
     /// Returns whether client certificates are required and verified.
@@ -319,6 +328,7 @@ impl ServerTls {
         let name = offer.server_name.clone();
         let (config, verifier) = self
             .connection_config(&offer)
+            .await
             .map_err(|text| Rejection::new(text).with_server_name(&name))?;
         let verification = || {
             verifier
@@ -337,13 +347,13 @@ impl ServerTls {
 
     /// Builds the configuration of one connection from the latest files. Session resumption is
     /// disabled, so that every connection has its certificate verified.
-    fn connection_config(
+    async fn connection_config(
         &self,
         offer: &Offer,
     ) -> Result<(Arc<ServerConfig>, Option<Arc<ConnectionVerifier>>), String> {
         let inner = &self.0;
-        let pair = inner.pair.get().map_err(|error| error.to_string())?;
-        let verifier = self.verifier().map_err(|error| error.to_string())?;
+        let (pair, verifier) = tokio::try_join!(inner.pair.latest(), self.verifier())
+            .map_err(|error| error.to_string())?;
         let mut provider = Arc::clone(inner.protocol.provider());
         if offer.name_hidden {
             provider = Arc::new(server_name::provider(&provider));
@@ -369,10 +379,10 @@ impl ServerTls {
         Ok((Arc::new(config), verifier))
     }
 
-    fn verifier(&self) -> Result<Option<Arc<ConnectionVerifier>>, Error> {
+    async fn verifier(&self) -> Result<Option<Arc<ConnectionVerifier>>, Error> {
         let trust = match &self.0.trust {
             None => return Ok(None),
-            Some(TrustSource::File(watched)) => watched.get()?,
+            Some(TrustSource::File(watched)) => watched.latest().await?,
             Some(TrustSource::System(trust)) => Arc::clone(trust),
         };
         let algorithms = self.0.protocol.provider().signature_verification_algorithms;
@@ -392,7 +402,7 @@ impl ServerTls {
             return Ok(());
         }
         if let Some(revoked) = &self.0.revoked {
-            let revoked = revoked.get().map_err(|error| error.to_string())?;
+            let revoked = revoked.latest().await.map_err(|error| error.to_string())?;
             revoked.check(&verification.identity.chain)?;
         }
         if let Some(names) = &verification.names
@@ -415,7 +425,7 @@ fn trust_source(
     }
     let read = |text: &[u8]| Ok(pem::certificates(text));
     let watched = watch_trust(&files.trusted_ca, read, observer)?;
-    Ok(Some(TrustSource::File(Box::new(watched))))
+    Ok(Some(TrustSource::File(watched)))
 }
 
 fn hello_rejection(reason: HelloError, addrs: &ConnAddrs) -> Rejection {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::fs::{CWD, Mode};
 use testkit::certs::{Ca, CertPair, write_atomically};
 use testkit::grpc::Clients;
 use testkit::{Server, own, wait};
@@ -103,6 +104,35 @@ async fn reloads_certificates_cas_and_crls() {
     let metrics = scrape(&server, &next_ca, &alice).await.unwrap();
     let failures = "stele_tls_load_failures_total{material=\"trusted-ca\",port=\"client\"} 1";
     assert!(metrics.contains(failures), "{metrics}");
+}
+
+/// Opening a named pipe without a writer blocks, as any access to a hung mount does.
+#[tokio::test(flavor = "multi_thread")]
+async fn hung_files_block_neither_handshakes_nor_revocations_nor_a_stop() {
+    let pki = Pki::new();
+    let (alice, mallory) = (pki.issue("alice"), pki.issue("mallory"));
+    let ca = pki.issuer.write(pki.path(), "copy.crt");
+    let crl = pki.issuer.revoke(pki.path(), "crl", &[]);
+    let builder = pki.strict(&own::etcd());
+    let mut server = builder
+        .arg(format!("--client-crl-file={crl}"))
+        .start()
+        .unwrap();
+    let hang = |path: &str| {
+        std::fs::remove_file(path).unwrap();
+        rustix::fs::mkfifoat(CWD, path, Mode::RWXU).unwrap();
+    };
+    hang(&pki.server.key);
+    hang(&pki.ca);
+    scrape(&server, &ca, &mallory).await.unwrap();
+    server.wait_for_log("timed out checking TLS files");
+    pki.issuer.revoke(pki.path(), "crl", &[&mallory]);
+    wait_for_admission(&server, &ca, &mallory, false).await;
+    hang(&crl);
+    scrape(&server, &ca, &alice).await.unwrap();
+    assert!(scrape(&server, &ca, &mallory).await.is_err());
+    server.stop();
+    assert!(server.log().contains("closed etcd server"));
 }
 
 /// Writes a JWT key pair to two files and returns their paths.
