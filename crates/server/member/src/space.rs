@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use apply::Quota;
 use backend::Backend;
@@ -13,6 +13,17 @@ use crate::Member;
 use crate::extension::{Extension, Extensions};
 use crate::files::Files;
 
+/// Minimum time between two readings of the free disk space, each of which starts a thread.
+const DISK_READING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The last reading of the free disk space.
+#[derive(Default)]
+pub(crate) struct DiskReading {
+    is_short: bool,
+    is_running: bool,
+    started_at: Option<Duration>,
+}
+
 /// The room that the database has, and the rewrites of its file.
 pub(crate) struct Space {
     pub quota: Quota,
@@ -22,6 +33,7 @@ pub(crate) struct Space {
     pub wal_min_free_bytes: u64,
     /// Number of defragmentations that are running or waiting.
     pub defrags: Mutex<u32>,
+    pub disk_reading: Mutex<DiskReading>,
     pub backend: Arc<Backend>,
     pub files: Files,
     pub metrics: Arc<Metrics>,
@@ -83,6 +95,13 @@ impl Space {
         }
     }
 
+    /// Records whether the disk is short of space. Blocks.
+    pub fn read_disk(&self) {
+        let is_short = self.check_disk(0).is_err();
+        let mut reading = self.disk_reading.lock();
+        (reading.is_short, reading.is_running) = (is_short, false);
+    }
+
     /// Fails unless the disk has room for `bytes` more of the copy, and for the log.
     pub fn check_disk(&self, bytes: u64) -> Result<(), String> {
         let needed = bytes.saturating_add(self.disk_reserve_bytes);
@@ -104,8 +123,22 @@ impl Member {
             // A negative quota is unlimited.
             quota: u64::try_from(self.space.quota.bytes()).ok(),
             has_alarm: self.alarms.no_space(),
-            is_disk_short: self.space.check_disk(0).is_err(),
+            is_disk_short: self.is_disk_short(),
         }
+    }
+
+    /// Returns the last reading, and starts the next on its own thread. `statfs` blocks on a hung
+    /// mount, which would stop all periodic tasks.
+    fn is_disk_short(&self) -> bool {
+        let (now, mut reading) = (self.now(), self.space.disk_reading.lock());
+        let is_due = |at: Duration| now >= at + DISK_READING_INTERVAL;
+        if !reading.is_running && reading.started_at.is_none_or(is_due) {
+            let space = Arc::clone(&self.space);
+            let read = Box::new(move || space.read_disk());
+            reading.is_running = self.runtime.spawn_blocking("disk-space", read).is_ok();
+            reading.started_at = Some(now);
+        }
+        reading.is_short
     }
 }
 
