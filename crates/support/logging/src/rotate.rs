@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -101,6 +101,10 @@ impl RotatingFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result?,
         }
+        if disk::may_change_owners() {
+            // Otherwise a member that ran as root for a while could not start as its own user.
+            let _ = create_like(&self.path, &self.file);
+        }
         self.file = open_append(&self.path)?;
         self.size = 0;
         if self.cleaning.swap(true, Ordering::AcqRel) {
@@ -118,6 +122,17 @@ impl RotatingFile {
             .map(drop)
             .inspect_err(|_| self.cleaning.store(false, Ordering::Release))
     }
+}
+
+/// Creates a file with the owner of `previous`. Exclusive creation follows no symbolic link.
+fn create_like(path: &Path, previous: &File) -> io::Result<()> {
+    let owner = previous.metadata()?;
+    let file = OpenOptions::new()
+        .append(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    fchown(file, Some(owner.uid()), Some(owner.gid()))
 }
 
 fn open_append(path: &Path) -> io::Result<File> {

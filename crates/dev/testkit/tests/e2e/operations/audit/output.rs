@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, Seek as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 
 use rustix::fs::{CWD, Mode};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
@@ -159,6 +159,47 @@ fn a_deleted_file_is_created_again() {
     server.etcdctl(own::etcdctl()).ok(&["put", "k", "v"]);
     server.wait_for_log("the audit log was deleted or moved");
     log.expect(&json!({ "method": "Put" }));
+}
+
+#[test]
+fn the_rotated_target_of_a_link_is_opened_again() {
+    let log = Log::new();
+    let target = log.dir.path().join("target.log");
+    File::create(&target).unwrap();
+    symlink(&target, &log.path).unwrap();
+    let server = log.server(&[]).start().unwrap();
+    log.expect(&json!({ "method": "AuditStarted" }));
+    for is_replaced in [true, false] {
+        fs::rename(&target, target.with_extension("old")).unwrap();
+        if is_replaced {
+            File::create(&target).unwrap();
+        }
+        server.etcdctl(own::etcdctl()).ok(&["put", "k", "v"]);
+        wait::until(wait::TIMEOUT, || target.metadata().ok()).unwrap();
+        log.expect(&json!({ "method": "Put" }));
+    }
+    assert!(log.path.is_symlink());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_root_creates_belong_to_the_user_of_the_member() {
+    const USER: u32 = 65534;
+    let (mut log, data_dir) = (Log::new(), tempfile::tempdir().unwrap());
+    if chown(data_dir.path(), Some(USER), Some(USER)).is_err() {
+        return;
+    }
+    let dir = log.dir.path().join("new");
+    log.path = dir.join("audit.log");
+    let builder = log.server(&["--audit-log-maxsize=1"]);
+    let mut server = builder.data_dir(data_dir.path()).start().unwrap();
+    while fs::read_dir(&dir).unwrap().count() < 2 {
+        write_large_record(&server).await;
+    }
+    server.stop();
+    assert_eq!(dir.metadata().unwrap().uid(), USER);
+    for file in fs::read_dir(&dir).unwrap() {
+        assert_eq!(file.unwrap().metadata().unwrap().uid(), USER);
+    }
 }
 
 #[test]
