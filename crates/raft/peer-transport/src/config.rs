@@ -36,6 +36,11 @@ pub struct Config {
     pub read_timeout: Duration,
     /// How long a write may block before its connection is closed.
     pub write_timeout: Duration,
+    /// Lower bound of the write timeout for a snapshot. etcd has no timeout there.
+    pub min_snapshot_write_timeout: Duration,
+    /// Timeout of a small `POST /raft`. It is long because a follower holds a proposal while it has
+    /// no leader.
+    pub post_timeout: Duration,
     /// Whether the Ready loop may write small messages to the sockets itself.
     pub shortcuts: threads::roles::Shortcuts,
     /// Interval between attempts to open a stream.
@@ -60,6 +65,8 @@ impl Config {
             pipeline_workers: 4,
             read_timeout: DEFAULT_IO_TIMEOUT,
             write_timeout: DEFAULT_IO_TIMEOUT,
+            min_snapshot_write_timeout: Duration::from_mins(1),
+            post_timeout: Duration::from_secs(30),
             shortcuts: threads::roles::Shortcuts::On,
             redial: Duration::from_millis(100),
             probe_interval: Duration::from_secs(4),

@@ -53,6 +53,13 @@ pub(crate) fn version(headers: &HeaderMap, name: &HeaderName) -> Version {
     Version::from_str(text(headers, name)).unwrap_or(NO_VERSION)
 }
 
+/// Returns whether a request or a response has a cluster ID other than `own`.
+pub(crate) fn names_other_cluster(headers: &HeaderMap, own: &HeaderValue) -> bool {
+    headers
+        .get(CLUSTER_ID)
+        .is_some_and(|id| !id.is_empty() && id != own)
+}
+
 /// Returns the sender ID that the request claims.
 pub(crate) fn sender(headers: &HeaderMap) -> Option<u64> {
     Hex::parse(text(headers, &SERVER_FROM))

@@ -6,16 +6,13 @@ use std::time::{Duration, Instant};
 use api::raftpb::Message;
 use bytes::Bytes;
 use go_compat::Hex;
-use http::{HeaderValue, Method, Request, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use prost::Message as _;
 
 use crate::client::{self, SendError};
 use crate::headers;
 use crate::link::Link;
 
-/// Timeout of a small `POST /raft`. It is long because a follower holds a proposal while it has no
-/// leader.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Slowest upload that the timeout allows for. etcd has no timeout, and with a fixed one a large
 /// append would never cross a slow link.
 const MIN_UPLOAD_BYTES_PER_SECOND: u64 = 4 << 10;
@@ -65,7 +62,7 @@ async fn post(link: &Link, message: &Message) -> Result<usize, SendError> {
             &url,
             "/raft",
             request,
-            RESPONSE_TIMEOUT + upload_time,
+            link.shared.config.post_timeout + upload_time,
             MAX_RESPONSE_BYTES,
         )
         .await;
@@ -76,22 +73,22 @@ async fn post(link: &Link, message: &Message) -> Result<usize, SendError> {
             return Err(SendError::Io(error));
         }
     };
-    check_response(link, response.status(), response.body())
+    check_response(link, &response)
         .map(|()| length)
         .inspect_err(|_| link.picker.unreachable(&url))
 }
 
 /// Interprets the response to a posted message or snapshot.
-pub(crate) fn check_response(
-    link: &Link,
-    status: StatusCode,
-    body: &[u8],
-) -> Result<(), SendError> {
-    let body = String::from_utf8_lossy(body);
+pub(crate) fn check_response(link: &Link, response: &Response<Bytes>) -> Result<(), SendError> {
+    let body = String::from_utf8_lossy(response.body());
     let text = body.strip_suffix('\n').unwrap_or(&body);
-    match status {
+    let cluster = Hex::parse(headers::text(response.headers(), &headers::CLUSTER_ID));
+    match response.status() {
         StatusCode::NO_CONTENT => Ok(()),
-        StatusCode::FORBIDDEN => Err(SendError::Removed),
+        // Any proxy, or any server at a reused address, may respond with this status.
+        StatusCode::FORBIDDEN if cluster == Some(link.shared.config.cluster_id) => {
+            Err(SendError::Removed)
+        }
         StatusCode::PRECONDITION_FAILED if text == headers::INCOMPATIBLE_VERSION => {
             log_incompatible(link);
             Err(SendError::Incompatible)

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use api::raftpb::Message;
 use bytes::{Bytes, BytesMut};
 use go_compat::Hex;
-use http::{HeaderValue, Method, Request, header};
+use http::{HeaderValue, Method, Request, Response, header};
 use tokio::sync::mpsc;
 
 use crate::client::{self, RequestBody, SendError, error_text};
@@ -20,8 +20,6 @@ use crate::pipeline::check_response;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of chunks queued between the reader thread and the connection.
 const MAX_QUEUED_CHUNKS: usize = 4;
-/// Lower bound on how long a write may block. etcd has no timeout here.
-const MIN_WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Timeout for reading the response body.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -113,13 +111,13 @@ async fn post(
     request.headers_mut().insert(header::CONTENT_TYPE, kind);
     client::set_target(&mut request, &url, "/raft/snapshot").map_err(SendError::Io)?;
 
-    let http = &link.shared.http;
+    let (http, config) = (&link.shared.http, &link.shared.config);
     let opened = client::open(
         http.dialer.as_ref(),
         &url,
         http.dial_timeout,
         None,
-        Some(MIN_WRITE_TIMEOUT.max(link.shared.config.write_timeout)),
+        Some(config.min_snapshot_write_timeout.max(config.write_timeout)),
     )
     .await;
     let (mut sender, driver) = opened.map_err(|error| {
@@ -138,13 +136,13 @@ async fn post(
             .send_request(request)
             .await
             .map_err(|error| SendError::Io(client::ClientError::Io(error_text(&error))))?;
-        let status = response.status();
-        let response_body = client::collect(response.into_body(), MAX_RESPONSE_BYTES);
+        let (parts, response_body) = response.into_parts();
+        let response_body = client::collect(response_body, MAX_RESPONSE_BYTES);
         let response_body = tokio::time::timeout(RESPONSE_TIMEOUT, response_body)
             .await
             .unwrap_or(Ok(Bytes::new()))
             .map_err(SendError::Io)?;
-        check_response(link, status, &response_body)
+        check_response(link, &Response::from_parts(parts, response_body))
     };
     let result = result.await;
     // This also stops the reader thread, by closing its channel.

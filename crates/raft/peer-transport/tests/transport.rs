@@ -24,7 +24,9 @@ use peer_transport::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio_util::sync::CancellationToken;
 
-use common::{CLUSTER, TestApi, listener, log_for_debugging, peer_config, wait_until};
+use common::{
+    CLUSTER, TestApi, WAIT_TIMEOUT, listener, log_for_debugging, peer_config, wait_until,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Opens the `message` stream from member `a` to member `b`.
@@ -916,4 +918,163 @@ fn connections_are_reused() {
     }
     let dialled = count.load(Ordering::SeqCst);
     assert!(dialled <= 3, "{dialled} connections for 20 requests");
+}
+
+/// Resolves every name to one URL, and fails while there is none.
+#[derive(Default)]
+struct Dns {
+    target: Mutex<Option<PeerUrl>>,
+    lookups: AtomicUsize,
+}
+
+impl Dns {
+    fn point_to(&self, url: &str) {
+        *self.target.lock().unwrap() = PeerUrl::parse(url).ok();
+    }
+}
+
+impl Dialer for Dns {
+    fn dial<'a>(&'a self, _: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
+        self.lookups.fetch_add(1, Ordering::SeqCst);
+        let target = self.target.lock().unwrap().clone();
+        Box::pin(async move {
+            PlainDialer
+                .dial(&target.ok_or(io::ErrorKind::NotFound)?)
+                .await
+        })
+    }
+}
+
+fn client_with_dns(runtime: &PeerRuntime, target: &str) -> (PeerClient, Arc<Dns>) {
+    let dns = Arc::new(Dns::default());
+    dns.point_to(target);
+    let client = PeerClient::new(runtime, dns.clone(), 5 * SECOND);
+    (client.for_cluster(CLUSTER), dns)
+}
+
+/// Serves a fixed response, which names `cluster` only on `named_path`. Returns the server's URL.
+fn mock(
+    runtime: &PeerRuntime,
+    (status, body): (u16, &'static str),
+    named_path: &'static str,
+    cluster: &'static str,
+) -> String {
+    let (listener, url) = listener();
+    let respond = move |path: &str, _: &str| {
+        let mut response = http::Response::builder().status(status);
+        if path == named_path {
+            response = response.header("x-etcd-cluster-id", cluster);
+        }
+        response.body(Bytes::from(body)).unwrap()
+    };
+    runtime
+        .stand_in(Listener::Tcp(listener), Arc::new(PlainAcceptor), respond)
+        .unwrap();
+    url
+}
+
+#[test]
+fn no_request_succeeds_in_another_cluster_or_keeps_a_connection_to_it() {
+    let own = TestPeer::start(0xb, |_| {});
+    let foreign = TestPeer::start(0xb, |config| config.cluster_id = 0xc2);
+    let (client, dns) = client_with_dns(&own.runtime, &foreign.url);
+    let (url, urls) = (&own.url, std::slice::from_ref(&own.url));
+    let (lease, wait) = (LeaseTimeToLiveRequest { id: 5, keys: false }, WAIT_TIMEOUT);
+    let successes = async || {
+        [
+            client.renew_lease(url, 7, wait).await.is_ok(),
+            client.renew_leases(urls, &[7], wait).await.is_ok(),
+            client.lease_time_to_live(url, lease, wait).await.is_ok(),
+            client.promote(url, u64::MAX, Some("t"), wait).await.is_ok(),
+            client.get_members(urls, wait, false).await.is_ok(),
+            client.get_versions(urls, wait).await.is_ok(),
+            client.downgrade_enabled(urls, wait).await.is_ok(),
+        ]
+    };
+    assert_eq!(own.runtime.block_on(successes()), [false; 7]);
+    dns.point_to(url);
+    assert_eq!(own.runtime.block_on(successes()), [true; 7]);
+}
+
+#[test]
+fn only_an_etcd_of_the_same_cluster_can_report_a_lease_as_expired() {
+    let runtime = PeerRuntime::start(1).unwrap();
+    for cluster in ["c1", "c2"] {
+        let url = mock(&runtime, (404, "lease not found\n"), "/members", cluster);
+        let (client, _) = client_with_dns(&runtime, &url);
+        let renewal = runtime.block_on(client.renew_lease(&url, 7, WAIT_TIMEOUT));
+        assert_eq!(renewal == Err(LeaseError::NotFound.into()), cluster == "c1");
+    }
+}
+
+#[test]
+fn only_the_own_cluster_can_report_a_removal() {
+    let a = TestPeer::start(0xa, |config| config.pipeline_workers = 1);
+    let post_twice = |id, named_path| {
+        a.transport
+            .add_peer(id, &[mock(&a.runtime, (403, ""), named_path, "c1")]);
+        a.recorded.unreachable.lock().unwrap().clear();
+        // The second failure shows that the first was handled completely.
+        a.transport
+            .send(vec![message(0xa, id, MessageType::MsgVote, 1); 2]);
+        wait_until("both fail", || {
+            a.recorded.unreachable.lock().unwrap().len() >= 2
+        });
+        a.recorded.removed.load(Ordering::SeqCst)
+    };
+    assert!(!post_twice(0xb, ""));
+    assert!(post_twice(0xc, "/raft"));
+}
+
+#[test]
+fn busy_connection_follows_dns_but_outlasts_its_outage() {
+    let (old, new) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let responder = |client: &PeerClient| {
+        std::thread::sleep(SECOND / 10);
+        let query = client.get_members(std::slice::from_ref(&old.url), WAIT_TIMEOUT, true);
+        old.runtime.block_on(query).unwrap().members[0].peer_urls[0].clone()
+    };
+    let [(moved, _), (stranded, failing)] = [new.url.as_str(), ""].map(|next| {
+        let (client, dns) = client_with_dns(&old.runtime, &old.url);
+        assert_eq!(responder(&client), old.url);
+        dns.point_to(next);
+        (client, dns)
+    });
+    wait_until("both clients have dialled again", || {
+        let has_failed = failing.lookups.load(Ordering::SeqCst) > 1;
+        assert_eq!(responder(&stranded), old.url);
+        responder(&moved) == new.url && has_failed
+    });
+}
+
+#[test]
+fn post_timeout_grows_with_the_message() {
+    let a = TestPeer::start(0xa, |config| config.post_timeout = SECOND / 10);
+    let (_silent, url) = listener();
+    a.transport.add_peer(0xb, &[url]);
+    let mut large = message(0xa, 0xb, MessageType::MsgVote, 1);
+    large.context = vec![0; 8 << 10].into();
+    let start = Instant::now();
+    a.transport.send(vec![large]);
+    wait_until("the POST times out", || {
+        !a.recorded.unreachable.lock().unwrap().is_empty()
+    });
+    assert!(start.elapsed() >= 2 * SECOND);
+}
+
+#[test]
+fn stalled_snapshot_fails_after_its_own_write_timeout() {
+    let a = TestPeer::start(0xa, |config| {
+        config.write_timeout = SECOND / 10;
+        config.min_snapshot_write_timeout = 2 * SECOND;
+    });
+    let (_silent, url) = listener();
+    a.transport.add_peer(0xb, &[url]);
+    let (snapshot, dropped) = snapshot(0xa, 0xb, io::repeat(7), 1 << 40);
+    let start = Instant::now();
+    a.transport.send_snapshot(snapshot);
+    wait_until("the transfer times out", || {
+        dropped.load(Ordering::SeqCst) && *a.recorded.snapshots.lock().unwrap() == [(0xb, false)]
+    });
+    assert!(start.elapsed() >= 2 * SECOND);
 }

@@ -141,8 +141,9 @@ impl Bootstrap<'_> {
         } else {
             JOIN_TIMEOUT
         };
-        let (compatible, version) =
-            self.query_peers(|client| check_compatibility(client, name, own, &members, timeout))?;
+        let (compatible, version) = self.query_peers(|client| {
+            check_compatibility(client.for_cluster(cluster_id), name, own, &members, timeout)
+        })?;
         // A cluster that has just formed may need this member's vote to agree on a version.
         let is_undecided = self.config.auto_join && version.is_none();
         if !compatible && !is_undecided {

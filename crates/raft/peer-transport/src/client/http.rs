@@ -1,4 +1,7 @@
 //! HTTP/1.1 client with a connection pool, on top of a [`Dialer`].
+//!
+//! Stale DNS can lead a connection to the wrong process, and retries would keep it alive. The pool
+//! therefore closes connections to another cluster, and regularly replaces all others.
 
 use std::collections::HashMap;
 use std::io;
@@ -8,17 +11,18 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, Uri, header};
+use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, Connection, SendRequest};
 use hyper_util::rt::TokioIo;
 use primitives::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
-use super::ClientError;
+use super::{ClientError, MAX_RESPONSE_BYTES};
 use crate::PeerUrl;
+use crate::headers::{self, CLUSTER_ID};
 use crate::io::{BoxIo, Deadlines, Dialer, dial_error};
 
 /// Idle connections are not reused after this time, because etcd's listener closes them after 5 s.
@@ -26,6 +30,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of idle connections per URL. A keep-alive stream forwards this many renewals to an
 /// etcd leader at a time, and must not open new connections for each round.
 const MAX_IDLE_CONNECTIONS: usize = 32;
+/// Age at which a connection in use is dialled again. It stays in use until its replacement has
+/// responded, so that an outage of DNS fails no request.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Marks a request on a path where etcd neither checks nor reports the cluster ID. The pool then asks
+/// for the ID once per connection, and adds it to the response.
+#[derive(Clone, Copy)]
+pub(crate) struct IdentifyCluster;
 
 /// A request body.
 pub(crate) struct RequestBody(Kind);
@@ -171,8 +183,68 @@ pub(crate) struct HttpPool {
 }
 
 struct Idle {
-    sender: SendRequest<RequestBody>,
+    connection: Pooled,
     since: Instant,
+}
+
+impl Idle {
+    fn new(connection: Pooled) -> Self {
+        let since = Instant::now();
+        Self { connection, since }
+    }
+
+    fn is_usable(&self) -> bool {
+        self.since.elapsed() < IDLE_TIMEOUT && self.connection.sender.is_ready()
+    }
+}
+
+/// A connection of the pool.
+struct Pooled {
+    sender: SendRequest<RequestBody>,
+    /// When this connection or its latest replacement was dialled.
+    dialled: Instant,
+    replacement: Option<oneshot::Receiver<Idle>>,
+    /// The cluster ID of the other end, if [`IdentifyCluster`] has required it.
+    cluster: Option<HeaderValue>,
+}
+
+impl Pooled {
+    async fn open(
+        dialer: &dyn Dialer,
+        url: &PeerUrl,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let (sender, driver) = open(dialer, url, timeout, None, None).await?;
+        tokio::spawn(threads::task(async move {
+            if let Err(error) = driver.await {
+                tracing::debug!(%error, "a connection to a peer ended");
+            }
+        }));
+        Ok(Self {
+            sender,
+            dialled: Instant::now(),
+            replacement: None,
+            cluster: None,
+        })
+    }
+
+    /// Requests `path`, and returns the headers of the response, whatever its status.
+    async fn headers_of(&mut self, url: &PeerUrl, path: &str) -> Option<HeaderMap> {
+        let mut request = Request::new(full(Bytes::new()));
+        set_target(&mut request, url, path).ok()?;
+        self.sender.ready().await.ok()?;
+        let (head, body) = self.sender.send_request(request).await.ok()?.into_parts();
+        collect(body, MAX_RESPONSE_BYTES).await.ok()?;
+        Some(head.headers)
+    }
+
+    /// Returns the cluster ID of the other end, if it reports one.
+    async fn cluster(&mut self, url: &PeerUrl) -> Option<HeaderValue> {
+        if self.cluster.is_none() {
+            self.cluster = self.headers_of(url, "/members").await?.remove(CLUSTER_ID);
+        }
+        self.cluster.clone()
+    }
 }
 
 impl HttpPool {
@@ -203,12 +275,38 @@ impl HttpPool {
     async fn exchange(
         &self,
         url: &PeerUrl,
-        mut request: Request<RequestBody>,
+        request: Request<RequestBody>,
         max: usize,
     ) -> Result<Response<Bytes>, ClientError> {
-        while let Some(mut sender) = self.take_idle(url) {
-            match sender.try_send_request(request).await {
-                Ok(response) => return self.finish(url, sender, response, max).await,
+        let own_cluster = request.headers().get(CLUSTER_ID).cloned();
+        let must_identify = request.extensions().get::<IdentifyCluster>().is_some();
+        let (mut connection, response) = self.send(url, request).await?;
+        let (mut head, body) = response.into_parts();
+        let body = collect(body, max).await?;
+        if must_identify
+            && own_cluster.is_some()
+            && !head.headers.contains_key(CLUSTER_ID)
+            && let Some(cluster) = connection.cluster(url).await
+        {
+            head.headers.insert(CLUSTER_ID, cluster);
+        }
+        let is_foreign = body.starts_with(headers::CLUSTER_MISMATCH.as_bytes())
+            || own_cluster.is_some_and(|own| headers::names_other_cluster(&head.headers, &own));
+        if !is_foreign {
+            self.put_idle(url, connection);
+        }
+        Ok(Response::from_parts(head, body))
+    }
+
+    async fn send(
+        &self,
+        url: &PeerUrl,
+        mut request: Request<RequestBody>,
+    ) -> Result<(Pooled, Response<Incoming>), ClientError> {
+        while let Some(mut connection) = self.take_idle(url) {
+            self.refresh(url, &mut connection);
+            match connection.sender.try_send_request(request).await {
+                Ok(response) => return Ok((connection, response)),
                 Err(mut failed) => match failed.take_message() {
                     // The connection closed before anything was sent; try the next one.
                     Some(unsent) => request = unsent,
@@ -216,56 +314,68 @@ impl HttpPool {
                 },
             }
         }
-        let (mut sender, driver) =
-            open(self.dialer.as_ref(), url, self.dial_timeout, None, None).await?;
-        tokio::spawn(threads::task(async move {
-            if let Err(error) = driver.await {
-                tracing::debug!(%error, "a connection to a peer ended");
-            }
-        }));
-        match sender.send_request(request).await {
-            Ok(response) => self.finish(url, sender, response, max).await,
+        let mut connection = Pooled::open(self.dialer.as_ref(), url, self.dial_timeout).await?;
+        match connection.sender.send_request(request).await {
+            Ok(response) => Ok((connection, response)),
             Err(error) => Err(ClientError::Io(error_text(&error))),
         }
     }
 
-    async fn finish(
-        &self,
-        url: &PeerUrl,
-        sender: SendRequest<RequestBody>,
-        response: Response<Incoming>,
-        max: usize,
-    ) -> Result<Response<Bytes>, ClientError> {
-        let (head, body) = response.into_parts();
-        let body = collect(body, max).await?;
-        self.put_idle(url, sender);
-        Ok(Response::from_parts(head, body))
+    /// Switches to a connection's replacement if that is ready, and dials one if that is due.
+    fn refresh(&self, url: &PeerUrl, connection: &mut Pooled) {
+        let replacement = connection
+            .replacement
+            .as_mut()
+            .and_then(|it| it.try_recv().ok());
+        if let Some(replacement) = replacement.filter(Idle::is_usable) {
+            *connection = replacement.connection;
+        }
+        if connection.dialled.elapsed() < REDIAL_INTERVAL.max(self.dial_timeout) {
+            return;
+        }
+        let (mut ready, replacement) = oneshot::channel();
+        (connection.dialled, connection.replacement) = (Instant::now(), Some(replacement));
+        let (dialer, url, timeout) = (Arc::clone(&self.dialer), url.clone(), self.dial_timeout);
+        let dial = async move {
+            let mut new = Pooled::open(dialer.as_ref(), &url, timeout).await.ok()?;
+            // A peer can still reject a certificate after the handshake.
+            new.headers_of(&url, "/raft/probing").await?;
+            Some(Idle::new(new))
+        };
+        tokio::spawn(threads::task(async move {
+            let new = tokio::select! {
+                new = dial => new,
+                () = ready.closed() => None,
+            };
+            if let Some(new) = new {
+                // The old connection may have closed meanwhile.
+                let _ = ready.send(new);
+            }
+        }));
     }
 
-    fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<RequestBody>> {
+    fn take_idle(&self, url: &PeerUrl) -> Option<Pooled> {
         let mut idle = self.idle.lock();
         let connections = idle.get_mut(url.as_str())?;
-        connections.retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && idle.sender.is_ready());
-        connections.pop().map(|idle| idle.sender)
+        connections.retain(Idle::is_usable);
+        connections.pop().map(|idle| idle.connection)
     }
 
-    fn put_idle(&self, url: &PeerUrl, sender: SendRequest<RequestBody>) {
-        if sender.is_closed() {
+    fn put_idle(&self, url: &PeerUrl, connection: Pooled) {
+        if connection.sender.is_closed() {
             return;
         }
         let mut idle = self.idle.lock();
         // Also evict connections to URLs that are no longer used.
         idle.retain(|_, connections| {
-            connections
-                .retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && !idle.sender.is_closed());
+            connections.retain(|idle| {
+                idle.since.elapsed() < IDLE_TIMEOUT && !idle.connection.sender.is_closed()
+            });
             !connections.is_empty()
         });
         let connections = idle.entry(url.as_str().to_owned()).or_default();
         if connections.len() < MAX_IDLE_CONNECTIONS {
-            connections.push(Idle {
-                sender,
-                since: Instant::now(),
-            });
+            connections.push(Idle::new(connection));
         }
     }
 }
@@ -307,14 +417,9 @@ mod tests {
     async fn pool_keeps_the_connections_of_a_round_of_renewals() {
         let pool = HttpPool::new(Arc::new(Pipes::default()), Duration::from_mins(1));
         let url = PeerUrl::parse("http://127.0.0.1:2380").unwrap();
-        let mut opened = Vec::new();
         for _ in 0..40 {
-            let connection = open(pool.dialer.as_ref(), &url, pool.dial_timeout, None, None);
-            opened.push(connection.await.unwrap());
-        }
-        let (senders, _drivers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
-        for sender in senders {
-            pool.put_idle(&url, sender);
+            let connection = Pooled::open(pool.dialer.as_ref(), &url, pool.dial_timeout);
+            pool.put_idle(&url, connection.await.unwrap());
         }
         assert_eq!(pool.idle.lock()[url.as_str()].len(), 32);
     }

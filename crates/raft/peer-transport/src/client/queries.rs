@@ -18,6 +18,7 @@ use prost::Message as _;
 use serde_json::Value;
 use tokio::runtime::Handle;
 
+use super::http::IdentifyCluster;
 use super::{ClientError, ForwardError, HttpPool, RequestBody, full};
 use crate::io::Dialer;
 use crate::peer_api::LeaseBatch;
@@ -47,6 +48,7 @@ pub struct RemoteCluster {
 pub struct PeerClient {
     http: Arc<HttpPool>,
     runtime: Handle,
+    cluster: Option<HeaderValue>,
 }
 
 impl PeerClient {
@@ -55,23 +57,46 @@ impl PeerClient {
         Self {
             http: Arc::new(HttpPool::new(dialer, dial_timeout)),
             runtime: runtime.handle().clone(),
+            cluster: None,
         }
+    }
+
+    /// Names cluster `id` in all requests, and rejects the responses of other clusters.
+    #[must_use]
+    pub fn for_cluster(mut self, id: u64) -> Self {
+        self.cluster = Some(headers::value(&Hex(id)));
+        self
     }
 
     async fn fetch(
         &self,
         url: &str,
         path: &str,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
         timeout: Duration,
         max: usize,
     ) -> Result<Response<Bytes>, ClientError> {
         let url = PeerUrl::parse(url).map_err(ClientError::Url)?;
+        if let Some(own) = &self.cluster {
+            request
+                .headers_mut()
+                .insert(headers::CLUSTER_ID, own.clone());
+        }
         let (http, path) = (Arc::clone(&self.http), path.to_owned());
         let fetch = async move { http.fetch(&url, &path, request, timeout, max).await };
-        run_on(&self.runtime, fetch)
+        let response = run_on(&self.runtime, fetch)
             .await
-            .unwrap_or_else(|| Err(ClientError::Io("context canceled".to_owned())))
+            .unwrap_or_else(|| Err(ClientError::Io("context canceled".to_owned())))?;
+        match &self.cluster {
+            // The same error as from a peer that checks the request.
+            Some(own) if headers::names_other_cluster(response.headers(), own) => {
+                Err(ClientError::Status {
+                    status: StatusCode::PRECONDITION_FAILED,
+                    body: headers::CLUSTER_MISMATCH.to_owned(),
+                })
+            }
+            _ => Ok(response),
+        }
     }
 
     async fn get(
@@ -107,6 +132,7 @@ impl PeerClient {
         *request.method_mut() = Method::POST;
         let kind = HeaderValue::from_static("application/protobuf");
         request.headers_mut().insert(header::CONTENT_TYPE, kind);
+        request.extensions_mut().insert(IdentifyCluster);
         self.fetch(url, path, request, timeout, MAX_LEASE_RESPONSE_BYTES)
             .await
     }

@@ -124,12 +124,6 @@ impl PeerServer {
         if let Some(rejection) = reject_wrong_method(&request, &Method::GET) {
             return rejection;
         }
-        let remote_cluster = headers::text(request.headers(), &headers::CLUSTER_ID);
-        if !remote_cluster.is_empty()
-            && remote_cluster != self.members.shared().config.cluster_id_hex().to_string()
-        {
-            return reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
-        }
         let body = match read_body(request.into_body(), self.read_timeout()).await {
             Ok(body) => body,
             Err(rejection) => return rejection,

@@ -82,11 +82,14 @@ enum Socket {
 }
 
 impl Socket {
-    async fn accept(&self) -> io::Result<Accepted> {
+    /// Accepts a connection, which fails if sent data stays unacknowledged for `ack_timeout`.
+    async fn accept(&self, ack_timeout: Duration) -> io::Result<Accepted> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, address) = listener.accept().await?;
                 configure(&stream);
+                // Otherwise a dead stream swallows small messages until its send buffer is full.
+                let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(ack_timeout));
                 // A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses.
                 let address = (address.ip().to_canonical(), address.port()).into();
                 Ok(Accepted::Tcp(stream, address))
@@ -148,9 +151,14 @@ async fn accept(
     stop: CancellationToken,
     connections: TaskTracker,
 ) {
+    // By then, a peer that has received nothing has long abandoned the stream.
+    let ack_timeout = server
+        .read_timeout()
+        .max(server.write_timeout())
+        .saturating_mul(2);
     loop {
         let accepted = tokio::select! {
-            accepted = socket.accept() => accepted,
+            accepted = socket.accept(ack_timeout) => accepted,
             () = stop.cancelled() => return,
         };
         match accepted {

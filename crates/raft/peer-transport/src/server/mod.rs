@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use tokio::sync::Semaphore;
 
 pub use listen::{Listener, ListenerHandle};
 
-use crate::PeerApi;
 use crate::body::Body;
 use crate::transport::PeerRegistry;
+use crate::{PeerApi, headers};
 
 /// A response to a peer.
 pub type Reply = Response<Body>;
@@ -47,6 +47,24 @@ impl PeerServer {
 
     /// Handles one request. Unknown paths return 404.
     pub async fn handle<B>(&self, request: Request<B>) -> Reply
+    where
+        B: HttpBody<Data = Bytes> + Send + Unpin,
+        B::Error: std::fmt::Display,
+    {
+        // The Raft paths have a stricter check. On most others, etcd sends no cluster ID.
+        if request.uri().path().starts_with("/raft")
+            || !request.headers().contains_key(headers::CLUSTER_ID)
+        {
+            return self.dispatch(request).await;
+        }
+        let own = headers::value(&self.members.shared().config.cluster_id_hex());
+        if headers::names_other_cluster(request.headers(), &own) {
+            return reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
+        }
+        self.with_cluster_id(self.dispatch(request).await)
+    }
+
+    async fn dispatch<B>(&self, request: Request<B>) -> Reply
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,

@@ -85,7 +85,8 @@ impl Inputs<'_> {
                 runtime,
                 Arc::clone(&dialer),
                 config.dial_timeout,
-            ),
+            )
+            .for_cluster(cluster_id),
             transport: peer_transport::Transport::new(runtime, config, dialer, observer),
         }
     }
