@@ -14,6 +14,8 @@ use crate::record::{Origin, Record};
 
 /// Number of failed requests for promotion per warning.
 const ATTEMPTS_PER_WARNING: u32 = 20;
+/// How often a learner checks for its promotion between two requests for it.
+const CHECKS_PER_ATTEMPT: u32 = 20;
 
 /// Reports the cluster to empty members, admits them, and gets this member promoted.
 pub struct AutoJoin {
@@ -38,6 +40,11 @@ impl AutoJoin {
     /// have done the same, had a peer responded in time.
     pub fn rejoins_after_removal(&self) -> bool {
         self.record.origin == Origin::Restart && !self.admission.view.is_published()
+    }
+
+    /// Returns whether this member has joined a running cluster by itself, and is no voter yet.
+    pub fn awaits_promotion(&self) -> bool {
+        self.record.initial.is_empty() && self.status().is_joining
     }
 
     fn status(&self) -> View {
@@ -129,6 +136,18 @@ impl Extension for AutoJoin {
     fn start(self: Arc<Self>) {
         let view = self.admission.view.clone();
         view.spawn(self.become_voter());
+    }
+
+    /// Clients already have this member's address, and a learner's errors would end their watches.
+    fn before_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let view = &self.admission.view;
+            while self.awaits_promotion() {
+                view.runtime
+                    .sleep(view.intervals.promotion / CHECKS_PER_ATTEMPT)
+                    .await;
+            }
+        })
     }
 
     fn routes(&self) -> &'static [Route] {

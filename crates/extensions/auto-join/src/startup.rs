@@ -131,6 +131,11 @@ impl Startup {
     fn read_record(&mut self) -> Result<(), StartError> {
         let record = Record::read(self.env.fs.as_ref(), &self.dirs);
         self.record = record.map_err(|error| failed("read the auto-join marker", &error))?;
+        // A directory in which no member has run belongs to none, so a wrong `--name` can be corrected.
+        if !self.dirs.has_log(self.env.fs.as_ref()) {
+            self.record
+                .take_if(|record| record.is_unused() && record.name != self.config.name);
+        }
         let owner = self.record.as_ref().map_or("", |record| &record.name);
         check_owner(&self.dirs, owner, &self.config.name)
     }

@@ -23,7 +23,7 @@ use super::ports::{MetricsPort, PeerPort};
 use super::prepare::{Prepared, failed};
 use super::ready_file::ReadyFile;
 use super::reload::Reloader;
-use super::stand_in::StandIn;
+use super::stand_in::{AWAITING_AUTH, AWAITING_PROMOTION, StandIn, Unready};
 use super::telemetry::{self, Tracing};
 use super::{Addresses, Options, peer_tls};
 
@@ -39,7 +39,7 @@ pub struct RunningServer {
     metrics: Arc<Metrics>,
     endpoints: Arc<Endpoints<Member>>,
     clients: Clients,
-    /// Serves the client ports until authentication is set up.
+    /// Serves the client ports until authentication is set up, and a joiner is promoted.
     stand_in: Option<StandIn>,
     /// Unix socket files of peer ports, which are removed on drop.
     files: Vec<SocketFile>,
@@ -64,7 +64,7 @@ impl RunningServer {
         abort: &CancellationToken,
     ) -> Result<Self, StartError> {
         // First, so that a wrong path fails before a new member is bootstrapped.
-        let audit_output = configured.audit.as_ref().map(open_audit_log).transpose()?;
+        let audit_output = open_audit_log(&configured)?;
         let Prepared {
             config,
             ports,
@@ -83,6 +83,7 @@ impl RunningServer {
             events,
         };
         let (threaded, extensions) = start_member(&inputs, boot, record, seed)?;
+        let unready = extensions.unready();
         let audit_writer = extensions
             .audit
             .zip(audit_output)
@@ -105,9 +106,7 @@ impl RunningServer {
             telemetry::debug_options(&config),
         );
         endpoints.set_awaits_auth(extensions.awaits_auth);
-        let stand_in = extensions
-            .awaits_auth
-            .then(|| StandIn::awaiting_auth(&ports));
+        let stand_in = unready.map(|why| StandIn::for_clients(&ports, why));
         log_tls(&config, &ports);
         let auth = Arc::clone(threaded.member.auth_view());
         let mut server = Self {
@@ -264,9 +263,13 @@ impl RunningServer {
     }
 }
 
-fn open_audit_log(config: &config::AuditConfig) -> Result<audit::Output, StartError> {
-    audit::Output::prepare(config).map_err(|error| {
-        let (path, cause) = (&config.output, go_compat::os_error(&error));
+fn open_audit_log(config: &Config) -> Result<Option<audit::Output>, StartError> {
+    let Some(log) = &config.audit else {
+        return Ok(None);
+    };
+    let fs = disk::for_member(&config.data_dir, config.wal_dir.as_deref());
+    audit::Output::prepare(log, fs).map(Some).map_err(|error| {
+        let (path, cause) = (&log.output, go_compat::os_error(&error));
         failed(format!("cannot open --audit-log {path}: {cause}"))
     })
 }
@@ -277,6 +280,20 @@ struct Extensions {
     auto_join: Option<Arc<AutoJoin>>,
     audit: Option<Arc<AuditLog>>,
     awaits_auth: bool,
+}
+
+impl Extensions {
+    /// Returns why the client ports need a stand-in, if they do.
+    fn unready(&self) -> Option<Unready> {
+        if self
+            .auto_join
+            .as_deref()
+            .is_some_and(AutoJoin::awaits_promotion)
+        {
+            return Some(AWAITING_PROMOTION);
+        }
+        self.awaits_auth.then_some(AWAITING_AUTH)
+    }
 }
 
 /// Starts the member with its extensions.

@@ -1,5 +1,5 @@
 //! The ports of a process that runs no member: one that waits to join, or that was removed. Also the
-//! client ports of a member that waits for `--initial-auth-file`.
+//! client ports of a member that waits for `--initial-auth-file` or for its promotion.
 //!
 //! Client ports speak only HTTP/1 meanwhile. A gRPC client that could connect would send its share
 //! of requests here, instead of to the running members.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auto_join::Announcement;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode, header};
 use net::{Listener, Security};
 use peer_transport::routes::{self, RouteResponse};
 use peer_transport::{Acceptor, PeerRuntime, PlainAcceptor};
@@ -24,7 +24,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The bodies that say why a process is not ready: of `/health`, and of any other path.
 #[derive(Clone, Copy)]
-struct Unready {
+pub(super) struct Unready {
     health: &'static str,
     other: &'static str,
 }
@@ -33,7 +33,11 @@ const NOT_A_MEMBER: Unready = Unready {
     health: r#"{"health":"false","reason":"NOT A MEMBER"}"#,
     other: "not a member of a cluster\n",
 };
-const AWAITING_AUTH: Unready = Unready {
+pub(super) const AWAITING_PROMOTION: Unready = Unready {
+    health: r#"{"health":"false","reason":"LEARNER"}"#,
+    other: "this learner has not been promoted yet\n",
+};
+pub(super) const AWAITING_AUTH: Unready = Unready {
     health: r#"{"health":"false","reason":"AUTH NOT SET UP"}"#,
     other: "authentication is not set up yet\n",
 };
@@ -65,11 +69,11 @@ impl StandIn {
     }
 
     /// Starts serving only health checks, and only on the client ports.
-    pub fn awaiting_auth(ports: &Ports) -> io::Result<Self> {
+    pub fn for_clients(ports: &Ports, unready: Unready) -> io::Result<Self> {
         let runtime = PeerRuntime::start(1)?;
         let stand_in = Self { runtime };
         let clients = ports.clients.iter().map(|client| &client.port);
-        stand_in.serve(ports, clients, AWAITING_AUTH)?;
+        stand_in.serve(ports, clients, unready)?;
         Ok(stand_in)
     }
 
@@ -112,7 +116,9 @@ impl StandIn {
         self.runtime.handle().spawn(threads::task(async move {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                watched.iter().for_each(ServerTls::refresh);
+                for tls in &watched {
+                    tls.refresh_async().await;
+                }
             }
         }));
     }
@@ -133,5 +139,11 @@ fn health(path: &str, query: &str, unready: Unready) -> RouteResponse {
         _ if path == "/livez" || path.starts_with("/livez/") => (StatusCode::OK, "ok\n"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, unready.other),
     };
-    routes::respond(status, body)
+    let mut response = routes::respond(status, body);
+    let headers = response.headers_mut();
+    // Behind a TCP load balancer, the client's retry must be able to reach another member.
+    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    // `etcd gateway` repeats the request at another member if it sees this.
+    headers.insert("x-stele-stand-in", HeaderValue::from_static("true"));
+    response
 }

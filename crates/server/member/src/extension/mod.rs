@@ -39,6 +39,11 @@ pub trait Extension: Send + Sync + 'static {
         Box::pin(std::future::ready(()))
     }
 
+    /// Completes once a member that has published itself may open its client ports.
+    fn before_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Returns the peer routes that the extension serves.
     fn routes(&self) -> &'static [Route] {
         &[]
@@ -167,6 +172,13 @@ impl Extensions {
     pub async fn before_serving(&self) {
         for extension in self.iter().collect::<Vec<_>>() {
             extension.before_serving().await;
+        }
+    }
+
+    /// See [`Extension::before_ready`].
+    pub async fn before_ready(&self) {
+        for extension in self.iter().collect::<Vec<_>>() {
+            extension.before_ready().await;
         }
     }
 

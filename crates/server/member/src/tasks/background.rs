@@ -101,8 +101,11 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
             member.proposer.availability_changed.notify_waiters();
             // `etcdutl migrate` may have taken the database back to an earlier release.
             member.signals.cluster_version.notify_one();
-            member.notify(Event::Published);
-            recover_from_rollbacks(&member, &config).await;
+            let announce = async {
+                member.extensions.before_ready().await;
+                member.notify(Event::Published);
+            };
+            tokio::join!(announce, recover_from_rollbacks(&member, &config));
         }
     });
 }

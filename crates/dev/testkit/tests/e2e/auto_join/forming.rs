@@ -159,3 +159,54 @@ fn a_foreign_cluster_at_a_listed_address_is_not_joined() {
     other.respawn();
     assert_eq!(retry(&first, &["get", "foreign"]), "");
 }
+
+#[test]
+fn a_name_can_be_corrected_until_a_member_has_run_in_the_directory() {
+    let mut site = Site::new(2, "http");
+    let first = site.spawn(0, &[&site.list(1)]);
+    retry(&first, &["put", "k", "v"]);
+    // The cluster cannot call this joiner back, but it reserves an ID.
+    let unused = testkit::ports::Port::reserve();
+    let url = format!("http://127.0.0.1:{}", unused.number());
+    let list = format!("{},typo={url}", site.list(1));
+    let wrong = [
+        "--name=typo",
+        &list,
+        &format!("--initial-advertise-peer-urls={url}"),
+    ];
+    let mut second = site.spawn(1, &wrong);
+    log_line(&second, &[WAITING, "asked m0 to join"]);
+    for arg in wrong {
+        second.remove_arg(arg);
+    }
+    second.respawn();
+    has_key(&second);
+}
+
+#[test]
+fn an_unmounted_backup_volume_prevents_forming_and_a_missing_directory_does_not() {
+    let volume = testkit::need!(testkit::inject::tmpfs::Tmpfs::mount(16));
+    let (root, fstab) = (volume.path().display(), volume.path().join("fstab"));
+    let harmless = format!(
+        "a / ext4 rw\nb {root}/ tmpfs rw\n#c {root}/nfs nfs rw\nd {root}/nfs nfs rw,noauto\ne {root}/n nfs rw\n"
+    );
+    std::fs::write(&fstab, format!("{harmless}f {root}/nfs nfs rw\n")).unwrap();
+    let script = r#"mount --bind "$0" /etc/fstab && exec "$@""#;
+    let server = Server::builder(own::etcd())
+        .wrapper(&[
+            "unshare",
+            "--mount",
+            "sh",
+            "-c",
+            script,
+            fstab.to_str().unwrap(),
+        ])
+        .arg("--auto-join")
+        .arg(format!("--backup-url=file://{root}/nfs/etcd/prod"))
+        .spawn();
+    log_line(&server, &[WAITING, "/nfs is not mounted"]);
+    assert!(!volume.path().join("nfs").exists());
+    std::fs::write(&fstab, harmless).unwrap();
+    retry(&server, &["put", "k", "v"]);
+    log_line(&server, &["created the missing backup directory"]);
+}

@@ -1,5 +1,6 @@
 //! Members that an operator removes.
 
+use testkit::proxy::{Kind, Proxy};
 use testkit::{Etcdctl, Server, own};
 
 use super::{
@@ -135,4 +136,18 @@ fn linked_directories_stay_in_place_and_a_restore_accepts_what_was_set_aside() {
     Etcdctl::offline(own::etcdutl()).ok(&restore);
     servers.iter().for_each(has_key);
     assert!(disks.path().join("member-disk/snap/db").exists());
+}
+
+#[test]
+fn a_gateway_repeats_a_request_that_reached_a_removed_member() {
+    let servers = form(3, &[]);
+    remove(&servers, 2);
+    log_line(&servers[2], &["stays idle"]);
+    let endpoints = [servers[2].endpoint(), servers[0].endpoint()];
+    let gateway = Proxy::start(&own::etcd(), Kind::Gateway, &endpoints, &[]);
+    for _ in 0..4 {
+        let response = testkit::web::get(&gateway.endpoint(), "/version");
+        assert_eq!(response.status, 200);
+    }
+    gateway.wait_for_log("deactivated endpoint");
 }

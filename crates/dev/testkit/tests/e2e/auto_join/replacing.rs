@@ -8,7 +8,8 @@ use testkit::raw::http as raw_http;
 use testkit::{Server, own};
 
 use super::{
-    Site, TIMEOUT, WAITING, etcdctl, eventually, form, has_key, log_line, members, retry, wipe,
+    Site, TIMEOUT, WAITING, assert_alive_and_unready, etcdctl, eventually, form, has_key, log_line,
+    members, retry, wipe,
 };
 
 #[test]
@@ -329,4 +330,26 @@ fn a_volume_that_returns_after_a_failed_mount_joins_again_although_it_starts_fir
     assert!(dir.join(format!("member.removed-{old_id}")).exists());
     assert_eq!(members(&servers[2]).len(), 3);
     assert_eq!(servers[2].stop().signal(), Some(15));
+}
+
+#[test]
+fn a_joiner_serves_no_clients_until_it_is_promoted() {
+    let mut site = Site::new(2, "http");
+    let mut first = site.spawn(0, &[&site.list(1)]);
+    retry(&first, &["put", "k", "v"]);
+    // The joiner exits after its admission, and then finds no member that would promote it.
+    let incompatible = "--act-as-release=3.4";
+    log_line(&first, &["cluster version is updated"]);
+    let mut second = site.spawn(1, &[incompatible]);
+    second.wait_exit(TIMEOUT).unwrap();
+    first.remove_arg("--auto-join");
+    first.respawn();
+    second.remove_arg(incompatible);
+    second.respawn();
+    log_line(&second, &["published local member"]);
+    log_line(&second, &["serving peer traffic"]);
+    assert_alive_and_unready(&second);
+    first.add_arg("--auto-join");
+    first.respawn();
+    has_key(&second);
 }
