@@ -54,6 +54,25 @@ impl Drop for PartialFile<'_> {
     }
 }
 
+/// Fails if a rename to `path` would replace a special file, or the database of a running member.
+fn check_replaceable(path: &Path) -> Result<(), Error> {
+    let is_locked = |file: Arc<dyn File>| {
+        let locked = file.try_lock(LockKind::FlockShared);
+        locked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+    };
+    let problem = if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+        "is not a regular file"
+    } else if disk::RealFs
+        .open(path, OpenOptions::read())
+        .is_ok_and(is_locked)
+    {
+        "is locked by another process; is etcd running on it?"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Other(format!("{} {problem}", path.display())))
+}
+
 impl Backups<'_> {
     /// Writes a snapshot, as `etcdctl snapshot save` does.
     pub fn restore_snapshot(
@@ -64,13 +83,7 @@ impl Backups<'_> {
     ) -> Result<Outcome, Error> {
         let at = self.select(&[target])?;
         let moment = self.moment(at, target)?;
-        // The final rename would replace a device or other special file.
-        if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-            return Err(Error::Other(format!(
-                "{} is not a regular file",
-                path.display()
-            )));
-        }
+        check_replaceable(path)?;
         let (fs, mut name) = (disk::for_file(path), path.as_os_str().to_owned());
         name.push(".part");
         let part = PathBuf::from(name);
@@ -97,6 +110,8 @@ impl Backups<'_> {
             .and_then(|()| file.sync_all())
             .map_err(Error::file("write", &part))?;
         self.interrupt.check()?;
+        // A member may have started meanwhile.
+        check_replaceable(path)?;
         fs.rename(&part, path)
             .map_err(Error::file("rename", path))?;
         partial.path = None;
@@ -123,7 +138,7 @@ impl Backups<'_> {
         let (fs, log) = (dirs.file_system_to_create(), wal::Options::for_tools());
         let (interrupt, history) = (self.interrupt, self.histories[at].id);
         let marker = Marker::restored_from(&self.url, moment.manifest());
-        let outcome = options.run_with(&fs, log, other_files, interrupt, |path| {
+        options.run_with(&fs, log, other_files, interrupt, |path| {
             let file = fs
                 .open(path, OpenOptions::create())
                 .map_err(Error::file("open", path))?;
@@ -136,15 +151,10 @@ impl Backups<'_> {
                     "/{history}/{}/{}",
                     outcome.restored.fingerprint, outcome.bump
                 ),
+                backup_history: Some(marker.encode()),
             };
             Ok((filled, outcome))
-        })?;
-        // It only concerns the next history, so the directory is complete without it.
-        let name = data_dir::Marker::BackupHistory;
-        if let Err(error) = dirs.write_marker(fs.as_ref(), name, &marker.encode()) {
-            tracing::warn!(%error, "failed to record the restored history");
-        }
-        Ok(outcome)
+        })
     }
 
     /// Writes the database of `moment`. If its full copy is corrupt, an earlier one is used.

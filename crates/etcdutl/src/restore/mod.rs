@@ -13,7 +13,7 @@ use api::etcdserverpb::Metadata;
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
-use data_dir::{DataDir, OtherFiles, Stage};
+use data_dir::{DataDir, Marker, OtherFiles, Stage};
 use disk::Fs;
 use go_compat::{Url, parse_url_list};
 use membership::{InitialCluster, Member, Membership};
@@ -50,9 +50,11 @@ pub(crate) struct Filled {
     pub is_verified: bool,
     /// Added to its last revision, which is then marked as compacted; 0 does neither.
     pub bump: u64,
-    /// Appended to the token of a cluster of several members. If it describes the data, members
-    /// that were restored differently get different cluster IDs, and reject each other.
+    /// Appended to the cluster's token. If it describes the data, members that were restored
+    /// differently get different cluster IDs, and reject each other.
     pub token_suffix: String,
+    /// The content of the `backup-history` marker, if the data comes from a backup.
+    pub backup_history: Option<Vec<u8>>,
 }
 
 /// The initial configuration of the new cluster.
@@ -87,6 +89,7 @@ impl Restore {
                 is_verified: digest == copy::Digest::Verified,
                 bump: self.bump_revision,
                 token_suffix: String::new(),
+                backup_history: None,
             };
             Ok((filled, ()))
         })
@@ -102,11 +105,20 @@ impl Restore {
         fill: impl FnOnce(&Path) -> Result<(Filled, T), Error>,
     ) -> Result<T, Error> {
         let mut new_cluster = self.validate_cluster("")?;
-        let stage = Stage::begin(fs.as_ref(), &self.dirs(), other_files)?;
+        let mut stage = Stage::begin(fs.as_ref(), &self.dirs(), other_files)?;
         self.log("restoring snapshot");
         let (filled, result) = fill(&stage.staged().db())?;
-        if !filled.token_suffix.is_empty() && new_cluster.members.len() > 1 {
-            new_cluster = self.validate_cluster(&filled.token_suffix)?;
+        if !filled.token_suffix.is_empty() {
+            // A sole member need not agree with another run. Its ID is new even for the same data,
+            // because the members that joined an earlier restore have a different log.
+            let suffix = match new_cluster.members.len() {
+                1 => format!("{}/{}", filled.token_suffix, crate::clock::now()),
+                _ => filled.token_suffix,
+            };
+            new_cluster = self.validate_cluster(&suffix)?;
+        }
+        if let Some(content) = filled.backup_history {
+            stage.add_marker(Marker::BackupHistory, content);
         }
         let position = WalSnapshot {
             index: new_cluster.members.len() as u64,

@@ -36,6 +36,8 @@ pub struct Stage<'f> {
     wal: Placement,
     /// The markers of deleted data that the destination still has.
     stale: Vec<Marker>,
+    /// The markers of the new data, with their content.
+    markers: Vec<(Marker, Vec<u8>)>,
 }
 
 /// How one target gets from its staging directory to its final place.
@@ -115,6 +117,7 @@ impl<'f> Stage<'f> {
             snap,
             wal,
             stale,
+            markers: Vec::new(),
         };
         for (staging, _) in &stage.locked {
             clear(fs, staging).map_err(Error::file("remove", staging))?;
@@ -129,12 +132,30 @@ impl<'f> Stage<'f> {
         &self.layout
     }
 
-    /// Publishes the staged files durably. After an error nothing is published.
+    /// Adds a marker that is in place whenever the data is. A waiting member starts at once.
+    pub fn add_marker(&mut self, marker: Marker, content: Vec<u8>) {
+        self.markers.push((marker, content));
+    }
+
+    /// Writes the markers into the staged `member` directory, or else into the existing one. If the
+    /// data never follows, the next restore discards them.
+    fn write_markers(&self) -> Result<(), Error> {
+        let target = &self.destination.dirs;
+        let is_staged = (self.snap.missing.as_ref()).is_some_and(|dir| *dir != target.snap);
+        let dirs = if is_staged { &self.layout } else { target };
+        self.markers.iter().try_for_each(|(marker, content)| {
+            dirs.write_marker(self.fs, *marker, content)
+                .map_err(Error::file("write", &dirs.marker(*marker)))
+        })
+    }
+
+    /// Publishes the staged files durably. After an error no data is published.
     pub fn finish(mut self) -> Result<(), Error> {
         sync(self.fs, &self.layout.snap)?;
         for marker in &self.stale {
             self.destination.dirs.discard_marker(self.fs, *marker)?;
         }
+        self.write_markers()?;
         let mut renames = Vec::new();
         if self.wal.staging != self.snap.staging {
             let marker = self.snap.staging.join(MARKER);

@@ -148,9 +148,17 @@ fn copies_from_before_and_after_a_restore_are_not_compared() {
     back_up(&server, &[]);
     server.stop();
     let old = server.data_dir().to_str().unwrap();
+    // Earlier releases restored a sole member with both its old cluster ID and the marker.
+    backup.run("restore", &["--output=s.db"]).ok();
+    backup.run("restore", &["--data-dir=marked"]).ok();
+    let restore =
+        "snapshot restore s.db --data-dir=new --bump-revision=1000000000 --mark-compacted";
     backup
-        .run("restore", &[&IDENTITY[..], &["--data-dir=new"]].concat())
+        .etcdutl()
+        .run(restore.split(' ').chain(IDENTITY))
         .ok();
+    let marker = |dir| backup.path(dir).join("member/backup-history");
+    std::fs::copy(marker("marked"), marker("new")).unwrap();
     let mut restored = Server::builder(own::etcd())
         .data_dir(backup.path("new"))
         .start()
@@ -168,7 +176,7 @@ fn copies_from_before_and_after_a_restore_are_not_compared() {
     };
     fails("new was restored from history");
     // As after `snapshot restore`.
-    std::fs::remove_file(backup.path("new/member/backup-history")).unwrap();
+    std::fs::remove_file(marker("new")).unwrap();
     fails("has revision 9 at entry");
 }
 
