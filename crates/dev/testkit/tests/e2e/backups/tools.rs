@@ -148,8 +148,11 @@ async fn history_and_diff_bring_a_prefix_back() {
         .ok();
     shell(&script, &server);
     assert_eq!([dump(), value(&server, "other")], [before, String::new()]);
-    // A second run overwrites nothing that has changed since, and exits with an error.
+    // A second run overwrites nothing that has changed since, and fails only if a key is missing.
     put(&server, &["app/plain", "newer"]);
+    assert_eq!(shell(&script, &server), "FAILURE\n".repeat(4));
+    assert_eq!(value(&server, "app/plain"), "newer");
+    ctl(&server).ok(&["del", "app/rewritten"]);
     let output = shell(&format!("(\n{script}) || echo status $?"), &server);
     assert_eq!(output, "FAILURE\n".repeat(4) + "status 1\n");
 }

@@ -9,12 +9,21 @@ use go_compat::quote_bytes;
 pub(super) const NAMESPACE_ADVICE: &str =
     "# Stop the controller manager and this namespace's operators before you run this script.";
 
+/// `report` reads the output of a transaction. After `FAILURE`, that has the key if it exists. `tr`
+/// replaces the bytes that a shell variable cannot hold.
 const PREAMBLE: &str = r#"unset ETCDCTL_WRITE_OUT
 failed=0
-fail() { echo FAILURE; printf 'Not written: %s\n' "$1" >&2; failed=1; }
+report() {
+  case $(LC_ALL=C tr -c 'A-Z\n' '[x*]') in
+    SUCCESS*) echo SUCCESS ;;
+    FAILURE?*) echo FAILURE; printf 'Not overwritten: %s\n' "$1" >&2 ;;
+    *) echo FAILURE; printf 'Not written: %s\n' "$1" >&2; return 1 ;;
+  esac
+}
 "#;
 
-/// Prints a script that names each key that it could not write, and then fails. It writes no object
+/// Prints a script that names each key that it did not write. It fails if a request fails or a key
+/// stays missing, but not if a key was written since, as by its own first run. It writes no object
 /// unless `namespace_key` exists, because nothing would ever delete that object.
 pub(super) fn print<'a>(
     out: &mut impl Write,
@@ -24,7 +33,7 @@ pub(super) fn print<'a>(
     out.write_all(PREAMBLE.as_bytes())?;
     for difference in keys {
         let name = quote_bytes(&difference.key).replace('\'', r"'\''");
-        let pipeline = format!(" | grep -x SUCCESS || fail '{name}'");
+        let pipeline = format!(" | report '{name}' || failed=1");
         let condition = namespace_key
             .filter(|key| *key != difference.key)
             .map(|key| format!("mod({}) > \"0\"\n", quote_bytes(key)));
@@ -53,7 +62,7 @@ fn print_command(
     let lease = (id != 0).then(|| format!("--lease={sign}{id:x} "));
     writeln!(
         out,
-        "etcdctl txn <<'END'{pipeline}\nmod({key}) = \"{}\"\n{condition}\nput {}-- {key} {value}\n\n\nEND",
+        "etcdctl txn <<'END'{pipeline}\nmod({key}) = \"{}\"\n{condition}\nput {}-- {key} {value}\n\nget --keys-only -- {key}\n\nEND",
         difference.revision_after,
         lease.unwrap_or_default()
     )
