@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use backup::History;
-use backup::store::Store;
+use backup::store::{Location, Store, require_mounted};
 use bootstrap::DataDir;
 use config::{ClusterState, Config};
 use disk::Fs;
@@ -82,7 +82,7 @@ impl Objections {
             self.next_listing = Some(now + LISTING_INTERVAL * config.election_timeout);
         }
         if self.pending.is_none() && self.next_listing.is_none_or(|due| now >= due) {
-            self.pending = start_listing(store, runtime);
+            self.pending = start_listing(store, &config.backup.url, runtime);
         }
         match &self.listing {
             None => Some(Objection::pending("it has not read its backup store yet")),
@@ -100,15 +100,36 @@ impl Objections {
 
 /// Lists the store on a thread, and returns the slot for the result. Returns `None` if no thread
 /// can be started.
-fn start_listing(store: BackupStore, runtime: &dyn Runtime) -> Option<Arc<Mutex<Option<Listing>>>> {
+fn start_listing(
+    store: BackupStore,
+    url: &str,
+    runtime: &dyn Runtime,
+) -> Option<Arc<Mutex<Option<Listing>>>> {
     let slot = Arc::new(Mutex::new(None));
     let result = Arc::clone(&slot);
+    let dir = Location::parse(url).ok().and_then(Location::into_directory);
     let list = move || {
-        let exists = History::exists(store.as_ref()).map_err(|error| error.to_string());
+        let exists = has_backups(store.as_ref(), dir.as_deref()).map_err(|error| error.to_string());
         *result.lock() = Some(exists);
     };
     runtime.spawn_blocking("backup", Box::new(list)).ok()?;
     Some(slot)
+}
+
+/// Returns whether `store` holds a history. `dir` is its directory, if it has one.
+fn has_backups(store: &dyn Store, dir: Option<&Path>) -> Result<bool, backup::Error> {
+    // The listing would create the directory on the wrong volume.
+    dir.map(require_mounted).transpose()?;
+    let missing = dir.filter(|dir| !dir.exists());
+    let exists = History::exists(store)?;
+    // The first start of a new cluster looks the same, so this is no reason to object.
+    if let Some(dir) = missing.filter(|_| !exists) {
+        tracing::warn!(
+            path = %dir.display(),
+            "created the missing backup directory; unless the cluster is new, its volume is not mounted"
+        );
+    }
+    Ok(exists)
 }
 
 /// Returns the command that restores the latest backup as a single-member cluster, which the other

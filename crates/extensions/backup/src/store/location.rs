@@ -93,11 +93,23 @@ impl Location {
         Ok(Self(Place::Directory(text.into())))
     }
 
-    /// Returns the store. Nothing is read or contacted until it is used.
+    /// Returns the directory, unless this is a bucket.
+    pub fn into_directory(self) -> Option<PathBuf> {
+        match self.0 {
+            Place::Directory(path) => Some(path),
+            Place::Bucket(_) => None,
+        }
+    }
+
+    /// Returns the store, which is not read or contacted until it is used.
     pub fn open(&self, options: OpenOptions<'_>) -> Arc<dyn Store> {
         match &self.0 {
             Place::Directory(path) => {
-                let fs = Arc::new(disk::RealFs);
+                // After a start as root, the member's own user must be able to continue.
+                let fs = match options.data_dir {
+                    Some(data_dir) => disk::for_member(data_dir, options.wal_dir),
+                    None => Arc::new(disk::RealFs),
+                };
                 Arc::new(Directory::new(fs, path, options.data_dir).with_wal_dir(options.wal_dir))
             }
             #[cfg(feature = "s3")]

@@ -229,3 +229,45 @@ fn root_can_run_the_logged_restore_for_another_user() {
     follow_logged_restore(&scratch, member("data").arg("--auto-join").spawn());
     assert_owned_by_nobody(&scratch.path("data"));
 }
+
+#[test]
+fn a_restore_never_publishes_data_without_its_marker() {
+    let backup = Backup::directory();
+    back_up(&with_key(backup.member()), &[]);
+    let obstacle = backup.path("d/member/backup-history.tmp");
+    fs::create_dir_all(&obstacle).unwrap();
+    backup.fails("restore", &["--data-dir=d"], "backup-history");
+    assert!(!backup.path("d/member/snap/db").exists());
+    fs::remove_dir(obstacle).unwrap();
+    for (dir, existing) in [("a", ""), ("b", "b"), ("c", "c/member/snap"), ("d", "")] {
+        fs::create_dir_all(backup.path(existing)).unwrap();
+        backup.run("restore", &["--data-dir", dir]).ok();
+        assert!(backup.path(dir).join("member/backup-history").exists());
+    }
+}
+
+#[test]
+fn a_restore_does_not_replace_the_database_of_a_running_member() {
+    let backup = Backup::directory();
+    let server = with_key(backup.member().data_dir(backup.path("data")));
+    back_up(&server, &[]);
+    backup.fails(
+        "restore",
+        &["--output=data/member/snap/db"],
+        "is etcd running",
+    );
+}
+
+#[test]
+fn backups_that_root_writes_belong_to_the_user_of_the_data_directory() {
+    testkit::need!(testkit::root::require());
+    let backup = Backup::directory();
+    fs::create_dir(backup.path("data")).unwrap();
+    if chown(backup.path("data"), Some(NOBODY), Some(NOBODY)).is_err() {
+        return skip::report(&Skip::new("needs root"));
+    }
+    let mut server = with_key(backup.member().data_dir(backup.path("data")));
+    back_up(&server, &[]);
+    server.stop();
+    assert_owned_by_nobody(&backup.path("backups"));
+}
