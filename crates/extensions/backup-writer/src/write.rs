@@ -42,6 +42,8 @@ struct Driver {
     round_started: Option<Duration>,
     /// The last request that the round in progress satisfies.
     round_request: u64,
+    /// The last request whose changes are uploaded.
+    saved_request: u64,
     consecutive_failures: u32,
     next_warning: Duration,
 }
@@ -53,6 +55,7 @@ struct WriterState {
     can_begin: bool,
     needs_round: bool,
     was_copying: bool,
+    audited_request: u64,
     progress: Progress,
 }
 
@@ -63,6 +66,7 @@ impl WriterState {
             can_begin: writer.can_begin(),
             needs_round: writer.needs_round(),
             was_copying: writer.was_copying(),
+            audited_request: writer.audited_request(),
             progress: writer.progress(),
         }
     }
@@ -95,6 +99,7 @@ pub(super) async fn run(backups: Arc<Backups>) {
         has_just_saved: false,
         round_started: None,
         round_request: 0,
+        saved_request: 0,
         consecutive_failures: 0,
         next_warning: Duration::ZERO,
     };
@@ -162,6 +167,7 @@ impl Driver {
             let _ = self.call(resign).await;
             (self.next_round, self.consecutive_failures) = (Duration::ZERO, 0);
             self.round_request = self.backups.shared().status.completed;
+            self.saved_request = self.round_request;
         }
         self.peer_wait.check(&self.backups).await;
         self.rest(self.backups.wake.notified()).await;
@@ -171,7 +177,7 @@ impl Driver {
         let now = self.member.now();
         let (request, is_forced, wants_full, is_closing) = {
             let shared = self.backups.shared();
-            let is_requested = shared.status.requested > shared.status.completed;
+            let is_requested = shared.status.requested > self.saved_request;
             let is_forced = is_requested && !shared.is_closing;
             (
                 shared.status.requested,
@@ -204,7 +210,13 @@ impl Driver {
             wants_full,
             suspects: self.backups.shared().suspects.iter().copied().collect(),
         };
-        let outcome = self.call(move |writer| writer.begin(&round)).await;
+        let begin = move |writer: &mut Writer| {
+            if is_forced {
+                writer.request_audit(request);
+            }
+            writer.begin(&round)
+        };
+        let outcome = self.call(begin).await;
         self.conclude(outcome, lineage).await;
     }
 
@@ -266,7 +278,7 @@ impl Driver {
 
     async fn conclude(&mut self, outcome: Result<Outcome, Error>, lineage: Lineage) {
         match outcome {
-            Ok(Outcome::Working) => return,
+            Ok(Outcome::Working) => return self.complete_requests(),
             Ok(Outcome::Saved) => return self.saved(lineage).await,
             Ok(Outcome::Yielded(reason)) => {
                 self.member.metrics.backup.failures.inc();
@@ -311,14 +323,27 @@ impl Driver {
         (self.next_warning, self.has_just_saved) = (Duration::ZERO, true);
         let mut shared = self.backups.shared();
         shared.saved_at = shared.saved_at.max(self.round_started);
-        // A request also waits for the audit of an adopted chain, which ends with another round.
-        let is_audited = self.state.progress.full.is_some();
-        if self.round_started.is_some() && is_audited || shared.is_closing {
+        if self.round_started.is_some() {
+            self.saved_request = self.round_request;
+        }
+        if shared.is_closing {
             shared.status.completed = self.round_request;
         }
         shared.status.error.clear();
         shared.failing_until = Duration::ZERO;
         shared.watchdog.reset(self.member.now());
+        drop(shared);
+        self.complete_requests();
+    }
+
+    /// Completes the requests whose changes are uploaded, once an audit has found the rest of the
+    /// chain. Its files may have been deleted since the periodic audit.
+    fn complete_requests(&self) {
+        if self.state.progress.full.is_some() {
+            let request = self.saved_request.min(self.state.audited_request);
+            let status = &mut self.backups.shared().status;
+            status.completed = status.completed.max(request);
+        }
     }
 
     fn failed(&mut self, error: &Error) {

@@ -1,11 +1,12 @@
 //! Encryption in the age format. The writer has only public keys.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::Error;
+use crate::{Error, Id};
 
 /// The start of a public key. Any other value of the flag is the path of a file with public keys.
 const PUBLIC_KEY_PREFIX: &str = "age1";
@@ -16,48 +17,65 @@ const UNSUPPORTED: &str = "this build does not support backup encryption";
 
 /// The public keys to which pieces are encrypted. Without any, pieces are not encrypted.
 #[derive(Default)]
-pub struct Recipients(Vec<keys::Public>);
+pub struct Recipients {
+    keys: Vec<keys::Public>,
+    /// The same keys as text.
+    texts: BTreeSet<String>,
+}
 
 impl Recipients {
     /// Checks what can be checked without reading a file.
     pub fn validate(values: &[String]) -> Result<(), Error> {
-        let keys = values.iter().filter(|value| is_key(value));
-        let keys = keys.map(|key| public_key(key, "--backup-encryption-recipient"));
-        Self(keys.collect::<Result<_, _>>()?)
-            .encrypt(Vec::new())
-            .map(drop)
+        let keys: Vec<String> = values
+            .iter()
+            .filter(|value| is_key(value))
+            .cloned()
+            .collect();
+        Self::load(&keys)?.encrypt(Vec::new()).map(drop)
     }
 
     /// Parses public keys, and reads the files with one key per line that other values name.
     pub fn load(values: &[String]) -> Result<Self, Error> {
-        let mut all = Vec::new();
+        let mut all = Self::default();
         for value in values {
             if is_key(value) {
-                all.push(public_key(value, "--backup-encryption-recipient")?);
+                all.add(value, "--backup-encryption-recipient")?;
                 continue;
             }
-            let (text, before) = (read_key_file(Path::new(value))?, all.len());
+            let (text, before) = (read_key_file(Path::new(value))?, all.keys.len());
             for line in key_lines(&text) {
-                all.push(public_key(line, value)?);
+                all.add(line, value)?;
             }
             // Otherwise the backups would silently be in the clear.
-            if all.len() == before {
+            if all.keys.len() == before {
                 return Err(Error::Config(format!("{value} contains no public key")));
             }
         }
-        Ok(Self(all))
+        Ok(all)
+    }
+
+    fn add(&mut self, text: &str, source: &str) -> Result<(), Error> {
+        self.keys.push(public_key(text, source)?);
+        self.texts.insert(text.to_owned());
+        Ok(())
+    }
+
+    /// Returns a hash of the keys that does not depend on their order, or `None` without keys.
+    pub(crate) fn id(&self) -> Option<Id> {
+        let texts: Vec<&[u8]> = self.texts.iter().map(String::as_bytes).collect();
+        (!self.is_empty()).then(|| Id::of(&texts))
     }
 
     /// Returns whether pieces stay unencrypted.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.keys.is_empty()
     }
 
     pub(crate) fn encrypt(&self, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
         if self.is_empty() {
             return Ok(plain);
         }
-        keys::encrypt(&self.0, &plain)
+        keys::encrypt(&self.keys, &plain)
     }
 }
 
@@ -105,7 +123,7 @@ impl Identities {
 
 impl fmt::Debug for Recipients {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} recipients", self.0.len())
+        write!(f, "{} recipients", self.keys.len())
     }
 }
 

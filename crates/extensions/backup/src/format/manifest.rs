@@ -73,7 +73,19 @@ pub struct Manifest {
     pub witnesses: Vec<Option<Id>>,
     /// Whether the pieces are encrypted.
     pub encrypted: bool,
+    /// Absent without encryption, and in the manifests of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) recipients: Option<RecipientSet>,
     pub(crate) pieces: Vec<Piece>,
+}
+
+/// The public keys to which a backup is encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RecipientSet {
+    /// The hash of the keys.
+    pub id: Id,
+    /// The sequence number from which all predecessors have the same keys.
+    pub since: u64,
 }
 
 /// What a piece holds.

@@ -11,7 +11,7 @@ mod time;
 pub(crate) use dating::CLOCK_TOLERANCE_MICROS;
 pub use dating::{ClockReading, Dating};
 pub use id::{Digest, Id};
-pub(crate) use manifest::{Content, MAX_MANIFEST_BYTES, Piece};
+pub(crate) use manifest::{Content, MAX_MANIFEST_BYTES, Piece, RecipientSet};
 pub use manifest::{FORMAT, Manifest, Origin, Point};
 pub use name::{Kind, Name};
 pub(crate) use name::{

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::Lineage;
 use super::trace::{Base, Trace};
 use super::witness::{Capture, Relation};
+use crate::format::RecipientSet;
 use crate::store::Store;
 use crate::{ClockReading, Digest, Error, History, Kind, Manifest, Name, Origin, Point, format};
 
@@ -17,6 +18,7 @@ pub(super) struct Head {
     pub name: Name,
     pub end: Point,
     pub clock: ClockReading,
+    pub recipients: Option<RecipientSet>,
 }
 
 /// The result of comparing a history with the member's database.
@@ -170,6 +172,7 @@ impl Chain {
             name: *tip,
             end: manifest.map(|manifest| manifest.end).unwrap_or_default(),
             clock: manifest.map_or(unknown_clock, |manifest| manifest.dating().clock),
+            recipients: manifest.and_then(|manifest| manifest.recipients),
         });
         let recent = history
             .entries
@@ -205,8 +208,13 @@ impl Chain {
             (self.has_damaged_copy, self.needs_key) = (false, manifest.encrypted);
         }
         if name.kind != Kind::Full {
-            let (end, clock) = (manifest.end, manifest.dating().clock);
-            (self.head, self.is_adopted) = (Some(Head { name, end, clock }), false);
+            let head = Head {
+                name,
+                end: manifest.end,
+                clock: manifest.dating().clock,
+                recipients: manifest.recipients,
+            };
+            (self.head, self.is_adopted) = (Some(head), false);
             (self.is_encrypted, self.origin) = (Some(manifest.encrypted), manifest.origin);
             self.recent.clear();
         }

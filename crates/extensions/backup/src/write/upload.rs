@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use backend::View;
 use bytes::Bytes;
@@ -30,7 +31,7 @@ pub(super) enum Step {
 pub(super) struct Upload {
     /// Its manifest, with the pieces so far.
     pub manifest: Manifest,
-    recipients: Recipients,
+    recipients: Arc<Recipients>,
     /// The encoded state records that are in no piece yet.
     state: VecDeque<Bytes>,
     /// The last key record that is in a piece.
@@ -60,7 +61,7 @@ impl Upload {
     /// Prepares the upload of `state` and of the key records after revision `after`.
     pub fn new(
         manifest: Manifest,
-        recipients: Recipients,
+        recipients: Arc<Recipients>,
         state: Vec<Bytes>,
         after: i64,
         times: Vec<(i64, Time)>,

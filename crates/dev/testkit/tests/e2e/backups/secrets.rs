@@ -73,7 +73,7 @@ fn the_server_encrypts_with_a_public_key_and_age_opens_the_files() {
     backup.fails("restore", &["--output=out.db"], "--identity");
     backup.fails(
         "restore",
-        &["--output=out.db", "--identity=second.key"],
+        &["--output=out.db", "--identity=first.key"],
         "wrong key",
     );
     backup.fails(
@@ -350,4 +350,34 @@ fn a_signal_interrupts_a_restore_that_waits_for_its_store() {
     let status = child.wait_with_output().unwrap().status;
     assert_eq!(testkit::etcdctl::code(status), 130);
     assert_eq!(std::fs::read_dir(backup.path("")).unwrap().count(), 0);
+}
+
+#[test]
+fn enabling_encryption_and_rotating_the_key_each_cause_one_full_copy() {
+    let keygen = Etcdctl::offline(need!(s3::tool("age", "age-keygen")));
+    let backup = Backup::directory();
+    let path = |name| backup.path(name).display().to_string();
+    let mut server = backup.member().start().unwrap();
+    ctl(&server).ok(&["put", "k", "v"]);
+    back_up(&server, &[]);
+    server.add_arg(&format!("--backup-encryption-recipient={}", path("public")));
+    server.restart().unwrap();
+    for (key, copies) in [("first.key", 1.0), ("second.key", 2.0)] {
+        let earlier = backup.files("/data/");
+        keygen.ok(&["-o", &path(key)]);
+        std::fs::write(path("public"), keygen.ok(&["-y", &path(key)])).unwrap();
+        wait_for_metric(&server, "stele_backup_full_copies_total", |count| {
+            count >= copies
+        });
+        for file in earlier {
+            std::fs::remove_file(file).unwrap();
+        }
+        backup
+            .run("restore", &["--output=out.db", "--identity", key])
+            .ok();
+    }
+    server.restart().unwrap();
+    back_up(&server, &[]);
+    assert_eq!(back_up(&server, &[])["gaps"], 0);
+    assert_eq!(backup.files("-full-").len(), 2);
 }

@@ -319,3 +319,19 @@ fn the_time_of_a_deleted_history_is_not_taken_from_its_ancestor() {
     let flags = ["--to-time", time, "--output=out.db"];
     backup.fails("restore", &flags, "no history has that moment");
 }
+
+#[test]
+fn backup_now_replaces_a_chain_whose_files_were_deleted() {
+    let backup = Backup::directory();
+    let server = backup.member().arg("--backup-interval=1h").start().unwrap();
+    back_up(&server, &[]);
+    for (part, gaps) in [("-start-", 1), ("/data/", 2)] {
+        ctl(&server).ok(&["put", "k", "v"]);
+        back_up(&server, &[]);
+        for file in backup.files(part) {
+            std::fs::remove_file(file).unwrap();
+        }
+        assert_eq!(back_up(&server, &[])["gaps"], gaps);
+        backup.run("restore", &["--output=out.db"]).ok();
+    }
+}

@@ -30,6 +30,8 @@ struct Audit {
     /// The first manifests of the chain from there on, oldest first.
     samples: VecDeque<Name>,
     may_prune: bool,
+    /// The number of the last request before it began.
+    request: u64,
     /// The duration of its listings.
     took: Duration,
 }
@@ -46,11 +48,21 @@ pub(super) struct Audits {
     current: Option<Audit>,
     failed_traces: u32,
     window: Window,
+    /// The number of the last request for an audit.
+    requested: u64,
+    /// The number of the last request after which a whole audit has run.
+    completed: u64,
 }
 
 impl Audits {
     pub fn is_busy(&self) -> bool {
         self.current.is_some()
+    }
+
+    /// Returns whether a request waits while no audit runs. A request never restarts an audit,
+    /// because frequent requests would then keep all from completing.
+    pub fn should_begin_for_request(&self) -> bool {
+        self.requested > self.completed && !self.is_busy()
     }
 
     /// Returns whether the listing of the chain keeps failing.
@@ -65,6 +77,16 @@ impl Audits {
 }
 
 impl Writer {
+    /// Asks for an audit that begins after this call, unless `request` is not a new number.
+    pub fn request_audit(&mut self, request: u64) {
+        self.audits.requested = self.audits.requested.max(request);
+    }
+
+    /// Returns the number of the last request whose audit is reflected in [`Writer::progress`].
+    pub fn audited_request(&self) -> u64 {
+        self.audits.completed
+    }
+
     /// Forgets the results of all listings.
     pub(super) fn invalidate_audit(&mut self) {
         (self.audits.is_own, self.audits.has_newer_format) = (false, false);
@@ -96,7 +118,7 @@ impl Writer {
         };
         if !matches!(verdict, Ok(Verdict::Own)) {
             self.invalidate_audit();
-        } else if self.is_audit_due() {
+        } else if self.is_audit_due() || self.audits.should_begin_for_request() {
             let head = self.chain.head.map(|head| head.name);
             self.begin_audit(round.lineage.history, head, round.is_current);
         }
@@ -160,6 +182,7 @@ impl Writer {
             sample_from: self.upkeep.next_sampled(self.chain.base.copy()),
             samples: VecDeque::new(),
             may_prune,
+            request: self.audits.requested,
             took: Duration::ZERO,
         });
     }
@@ -200,6 +223,10 @@ impl Writer {
     }
 
     fn audit_failed(&mut self, error: Error, took: Duration) -> Result<(), Error> {
+        // A request must not rely on an earlier audit.
+        if self.audits.requested > self.audits.completed && self.chain.base != Base::Missing {
+            self.chain.base = Base::Untraced;
+        }
         match error {
             Error::NewerFormat { .. } => {
                 self.invalidate_audit();
@@ -220,7 +247,7 @@ impl Writer {
 
     fn finish_audit(&mut self, audit: Audit) {
         self.schedule_audit(audit.took);
-        self.audits.failed_traces = 0;
+        (self.audits.failed_traces, self.audits.completed) = (0, audit.request);
         let (chain, head, base) = (&mut self.chain, audit.head, audit.trace.base.copy());
         // A start stays due, because the database may lack the records after the head.
         if chain.base != Base::Missing {

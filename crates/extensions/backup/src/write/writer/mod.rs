@@ -20,6 +20,7 @@ use super::trace::Base;
 use super::upload::{self, Upload};
 use super::witness::Capture;
 use super::{Clock, Ids, Journal, Lineage, Settings};
+use crate::format::RecipientSet;
 use crate::store::{Cancel, Store};
 use crate::{Error, History, Point, Time};
 
@@ -179,9 +180,9 @@ impl Writer {
         self.audits.is_busy() || self.upkeep.pruner.is_busy()
     }
 
-    /// Returns whether an audit has a result that should not wait for the next interval.
+    /// Returns whether an audit, or its result, should not wait for the next interval.
     pub fn needs_round(&self) -> bool {
-        self.needs_round
+        self.needs_round || self.audits.should_begin_for_request()
     }
 
     /// Returns whether the last round is over. A full copy may still be in progress.
@@ -305,13 +306,22 @@ impl Writer {
                     .error(self.parts.journal.clocks().read().0)
                     .is_zero()
                 && self.chain.is_encrypted == Some(self.parts.settings.encrypts())
+                && !self.has_new_recipients(head)
+                && !self.is_copy_due(round, head.recipients)
         };
         let is_restorable =
             self.chain.base != Base::Missing && self.chain.head.is_some_and(is_saved);
-        is_restorable && !round.is_forced && !self.is_copy_due(round)
+        is_restorable && !round.is_forced
     }
 
-    fn is_copy_due(&self, round: &Round) -> bool {
+    /// Returns whether the keys have changed since `head`. The next upload reports an unreadable file.
+    fn has_new_recipients(&self, head: Head) -> bool {
+        let earlier = head.recipients.map(|set| set.id);
+        self.recipients().is_ok_and(|now| now.id() != earlier)
+    }
+
+    /// Returns whether an increment that is encrypted to `recipients` needs a full copy.
+    fn is_copy_due(&self, round: &Round, recipients: Option<RecipientSet>) -> bool {
         let (Some(head), None) = (self.chain.head, &self.copy) else {
             return false;
         };
@@ -330,9 +340,10 @@ impl Writer {
             .suspects
             .iter()
             .any(|id| self.chain.authors.contains(id));
-        // An operator who turns encryption off may have lost the key.
-        let needs_old_key = self.chain.needs_key && !settings.encrypts();
-        let is_unsound = is_tainted || self.chain.has_damaged_copy || needs_old_key;
+        // An operator who changes the keys may have lost the old one, or may delete the plaintext.
+        let has_other_keys =
+            recipients.map_or(self.chain.needs_key, |set| set.since > base.sequence);
+        let is_unsound = is_tainted || self.chain.has_damaged_copy || has_other_keys;
         round.wants_full || (is_old || is_long || is_unsound) && self.next_copy <= self.now()
     }
 

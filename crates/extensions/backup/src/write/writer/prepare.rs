@@ -1,10 +1,12 @@
 //! The preparation of uploads: their manifests, their state records and their pinned views.
 
+use std::sync::Arc;
+
 use backend::Bucket;
 
 use super::{Copy, Round, Writer};
-use crate::format::CLOCK_TOLERANCE_MICROS;
 use crate::format::record::Stamp;
+use crate::format::{CLOCK_TOLERANCE_MICROS, RecipientSet};
 use crate::write::Lineage;
 use crate::write::chain::Head;
 use crate::write::chunks::{Chunks, dump_state};
@@ -20,6 +22,7 @@ impl Writer {
         lineage: &Lineage,
         capture: &Capture,
         clock: ClockReading,
+        recipients: &Recipients,
     ) -> Result<Manifest, Error> {
         let head = self.chain.head.map(|head| head.name);
         let version = capture.view.get(Bucket::Meta, b"storageVersion")?;
@@ -27,13 +30,20 @@ impl Writer {
         let previous_time = head.map_or(Time::EPOCH, |head| head.time);
         let time = clock.time.max(previous_time.add_micros(1));
         let revision = capture.point.revision;
+        let sequence = head.map_or(1, |head| head.sequence + 1);
+        let earlier = self.chain.head.and_then(|head| head.recipients);
+        let recipients = recipients.id().map(|id| {
+            let unchanged = earlier.filter(|earlier| earlier.id == id);
+            let since = unchanged.map_or(sequence, |earlier| earlier.since.min(sequence));
+            RecipientSet { id, since }
+        });
         Ok(Manifest {
             format: FORMAT,
             kind,
             history: lineage.history,
             parent: lineage.parent,
             origin: head.map_or(Some(Origin { revision, time }), |_| self.chain.origin),
-            sequence: head.map_or(1, |head| head.sequence + 1),
+            sequence,
             previous: head.map(|head| head.id),
             upload: self.ids.id(),
             cluster: Id(self.parts.cluster),
@@ -49,19 +59,25 @@ impl Writer {
             storage_version: version.map(|version| String::from_utf8_lossy(&version).into_owned()),
             witnesses: capture.witnesses(&self.parts.source, lineage)?,
             encrypted: self.parts.settings.encrypts(),
+            recipients,
             pieces: Vec::new(),
         })
     }
 
-    fn recipients(&self) -> Result<Recipients, Error> {
-        Recipients::load(&self.parts.settings.recipients)
+    pub(super) fn recipients(&self) -> Result<Arc<Recipients>, Error> {
+        Recipients::load(&self.parts.settings.recipients).map(Arc::new)
     }
 
     /// Prepares the upload of all of `capture`, and pins it.
-    fn full_upload(&self, manifest: Manifest, capture: Capture) -> Result<Upload, Error> {
+    fn full_upload(
+        &self,
+        manifest: Manifest,
+        capture: Capture,
+        recipients: Arc<Recipients>,
+    ) -> Result<Upload, Error> {
         let mut state = Chunks::default();
         state.reset(end_stamp(&manifest, false), dump_state(&capture.view)?);
-        let upload = Upload::new(manifest, self.recipients()?, state.finish(), -1, Vec::new());
+        let upload = Upload::new(manifest, recipients, state.finish(), -1, Vec::new());
         self.parts.journal.set_copy(Some(capture.view));
         Ok(upload)
     }
@@ -75,13 +91,14 @@ impl Writer {
         {
             return Err(backoff.error.clone());
         }
+        let recipients = self.recipients()?;
         let capture = Capture::take(&self.parts.source)?;
         let (clock, _) = self.parts.journal.clocks().read();
         let (manifest, revision) = (
-            self.manifest(Kind::Start, &round.lineage, &capture, clock)?,
+            self.manifest(Kind::Start, &round.lineage, &capture, clock, &recipients)?,
             capture.point.revision,
         );
-        self.next = Some(self.full_upload(manifest, capture)?);
+        self.next = Some(self.full_upload(manifest, capture, recipients)?);
         self.parts.journal.uploaded(revision);
         Ok(())
     }
@@ -93,8 +110,15 @@ impl Writer {
         capture: Capture,
         head: Head,
     ) -> Result<(), Error> {
+        let recipients = self.recipients()?;
         let (clock, zero) = self.parts.journal.clocks().read();
-        let mut manifest = self.manifest(Kind::Increment, &round.lineage, &capture, clock)?;
+        let mut manifest = self.manifest(
+            Kind::Increment,
+            &round.lineage,
+            &capture,
+            clock,
+            &recipients,
+        )?;
         let mut extract = (self.parts.journal).extract(head.end, capture.point, zero)?;
         manifest.exact_from = extract.exact_from.unwrap_or(capture.point.revision);
         if extract.exact_from.is_none() || self.chain.is_adopted {
@@ -121,17 +145,17 @@ impl Writer {
         let state = extract.state.finish();
         let increment = Upload::new(
             manifest.clone(),
-            self.recipients()?,
+            Arc::clone(&recipients),
             state,
             head.end.revision,
             extract.times,
         );
-        if self.is_copy_due(round) {
+        if self.is_copy_due(round, manifest.recipients) {
             // Its predecessor is filled in once the increment has an ID.
             (manifest.kind, manifest.upload) = (Kind::Full, self.ids.id());
             (manifest.previous, manifest.exact_from, manifest.dating) = (None, 0, dating);
             self.copy = Some(Copy {
-                upload: self.full_upload(manifest, capture)?,
+                upload: self.full_upload(manifest, capture, recipients)?,
                 bytes_since: 0,
                 failures: 0,
             });
