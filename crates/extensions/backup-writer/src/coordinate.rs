@@ -67,11 +67,26 @@ pub(super) async fn run(backups: Arc<Backups>) {
         } else {
             (pause * 9 / 8).clamp(eager, usual)
         };
-        member
-            .runtime
-            .sleep(if is_settled { usual } else { pause })
-            .await;
+        let end = member.now() + if is_settled { usual } else { pause };
+        if wait_for_first_read(&backups, eager, end).await {
+            pause = Duration::ZERO;
+        } else {
+            member.runtime.sleep(end.saturating_sub(member.now())).await;
+        }
     }
+}
+
+/// Retries a member's first linearizable read until `end`, and returns whether it succeeded in this
+/// call. The member must then learn the history at once: as soon as it is ready, an orchestrator
+/// may replace the only other member that knows it.
+async fn wait_for_first_read(backups: &Backups, interval: Duration, end: Duration) -> bool {
+    while backups.shared().current_at.is_none() && backups.member.now() < end {
+        if backups.confirm_current().await {
+            return true;
+        }
+        backups.member.runtime.sleep(interval).await;
+    }
+    false
 }
 
 /// Waits until the peers with this member's URL know which history it has stored there, or should

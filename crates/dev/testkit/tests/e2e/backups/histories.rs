@@ -19,7 +19,7 @@ fn restored_copied_and_forced_members_never_touch_their_ancestors_backups() {
     server.kill();
     let written = backup.files(&ancestor);
 
-    // Each has the ancestor's cluster ID, and would prune everything at once.
+    // The copies have the ancestor's cluster ID, and each would prune everything at once.
     backup
         .run(
             "restore",
@@ -170,4 +170,30 @@ fn members_that_were_restored_differently_get_different_cluster_ids() {
     back_up(&server, &[]);
     assert_eq!(restore("b", &advice).0, first);
     assert_ne!(restore("c", &[]).0, first);
+}
+
+#[test]
+fn every_restore_of_a_sole_member_gets_its_own_cluster_id() {
+    let backup = Backup::directory();
+    back_up(&backup.member().start().unwrap(), &[]);
+    let [first, second] = ["a", "b"].map(|dir| {
+        backup.run("restore", &["--data-dir", dir]).ok();
+        let checked = backup.etcdutl().ok(&["check", dir]);
+        checked.lines().next().unwrap().to_owned()
+    });
+    assert_ne!(first, second);
+}
+
+#[test]
+fn revisions_between_a_forgotten_history_and_the_next_count_as_a_gap() {
+    let backup = Backup::directory();
+    let mut server = backup.member().arg("--backup-interval=1h").start().unwrap();
+    assert_eq!(back_up(&server, &[])["gaps"], 0);
+    for value in ["1", "2", "3"] {
+        ctl(&server).ok(&["put", "k", value]);
+    }
+    server.kill();
+    std::fs::remove_file(server.data_dir().join("member/backup-history")).unwrap();
+    server.restart().unwrap();
+    assert_eq!(back_up(&server, &[])["gaps"], 1);
 }

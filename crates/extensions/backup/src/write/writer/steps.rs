@@ -1,7 +1,7 @@
 //! The steps of uploads, and what follows their success or failure.
 
 use super::{Backoff, Copy, Outcome, Writer};
-use crate::write::chain::Head;
+use crate::write::rivals::find_gap;
 use crate::write::trace::Base;
 use crate::write::upload::{Step, Upload};
 use crate::{Error, Kind, Manifest, Name, format_time};
@@ -155,9 +155,21 @@ impl Writer {
         }
     }
 
+    /// Returns the last backup before `start`, if there is a gap between them.
+    fn end_before_gap(&self, start: &Manifest) -> Option<Name> {
+        if self.chain.head.is_some() || start.parent.is_some() {
+            return self.chain.head.map(|head| head.name);
+        }
+        // Another history that is unreadable must not fail this one.
+        find_gap(self.parts.store.as_ref(), start).unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to list the backups");
+            None
+        })
+    }
+
     fn published(&mut self, name: Name, manifest: &Manifest) {
         if name.kind == Kind::Start {
-            if let Some(Head { name: before, .. }) = self.chain.head {
+            if let Some(before) = self.end_before_gap(manifest) {
                 self.counts.gaps += 1;
                 tracing::warn!(
                     history = %name.history,
