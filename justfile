@@ -32,8 +32,12 @@ bench *args:
 
 # Measures the figures of the README and docs/reference/performance.md, and rewrites them (20 minutes).
 figures *args:
-    cargo build --release -p etcd -p etcdctl -p etcdutl
-    cargo run --release -p bench -- figures {{args}}
+    packaging/cargo.sh amd64 build --release --locked -p etcd -p etcdctl -p etcdutl -p manual
+    cargo run --release -p bench -- figures --ours target/cross/amd64/x86_64-unknown-linux-gnu/release/etcd {{args}}
+
+# Records the profile that the amd64 packages are optimized with (15 minutes).
+profile:
+    packaging/pgo/record.sh
 
 # Writes man pages and completions to a directory, and updates the generated tables in docs/.
 manual dir:

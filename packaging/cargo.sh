@@ -4,8 +4,9 @@
 #   packaging/cargo.sh amd64|arm64 COMMAND [ARG...]
 #
 # The results are in target/cross/ARCH. Each architecture has its own directory, so that both can build at once.
+# On amd64, STELE_PGO=off builds without the recorded profile, and STELE_PGO=record builds for pgo/record.sh.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd -P "$(dirname "${BASH_SOURCE[0]}")/.."
 
 case ${1:-} in
   amd64) machine=x86_64 ;;
@@ -31,10 +32,37 @@ for each in x86_64 aarch64; do
   export "CC_$triple=$tools-gcc" "AR_$triple=$tools-ar" "CARGO_TARGET_${triple^^}_LINKER=$tools-gcc"
 done
 
+pgo=
+export RUSTC_WRAPPER=$PWD/packaging/pgo/rustc.sh
+case $1:${STELE_PGO:-} in
+  amd64:)
+    # The name changes with the contents, so that Cargo rebuilds everything for a new profile.
+    profile=$CARGO_TARGET_DIR/$(sha256sum <packaging/pgo/amd64.profdata.gz | cut -c1-16).profdata
+    if [ ! -f "$profile" ]; then
+      mkdir -p "$CARGO_TARGET_DIR"
+      gzip -dc packaging/pgo/amd64.profdata.gz >"$profile.$$"
+      mv "$profile.$$" "$profile"
+    fi
+    pgo="-C profile-use=$profile -C llvm-args=-no-pgo-warn-mismatch"
+    ;;
+  amd64:record)
+    CARGO_TARGET_DIR+=-record
+    pgo="-C profile-generate -C llvm-args=-runtime-counter-relocation"
+    ;;
+  amd64:off | arm64:*) ;;
+  *)
+    echo "STELE_PGO must be empty, off or record" >&2
+    exit 2
+    ;;
+esac
+
+# A killed process keeps its counters, but cannot save a value profile.
+pgo+=${pgo:+ -C llvm-args=-disable-vp}
+
 # Keep this machine's paths out of the binaries. Without `builtin.specs`, GCC adds its own prefix as an RPATH.
 triple=${machine}_unknown_linux_gnu
 export "CFLAGS_$triple=-ffile-prefix-map=$cargo_home=/cargo -ffile-prefix-map=$PWD=/stele"
-export "CARGO_TARGET_${triple^^}_RUSTFLAGS=-C link-arg=-specs=builtin.specs \
+export "CARGO_TARGET_${triple^^}_RUSTFLAGS=-C link-arg=-specs=builtin.specs $pgo \
   --remap-path-prefix=$cargo_home=/cargo --remap-path-prefix=$PWD=/stele"
 
 export "CARGO_TARGET_${triple^^}_RUNNER=$PWD/packaging/run.sh $1"

@@ -17,6 +17,8 @@ case $name in
       gcc_impl_linux-aarch64=14.3.0=h5aab4ac_18 binutils_impl_linux-aarch64==2.45.1
       sysroot_linux-aarch64=2.28=h585391f_9)
     ;;
+  # The version of LLVM in that Rust.
+  llvm) packages=(llvm-tools==21.1.8) ;;
   certificates) packages=(ca-certificates==2026.10.18) ;;
   qemu) packages=(qemu-execve-aarch64==10.2.2) ;;
   containers) packages=(skopeo==1.22.0 docker-compose==5.5.1) ;;
@@ -27,7 +29,7 @@ case $name in
     packages=(actionlint==1.7.12 shellcheck==0.11.0 ruff==0.16.9 mypy==2.3.0 cargo-deny==0.19.0 just==1.48.1)
     ;;
   *)
-    echo "usage: scripts/tool.sh compilers|certificates|qemu|containers|kubernetes|linters" >&2
+    echo "usage: scripts/tool.sh compilers|llvm|certificates|qemu|containers|kubernetes|linters" >&2
     exit 2
     ;;
 esac
