@@ -25,6 +25,7 @@ put w 2
 @watch w w --rev 7 -w json
 @lines w 1
 @stop w
+@until "StorageVersion\" : \"3.7.0\"" endpoint status -w fields
 [simple fields table] endpoint status
 endpoint hashkv --rev 4
 endpoint hashkv
