@@ -33,7 +33,6 @@ for each in x86_64 aarch64; do
 done
 
 pgo=
-export RUSTC_WRAPPER=$PWD/packaging/pgo/rustc.sh
 case $1:${STELE_PGO:-} in
   amd64:)
     # The name changes with the contents, so that Cargo rebuilds everything for a new profile.
@@ -56,8 +55,11 @@ case $1:${STELE_PGO:-} in
     ;;
 esac
 
-# A killed process keeps its counters, but cannot save a value profile.
-pgo+=${pgo:+ -C llvm-args=-disable-vp}
+if [ -n "$pgo" ]; then
+  export RUSTC_WRAPPER=$PWD/packaging/pgo/rustc.sh
+  # A killed process keeps its counters, but cannot save a value profile.
+  pgo+=" -C llvm-args=-disable-vp"
+fi
 
 # Keep this machine's paths out of the binaries. Without `builtin.specs`, GCC adds its own prefix as an RPATH.
 triple=${machine}_unknown_linux_gnu
