@@ -15,10 +15,10 @@ use crate::observer::{Material, Observer};
 /// Maximum file size, far above that of any real certificate file.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// For this long after a file's modification time, a further change may leave its metadata
+/// For this long after a file's last change, a further change may leave its metadata
 /// identical, because file system timestamps have millisecond granularity or worse. The content is
 /// compared instead.
-const MTIME_SETTLE_TIME: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// Maximum number of attempts to read files that change while they are being read.
 const MAX_READ_ATTEMPTS: usize = 3;
@@ -34,6 +34,8 @@ struct Stamp {
     inode: u64,
     len: u64,
     modified: (i64, i64),
+    /// Unlike the modification time, `cp -p` and `rsync` cannot preserve this.
+    changed: (i64, i64),
 }
 
 impl Stamp {
@@ -44,13 +46,14 @@ impl Stamp {
             inode: meta.ino(),
             len: meta.len(),
             modified: (meta.mtime(), meta.mtime_nsec()),
+            changed: (meta.ctime(), meta.ctime_nsec()),
         })
     }
 
     fn is_settled(self, now: SystemTime) -> bool {
-        let modified = Duration::from_secs(self.modified.0.max(0) as u64);
+        let changed = Duration::from_secs(self.modified.0.max(self.changed.0).max(0) as u64);
         now.duration_since(SystemTime::UNIX_EPOCH)
-            .is_ok_and(|now| now > modified + MTIME_SETTLE_TIME)
+            .is_ok_and(|now| now > changed + SETTLE_TIME)
     }
 }
 
@@ -219,7 +222,8 @@ impl<T> Files<T> {
                 state.value = Some(Arc::new(value));
                 state.bytes = bytes;
             }
-            Err(error) => state.error = Some(error),
+            // The cause may end without a change of the files, as a lack of descriptors does.
+            Err(error) => (state.error, state.settled) = (Some(error), false),
         }
     }
 
@@ -326,24 +330,44 @@ mod tests {
         assert_eq!(counts.get(), (2, 0));
     }
 
+    fn wait_until_settled(path: &str) {
+        while !Stamp::of(path).unwrap().is_settled(SystemTime::now()) {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
     #[test]
-    fn a_settled_file_is_not_read_again() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("f");
-        let (counts, watched) = setup(path.to_str().unwrap());
-        put(&path, "one");
-        let old = SystemTime::now() - Duration::from_mins(1);
-        let settle = || {
-            let file = File::options().write(true).open(&path).unwrap();
-            file.set_modified(old).unwrap();
-        };
-        settle();
-        assert_eq!(*watched.get().unwrap(), "one");
-        // Change the content without changing the metadata, to prove that the file is not read.
-        put(&path, "two");
-        settle();
-        assert_eq!(*watched.get().unwrap(), "one");
-        assert_eq!(counts.get(), (1, 0));
+    fn copy_that_preserves_size_and_modification_time_is_detected() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let (_, watched) = setup(path);
+        for content in ["one", "two"] {
+            put(file.path(), content);
+            file.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+            wait_until_settled(path);
+            assert_eq!(*watched.get().unwrap(), content);
+            assert!(watched.files.state.lock().settled);
+        }
+    }
+
+    #[test]
+    fn failed_load_is_retried_although_the_file_is_unchanged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let observer: Arc<dyn Observer> = Arc::new(Counts::default());
+        let attempts = AtomicUsize::new(0);
+        let watched = Watched::new(
+            Material::Crl,
+            &[path],
+            &observer,
+            move |bytes| match attempts.fetch_add(1, Ordering::Relaxed) {
+                0 => Err(Error::Malformed("transient".to_owned())),
+                _ => text(bytes),
+            },
+        );
+        wait_until_settled(path);
+        assert!(watched.get().is_err());
+        assert!(watched.get().is_ok());
     }
 
     #[test]
