@@ -18,9 +18,9 @@ pub(crate) struct TrustStore {
     /// All certificates, including non-CAs: Go accepts a leaf that is itself in the list.
     all: Vec<CertificateDer<'static>>,
     /// The subject of each certificate in `all`, so that a handshake parses only those it needs.
-    subjects: Vec<Vec<u8>>,
-    /// The subjects of the CAs that can sign and had not expired when they were loaded.
-    anchors: Vec<DistinguishedName>,
+    subjects: Vec<DistinguishedName>,
+    /// Whether a CA can sign and had not expired when it was loaded.
+    has_anchors: bool,
     sends_hints: bool,
 }
 
@@ -35,7 +35,7 @@ impl TrustStore {
                 .map_err(|error| Error::Malformed(error.to_string()))?;
         }
         // The hints must fit into one handshake message. An empty list means any CA.
-        let length: usize = trust.anchors.iter().map(|a| a.as_ref().len() + 4).sum();
+        let length: usize = trust.subjects.iter().map(|a| a.as_ref().len() + 4).sum();
         trust.sends_hints = length <= MAX_HINT_BYTES;
         Ok(trust)
     }
@@ -55,11 +55,8 @@ impl TrustStore {
 
     fn add(&mut self, der: CertificateDer<'static>, now: i64) -> Result<(), VerifyError> {
         let certificate = Certificate::parse(&der)?;
-        let subject = certificate.subject().to_vec();
-        if certificate.may_sign() && now <= certificate.not_after() {
-            self.anchors.push(subject.clone().into());
-        }
-        self.subjects.push(subject);
+        self.has_anchors |= certificate.may_sign() && now <= certificate.not_after();
+        self.subjects.push(certificate.subject().to_vec().into());
         self.all.push(der);
         Ok(())
     }
@@ -71,12 +68,17 @@ impl TrustStore {
 
     /// Returns whether there is no usable CA.
     pub(crate) fn has_no_anchors(&self) -> bool {
-        self.anchors.is_empty()
+        !self.has_anchors
     }
 
-    /// Returns the CA names, which clients use to select a certificate.
+    /// Returns the names by which clients select a certificate. Go and Java send a trusted
+    /// self-signed leaf only if it is named too.
     pub(crate) fn hints(&self) -> &[DistinguishedName] {
-        if self.sends_hints { &self.anchors } else { &[] }
+        if self.sends_hints {
+            &self.subjects
+        } else {
+            &[]
+        }
     }
 
     /// Verifies the first certificate of `chain` against this trust store.
@@ -101,7 +103,7 @@ impl TrustStore {
             leaf.issuer() == subject || intermediates.iter().any(|one| one.issuer() == subject)
         };
         let roots: Vec<_> = (self.all.iter().zip(&self.subjects))
-            .filter(|(_, subject)| is_named(subject))
+            .filter(|(_, subject)| is_named(subject.as_ref()))
             .filter_map(|(der, _)| Certificate::parse(der).ok())
             .collect();
         let search = Search {
@@ -121,6 +123,16 @@ mod tests {
 
     use super::*;
     use crate::server::crl::Revoked;
+
+    #[test]
+    fn hints_name_a_trusted_certificate_that_is_no_ca() {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::ExplicitNoCa;
+        let leaf = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let trust = TrustStore::new(vec![leaf.der().clone()], 1_700_000_000).unwrap();
+        assert!(trust.has_no_anchors());
+        assert_eq!(trust.hints().len(), 1);
+    }
 
     /// Any client that can reach the listener can send an arbitrary certificate.
     #[test]
