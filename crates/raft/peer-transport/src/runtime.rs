@@ -84,3 +84,13 @@ pub(crate) async fn run_on<T: Send + 'static>(
     // Fails if the runtime shuts down first.
     (&mut task.0).await.ok()
 }
+
+/// Starts blocking `work` on its own thread. Fails if no thread can be started, where tokio's
+/// blocking pool would panic.
+pub(crate) fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<tokio::sync::oneshot::Receiver<T>> {
+    let (done, result) = tokio::sync::oneshot::channel();
+    threads::spawn("peer-snapshot", move || drop(done.send(work())))?;
+    Ok(result)
+}

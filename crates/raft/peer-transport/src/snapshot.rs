@@ -128,9 +128,9 @@ async fn post(
     let mut driving = tokio::task::JoinSet::new();
     driving.spawn(threads::task(driver));
     let head = head.freeze();
-    let reading = tokio::task::spawn_blocking(move || {
-        threads::supervised(|| stream_database(head, database, length, &chunks))
-    });
+    let reading =
+        crate::runtime::on_thread(move || stream_database(head, database, length, &chunks))
+            .map_err(|error| SendError::Source(error.to_string()))?;
     let result = async {
         let response = sender
             .send_request(request)

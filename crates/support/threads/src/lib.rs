@@ -27,4 +27,4 @@ pub use inbox::{Closed, Inbox, Input};
 pub use inline::{InlinePhase, InlineTask, poll_inline};
 pub use load_meter::{BusyLoad, LoadMeter};
 pub use local::local;
-pub use spawn::{catch, on_start, on_stop, spawn, supervised, task};
+pub use spawn::{catch, on_start, on_stop, spawn, task};

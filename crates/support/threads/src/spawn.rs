@@ -38,7 +38,7 @@ pub fn spawn<T: Send + 'static>(
 }
 
 /// Runs `work`. A panic is reported to the group and then continues.
-pub fn supervised<T>(work: impl FnOnce() -> T) -> T {
+fn supervised<T>(work: impl FnOnce() -> T) -> T {
     // The state that a panic leaves behind is discarded, because the report stops the server.
     resume_reported(catch_unwind(AssertUnwindSafe(work)))
 }

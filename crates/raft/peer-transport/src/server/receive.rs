@@ -173,11 +173,11 @@ async fn write(
     blocking(move || file.write(&bytes).map(|()| file)).await
 }
 
-/// Runs `work` on the blocking thread pool.
+/// Runs `work` on another thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BoxError> + Send + 'static,
 ) -> Result<T, BoxError> {
-    tokio::task::spawn_blocking(|| threads::supervised(work)).await?
+    crate::runtime::on_thread(work)?.await?
 }
 
 /// Reads the message that precedes the database. Also returns the database bytes received so far.
