@@ -1,12 +1,14 @@
 //! Forcing a new cluster, for `--force-new-cluster` and `etcdutl recover`: turns the committed state
 //! of one member into a single-member cluster.
 
+use std::io;
+
 use api::raftpb::{Entry, EntryType};
-use disk::Fs;
+use disk::{Fs, OpenOptions};
 use go_compat::Hex;
 use membership::{Change, Membership};
 use prost::Message as _;
-use wal::{Recovered, Wal};
+use wal::{Recovered, Wal, WalSnapshot};
 
 use crate::{DataDir, Error, Marker, members_after};
 
@@ -34,6 +36,7 @@ impl DataDir {
         self.end_backup_history(fs)?;
         // The marker may say that the old cluster has removed this member.
         self.discard_marker(fs, Marker::AutoJoin)?;
+        self.discard_uncommitted_snapshots(fs, wal, &recovered.snapshot, commit)?;
         let forced = replace_uncommitted(recovered, commit, &changes(&members));
         tracing::info!(
             "cluster-id" = %Hex(membership.cluster_id()),
@@ -47,17 +50,59 @@ impl DataDir {
         self.allow_voting(fs)
     }
 
+    /// Discards a snapshot whose installation a crash has interrupted. Its record would become valid
+    /// once the new cluster has committed that index, and a restart would return to the old cluster.
+    fn discard_uncommitted_snapshots(
+        &self,
+        fs: &dyn Fs,
+        wal: &mut Wal,
+        start: &WalSnapshot,
+        commit: u64,
+    ) -> Result<(), Error> {
+        let mut stale = wal::snapshots_after(fs, &self.wal, start.index)?;
+        stale.retain(|record| record.index > commit);
+        if stale.is_empty() {
+            return Ok(());
+        }
+        // Stele and etcd 3.7 start from the last valid record, and older releases from the newest file.
+        wal.repeat_snapshot(start)?;
+        for record in stale {
+            let path = self
+                .snap
+                .join(wal::snap::file_name(record.term, record.index));
+            if fs.exists(&path) {
+                fs.remove_file(&path)
+                    .map_err(Error::file("remove", &path))?;
+            }
+        }
+        fs.sync_dir(&self.snap)
+            .map_err(Error::file("sync", &self.snap))
+    }
+
     /// Keeps a new cluster from continuing the backup history of the old one, whose lost writes its
     /// retention would delete. Its first start need not have a backup URL, and may be cut short.
     pub fn end_backup_history(&self, fs: &dyn Fs) -> Result<(), Error> {
         let detached = self
             .read_json_marker(fs, Marker::BackupHistory)
             .and_then(detach);
-        if detached.is_some_and(|new| self.write_marker(fs, Marker::BackupHistory, &new).is_ok()) {
+        let replace = |new: Vec<u8>| {
+            self.write_marker(fs, Marker::BackupHistory, &new).is_ok()
+                || self.overwrite_backup_marker(fs, new).is_ok()
+        };
+        if detached.is_some_and(replace) {
             return Ok(());
         }
-        // This also works on a full disk, and loses only the name of the parent.
+        // This loses the name of the parent, and whether it was encrypted.
         self.discard_marker(fs, Marker::BackupHistory)
+    }
+
+    /// Overwrites the marker in place, which most file systems allow on a full disk.
+    fn overwrite_backup_marker(&self, fs: &dyn Fs, mut json: Vec<u8>) -> io::Result<()> {
+        let file = fs.open(&self.marker(Marker::BackupHistory), OpenOptions::write())?;
+        // The old content was just read and parsed, so its length is bounded.
+        json.resize(json.len().max(file.len()? as usize), b' ');
+        file.write_all_at(&json, 0)?;
+        file.sync_data()
     }
 }
 
@@ -146,6 +191,19 @@ fn discard_uncommitted(recovered: &mut Recovered, commit: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn marker_that_is_overwritten_on_a_full_disk_keeps_the_encryption() {
+        let (home, fs) = (tempfile::tempdir().unwrap(), &disk::RealFs);
+        let (dirs, marker) = (DataDir::new(home.path(), None), Marker::BackupHistory);
+        std::fs::create_dir_all(&dirs.snap).unwrap();
+        let old = serde_json::json!({"directory": 123_456, "is_encrypted": true});
+        std::fs::write(dirs.marker(marker), old.to_string()).unwrap();
+        dirs.overwrite_backup_marker(fs, detach(old).unwrap())
+            .unwrap();
+        let new = serde_json::json!({"directory": 0, "is_encrypted": true});
+        assert_eq!(dirs.read_json_marker(fs, marker), Some(new));
+    }
 
     #[test]
     fn the_discarded_tail_of_a_sole_voter_is_overwritten() {

@@ -202,6 +202,32 @@ fn await_snapshot(dirs: &DataDir) {
 }
 
 #[test]
+fn forced_cluster_never_returns_to_a_half_installed_snapshot() {
+    let home = tempfile::tempdir().unwrap();
+    start(home.path()).stop();
+    let mut boot = try_boot(home.path()).unwrap();
+    let received = wal::WalSnapshot {
+        index: 20,
+        term: 9,
+        conf_state: Some(api::raftpb::ConfState {
+            voters: vec![boot.member_id, 2, 3],
+            ..Default::default()
+        }),
+    };
+    boot.wal.save_snapshot(&received).unwrap();
+    boot.backend.close().unwrap();
+    drop(boot);
+    let forced = start_with(&config_with(home.path(), |it| it.force_new_cluster = true));
+    for _ in 0..received.index {
+        forced.put("after");
+    }
+    forced.stop();
+    let restarted = start(home.path());
+    assert!(restarted.has("after"));
+    restarted.stop();
+}
+
+#[test]
 fn bootstrap_resumes_after_crash_before_first_entries() {
     let home = tempfile::tempdir().unwrap();
     let dirs = DataDir::new(home.path(), None);

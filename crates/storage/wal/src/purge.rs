@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use disk::{Fs, LockKind, OpenOptions};
 
+use crate::Error;
 use crate::error::WithPath;
 use crate::names::{SegmentName, parse_hex};
-use crate::{Error, LogRecord, Scan};
 
 /// Deletes the oldest segments until `keep` remain (`--max-wals`); 0 keeps all. Locked segments are
 /// kept. Returns the deleted paths.
@@ -117,16 +117,8 @@ pub fn unrecorded_databases(
     if orphans.is_empty() {
         return Ok(());
     }
-    let mut scan = Scan::from_index(fs, wal_dir, start)?;
-    loop {
-        match scan.next() {
-            Ok(Some(LogRecord::Snapshot(recorded))) => {
-                orphans.retain(|file| index_of(&file.name) != Some(recorded.index));
-            }
-            Ok(Some(_)) => {}
-            Err(error) if !error.is_unexpected_eof() => return Err(error),
-            Ok(None) | Err(_) => break,
-        }
+    for recorded in crate::snapshots_after(fs, wal_dir, start)? {
+        orphans.retain(|file| index_of(&file.name) != Some(recorded.index));
     }
     for file in orphans {
         tracing::info!(path = file.name, "found orphaned .snap.db file; deleting");

@@ -11,7 +11,7 @@ use crate::frame::{StateTag, kind};
 use crate::locations::Locations;
 use crate::names::{SegmentName, list_segments};
 use crate::reader::{Decoder, Source};
-use crate::{Error, Options, WalSnapshot};
+use crate::{Error, LogRecord, Options, Scan, WalSnapshot};
 
 /// Number of segments in which the newest snapshot record is looked for first. It covers those that
 /// a member usually keeps.
@@ -126,6 +126,8 @@ pub(crate) struct Replay {
     metadata_seen: bool,
     /// Whether the log has a record of the starting snapshot.
     pub matched: bool,
+    /// Whether the last record with its index has another term.
+    is_mismatched: bool,
     /// Index of the last entry, or of the snapshot if that is higher.
     pub last_index: u64,
     pub locations: Locations,
@@ -148,6 +150,7 @@ impl Replay {
             recovered,
             metadata_seen: false,
             matched: false,
+            is_mismatched: false,
             last_index,
             locations: Locations::default(),
             keep_entries,
@@ -173,13 +176,15 @@ impl Replay {
         loop {
             match self.step(decoder) {
                 Ok(true) => {}
-                Ok(false) => return Ok(()),
-                Err(e) if tail_policy == TailPolicy::MayBeTorn && e.is_unexpected_eof() => {
-                    return Ok(());
-                }
+                Ok(false) => break,
+                Err(e) if tail_policy == TailPolicy::MayBeTorn && e.is_unexpected_eof() => break,
                 Err(e) => return Err(e),
             }
         }
+        if self.is_mismatched {
+            return Err(Error::SnapshotMismatch);
+        }
+        Ok(())
     }
 
     /// Replays one record. Returns false at the end of the log.
@@ -217,7 +222,7 @@ impl Replay {
                 Err(_) => return Err(decoder.malformed_last("hard state")),
             },
             kind::SNAPSHOT => match WalSnapshot::decode(record.data) {
-                Ok(snapshot) => self.snapshot(&snapshot)?,
+                Ok(snapshot) => self.snapshot(&snapshot),
                 Err(_) => return Err(decoder.malformed_last("snapshot")),
             },
             other => return Err(Error::UnexpectedType(other)),
@@ -275,15 +280,13 @@ impl Replay {
         }
     }
 
-    fn snapshot(&mut self, snapshot: &WalSnapshot) -> Result<(), Error> {
+    /// The last record counts, because a forced cluster can reuse the index of a discarded snapshot.
+    fn snapshot(&mut self, snapshot: &WalSnapshot) {
         let start = &self.recovered.snapshot;
         if snapshot.index == start.index {
-            if snapshot.term != start.term {
-                return Err(Error::SnapshotMismatch);
-            }
-            self.matched = true;
+            self.matched = snapshot.term == start.term;
+            self.is_mismatched = !self.matched;
         }
-        Ok(())
     }
 }
 
@@ -363,6 +366,19 @@ pub fn newest_snapshot(fs: &dyn Fs, dir: &Path) -> Result<Option<WalSnapshot>, E
             return Ok(newest);
         }
         count *= 8;
+    }
+}
+
+/// Returns the records of snapshots after the one at `start`, whether they are valid or not.
+pub fn snapshots_after(fs: &dyn Fs, dir: &Path, start: u64) -> Result<Vec<WalSnapshot>, Error> {
+    let (mut scan, mut found) = (Scan::from_index(fs, dir, start)?, Vec::new());
+    loop {
+        match scan.next() {
+            Ok(Some(LogRecord::Snapshot(record))) if record.index > start => found.push(record),
+            Ok(Some(_)) => {}
+            Err(error) if !error.is_unexpected_eof() => return Err(error),
+            Ok(None) | Err(_) => return Ok(found),
+        }
     }
 }
 

@@ -314,6 +314,12 @@ impl Wal {
             let (index, term) = (snapshot.index, snapshot.term);
             return Err(Error::MissingConfState { index, term });
         }
+        self.repeat_snapshot(snapshot)
+    }
+
+    /// Like [`Self::save_snapshot`], for a record that the log already has. That of an old release
+    /// lacks the conf state.
+    pub fn repeat_snapshot(&mut self, snapshot: &WalSnapshot) -> Result<(), Error> {
         self.poison_on_error(|wal| {
             wal.appender
                 .put_data(kind::SNAPSHOT, &snapshot.encode_to_vec());

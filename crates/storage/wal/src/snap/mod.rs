@@ -55,10 +55,7 @@ impl Snapshotter {
         let content = api::snappb::Snapshot { crc, data }.encode_to_vec();
         let marshal = start.elapsed();
 
-        let path = self.dir.join(format!(
-            "{:016x}-{:016x}.snap",
-            metadata.term, metadata.index
-        ));
+        let path = self.dir.join(file_name(metadata.term, metadata.index));
         let sync_start = Instant::now();
         if let Err(error) = self.write(&path, &content) {
             if self.fs.remove_file(&path).is_err() {
@@ -225,6 +222,11 @@ impl Snapshotter {
         }
         Ok(())
     }
+}
+
+/// Returns the name of a snapshot's `.snap` file.
+pub fn file_name(term: u64, index: u64) -> String {
+    format!("{term:016x}-{index:016x}.snap")
 }
 
 /// Reads and verifies one `.snap` file.
