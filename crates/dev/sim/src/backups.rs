@@ -13,9 +13,10 @@ use backup::write::Settings;
 use backup::{History, Identities, Line, Target};
 use backup_writer::BackupEnvironment;
 use disk::{Fs as _, OpenOptions, RealFs};
-use member_api::Backup as _;
+use member_api::{Backup as _, State as _};
 use testkit::checked::history::KeyState;
 
+use crate::clients::Outcome;
 use crate::script::{Action, Script, Step};
 use crate::world::{Event, MS, World};
 
@@ -118,9 +119,13 @@ impl World {
 
     fn request_backup(&mut self, member: usize, full: bool) {
         if let Some(process) = self.serving(member) {
-            // It fails under many faults. What matters is what it leaves in the store.
             let backups = Arc::clone(&process.standard.backups);
-            process.request(async move |_| backups.back_up(full).await.ok().and(None));
+            let applied = process.member.header().revision;
+            process.request(async move |_| {
+                // It fails under many faults, but a success must cover the earlier writes.
+                let saved = backups.back_up(full).await.ok()?.revision;
+                (saved < applied).then_some(Outcome::StaleBackup(saved, applied))
+            });
             self.settle(member);
         }
     }

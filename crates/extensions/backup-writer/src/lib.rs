@@ -174,6 +174,9 @@ struct Shared {
     suspects: BTreeSet<u64>,
     /// The member is about to stop, and waits for one last increment.
     is_closing: bool,
+    /// The last request before the start of a saved round. Clients need `status.completed` instead,
+    /// because this member may have lagged.
+    flushed_request: u64,
     status: Status,
 }
 
@@ -223,6 +226,7 @@ impl Backups {
             wants_full: false,
             suspects: BTreeSet::new(),
             is_closing: false,
+            flushed_request: 0,
             status: Status {
                 url: env.url,
                 is_encrypted: env.settings.encrypts(),

@@ -162,7 +162,7 @@ impl BackupWriter {
         backups.wake.notify_one();
         let is_over = || {
             let shared = backups.shared();
-            shared.status.completed >= request
+            shared.flushed_request >= request
                 || shared.status.failures > failures
                 || !shared.is_writer
         };

@@ -326,9 +326,7 @@ impl Driver {
         if self.round_started.is_some() {
             self.saved_request = self.round_request;
         }
-        if shared.is_closing {
-            shared.status.completed = self.round_request;
-        }
+        shared.flushed_request = self.round_request;
         shared.status.error.clear();
         shared.failing_until = Duration::ZERO;
         shared.watchdog.reset(self.member.now());

@@ -38,6 +38,8 @@ pub enum Outcome {
     Renewed(i64, u64),
     /// A member served a request that arrived after it was quarantined.
     Leaked,
+    /// A requested backup succeeded with the first revision, although the second preceded the call.
+    StaleBackup(i64, i64),
     /// A membership change, whose entry has at least this index.
     Reconfigured(u64),
     /// A call that was made at this place has outlasted all timeouts.
@@ -209,6 +211,9 @@ impl World {
                 self.record_refusal(member, WriteId::Grant(lease), &error);
             }
             Outcome::Renewed(lease, sent) => self.record_renewal(lease, sent),
+            Outcome::StaleBackup(saved, due) => self.oracle.report_violation(format!(
+                "a backup that was requested after revision {due} ends at {saved}"
+            )),
             Outcome::Reconfigured(index) => {
                 let known = &mut self.hosts[member].acknowledged_index;
                 *known = index.max(*known);
