@@ -120,6 +120,11 @@ impl Backups<'_> {
         // The lock on the file would keep the reader out.
         drop(file);
         crate::restrictions::warn_of_restored_alarms(path);
+        if Marker::restored_from(&self.url, outcome.moment.manifest()).is_encrypted {
+            tracing::warn!(
+                "the snapshot is not encrypted, and a cluster restored from it encrypts its backups only with --backup-encryption-recipient"
+            );
+        }
         Ok(outcome)
     }
 
