@@ -13,30 +13,35 @@ fn assert_passes(script: &str) {
 /// a moment ago. If it renewed leases on that basis, the current leader would expire them early.
 #[test]
 fn suspended_leader_does_not_renew_leases() {
-    assert_passes(
-        "seed 1 founders 3 broken nothing
-        616 lease 2 1 1300
-        695 lease 0 1 1300
-        696 lease 1 1 1300
-        697 lease 2 1 1300
-        699 lease 1 1 1300
-        1200 suspend 0 650 0
-        3500 peek 0 0 0",
-    );
+    // The last renewals are sent just as the leader resumes.
+    let lease = |number| format!("{} lease 0 1 1300", 850 + number / 3);
+    let leases = (0..24).map(lease).collect::<Vec<_>>().join("\n");
+    for seed in 1..=3 {
+        assert_passes(&format!(
+            "seed {seed} founders 3 broken nothing
+            700 transfer 1 0 0
+            700 transfer 2 0 0
+            {leases}
+            1400 suspend 0 700 0
+            3800 peek 0 0 0"
+        ));
+    }
 }
 
 /// A power cut follows the removal before its commit index is synced, so only the database has it.
 #[test]
 fn acknowledged_removal_survives_in_the_database() {
-    assert_passes(
-        "seed 92000005 founders 3 broken nothing
-        0 go-clients 0 30 0
-        533 pause 0 328 0
-        1839 pause 3 1086 0
-        2042 remove 0 1 0
-        2121 blackout 1 61 0
-        2671 peek 1 4 3",
-    );
+    for seed in 1..=3 {
+        assert_passes(&format!(
+            "seed {seed} founders 3 broken nothing
+            700 transfer 1 0 0
+            700 transfer 2 0 0
+            2000 remove 0 1 0
+            2006 isolate 0 2000 2000
+            2006 blackout 0 0 0
+            3000 peek 0 0 0"
+        ));
+    }
 }
 
 /// A put needs the previous value, which is corrupt on one member. The others apply the put; if this one failed it and
