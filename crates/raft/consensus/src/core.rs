@@ -99,6 +99,8 @@ pub struct Core {
     confirmation: Option<(u64, u64)>,
     /// See [`Core::transfer_term`].
     transfer_term: u64,
+    /// The tick until which [`Core::has_or_expects_leader`] holds without a leader.
+    expects_leader_until: u64,
     reads: Reads,
     /// A leader that was reported as unreachable and has sent nothing since; 0 if none.
     unreachable_leader: u64,
@@ -190,6 +192,7 @@ impl Core {
             forward_at: 0,
             confirmation: None,
             transfer_term: 0,
+            expects_leader_until: 0,
             unreachable_leader: 0,
             has_seen_leader: false,
             committed_term: 0,

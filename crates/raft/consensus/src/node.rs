@@ -446,6 +446,11 @@ impl Node {
         self.inner.shared.leader()
     }
 
+    /// Returns [`Core::has_or_expects_leader`].
+    pub fn has_or_expects_leader(&self) -> bool {
+        self.inner.shared.has_or_expects_leader()
+    }
+
     /// Returns [`Status::stuck`].
     pub fn is_stuck(&self) -> bool {
         self.inner.shared.is_stuck()

@@ -51,6 +51,7 @@ pub(crate) struct SharedStatus {
     transferee: AtomicU64,
     has_uncommitted_change: AtomicBool,
     stuck: AtomicBool,
+    has_or_expects_leader: AtomicBool,
     is_election_early: AtomicBool,
     first_index: AtomicU64,
     last_index: AtomicU64,
@@ -93,6 +94,8 @@ impl SharedStatus {
         self.transfer_term
             .store(core.transfer_term(), Ordering::Relaxed);
         self.vote.store(core.vote(), Ordering::Relaxed);
+        self.has_or_expects_leader
+            .store(core.has_or_expects_leader(), Ordering::Release);
         self.leader.store(leader, Ordering::Release);
         self.role.store(role as u8, Ordering::Release);
         self.committed.store(core.committed(), Ordering::Release);
@@ -143,6 +146,10 @@ impl SharedStatus {
 
     pub fn is_stuck(&self) -> bool {
         self.stuck.load(Ordering::Acquire)
+    }
+
+    pub fn has_or_expects_leader(&self) -> bool {
+        self.has_or_expects_leader.load(Ordering::Acquire)
     }
 
     pub fn leader(&self) -> u64 {

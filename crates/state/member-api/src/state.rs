@@ -120,6 +120,12 @@ pub trait State {
     /// Returns whether this member knows a leader.
     fn has_leader(&self) -> bool;
 
+    /// Like [`Self::has_leader`], but also true at the start of an early election or a leadership transfer.
+    /// Calls fail with `no leader` only if this is false, because clients treat that error as final.
+    fn has_or_expects_leader(&self) -> bool {
+        self.has_leader()
+    }
+
     /// Returns whether this member is the leader or is connected to it.
     fn reaches_leader(&self) -> bool {
         self.has_leader()

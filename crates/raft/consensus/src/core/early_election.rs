@@ -74,6 +74,20 @@ impl Core {
             .is_some_and(|it| self.ticks - it.at <= self.timeouts(1))
     }
 
+    /// Returns whether this member has a leader, or has just given it up for an early election or a
+    /// leadership transfer. etcd holds no early election and makes fewer transfers, so it would often
+    /// still name the old leader.
+    pub fn has_or_expects_leader(&self) -> bool {
+        self.leadership.leader != raft::INVALID_ID || self.ticks < self.expects_leader_until
+    }
+
+    /// Expects the successor of a leader that hands over, for the longest randomized election timeout.
+    pub(super) fn expect_successor(&mut self) {
+        if self.leadership.leader != raft::INVALID_ID {
+            self.expects_leader_until = self.ticks + self.timeouts(2);
+        }
+    }
+
     /// Acts on [`Self::report_down`], once no Ready is pending. Returns whether it did.
     pub(super) fn start_early_election(&mut self) -> bool {
         let raft = &self.node.raft;
@@ -98,6 +112,11 @@ impl Core {
             at: self.ticks,
             loyal_until: self.ticks + remaining,
         });
+        let until_timeout = self
+            .election_timeout
+            .0
+            .saturating_sub(raft.election_elapsed);
+        self.expects_leader_until = self.ticks + until_timeout as u64;
         // The election timer keeps running, in case the other voters wait for theirs.
         self.node.raft.leader_id = raft::INVALID_ID;
         let best = self.best_request().cloned();

@@ -98,7 +98,10 @@ impl Core {
             }
             _ => return,
         };
-        self.transfer_term = self.transfer_term.max(term);
+        if term > self.transfer_term {
+            self.transfer_term = term;
+            self.expect_successor();
+        }
     }
 
     /// Returns whether this member is a leader that `raft` lets append entries.

@@ -135,6 +135,7 @@ impl Core {
             self.flows.clear();
         }
         if step.new_leader() {
+            self.expects_leader_until = 0;
             self.redirect_reads_to_new_leader();
         }
         self.leadership = now;

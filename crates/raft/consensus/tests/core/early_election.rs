@@ -103,3 +103,31 @@ fn voters_wait_for_the_timeout_without_the_flag_or_pre_vote() {
         assert_eq!(group.member(2).core.leadership().leader, 1);
     }
 }
+
+#[test]
+fn leader_is_expected_until_the_election_timer_would_have_expired() {
+    let mut group = Group::new(3);
+    group.loses = |_| true;
+    group.member(2).core.report_down(1);
+    group.run(TIMEOUT - 1);
+    assert_eq!(group.member(2).core.leadership().leader, 0);
+    assert!(group.member(2).core.has_or_expects_leader());
+    group.run(TIMEOUT + 1);
+    assert!(!group.member(2).core.has_or_expects_leader());
+}
+
+#[test]
+fn leader_is_expected_during_a_transfer() {
+    let mut group = Group::new(3);
+    group.loses = |it| it.r#type() == MessageType::MsgVoteResp;
+    group.member(1).core.transfer_leader(2);
+    group.settle();
+    for is_expected in [true, false] {
+        for id in 1..=3 {
+            let core = &group.member(id).core;
+            assert_eq!(core.leadership().leader, 0);
+            assert_eq!(core.has_or_expects_leader(), is_expected);
+        }
+        group.run(2 * TIMEOUT);
+    }
+}

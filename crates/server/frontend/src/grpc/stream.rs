@@ -132,7 +132,7 @@ async fn leader_lost<F: Frontend>(services: &Services<F>) {
     let mut misses = 0;
     while misses < MAX_LEADERLESS_CHECKS {
         tokio::time::sleep(services.settings.election_timeout).await;
-        misses = if services.member.has_leader() {
+        misses = if services.member.has_or_expects_leader() {
             0
         } else {
             misses + 1

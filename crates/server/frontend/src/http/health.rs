@@ -45,7 +45,7 @@ impl<F: Frontend> Endpoints<F> {
             tracing::warn!("serving /health false; the member is quarantined");
             return "QUARANTINED".to_owned();
         }
-        if !serializable && !self.member.has_leader() {
+        if !serializable && !self.member.has_or_expects_leader() {
             tracing::warn!("serving /health false; no leader");
             return "RAFT NO LEADER".to_owned();
         }
@@ -77,7 +77,12 @@ impl<F: Frontend> Endpoints<F> {
             serializable,
             ..Default::default()
         };
-        self.member.range(&Caller::Root, request).await.map(drop)
+        let read = || self.member.range(&Caller::Root, request.clone());
+        match read().await {
+            // An election would otherwise fail the probes of all members at once.
+            Err(Error::LeaderChanged) => read().await.map(drop),
+            result => result.map(drop),
+        }
     }
 }
 

@@ -23,6 +23,10 @@ impl State for Member {
         self.node.leader() != 0
     }
 
+    fn has_or_expects_leader(&self) -> bool {
+        self.node.has_or_expects_leader()
+    }
+
     fn reaches_leader(&self) -> bool {
         self.is_leader()
             || self.proposer.has_route() && self.network.active_since(self.node.leader()).is_some()

@@ -150,6 +150,7 @@ impl Core {
             "heartbeats reach the followers but entries do not; stepping down"
         );
         self.back_off();
+        self.expect_successor();
         let raft = &mut self.node.raft;
         raft.become_follower(raft.term, raft::INVALID_ID);
         raft.msgs.push(eraftpb::Message {
