@@ -6,7 +6,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::Request;
 use http2::{PREFACE, Trace};
@@ -101,6 +101,22 @@ impl Options {
     }
 }
 
+/// A request extension that closes its HTTP/2 connection gracefully.
+#[derive(Clone, Debug)]
+pub struct Drain {
+    stop: CancellationToken,
+    connected: Instant,
+}
+
+impl Drain {
+    /// Sends GOAWAY if the connection has reached this `age`. Calls in progress continue.
+    pub fn start_if_older_than(&self, age: Duration) {
+        if self.connected.elapsed() >= age {
+            self.stop.cancel();
+        }
+    }
+}
+
 /// Serves a connection until it closes or, once `stop` is canceled, until its requests have
 /// finished. `permit` counts toward the port's connection limit for as long as the socket is open,
 /// which a WebSocket can extend beyond this call.
@@ -109,7 +125,7 @@ pub(super) async fn serve(
     security: Security,
     options: Options,
     handler: impl Handler,
-    stop: CancellationToken,
+    mut stop: CancellationToken,
     permit: OwnedSemaphorePermit,
 ) {
     let trace = Trace::new(raw.ends().remote);
@@ -122,13 +138,19 @@ pub(super) async fn serve(
         return;
     };
     io.permit = Some(permit);
-    let connection_service = ConnectionService {
+    let mut connection_service = ConnectionService {
         handler,
         secured: io.secured.clone(),
+        drain: None,
     };
     trace.debug("a client has connected");
     let result = if first.starts_with(b"PRI ") {
         if let Some(delay) = connection_service.handler.preface_delay() {
+            stop = stop.child_token();
+            connection_service.drain = Some(Drain {
+                stop: stop.clone(),
+                connected: Instant::now(),
+            });
             stop.run_until_cancelled(tokio::time::sleep(delay)).await;
         }
         let options = options.http2(connection_service.secured.is_some());
@@ -203,6 +225,7 @@ async fn serve_http1(
 struct ConnectionService<H> {
     handler: H,
     secured: Option<Arc<Secured>>,
+    drain: Option<Drain>,
 }
 
 impl<H: Handler> http2::Service for ConnectionService<H> {
@@ -214,6 +237,9 @@ impl<H: Handler> http2::Service for ConnectionService<H> {
         header_dump::dump(&headers);
         if let Some(secured) = &self.secured {
             headers.extensions_mut().insert(Arc::clone(secured));
+        }
+        if let Some(drain) = &self.drain {
+            headers.extensions_mut().insert(drain.clone());
         }
         match self.handler.prepare(headers) {
             Ok(prepared) => Head::Prepared(prepared),

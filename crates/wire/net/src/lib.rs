@@ -31,7 +31,7 @@ use std::time::Duration;
 use http::{HeaderValue, Request, Response};
 
 pub use body::{Incoming, Interrupted};
-pub use connection::Options;
+pub use connection::{Drain, Options};
 pub use listen::{address, listen};
 pub use listener::{Listener, SocketFile, UnixSocket};
 pub use security::{Port, Secured, Security, Tls, secured};
@@ -54,7 +54,8 @@ pub trait Handler: Clone + Send + Sync + Unpin + 'static {
         let _ = remote;
     }
 
-    /// Returns how long a new HTTP/2 connection waits for the server's preface, if at all.
+    /// Returns how long a new HTTP/2 connection waits for the server's preface, if at all. The requests of
+    /// a delayed connection have the extension [`Drain`].
     fn preface_delay(&self) -> Option<Duration> {
         None
     }

@@ -8,14 +8,18 @@ use api::Error;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::Authority;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, header};
 use member_api::method::{Kind, Method};
 use member_api::{AuditedCall, Caller, Connection, Entrant};
-use net::{Incoming, Secured};
+use net::{Drain, Incoming, Secured};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::frame::{Encoding, Messages};
+
+/// Minimum age of a connection whose client is asked to reconnect. A client without another member comes back, and
+/// its serializable reads wait for the delayed preface each time.
+const MIN_AGE_TO_RECONNECT: Duration = Duration::from_secs(3);
 
 /// The parsed headers of a call, except its timeout. Calls on one connection that have identical
 /// headers share one instance.
@@ -32,6 +36,8 @@ pub struct CallHead {
     /// Whether the call came through the JSON gateway.
     is_json: bool,
     client_api_version: Result<Box<str>, Error>,
+    /// Set if the client connected while the member was starting.
+    drain: Option<Drain>,
 }
 
 impl CallHead {
@@ -48,6 +54,7 @@ impl CallHead {
         Self {
             encoding,
             certificate: secured.and_then(|secured| secured.verified_name.clone()),
+            drain: parts.extensions.get().cloned(),
             authority: parts.uri.into_parts().authority,
             ..head
         }
@@ -71,6 +78,7 @@ impl CallHead {
             requires_leader: leader.is_some_and(|value| value == "true"),
             is_json: false,
             client_api_version: version,
+            drain: None,
             headers,
         }
     }
@@ -164,6 +172,19 @@ impl Call {
     /// Returns whether the client is known to retry calls and resume streams on another member.
     pub fn fails_over(&self) -> bool {
         !self.head.is_json && self.head.headers.contains_key("client-api-version")
+    }
+
+    /// Asks the client of a starting member for a new connection, which a TCP load balancer can give to another
+    /// member. A starting etcd has that effect by letting the handshake time out.
+    pub fn request_reconnect(&self) {
+        // The gRPC project's libraries repeat a call that races with GOAWAY. Others may fail it.
+        let agent = self.head.headers.get(header::USER_AGENT);
+        let agent = agent.and_then(|agent| agent.to_str().ok());
+        if let Some(drain) = &self.head.drain
+            && (self.fails_over() || agent.is_some_and(|agent| agent.contains("grpc-")))
+        {
+            drain.start_if_older_than(MIN_AGE_TO_RECONNECT);
+        }
     }
 
     /// Returns whether the call waits for a starting member beyond the request timeout, as it would wait for a

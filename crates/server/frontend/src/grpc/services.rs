@@ -184,6 +184,7 @@ impl<F: Frontend> Services<F> {
         if !is_stream || !call.fails_over() || Needs::of_stream(call.method) != Needs::Cluster {
             return None;
         }
+        call.request_reconnect();
         let entrant = call.entrant(Instant::now())?;
         self.member.hold_or_refuse(entrant).await.err()?;
         let response = finish(Err(Error::NoLeader.into()), &self.begin(call));
@@ -467,11 +468,14 @@ impl<F: Frontend> Services<F> {
         // The proxy finds a stuck member with this probe. To other calls, `no leader` is often final.
         let is_probe = call.method == Method::HealthCheck;
         // A starting etcd does not respond at all, so its clients carry on with the other members.
-        let is_refused_later =
-            || needs == Needs::Cluster && !self.member.is_ready(false) && call.fails_over();
+        let awaits_start = needs == Needs::Cluster && !self.member.is_ready(false);
+        if awaits_start {
+            call.request_reconnect();
+        }
+        let is_refused_later = awaits_start && call.fails_over();
         if call.requires_leader()
-            && !is_refused_later()
-            && (!self.member.has_leader() || is_probe && self.member.is_stuck())
+            && !is_refused_later
+            && (!self.member.has_or_expects_leader() || is_probe && self.member.is_stuck())
         {
             return Err(Error::NoLeader.into());
         }

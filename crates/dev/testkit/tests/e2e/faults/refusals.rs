@@ -443,8 +443,9 @@ async fn member_that_starts_without_a_leader_fails_no_grpc_call_for_good() {
         .unwrap();
     let request_timeout = tokio::time::sleep(Duration::from_millis(7500));
 
-    let client = one_attempt(server).await;
-    for client in [client.with_leader(), client] {
+    for adapt in [Client::with_leader, Client::clone] {
+        // On an older connection, the watch could race with GOAWAY.
+        let client = adapt(&one_attempt(server).await);
         let watch = async { client.watch_stream().await?.message().await };
         let error = watch.await.unwrap_err();
         assert!(error.to_string().contains("REFUSED_STREAM"), "{error}");
@@ -465,4 +466,61 @@ async fn member_that_starts_without_a_leader_fails_no_grpc_call_for_good() {
     cluster.servers[1].restart().unwrap();
     assert_recovers(&cluster.servers[0]).await;
     assert!(plain.expect().await.created);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_require_a_leader_and_probes_outlast_an_early_election() {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &[]);
+    // However slow the machine is, etcd would name the old leader throughout.
+    cluster.servers[0].stop();
+    cluster.servers[0].add_arg("--election-timeout=20000");
+    cluster.servers[0].restart().unwrap();
+    cluster.move_leader(1).await;
+    put(&mut clients(&cluster.servers[0]), "k", "v").await;
+    // The election lasts until this voter resumes.
+    cluster.servers[2].pause();
+    cluster.servers[1].kill();
+    let server = &cluster.servers[0];
+    until("no leader", async || status(server).await.leader == 0).await;
+
+    let probes = ["/health", "/readyz"].map(|path| {
+        let endpoint = server.endpoint();
+        tokio::task::spawn_blocking(move || web::get(&endpoint, path).status)
+    });
+    let client = one_attempt(server).await.with_leader();
+    let create = pb::watch_request::RequestUnion::CreateRequest(watch_key("k", 0));
+    let request = pb::WatchRequest {
+        request_union: Some(create),
+    };
+    let mut watch = client.without_deadline().watch_stream().await.unwrap();
+    watch.send(&request).await.unwrap();
+    assert!(watch.message().await.unwrap().unwrap().created);
+    assert_eq!(client.range(read(true)).await.unwrap().count, 1);
+    assert_eq!(
+        client.put(write("refused")).await,
+        Err(Error::DeadlineExceeded.into())
+    );
+    cluster.servers[2].resume();
+    for probe in probes {
+        assert_eq!(probe.await.unwrap(), 200);
+    }
+    put(&mut clients(server), "k", "new").await;
+    assert_eq!(watch.message().await.unwrap().unwrap().events.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_starts_without_a_leader_releases_the_clients_of_a_gateway() {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
+    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.servers[0].respawn();
+    let healthy = Cluster::start(&[own::etcd()], &[]);
+    cluster.servers[0].wait_for_log("found no leader");
+    let endpoints = [&cluster, &healthy].map(|cluster| cluster.servers[0].endpoint());
+    let gateway = Proxy::start(&own::etcd(), Kind::Gateway, &endpoints, &[]);
+    // Round robin gives the starting member to one of two consecutive connections.
+    for _ in 0..2 {
+        let builder = Client::builder([gateway.endpoint()]).timeout(wait::TIMEOUT);
+        let client = builder.build().await.unwrap();
+        client.put(write("k")).await.unwrap();
+    }
 }
