@@ -29,6 +29,11 @@ pub enum Event<'a> {
         /// The attempt number, starting at 0.
         attempt: u32,
     },
+    /// An attempt of a unary call has chosen its connection. The calling task reports this.
+    Routed {
+        /// The endpoint as configured.
+        endpoint: &'a str,
+    },
     /// An attempt of a unary call failed. The call may still be retried.
     AttemptFailed {
         /// The client's target.

@@ -110,6 +110,9 @@ impl Client {
         loop {
             let mut connection = self.pick(strategy, deadline).await?;
             *peer = Arc::clone(&connection.peer);
+            self.shared.config.observer.observe(&Event::Routed {
+                endpoint: &connection.endpoint,
+            });
             let body = RequestBody::One(Some(body.clone()?));
             let headers = self.options.headers(self.shared.token.get(), deadline);
             let limit = self.shared.config.receive_limit();

@@ -48,6 +48,8 @@ pub(crate) struct Connection {
     sender: SendRequest<RequestBody>,
     scheme: Scheme,
     authority: Authority,
+    /// The endpoint as configured.
+    pub endpoint: Arc<str>,
     pub peer: Arc<Peer>,
     pub liveness: Arc<Liveness>,
 }
@@ -133,6 +135,7 @@ impl Connector {
             }
         }
         let connection_to = Connection {
+            endpoint: endpoint.text.as_str().into(),
             sender,
             scheme: if self.tls.is_some() {
                 Scheme::HTTPS

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
+use api::v3electionpb::LeaderResponse;
 use bytes::Bytes;
 use client::Encoded;
 use frontend::grpc::relay::{CallInfo, Relay, Requests, Responses};
@@ -132,13 +133,15 @@ impl Service {
         let request = Encoded(request);
         let mut stream = MemberStream::new(&self.upstream, info.method, &info.headers)?;
         stream.send_last(&request);
-        let mut restarts = 0;
+        // Observe begins with the current leader, so it can start over at another member.
+        let is_observe = info.method == Method::Observe;
+        let (mut restarts, mut observed) = (0, None);
         loop {
             let mut response = match stream.next().await {
                 Ok(Some(response)) => response,
                 Ok(None) => return Ok(()),
                 Err(status) => {
-                    if stream.has_responded()
+                    if stream.has_responded() && !is_observe
                         || !stream.is_retryable(&status)
                         || restarts == MAX_STREAM_RESTARTS
                     {
@@ -150,6 +153,14 @@ impl Service {
                     continue;
                 }
             };
+            if is_observe {
+                restarts = 0;
+                let leader = decode::<LeaderResponse>(&response)?.kv;
+                if leader == observed {
+                    continue;
+                }
+                observed = leader;
+            }
             if in_namespace {
                 let mut range: pb::RangeStreamResponse = decode(&response)?;
                 if let Some(part) = &mut range.range_response {

@@ -8,6 +8,7 @@ mod monitor;
 mod stream;
 
 use primitives::{Mutex, MutexGuard};
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -28,9 +29,13 @@ const MAX_METADATA_BYTES: usize = 15 << 10;
 /// What HTTP/2 adds to the size of each header field.
 const FIELD_OVERHEAD_BYTES: usize = 32;
 
-/// How long a short unary call may still take after a member was found unresponsive. The balancer does not reveal which
-/// member has a call, but a healthy one responds within this time.
+/// How long a short unary call may still take after its member was found unresponsive.
 const STRANDED_TIMEOUT: Duration = Duration::from_secs(2);
+
+tokio::task_local! {
+    /// The endpoint that has the current unary call.
+    static ROUTE: RefCell<Option<String>>;
+}
 
 /// The cluster behind the proxy.
 pub(crate) struct Upstream {
@@ -46,7 +51,7 @@ pub(crate) struct Upstream {
 impl Upstream {
     /// Must be called on the runtime that is to drive the connections for unary calls.
     pub async fn new(mut config: Config) -> Result<Arc<Self>, String> {
-        config.observer = Arc::new(Log);
+        config.observer = Arc::new(CallObserver);
         // The monitor owns the endpoint list, so the client must not update it.
         let sync_interval = std::mem::take(&mut config.sync_interval);
         let client = Client::new(config).await;
@@ -104,9 +109,16 @@ impl Upstream {
         }
     }
 
-    /// Returns whether a member has passed the last probe. A single member is not probed.
-    fn may_serve(&self) -> bool {
-        self.has_serving_member.load(Ordering::Relaxed) || self.member_count() < 2
+    /// Returns whether the current call is at an unresponsive member, while another one serves. If
+    /// none does, the call more likely waits for a quorum, and its client has no alternative.
+    fn is_stranded(&self) -> bool {
+        let Some(route) = ROUTE.with(|route| route.borrow().clone()) else {
+            return false;
+        };
+        let members = self.members();
+        // A single member is not probed.
+        (self.has_serving_member.load(Ordering::Relaxed) || members.len() < 2)
+            && !(members.iter()).any(|member| member.endpoint == route && member.is_responsive())
     }
 
     /// Makes a unary call with the metadata in `headers`.
@@ -124,21 +136,23 @@ impl Upstream {
         let member_lost = self.member_lost.notified();
         let stranded = async {
             member_lost.await;
-            // While no member serves, the call is more likely waiting for a quorum, and its client has no alternative.
             loop {
-                let could_serve = self.may_serve();
+                let was_stranded = self.is_stranded();
                 tokio::time::sleep(STRANDED_TIMEOUT).await;
-                if could_serve && self.may_serve() {
+                if was_stranded && self.is_stranded() {
                     break;
                 }
             }
         };
-        tokio::select! {
-            biased;
-            response = client.relay(path(method), message) => Ok(response?),
-            // The client's own connection is healthy, so it would wait forever for a frozen member.
-            () = stranded, if is_short(method) => Err(unresponsive()),
-        }
+        let call = async {
+            tokio::select! {
+                biased;
+                response = client.relay(path(method), message) => Ok(response?),
+                // The client's own connection is healthy, so it would wait forever for a frozen member.
+                () = stranded, if is_short(method) => Err(unresponsive()),
+            }
+        };
+        ROUTE.scope(RefCell::default(), call).await
     }
 }
 
@@ -154,14 +168,21 @@ fn unresponsive() -> Status {
     Status::unavailable("grpcproxy: member is unresponsive")
 }
 
-/// Logs connection failures, which the proxy hides from its clients.
+/// Records the routes of calls, and logs connection failures, which the proxy hides from its clients.
 #[derive(Debug)]
-struct Log;
+struct CallObserver;
 
-impl Observer for Log {
+impl Observer for CallObserver {
     fn observe(&self, event: &Event<'_>) {
-        if let Event::ConnectFailed { endpoint, error } = event {
-            tracing::debug!(endpoint, error, "a member cannot be reached");
+        match *event {
+            // Endpoint sync has no route to record.
+            Event::Routed { endpoint } => {
+                let _ = ROUTE.try_with(|route| route.replace(Some(endpoint.to_owned())));
+            }
+            Event::ConnectFailed { endpoint, error } => {
+                tracing::debug!(endpoint, error, "a member cannot be reached");
+            }
+            _ => {}
         }
     }
 }

@@ -388,6 +388,52 @@ async fn calls_and_streams_leave_a_frozen_member() {
     follower.resume();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_member_does_not_fail_slow_calls_at_another() {
+    let server = Server::builder(own::etcd())
+        .arg("--election-timeout=5000")
+        .syncs()
+        .start()
+        .unwrap();
+    let mut lost = Server::fresh(own::etcd());
+    let endpoints = [server.endpoint(), lost.endpoint()];
+    let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &endpoints, &[]);
+    let mut clients = proxy.clients();
+    clients.put("k", "fast").await.unwrap();
+    // The proxy notices the loss within 2 s, and gives stranded calls 2 s more.
+    server.syncs().delay(".wal", Duration::from_millis(4500));
+    lost.stop();
+    clients.put("k", "slow").await.unwrap();
+    proxy.wait_for_log("member is unresponsive");
+    server.syncs().clear();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn observer_outlasts_a_restart_of_its_member_without_duplicates() {
+    let (mut server, proxy) = start(&[], &[]);
+    let mut clients = proxy.clients();
+    clients.put("election/1", "first").await.unwrap();
+    let request = api::v3electionpb::LeaderRequest {
+        name: "election".into(),
+    };
+    let mut leaders = clients
+        .elections
+        .observe(request)
+        .await
+        .unwrap()
+        .into_inner();
+    let mut next = async || {
+        let response = timeout(wait::TIMEOUT, leaders.message()).await.unwrap();
+        response.unwrap().unwrap().kv.unwrap().value().to_vec()
+    };
+    assert_eq!(next().await, b"first");
+    server.kill();
+    server.restart().unwrap();
+    wait_for_watchers(&server, 1);
+    clients.put("election/1", "second").await.unwrap();
+    assert_eq!(next().await, b"second");
+}
+
 #[test]
 fn a_gateway_retries_its_members_at_once_when_none_is_active() {
     let mut server = Server::fresh(own::etcd());
