@@ -156,7 +156,9 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     facts.extend(newer.map(|newer| ("NEWER", newer.to_string())));
     facts.extend([("Best", recovery.choice()), ("Lost", recovery.loss())]);
     facts.extend(recovery.notes().into_iter().map(|note| ("Note", note)));
-    let home = recovery.survivors[recovery.home()].dir.display();
+    let home = &recovery.survivors[recovery.home()];
+    let can_apply = recovery.method != Method::Restart && !home.dirs().has_separate_wal();
+    let home = home.dir.display();
     facts.push((
         "Changed",
         match applied {
@@ -165,7 +167,7 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
                 kept.display()
             ),
             Some(Applied { kept: None }) => format!("{home} is a single-member cluster"),
-            None if recovery.method == Method::Restart => "nothing".to_owned(),
+            None if !can_apply => "nothing".to_owned(),
             None => format!("nothing; --apply prepares {home} for you"),
         },
     ));

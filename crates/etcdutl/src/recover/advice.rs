@@ -71,6 +71,13 @@ impl Recovery {
             };
             steps.extend(self.first_steps(&placeholder, is_applied));
         }
+        if self.method != Method::Restart {
+            steps.push(step(
+                "Set --data-dir in each member's service or manifest to the absolute path of the directory used above. \
+                 Otherwise its next start uses the old path, which can lose the quorum or create an empty cluster.",
+                [],
+            ));
+        }
         steps
     }
 

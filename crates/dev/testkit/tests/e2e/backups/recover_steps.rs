@@ -104,6 +104,19 @@ fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
 }
 
 #[test]
+fn the_last_step_points_the_services_at_the_new_directories() {
+    let backup = Backup::directory();
+    back_up(&backup.member().start().unwrap(), &[]);
+    let recover = ["recover", "--backup", &backup.url];
+    for (flags, can_apply) in [(&[][..], true), (&["new", "--wal-dir=wal"], false)] {
+        let advice = backup.etcdutl().ok(&[&recover[..], flags].concat());
+        let last = advice.lines().last().unwrap();
+        assert!(last.contains("each member's service"), "{advice}");
+        assert_eq!(advice.contains("--apply"), can_apply, "{advice}");
+    }
+}
+
+#[test]
 fn a_survivor_that_has_spent_the_forcing_flag_can_force_again() {
     let backup = Backup::directory();
     let mut cluster = Cluster::start(
