@@ -56,6 +56,13 @@ impl Shared {
             let age = GoDuration(Duration::from_secs(self.age(now).as_secs()));
             return format!("the backup is overdue: none has completed for {age}");
         }
+        if !has_yielded && let Some(peer) = member.differing_peers().first() {
+            let (own, peer) = (Hex(member.id), Hex(*peer));
+            return format!(
+                "members {own} and {peer} have diverged, so the backup may have wrong data; \
+                 replace the wrong member, then run 'etcdctl backup now --full'"
+            );
+        }
         (self.misconfiguration(settings, member.id)).unwrap_or_default()
     }
 }

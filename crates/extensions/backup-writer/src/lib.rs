@@ -257,6 +257,8 @@ impl Backups {
         let member = &self.member;
         let (now, condition) = (member.now(), member.condition());
         let poll = self.settings.poll_interval + 2 * member.intervals.peer_request;
+        // Such a member still writes if no other can, because the minority may be right.
+        let is_in_doubt = condition == Condition::Degraded || self.differs_from_majority();
         let shared = self.shared();
         let has_yielded = shared.objection(&self.settings).is_some();
         Report {
@@ -264,11 +266,12 @@ impl Backups {
             // A member with corrupt records can still save the others, and never uploads those.
             is_eligible: !condition.is_quarantined() && !member.is_stopping() && !has_yielded,
             has_yielded,
-            is_suspect: condition.is_quarantined() || condition == Condition::Degraded,
+            was_encrypted: shared.was_encrypted,
+            is_suspect: condition.is_quarantined() || is_in_doubt,
             is_current: shared
                 .current_at
                 .is_some_and(|at| now <= at + CURRENT_FOR_POLLS * poll),
-            is_failing: now < shared.failing_until || condition == Condition::Degraded,
+            is_failing: now < shared.failing_until || is_in_doubt,
             is_writer: shared.is_writer,
             is_leader: member.is_leader(),
             lineage: shared.lineage,
@@ -282,6 +285,16 @@ impl Backups {
                 ..shared.status.clone()
             },
         }
+    }
+
+    /// Returns whether this member's keys differ from those of more than half of the voters.
+    fn differs_from_majority(&self) -> bool {
+        let peers = self.member.differing_peers();
+        let membership = self.member.membership();
+        let differing = membership
+            .voters()
+            .filter(|voter| peers.contains(&voter.id));
+        differing.count() > membership.voters().count() / 2
     }
 
     /// Runs a linearizable read, and returns whether it succeeded in time.

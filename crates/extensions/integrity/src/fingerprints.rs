@@ -17,7 +17,7 @@ pub(crate) type Comparisons = BTreeMap<u64, Option<Difference>>;
 /// Two fingerprints that cannot belong to one history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
-    peer: u64,
+    pub peer: u64,
     own: Fingerprint,
     theirs: Fingerprint,
 }

@@ -168,6 +168,10 @@ impl Extension for Integrity {
         self.current_notices()
     }
 
+    fn differing_peers(&self) -> Vec<u64> {
+        self.differences().iter().map(|it| it.peer).collect()
+    }
+
     fn suspects_learner(&self, id: u64) -> BoxFuture<'_, bool> {
         Box::pin(self.is_suspect_learner(id))
     }

@@ -15,11 +15,13 @@ pub struct Report {
     pub is_eligible: bool,
     /// Whether it does not write because that would drop encryption. Its error says so.
     pub has_yielded: bool,
-    /// Whether it has found its own data to be corrupt or diverged.
+    /// Whether the last backup that it knows of is encrypted, in any history and at any URL.
+    pub was_encrypted: bool,
+    /// Whether its data is corrupt, or differs from that of most voters.
     pub is_suspect: bool,
     /// Whether a quorum has recently confirmed that it is up to date.
     pub is_current: bool,
-    /// Whether its recent attempts to write have all failed, or one hangs.
+    /// Whether its recent attempts to write have all failed, one hangs, or its data is in doubt.
     pub is_failing: bool,
     /// Whether it considers itself the writer.
     pub is_writer: bool,

@@ -77,6 +77,11 @@ pub trait Extension: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns the peers whose keys differ from this member's. Either side may be the wrong one.
+    fn differing_peers(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
     /// Returns whether a learner that has caught up has corrupt or incomplete data.
     fn suspects_learner(&self, _id: u64) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))

@@ -142,6 +142,12 @@ impl MemberView {
         self.member.peer_shutdown_notices()
     }
 
+    /// Returns the peers whose keys differ from this member's. Either side may be the wrong one.
+    pub fn differing_peers(&self) -> Vec<u64> {
+        let extensions = self.member.extensions.iter();
+        extensions.flat_map(|it| it.differing_peers()).collect()
+    }
+
     /// Waits until everything that was committed when the call began is applied locally.
     pub async fn linearizable(&self) -> Result<(), api::Error> {
         self.member.linearizable().await

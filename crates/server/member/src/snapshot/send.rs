@@ -15,7 +15,7 @@ use crate::Member;
 use crate::corruption::records::image_with_corrupt_records;
 
 /// Takes an image and sends it to the recipient of `message`. Corrupt records are sent only as
-/// the last resort, and diverged data never.
+/// the last resort, and data that is quarantined for divergence never.
 pub(crate) fn start(member: &Arc<Member>, message: Message) {
     member.spawn(|member| async move {
         let (sender, to) = (Arc::clone(&member), message.to);
@@ -73,6 +73,15 @@ fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(
         tracing::warn!(
             "remote-peer-id" = %go_compat::Hex(message.to),
             "sending a snapshot with corrupt records, because the quorum needs its receiver"
+        );
+    }
+    // A difference does not show which side is wrong. If it is the majority, this snapshot is how
+    // the operator replaces it.
+    let mut extensions = member.extensions.iter();
+    if extensions.any(|it| it.differing_peers().iter().any(|id| *id != message.to)) {
+        tracing::warn!(
+            "remote-peer-id" = %go_compat::Hex(message.to),
+            "sending a snapshot although members have diverged"
         );
     }
     member

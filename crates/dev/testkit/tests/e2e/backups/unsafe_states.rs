@@ -1,6 +1,7 @@
 //! States in which backups are not safe: each is reported, and none is made worse.
 
 use serde_json::Value;
+use testkit::inject::damage;
 use testkit::inject::tmpfs::Tmpfs;
 use testkit::{Cluster, Server, files, own, scrape, wait};
 
@@ -232,6 +233,77 @@ fn a_member_without_a_recipient_never_takes_over_encrypted_backups() {
     assert_eq!(back_up(plain, &[])["encrypted"], true);
     keyed.kill();
     assert_eq!(backup.files(".zst"), backup.files(".zst.age"));
+}
+
+#[test]
+fn members_learn_of_the_encryption_from_a_peer_that_does_not_write() {
+    let (old, new) = (Backup::directory(), Backup::directory());
+    let restart = |server: &mut Server, backup: &Backup, flags: &[&str]| {
+        backup.flags().iter().for_each(|flag| server.add_arg(flag));
+        server.remove_arg(RECIPIENT);
+        for flag in flags {
+            server.add_arg(flag);
+        }
+        server.restart().unwrap();
+    };
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd()], &[]);
+    let [first, second] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
+    restart(first, &old, &[RECIPIENT]);
+    back_up(first, &[]);
+    std::fs::create_dir(new.path("backups")).unwrap();
+    for server in [&mut *first, &mut *second] {
+        restart(server, &new, &[]);
+        assert_no_backup(server, "the backups are encrypted");
+    }
+    assert!(new.files(".zst").is_empty());
+
+    // The members do not keep reminding each other once encryption is off.
+    restart(second, &new, &["--backup-encryption-recipient=none"]);
+    back_up(second, &[]);
+    for server in [first, second] {
+        let marker = || std::fs::read_to_string(server.data_dir().join("member/backup-history"));
+        let is_plain = || marker().ok()?.find(r#""is_encrypted":false"#);
+        wait::until(wait::TIMEOUT, is_plain).unwrap();
+    }
+}
+
+#[test]
+fn a_member_that_differs_from_the_majority_writes_only_until_another_can() {
+    let (healthy, damaged) = ("healthy-value", "damaged-value");
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    let [minority, other, _] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
+    let put = |key, value| {
+        let done = || (ctl(minority).run(["put", key, value]).code == 0).then_some(());
+        wait::until(wait::TIMEOUT, done).unwrap();
+    };
+    put("k", healthy);
+    // A manifest's witnesses would expose damage to the last 16 revisions.
+    (0..16).for_each(|_| put("other", "v"));
+    minority.stop();
+    assert!(damage::replace(minority.data_dir(), healthy, damaged) > 0);
+    let enable_backups = |server: &mut Server| {
+        backup.flags().iter().for_each(|flag| server.add_arg(flag));
+        server.restart().unwrap();
+    };
+    let restores = |value: &str| {
+        backup.run("restore", &["--output=out.db"]).ok();
+        let file = std::fs::read(backup.path("out.db")).unwrap();
+        String::from_utf8_lossy(&file).contains(value)
+    };
+    enable_backups(minority);
+    let warns = || status(minority)?["error"].as_str()?.find("have diverged");
+    wait::until(wait::TIMEOUT, warns).unwrap();
+    back_up(minority, &[]);
+    assert!(restores(damaged));
+
+    enable_backups(other);
+    other.wait_for_log("saved a full backup");
+    assert!(restores(healthy));
 }
 
 #[test]
