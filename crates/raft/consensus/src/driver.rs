@@ -172,10 +172,19 @@ impl Driver {
     /// Keeps a local snapshot from releasing the WAL segments that a follower needs.
     fn update_retention(&mut self) {
         let needed = Some(self.core.needed_after()).filter(|index| *index < self.snapshot_index);
-        let is_leader = needed.is_some() && self.core.leadership().role == Role::Leader;
+        let has_lagging_member = needed.is_some()
+            && self.core.leadership().role == Role::Leader
+            && self
+                .core
+                .needed_by_members()
+                .any(|index| index < self.snapshot_index);
         let index = needed.unwrap_or(u64::MAX);
-        if mem::replace(&mut self.retained_after, (index, is_leader)) != (index, is_leader) {
-            self.sinks.log.push([Job::Retain { index, is_leader }]);
+        let retention = (index, has_lagging_member);
+        if mem::replace(&mut self.retained_after, retention) != retention {
+            self.sinks.log.push([Job::Retain {
+                index,
+                has_lagging_member,
+            }]);
         }
     }
 

@@ -24,7 +24,7 @@ pub trait LogStore: Send {
     /// Releases the log before `index`, which is no longer needed.
     fn release_to(&mut self, index: u64) -> Result<(), StoreError>;
     /// Exempts the entries after `index` from [`Self::release_to`], as far as disk space allows.
-    fn retain_after(&mut self, _index: u64, _is_leader: bool) {}
+    fn retain_after(&mut self, _index: u64, _has_lagging_member: bool) {}
     /// Reads durable entries back, up to the one whose data reaches `max_bytes` in total. Returns
     /// none if the first has been released. The store remains usable after an error.
     fn read(&self, _indexes: Range<u64>, _max_bytes: usize) -> Result<Vec<Entry>, StoreError> {
@@ -92,8 +92,8 @@ impl LogStore for WalStore {
         Ok(())
     }
 
-    fn retain_after(&mut self, index: u64, is_leader: bool) {
-        self.wal.retain_after(index, is_leader);
+    fn retain_after(&mut self, index: u64, has_lagging_member: bool) {
+        self.wal.retain_after(index, has_lagging_member);
     }
 
     fn read(&self, indexes: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, StoreError> {

@@ -23,8 +23,8 @@ pub enum Job {
     Retain {
         /// The last entry that no other member needs.
         index: u64,
-        /// Any other member keeps the entries only in case it becomes the leader.
-        is_leader: bool,
+        /// Without a member that is known to lag, the entries are kept only as a precaution.
+        has_lagging_member: bool,
     },
     /// Reads evicted entries back.
     Read(LogRead),
@@ -152,7 +152,10 @@ impl LogWriter {
                     }
                 }
                 Job::Snapshot { snapshot, reply } => snapshots.push((snapshot, reply)),
-                Job::Retain { index, is_leader } => self.store.retain_after(index, is_leader),
+                Job::Retain {
+                    index,
+                    has_lagging_member,
+                } => self.store.retain_after(index, has_lagging_member),
                 Job::Read(_) => {}
                 // The commit index is normally not synced, but a clean shutdown leaves nothing
                 // unsynced.

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Entry, HardState};
-use disk::File;
+use disk::{File, Fs};
 
 use crate::error::WithPath;
 use crate::frame;
 use crate::locations::Location;
 use crate::observe::Observer;
+use crate::pipeline::reserve_after;
 use crate::{Error, Options};
 
 /// The buffer is written to the file once it reaches this size.
@@ -25,6 +26,7 @@ const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 /// Appends records to one segment.
 #[derive(Debug)]
 pub(crate) struct Appender {
+    fs: Arc<dyn Fs>,
     pub file: Arc<dyn File>,
     pub path: PathBuf,
     /// The tag for hard states.
@@ -35,6 +37,9 @@ pub(crate) struct Appender {
     written: u64,
     /// Offset up to which the file is known to be durable.
     synced: u64,
+    /// A write beyond this offset first renews the reserve of a growing segment.
+    renew_reserve_at: u64,
+    segment_size: u64,
     crc: u32,
     observer: Arc<dyn Observer>,
     no_sync: bool,
@@ -43,6 +48,7 @@ pub(crate) struct Appender {
 impl Appender {
     /// Creates an appender that continues `file` at `offset` with the rolling checksum `crc`.
     pub fn new(
+        fs: Arc<dyn Fs>,
         file: Arc<dyn File>,
         path: PathBuf,
         offset: u64,
@@ -50,12 +56,15 @@ impl Appender {
         options: &Options,
     ) -> Self {
         Self {
+            fs,
             file,
             path,
             tag: None,
             buf: Vec::with_capacity(BUFFER_BYTES + PAGE_SIZE as usize),
             written: offset,
             synced: offset,
+            renew_reserve_at: offset,
+            segment_size: options.segment_size,
             crc,
             observer: Arc::clone(&options.observer),
             no_sync: options.no_sync,
@@ -74,6 +83,7 @@ impl Appender {
         self.path = path;
         self.written = 0;
         self.synced = 0;
+        self.renew_reserve_at = 0;
     }
 
     /// Returns the length of the segment, including buffered records.
@@ -129,12 +139,18 @@ impl Appender {
             return Ok(());
         }
         let start = Instant::now();
+        let end = self.written + n as u64;
+        if end > self.renew_reserve_at {
+            let (fs, dir) = (self.fs.as_ref(), disk::parent(&self.path));
+            self.renew_reserve_at =
+                reserve_after(fs, &dir, self.file.as_ref(), end, self.segment_size);
+        }
         self.file
             .write_all_at(&self.buf[..n], self.written)
             .inspect_err(|_| self.truncate_unsynced())
             .at(&self.path)?;
         self.observer.wal_written(n as u64, start.elapsed());
-        self.written += n as u64;
+        self.written = end;
         self.buf.drain(..n);
         if self.buf.is_empty() && self.buf.capacity() > MAX_RETAINED_BUFFER_BYTES {
             self.buf.shrink_to(BUFFER_BYTES + PAGE_SIZE as usize);

@@ -17,14 +17,19 @@ use crate::{Error, Options, Preallocation, purge};
 /// Free disk space, in segments, that a preallocation needs: one for itself, one for a current
 /// segment that grows as it is written, and one for the database or its defragmentation.
 const MIN_FREE_SEGMENTS: u64 = 3;
+/// Ratio of the segment size to the largest reserve of a growing segment.
+const RESERVES_PER_SEGMENT: u64 = 16;
+/// Minimum ratio of the free disk space to a new reserve. The database needs the rest.
+const MIN_FREE_RESERVES: u64 = 8;
+/// Number of renewals while one reserve's worth is written, so that most of it is always left.
+const RENEWALS_PER_RESERVE: u64 = 4;
 
 /// Returns whether the disk of `dir` can spare the room for a segment that is not written yet.
 pub(crate) fn can_preallocate(fs: &dyn Fs, dir: &Path, size: u64) -> bool {
     !purge::is_short(fs, dir, size.saturating_mul(MIN_FREE_SEGMENTS))
 }
 
-/// Extends a segment in `dir` to `size` if the disk can spare the room. Otherwise the segment grows
-/// as it is written.
+/// Extends a segment in `dir` to `size` if the disk can spare the room, and otherwise by a reserve.
 pub(crate) fn preallocate(fs: &dyn Fs, dir: &Path, file: &dyn File, size: u64) -> io::Result<()> {
     let len = file.len()?;
     if len < size
@@ -35,7 +40,26 @@ pub(crate) fn preallocate(fs: &dyn Fs, dir: &Path, file: &dyn File, size: u64) -
         // ext4 keeps the blocks that a failed call has taken.
         file.set_len(len)?;
     }
+    reserve_after(fs, dir, file, len, size);
     Ok(())
+}
+
+/// Tries to allocate a reserve after offset `end` of a segment that is shorter than `size`, so that
+/// appends succeed while another process briefly fills the disk. Returns the offset at which to
+/// renew the reserve.
+pub(crate) fn reserve_after(fs: &dyn Fs, dir: &Path, file: &dyn File, end: u64, size: u64) -> u64 {
+    let Some(len) = file.len().ok().filter(|len| *len < size) else {
+        return u64::MAX;
+    };
+    let free = fs.free_space(dir).unwrap_or(u64::MAX);
+    let reserve = (size / RESERVES_PER_SEGMENT).min(free / MIN_FREE_RESERVES);
+    // A partial length word at the end of the file would look like a torn write.
+    let target = (end + reserve).next_multiple_of(8).min(size);
+    if target > len.max(end) && file.allocate_from(len, target).is_err() {
+        // The write itself may still fit, and reports the error if it does not.
+        let _ = file.set_len(len);
+    }
+    end + reserve / RENEWALS_PER_RESERVE
 }
 
 /// A segment that is ready for use: locked, and empty or all zeros.

@@ -67,7 +67,7 @@ impl Wal {
         options: Options,
     ) -> Result<Self, Error> {
         let name = SegmentName { seq: 0, index: 0 };
-        let first = |path: &Path| first_segment(fs.as_ref(), path, metadata, &options);
+        let first = |path: &Path| first_segment(&fs, path, metadata, &options);
         let mut appender = if is_empty_wal_dir(fs.as_ref(), dir)? {
             let appender = first(&dir.join("0.tmp"))?;
             let path = dir.join(name.to_string());
@@ -186,7 +186,8 @@ impl Wal {
             make_durable(fs.as_ref(), dir, file.as_ref(), synced..offset).at(&path)?;
         }
         clear_tail(fs.as_ref(), dir, file.as_ref(), offset, &options).at(&path)?;
-        let mut appender = Appender::new(file, path, offset, decoder.crc(), &options);
+        let mut appender =
+            Appender::new(Arc::clone(&fs), file, path, offset, decoder.crc(), &options);
         let metadata = replay
             .has_metadata()
             .then(|| replay.recovered.metadata.clone());
@@ -360,10 +361,10 @@ impl Wal {
     }
 
     /// Exempts the entries after `index` from [`Wal::release_to`] until the next call, but only
-    /// while more disk space is free than their segments take. A leader logs it if that ends.
-    pub fn retain_after(&mut self, index: u64, is_leader: bool) {
+    /// while more disk space is free than their segments take. If a member lags, the end is logged.
+    pub fn retain_after(&mut self, index: u64, has_lagging_member: bool) {
         self.retained_after = index;
-        self.has_lagging_member = is_leader;
+        self.has_lagging_member = has_lagging_member;
         self.release();
     }
 
@@ -605,7 +606,7 @@ fn put_initial_records(appender: &mut Appender, metadata: Option<&[u8]>, state: 
 /// Creates and syncs the first segment at `path`. Either the file name or its directory is still
 /// temporary.
 fn first_segment(
-    fs: &dyn Fs,
+    fs: &Arc<dyn Fs>,
     path: &Path,
     metadata: &[u8],
     options: &Options,
@@ -622,8 +623,8 @@ fn first_segment(
         .at(&path)?;
     file.try_lock(LockKind::OpenFileWrite).at(&path)?;
     let dir = disk::parent(&path);
-    preallocate(fs, &dir, file.as_ref(), options.segment_size).at(&path)?;
-    let mut appender = Appender::new(file, path, 0, 0, options);
+    preallocate(fs.as_ref(), &dir, file.as_ref(), options.segment_size).at(&path)?;
+    let mut appender = Appender::new(Arc::clone(fs), file, path, 0, 0, options);
     appender.put_crc();
     appender.put_data(kind::METADATA, metadata);
     appender.put_data(kind::SNAPSHOT, &WalSnapshot::default().encode_to_vec());

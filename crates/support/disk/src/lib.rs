@@ -116,6 +116,11 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Preallocates the range `[0, len)`. Unwritten parts read as zeros. Uses `fallocate` mode 0,
     /// or `ftruncate` if the file system does not support that.
     fn allocate(&self, len: u64) -> io::Result<()>;
+    /// Like [`File::allocate`], but may skip the bytes before `start`. XFS demands free space for
+    /// the whole range, even for the part that is allocated already.
+    fn allocate_from(&self, _start: u64, len: u64) -> io::Result<()> {
+        self.allocate(len)
+    }
     /// Acquires the lock without blocking. Fails with [`io::ErrorKind::WouldBlock`] if it is
     /// already held.
     fn try_lock(&self, kind: LockKind) -> io::Result<()>;

@@ -155,7 +155,12 @@ impl File for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        let all = || rustix::fs::fallocate(&**self.0, FallocateFlags::empty(), 0, len);
+        self.allocate_from(0, len)
+    }
+
+    fn allocate_from(&self, start: u64, len: u64) -> io::Result<()> {
+        let bytes = len.saturating_sub(start);
+        let all = || rustix::fs::fallocate(&**self.0, FallocateFlags::empty(), start, bytes);
         if !reserve(all)? && self.len()? < len {
             self.set_len(len)?;
         }

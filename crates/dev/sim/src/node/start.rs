@@ -388,8 +388,8 @@ impl LogStore for VoteLosingLog {
         self.0.release_to(index)
     }
 
-    fn retain_after(&mut self, index: u64, is_leader: bool) {
-        self.0.retain_after(index, is_leader);
+    fn retain_after(&mut self, index: u64, has_lagging_member: bool) {
+        self.0.retain_after(index, has_lagging_member);
     }
 
     fn read(&self, indexes: std::ops::Range<u64>, bytes: usize) -> Result<Vec<Entry>, StoreError> {

@@ -86,13 +86,18 @@ impl Core {
     /// Returns the index after which a follower needs entries, or would need them after a snapshot.
     /// The WAL should keep them, because they may be evicted from memory.
     pub fn needed_after(&self) -> u64 {
-        let log = self.node.store();
+        let offered = self.node.store().snapshot_index();
+        self.needed_by_members().fold(offered, u64::min)
+    }
+
+    /// Returns the indexes after which the current members may need entries.
+    pub(crate) fn needed_by_members(&self) -> impl Iterator<Item = u64> {
+        let first = self.node.store().first();
         let retained = self.retained.values().map(|it| it.after);
         retained
-            .filter(|index| index + 1 >= log.first())
+            .filter(move |index| index + 1 >= first)
             .chain(self.matched_in_log())
             .chain(self.possibly_needed_after())
-            .fold(log.snapshot_index(), u64::min)
     }
 
     /// Returns the index after which entries are kept for members whose progress is unknown.

@@ -118,10 +118,9 @@ async fn start_without_room_for_a_snapshot_takes_none() {
     server.wait_storage_version();
     write(&server, 0..66).await;
     server.stop();
-    // The first start gives up the preallocated space.
-    leave_free(&mount, 0);
-    server.restart().unwrap();
-    server.stop();
+    // The start would gain room from the preallocated space.
+    let (segment, end) = last_segment(&server);
+    segment.set_len(end).unwrap();
     leave_free(&mount, 0);
     // Without timed commits, the database needs no room either.
     server.set_args(&["--backend-batch-interval=1h"]);
@@ -158,6 +157,7 @@ async fn unused_segment_leaves_the_last_room_to_the_database() {
     write(&server, 0..80).await;
     server.wait_for_log(PURGED_EARLY);
     assert_written(&server, 80).await;
+    assert!(!server.log().contains("a lagging member"));
 }
 
 #[tokio::test]
@@ -173,6 +173,29 @@ async fn neither_a_cut_nor_a_restart_takes_the_last_room() {
     server.set_args(&["--max-wals=0"]);
     server.restart().unwrap();
     assert_room();
+}
+
+#[tokio::test]
+async fn growing_segment_takes_writes_while_the_volume_is_briefly_full() {
+    let mount = need!(Tmpfs::mount(170));
+    // The database is on another volume, so that only the WAL runs out of room.
+    let wal_dir = format!("--wal-dir={}/wal", mount.path().display());
+    let mut server = Server::builder(own::etcd())
+        .args(&[&wal_dir])
+        .start()
+        .unwrap();
+    server.stop();
+    server.restart().unwrap();
+    // The volume is full after a restart, and again beyond the first reserve.
+    for (from, full_at) in [(0, 0), (2, 10)] {
+        write(&server, from..full_at).await;
+        leave_free(&mount, 0);
+        write(&server, full_at..full_at + 2).await;
+        leave_free(&mount, 80);
+    }
+    server.kill();
+    server.restart().unwrap();
+    assert_written(&server, 12).await;
 }
 
 /// Without free inodes, a tmpfs cannot create an empty file, like a full XFS.
@@ -248,18 +271,23 @@ async fn follower_gets_a_snapshot_if_its_entries_were_purged() {
     cluster.assert_same_history().await;
 }
 
-/// Appends the first sectors of a record of 8,000 bytes.
-fn tear_tail(server: &Server) {
+/// Returns the last segment and the end of its records.
+fn last_segment(server: &Server) -> (File, u64) {
     let path = files::last_wal(server.data_dir());
     let file = File::options().read(true).write(true).open(path).unwrap();
     let (mut end, mut word) = (0, [0; 8]);
     loop {
         file.read_exact_at(&mut word, end).unwrap();
         match u64::from_le_bytes(word) % (1 << 56) {
-            0 => break,
+            0 => return (file, end),
             length => end += 8 + length.next_multiple_of(8),
         }
     }
+}
+
+/// Appends the first sectors of a record of 8,000 bytes.
+fn tear_tail(server: &Server) {
+    let (file, end) = last_segment(server);
     let frame = [&8000_u64.to_le_bytes()[..], &[b'x'; 2000]].concat();
     file.write_all_at(&frame, end).unwrap();
 }
