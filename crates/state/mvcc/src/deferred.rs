@@ -257,7 +257,8 @@ impl DeferredRange {
         };
         if rows.iter().any(|row| row.kv.is_none()) {
             let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
-            let loaded = hold.load(store, &mut rows)?;
+            let extent = rows::Extent::of_deferred(range.extent.pairs);
+            let loaded = hold.load(store, &mut rows, extent)?;
             store.offer_to_cache(&rows, loaded);
         }
         let read = Extent::of(&rows);

@@ -129,7 +129,7 @@ impl Hold {
     pub fn read(&self, store: &Store, locations: &[Location]) -> Result<Vec<Option<RawKv>>, Error> {
         self.0.reads.fetch_add(1, Ordering::Relaxed);
         let mut rows: Vec<_> = locations.iter().copied().map(Row::at).collect();
-        match self.load(store, &mut rows) {
+        match self.load(store, &mut rows, rows::Extent::Batch) {
             // A repair does not reach a pinned view.
             Err(_) if self.view().is_some() => Err(Error::Closed),
             Ok(_) | Err(Error::CorruptRecord(_)) => {
@@ -154,14 +154,19 @@ impl Hold {
     }
 
     /// Like [`rows::load`].
-    pub(crate) fn load(&self, store: &Store, rows: &mut [Row]) -> Result<Vec<usize>, Error> {
+    pub(crate) fn load(
+        &self,
+        store: &Store,
+        rows: &mut [Row],
+        extent: rows::Extent,
+    ) -> Result<Vec<usize>, Error> {
         let (holding, epoch) = (self.0.holding.lock(), self.0.epoch);
         let values = match &*holding {
             Holding::Live => store.values(epoch).ok_or(Error::Closed)?,
             Holding::Pinned(pinned) => ValueSource::Frozen(pinned.view.clone()),
             Holding::Released => return Err(Error::Closed),
         };
-        let loaded = rows::load(store, epoch, &values, rows, rows::Extent::Batch);
+        let loaded = rows::load(store, epoch, &values, rows, extent);
         let loaded = store.unless_replaced(loaded, &values, epoch)?;
         loaded.ok_or(Error::Closed)
     }

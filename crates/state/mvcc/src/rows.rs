@@ -17,9 +17,21 @@ const MAX_POINT_READS: usize = 128;
 /// How much of a read its rows are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
+    /// The whole read, or one batch of a short response.
     Whole,
     /// One batch of a long response. Read-ahead serves the next ones, however few rows it has.
     Batch,
+}
+
+impl Extent {
+    /// Returns how to load the batches of `pairs` deferred pairs. Read-ahead would not pay for a few.
+    pub fn of_deferred(pairs: usize) -> Self {
+        if pairs <= MAX_POINT_READS {
+            Self::Whole
+        } else {
+            Self::Batch
+        }
+    }
 }
 
 /// One key of the result.
