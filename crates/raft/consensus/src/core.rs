@@ -16,6 +16,7 @@ mod inbound;
 mod invariants;
 mod propose;
 mod ready;
+mod responses;
 mod stall;
 mod timers;
 
@@ -28,6 +29,7 @@ use self::catch_up::CatchUp;
 use self::compaction::Retention;
 use self::early_election::EarlyElection;
 use self::flow::Flow;
+use self::responses::Responses;
 pub use self::stall::ApplySurvey;
 use self::stall::{Replicated, Stall};
 use self::timers::Extension;
@@ -120,8 +122,7 @@ pub struct Core {
     campaign_wanted: bool,
     /// The term whose leader counts on entries that this member has lost; 0 if none.
     lost_in_term: u64,
-    /// The term and index of the last acknowledgement of an append.
-    last_ack: (u64, u64),
+    responses: Responses,
     /// Set while the member recovers from an incomplete log.
     catch_up: Option<CatchUp>,
     /// See [`Start::may_be_old_copy`].
@@ -202,7 +203,7 @@ impl Core {
             read_back_at: 0,
             campaign_wanted: false,
             lost_in_term: 0,
-            last_ack: (0, 0),
+            responses: Responses::default(),
             catch_up: start
                 .incomplete_log
                 .then(|| CatchUp::new(start.conf_index, start.other_voter, config.seed)),

@@ -86,27 +86,6 @@ impl Core {
         self.redraw_election_timeout();
     }
 
-    /// Steps an append. One that only announces a new commit index gets no response if that would
-    /// repeat the previous acknowledgement. Should the leader have missed that one, it sends the
-    /// append again, which then announces nothing new and is acknowledged.
-    fn step_append(&mut self, message: eraftpb::Message) {
-        let (has_entries, committed) = (!message.entries.is_empty(), self.committed());
-        let queued = self.node.raft.msgs.len();
-        self.step_raft(message);
-        let is_announcement = !has_entries && self.committed() > committed;
-        let messages = &mut self.node.raft.msgs;
-        let Some([response]) = messages.get(queued..) else {
-            return;
-        };
-        if response.get_msg_type() != Type::MsgAppendResponse || response.reject {
-            return;
-        }
-        let acknowledged = (response.term, response.index);
-        if std::mem::replace(&mut self.last_ack, acknowledged) == acknowledged && is_announcement {
-            messages.pop();
-        }
-    }
-
     /// Queues a forwarded proposal. Like a local one, it is held until it can be appended or
     /// forwarded.
     fn handle_forwarded_proposal(&mut self, mut message: eraftpb::Message) {

@@ -6,6 +6,7 @@ mod group;
 mod hostile;
 mod incomplete_log;
 mod lagging;
+mod responses;
 mod slow_disks;
 mod stalls;
 
