@@ -242,14 +242,23 @@ impl Member {
         round: impl Future<Output = Result<(), api::Error>>,
     ) -> bool {
         let term = self.node.term();
-        if !self.is_leader() {
+        let still_leads = || self.is_leader() && self.node.term() == term;
+        if !still_leads() {
             return false;
         }
-        if let Err(error) = round.await {
+        // A deposed leader may never finish the round, and an etcd member that has forwarded a renewal
+        // turns to the successor only after a response.
+        let deposed = self.proposer.wait_until(|| !still_leads());
+        let outcome = tokio::select! {
+            biased;
+            outcome = round => outcome,
+            () = deposed => Err(api::Error::LeaderChanged),
+        };
+        if let Err(error) = outcome {
             tracing::warn!(%error, "Failed to check current member's leadership");
             return false;
         }
         // The ReadIndex round may have confirmed another leader.
-        self.is_leader() && self.node.term() == term
+        still_leads()
     }
 }

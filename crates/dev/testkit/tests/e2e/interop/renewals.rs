@@ -154,6 +154,18 @@ async fn lease_is_extended_while_its_renewal_waits_for_a_quorum() {
     wait_for_renewals(leader, 1).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn renewal_stops_waiting_for_a_quorum_when_the_leader_steps_down() {
+    let cluster = Cluster::start(&[own::etcd(), own::etcd()], &["--election-timeout=2000"]);
+    let leader = cluster.leader().await;
+    let (leader, follower) = (&cluster.servers[leader], &cluster.servers[1 - leader]);
+    let mut connection = Unread::open(&leader.endpoint()).await;
+    follower.pause();
+    connection.renew(1, 1).await;
+    let log = leader.wait_for_log("Failed to check current member's leadership");
+    assert!(log.contains("etcdserver: leader changed"), "{log}");
+}
+
 /// An HTTP/2 connection with large windows that never reads.
 struct Unread {
     connection: RawConnection,
