@@ -156,7 +156,17 @@ pub(super) async fn serve(
         let options = options.http2(connection_service.secured.is_some());
         let trace = trace.clone();
         let connection = async move {
-            http2::serve(io, &first, connection_service, &options, trace, stop).await
+            let resize = Stream::resize_queues;
+            http2::serve_with_queues(
+                io,
+                resize,
+                &first,
+                connection_service,
+                &options,
+                trace,
+                stop,
+            )
+            .await
         };
         InlineTask::new(connection).await.map_err(Into::into)
     } else {
