@@ -198,7 +198,8 @@ mod tests {
         let (dirs, marker) = (DataDir::new(home.path(), None), Marker::BackupHistory);
         std::fs::create_dir_all(&dirs.snap).unwrap();
         let old = serde_json::json!({"directory": 123_456, "is_encrypted": true});
-        std::fs::write(dirs.marker(marker), old.to_string()).unwrap();
+        dirs.write_marker(fs, marker, old.to_string().as_bytes())
+            .unwrap();
         dirs.overwrite_backup_marker(fs, detach(old).unwrap())
             .unwrap();
         let new = serde_json::json!({"directory": 0, "is_encrypted": true});
