@@ -24,6 +24,8 @@ export CARGO_TARGET_DIR=$PWD/target/cross/$1
 export CARGO_BUILD_TARGET=$machine-unknown-linux-gnu
 # Either variable would replace the flags below and those of .cargo/config.toml.
 unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS
+# mimalloc and age embed timestamps. Cargo does not rebuild age when this changes, so it is the same for all commits.
+export SOURCE_DATE_EPOCH=0
 
 # Build scripts run on this machine, so both architectures need a compiler.
 for each in x86_64 aarch64; do
