@@ -147,41 +147,6 @@ fn leader_whose_wal_hangs_keeps_its_term_if_the_unheard_voter_is_down() {
     }
 }
 
-/// Writes at member 1, which takes `ticks` to sync the entry.
-fn write_slowly(group: &mut Group, ticks: u64) {
-    group.member(1).wal_hangs = true;
-    group.write(1);
-    group.run(ticks);
-    group.member(1).wal_hangs = false;
-    group.settle();
-}
-
-#[test]
-fn slow_leader_with_a_minimal_quorum_is_replaced() {
-    for sync_ticks in TIMEOUT + 2..5 * TIMEOUT {
-        let mut group = Group::new(3);
-        group.loses = |it| matches!((it.from, it.to), (1, 3) | (3, 1));
-        group.run(3 * TIMEOUT);
-        (0..4).for_each(|_| write_slowly(&mut group, sync_ticks));
-        assert_eq!(group.leader(), (2, 4), "{sync_ticks} ticks");
-    }
-}
-
-#[test]
-fn slow_leader_rarely_delays_a_commit_if_the_unheard_voter_is_down() {
-    for sync_ticks in [12, 19, 27] {
-        let mut group = Group::new(3);
-        group.loses = |it| it.to == 3 || it.from == 3;
-        let delayed = (0..100).filter(|_| {
-            write_slowly(&mut group, sync_ticks);
-            let leader = &group.member(1).core;
-            leader.committed() < leader.log_range().1
-        });
-        assert!(delayed.count() <= 10, "{sync_ticks} ticks");
-        assert_eq!(group.leader(), (1, 3));
-    }
-}
-
 #[test]
 fn leader_whose_apply_hangs_yields_to_a_member_that_applies() {
     for (hung, timeouts) in [(1, 5), (2, 13)] {

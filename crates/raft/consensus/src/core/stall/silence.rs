@@ -7,10 +7,6 @@
 //! The leader therefore does what an etcd leader does during a sync: it stops its timers, and sends
 //! neither heartbeats nor appends. The followers' pre-vote then succeeds only if they have a quorum.
 //! Otherwise the leader resumes in the same term. To Raft, all this is a loss of messages.
-//!
-//! A commit ends a silence, so that a single stall costs nothing once it is over. A disk that stays
-//! slow would thus end every silence too early. When stalls recur, a *full* silence therefore
-//! outlasts the followers' timers, whatever is committed meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -29,11 +25,6 @@ const MAX_SILENCE_TIMEOUTS: u64 = 4;
 /// Minimum ratio of the pause after a silence to its length. Reads and renewals need no disk, so
 /// they succeed during the pause.
 const PAUSE_FACTOR: u64 = 2;
-/// Maximum time between two stalls that count as recurring, in election timeouts.
-const MAX_STALL_GAP_TIMEOUTS: u64 = 10;
-/// Minimum time between two full silences, in election timeouts. A leader that has survived one
-/// probably has no replacement.
-const FULL_SILENCE_INTERVAL_TIMEOUTS: u64 = 30;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -44,26 +35,15 @@ pub(super) struct State {
     since: Option<u64>,
     /// The first tick at which another silence may begin.
     allowed_at: u64,
-    /// The commit index and the tick of the last stall that may have blocked a quorum.
-    last_stall: Option<(u64, u64)>,
-    /// The tick before which a commit does not end the silence.
-    full_until: u64,
-    /// The first tick at which another full silence may begin.
-    full_allowed_at: u64,
 }
 
 impl Core {
-    /// Returns whether this leader is silent. A commit ends that at once, except in a full silence.
+    /// Returns whether this leader is silent. Any commit ends that at once.
     pub(in crate::core) fn is_silent(&self) -> bool {
         let state = &self.stall.silence;
         state.since.is_some()
             && self.node.raft.state == StateRole::Leader
-            && (state.commit.index == Some(self.committed()) || self.is_in_full_silence())
-    }
-
-    fn is_in_full_silence(&self) -> bool {
-        // A transfer needs appends.
-        self.ticks < self.stall.silence.full_until && self.node.raft.lead_transferee.is_none()
+            && state.commit.index == Some(self.committed())
     }
 
     /// Returns whether `message` must be dropped, because it would restart an election timer.
@@ -77,49 +57,23 @@ impl Core {
             return;
         }
         self.observe_acknowledgements();
-        let waited = self.stall.silence.commit.ticks;
+        let is_stalled = self.stall.silence.commit.ticks >= self.timeouts(MIN_STALL_TIMEOUTS);
         if let Some(since) = self.stall.silence.since {
             let length = self.ticks - since;
-            // A stall that began during the silence may be due to the dropped appends.
-            let is_same_stall = waited > length;
-            let is_needed = is_same_stall || self.is_in_full_silence();
-            if !is_needed || length >= self.timeouts(MAX_SILENCE_TIMEOUTS) {
+            if !is_stalled || length >= self.timeouts(MAX_SILENCE_TIMEOUTS) {
                 self.stall.silence.since = None;
                 self.stall.silence.allowed_at = self.ticks + PAUSE_FACTOR * length;
             }
-        } else if waited >= self.timeouts(1)
+        } else if is_stalled
             && self.ticks >= self.stall.silence.allowed_at
             && self.node.raft.lead_transferee.is_none()
             && self.may_block_a_quorum()
         {
-            let recurs = self.record_stall();
-            let is_full = recurs && self.ticks >= self.stall.silence.full_allowed_at;
-            if is_full || waited >= self.timeouts(MIN_STALL_TIMEOUTS) {
-                self.begin_silence(is_full);
-            }
-        }
-    }
-
-    /// Records the current stall, and returns whether another one has ended shortly before.
-    fn record_stall(&mut self) -> bool {
-        let (committed, max_gap) = (self.committed(), self.timeouts(MAX_STALL_GAP_TIMEOUTS));
-        let state = &mut self.stall.silence;
-        let earlier = state.last_stall.replace((committed, self.ticks));
-        earlier.is_some_and(|(index, at)| index != committed && self.ticks - at <= max_gap)
-    }
-
-    fn begin_silence(&mut self, is_full: bool) {
-        tracing::warn!(
-            target: "raft",
-            "commits wait for a stalled disk; pausing heartbeats so that the other voters can elect a leader"
-        );
-        let timeout = self.timeouts(1);
-        let state = &mut self.stall.silence;
-        state.since = Some(self.ticks);
-        if is_full {
-            // The longest election timer, and time for the pre-vote.
-            state.full_until = self.ticks + 2 * timeout + timeout / 2;
-            state.full_allowed_at = self.ticks + FULL_SILENCE_INTERVAL_TIMEOUTS * timeout;
+            tracing::warn!(
+                target: "raft",
+                "commits wait for a stalled disk; pausing heartbeats so that the other voters can elect a leader"
+            );
+            self.stall.silence.since = Some(self.ticks);
         }
     }
 
