@@ -24,7 +24,6 @@ use crate::hpack::Decoder;
 use crate::intake::Counters;
 use crate::options::Options;
 use crate::pings::Strikes;
-use crate::receive_window::ReceiveWindow;
 use crate::request::{Rejection, RequestBuilder};
 use crate::sender::Sender;
 use crate::stream::{Opening, Phase, Stream};
@@ -108,7 +107,8 @@ pub(crate) struct Connection<S: Service> {
     ready: Arc<ReadyQueue>,
     woken: Vec<usize>,
     backlog: Backlog,
-    receive_window: ReceiveWindow,
+    /// Received bytes for which the connection window has not been returned yet.
+    credit: usize,
     idle_frames: u32,
     /// DATA frames received since the last write attempt.
     data_frames: usize,
@@ -149,7 +149,7 @@ impl<S: Service> Connection<S> {
             ready: Arc::default(),
             woken: Vec::new(),
             backlog,
-            receive_window: ReceiveWindow::new(options.connection_window, Instant::now()),
+            credit: 0,
             idle_frames: 0,
             data_frames: 0,
             read_cost: 0,
@@ -180,6 +180,13 @@ impl<S: Service> Connection<S> {
                 out.extend(value.to_be_bytes());
             }
         });
+        let increment = self
+            .options
+            .connection_window
+            .saturating_sub(DEFAULT_WINDOW);
+        if increment > 0 {
+            self.sender.window_update(0, increment);
+        }
     }
 
     /// Returns the queue of woken streams.
@@ -361,11 +368,10 @@ impl<S: Service> Connection<S> {
         }
         // Padding counts toward flow control.
         let length = payload.len();
-        let slot = self.slots.get(&head.stream).copied();
-        self.return_connection_window(slot, length);
+        self.return_connection_window(length);
         let data =
             frame::without_padding(head, payload).ok_or(protocol_error("too much padding"))?;
-        let Some(slot) = slot else {
+        let Some(&slot) = self.slots.get(&head.stream) else {
             if !self.is_abandoned(head) {
                 self.sender.reset(head.stream, Reason::StreamClosed);
             }

@@ -10,7 +10,7 @@ pub struct Options {
     /// Bytes that a client may send ahead of the reader of one request, unless the reader
     /// [expects](crate::Body::expect) more. A small memory budget lowers it.
     pub stream_window: u32,
-    /// Bytes a client may have in flight on a fast connection. The window is returned on receipt.
+    /// Bytes a client may have in flight on the connection. The window is returned on receipt.
     pub connection_window: u32,
     /// Maximum size of a request's header list, counting 32 bytes of overhead per field.
     pub max_header_list: usize,

@@ -156,17 +156,7 @@ pub(super) async fn serve(
         let options = options.http2(connection_service.secured.is_some());
         let trace = trace.clone();
         let connection = async move {
-            let resize = Stream::resize_queues;
-            http2::serve_with_queues(
-                io,
-                resize,
-                &first,
-                connection_service,
-                &options,
-                trace,
-                stop,
-            )
-            .await
+            http2::serve(io, &first, connection_service, &options, trace, stop).await
         };
         InlineTask::new(connection).await.map_err(Into::into)
     } else {

@@ -129,7 +129,6 @@ impl<S: Service> Connection<S> {
             return Err(connection_error(Reason::FrameSize, "wrong SETTINGS"));
         }
         if ack {
-            self.receive_window.settings_acknowledged(self.read_at);
             return Ok(());
         }
         self.settings_received = true;

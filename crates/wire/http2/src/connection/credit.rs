@@ -39,10 +39,11 @@ impl<S: Service> Connection<S> {
     }
 
     /// Returns the connection window for bytes that were received, whether or not their stream reads them.
-    pub(super) fn return_connection_window(&mut self, slot: Option<usize>, count: usize) {
-        let continues = slot.is_none_or(|slot| self.streams[slot].received > 0);
-        if let Some(increment) = self.receive_window.received(count, continues, self.read_at) {
-            self.sender.window_update(0, increment);
+    pub(super) fn return_connection_window(&mut self, count: usize) {
+        self.credit += count;
+        if self.credit >= self.options.connection_window as usize / 4 {
+            let increment = std::mem::take(&mut self.credit);
+            self.sender.window_update(0, increment as u32);
         }
     }
 
