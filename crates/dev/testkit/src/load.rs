@@ -29,8 +29,8 @@ pub struct KeyHistory {
     deleted: bool,
     /// The sequence number of the last write sent.
     sent: u64,
-    /// Whether the last write sent was a delete.
-    sent_delete: bool,
+    /// The sequence number of the last delete sent; 0 if none. Failed puts can follow it.
+    sent_delete: u64,
 }
 
 /// The combined record of all writers.
@@ -200,9 +200,9 @@ impl Ledger {
 fn reconcile(key: &str, history: &mut KeyHistory, stored: Option<(u64, i64)>) -> Option<String> {
     let problem = match (stored, history.acknowledged) {
         (None, Some(known)) => {
-            let may_be_gone = history.sent_delete && history.sent > known.0;
+            let may_be_gone = history.sent_delete > known.0;
             let gone = history.deleted || may_be_gone;
-            (!gone).then(|| format!("{key}: {known:?} is lost"))
+            (!gone).then(|| format!("{key}: {known:?} is lost: {history:?}"))
         }
         (Some((number, _)), _) if number > history.sent => {
             Some(format!("{key}: {number} was never written"))
@@ -289,8 +289,8 @@ async fn write(shared: ClientContext, mut keys: BTreeMap<String, KeyHistory>) ->
                 break 'load;
             }
             history.sent += 1;
-            history.sent_delete = history.sent % 7 == 0;
-            let result = if history.sent_delete {
+            let result = if history.sent % 7 == 0 {
+                history.sent_delete = history.sent;
                 let request = DeleteRangeRequest {
                     key: key.clone().into(),
                     ..Default::default()
@@ -356,15 +356,9 @@ async fn record_write(
         tokio::time::sleep(ERROR_BACKOFF).await;
         return;
     };
-    if history.sent_delete {
-        history.deleted = true;
-        // Record the delete's sequence number too, so that an older value that reappears is
-        // detected.
-        history.acknowledged = Some((history.sent, header.revision));
-    } else {
-        history.deleted = false;
-        history.acknowledged = Some((history.sent, header.revision));
-    }
+    history.deleted = history.sent_delete == history.sent;
+    // A delete's sequence number counts too, so that an older value that reappears is detected.
+    history.acknowledged = Some((history.sent, header.revision));
     shared.observe_revision(header.revision);
     shared.acknowledged.fetch_add(1, Ordering::Relaxed);
     ledger.writes += 1;
@@ -437,12 +431,21 @@ mod tests {
     }
 
     #[test]
+    fn unacknowledged_delete_may_be_applied_although_a_failed_put_follows() {
+        for (acknowledged, is_lost) in [(12, false), (15, true)] {
+            let mut known = history(Some((acknowledged, 50)), 15);
+            known.sent_delete = 14;
+            assert_eq!(reconcile("k", &mut known, None).is_some(), is_lost);
+        }
+    }
+
+    #[test]
     fn detects_value_reappearing_after_delete() {
         let mut known = KeyHistory {
             acknowledged: Some((7, 70)),
             deleted: true,
             sent: 7,
-            sent_delete: true,
+            sent_delete: 7,
         };
         assert!(reconcile("k", &mut known.clone(), Some((6, 60))).is_some());
         assert!(reconcile("k", &mut known, None).is_none());
