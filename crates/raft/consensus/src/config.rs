@@ -22,6 +22,8 @@ pub struct Config {
     pub pre_vote: bool,
     /// Whether to campaign as soon as the leader refuses connections (`--fast-failover`).
     pub fast_failover: bool,
+    /// Whether a conf change that has waited for another must keep a quorum (`--strict-reconfig-check`).
+    pub strict_reconfig: bool,
     /// Maximum size of the entries in one message, in bytes. At least one entry is always sent.
     pub max_size_per_message: u64,
     /// Maximum number of unacknowledged append messages per follower.
@@ -68,6 +70,7 @@ impl Config {
             election_ticks: 10,
             pre_vote: true,
             fast_failover: true,
+            strict_reconfig: true,
             max_size_per_message: 1 << 20,
             max_inflight_messages: 512,
             hold_proposals: Duration::from_secs(7),

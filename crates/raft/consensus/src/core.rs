@@ -20,7 +20,7 @@ mod responses;
 mod stall;
 mod timers;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::raftpb::{ConfChange, ConfChangeType, ConfState, HardState, Message, Snapshot};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole, eraftpb};
@@ -94,6 +94,8 @@ pub struct Core {
     proposals: Proposals,
     /// Proposed conf changes. A leader accepts one at a time.
     conf_changes: Proposals,
+    /// The voters when the oldest of the held conf changes was queued.
+    voters_at_hold: Option<BTreeSet<u64>>,
     /// The tick before which a follower forwards nothing; see [`Core::resumed`].
     forward_at: u64,
     /// The context of the read that a leader awaits, and the tick at which it stops waiting; see
@@ -184,6 +186,7 @@ impl Core {
             ),
             proposals: new_proposal_queue(&config),
             conf_changes: new_proposal_queue(&config),
+            voters_at_hold: None,
             reads: Reads::new(
                 config.id,
                 config.seed,

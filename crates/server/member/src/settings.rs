@@ -115,6 +115,7 @@ impl Settings {
             tick: config.heartbeat_interval,
             election_ticks: config.election_ticks() as u32,
             pre_vote: config.pre_vote,
+            strict_reconfig: config.strict_reconfig_check,
             fast_failover: config.fast_failover,
             hold_proposals: config.request_timeout(),
             read_timeout: config.request_timeout(),

@@ -1,6 +1,8 @@
 //! Proposals: when they are appended, forwarded, held or refused.
 
-use api::raftpb::ConfChange;
+use std::collections::BTreeSet;
+
+use api::raftpb::{ConfChange, ConfChangeType};
 use raft::{StateRole, eraftpb};
 
 use super::Core;
@@ -139,13 +141,58 @@ impl Core {
     pub(super) fn flush_proposals(&mut self) {
         let term = self.node.raft.term;
         while !self.conf_changes.is_empty() && self.can_propose_change() {
-            let one = self.conf_changes.take(0, term);
+            let mut one = self.conf_changes.take(0, term);
+            one.retain(|entry| !self.has_become_unsafe(entry));
             self.propose_entries(one);
+        }
+        if self.conf_changes.is_empty() {
+            self.voters_at_hold = None;
+        } else if self.voters_at_hold.is_none() {
+            self.voters_at_hold = Some(self.voter_set());
         }
         while !self.proposals.is_empty() && self.can_propose() {
             let entries = self.proposals.take(self.config.max_size_per_message, term);
             self.propose_entries(entries);
         }
+    }
+
+    fn voter_set(&self) -> BTreeSet<u64> {
+        self.node.raft.prs().conf().voters().ids().iter().collect()
+    }
+
+    /// Returns whether a held conf change was checked against other voters, and would now leave no
+    /// responsive quorum. It then times out, as any overlapping change does in etcd.
+    fn has_become_unsafe(&self, entry: &eraftpb::Entry) -> bool {
+        let (raft, mut voters) = (&self.node.raft, self.voter_set());
+        let is_outdated = self.voters_at_hold.as_ref().is_some_and(|it| *it != voters);
+        if raft.state != StateRole::Leader || !is_outdated {
+            return false;
+        }
+        let Ok(change) = <ConfChange as prost::Message>::decode(entry.data.clone()) else {
+            return false;
+        };
+        let id = change.node_id;
+        let changes_voters = match change.r#type() {
+            ConfChangeType::AddNode => voters.insert(id),
+            ConfChangeType::RemoveNode => voters.remove(&id),
+            _ => false,
+        };
+        // A promotion has required the learner to be up to date.
+        let promoted = raft.prs().conf().learners().get(&id).copied();
+        let heard = self.responsive_progress().map(|(id, _)| id);
+        let responsive = heard.chain([raft.id]).chain(promoted);
+        let count = responsive.filter(|id| voters.contains(id)).count();
+        let lacks_quorum = changes_voters && count <= voters.len() / 2;
+        // etcd members crash on the removal of the last voter.
+        let is_unsafe = voters.is_empty() || self.config.strict_reconfig && lacks_quorum;
+        if is_unsafe {
+            tracing::warn!(
+                target: "raft",
+                member = %format_args!("{id:x}"),
+                "dropped a membership change that would break the quorum after a concurrent one"
+            );
+        }
+        is_unsafe
     }
 
     fn propose_entries(&mut self, entries: Vec<eraftpb::Entry>) {

@@ -287,6 +287,37 @@ fn second_conf_change_waits_for_the_first() {
 }
 
 #[test]
+fn concurrent_conf_changes_stop_before_they_break_the_quorum() {
+    use ConfChangeType::{AddNode, RemoveNode};
+    // Only the last change of each series costs the quorum.
+    for (kind, ids) in [(AddNode, [4, 5, 6]), (RemoveNode, [2, 3, 1])] {
+        let change = |node_id| ConfChange {
+            r#type: kind as i32,
+            node_id,
+            ..add_learner(node_id)
+        };
+        let mut core = leader();
+        core.tick();
+        acknowledge(&mut core, 2, 11);
+        settle(&mut core);
+        for id in ids {
+            core.propose_conf_change(&change(id), consensus::Handoff::default());
+        }
+        let appends = |out: Output| out.persist.iter().any(|job| !job.entries.is_empty());
+        for (index, id) in (12..).zip(&ids[..2]) {
+            assert!(appends(settle(&mut core)), "{kind:?} {id}");
+            for follower in [2, 3].iter().filter(|it| kind == AddNode || *it >= id) {
+                acknowledge(&mut core, *follower, index);
+            }
+            core.poll();
+            core.apply_conf_change(index, Some(&change(*id))).unwrap();
+            core.applied(index);
+        }
+        assert!(!appends(settle(&mut core)), "{kind:?}");
+    }
+}
+
+#[test]
 fn rule_b_applied_index_raises_commit_index() {
     let mut begin = start(members(&[1, 2, 3], &[]));
     begin.hard_state.commit = 4;

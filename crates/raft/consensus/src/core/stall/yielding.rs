@@ -283,7 +283,7 @@ impl Core {
             .filter(|(_, link)| link.heard_at.is_some())
     }
 
-    pub(super) fn responsive_progress(&self) -> impl Iterator<Item = (u64, &Progress)> {
+    pub(in crate::core) fn responsive_progress(&self) -> impl Iterator<Item = (u64, &Progress)> {
         self.responsive()
             .filter_map(|(id, _)| Some((*id, self.node.raft.prs().get(*id)?)))
     }
