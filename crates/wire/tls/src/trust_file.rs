@@ -25,6 +25,9 @@ pub(crate) fn watch_trust(
     let first = AtomicBool::new(true);
     let file = path.to_owned();
     let watched = Watched::new(Material::TrustedCa, &[path], observer, move |bytes| {
+        if !first.load(Ordering::Relaxed) && ends_inside_a_block(&bytes[0]) {
+            return Err(Error::Malformed("it ends inside a PEM block".to_owned()));
+        }
         let trust = TrustStore::new(read(&bytes[0])?, now())?;
         if trust.has_no_anchors() {
             let text = "no authority in it can sign certificates, or all have expired";
@@ -41,9 +44,27 @@ pub(crate) fn watch_trust(
     Ok(watched)
 }
 
+/// Returns whether a bundle was cut short. The parser would skip the partial certificate.
+fn ends_inside_a_block(bundle: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bundle);
+    text.rfind("-----BEGIN") > text.rfind("-----END")
+}
+
 /// Returns the current Unix time in seconds.
 pub(crate) fn now() -> i64 {
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .map_or(0, |since| since.as_secs() as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bundle_that_is_cut_inside_its_last_certificate_is_incomplete() {
+        let bundle = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".repeat(2);
+        assert!(!ends_inside_a_block(&bundle));
+        assert!(ends_inside_a_block(&bundle[..bundle.len() - 28]));
+    }
 }
