@@ -1,7 +1,7 @@
 //! Retry policy for unary calls. It follows Go's client; see the table in
 //! `docs/reference/rust-client.md`.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::Code;
@@ -118,12 +118,16 @@ impl Client {
             let limit = self.shared.config.receive_limit();
             let liveness = Arc::clone(&connection.liveness);
             let may_resend = sent < MAX_UNPROCESSED_RESENDS;
+            let responded = OnceLock::new();
             let exchange = std::pin::pin!(async {
                 match connection.send(method, headers, body).await {
-                    Ok(response) => ResponseReader::new(response, limit)
-                        .single_message()
-                        .await
-                        .map(Some),
+                    Ok(response) => {
+                        responded.get_or_init(Instant::now);
+                        ResponseReader::new(response, limit)
+                            .single_message()
+                            .await
+                            .map(Some)
+                    }
                     Err(failure) if failure.unprocessed && may_resend => Ok(None),
                     Err(failure) => Err(failure.status),
                 }
@@ -132,7 +136,7 @@ impl Client {
                 tokio::select! {
                     biased;
                     result = exchange => result,
-                    status = self.stalled(&liveness), if repeat != Repeat::Unsafe => Err(status),
+                    status = self.response_stalled(&liveness, &responded), if repeat != Repeat::Unsafe => Err(status),
                 }
             };
             let result = with_deadline(deadline, exchange).await;
@@ -143,6 +147,17 @@ impl Client {
             }
             sent += 1;
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// Like [`Self::stalled`], for a response whose headers may have arrived at `responded`.
+    async fn response_stalled(&self, liveness: &Liveness, responded: &OnceLock<Instant>) -> Status {
+        loop {
+            let status = self.stalled(liveness).await;
+            match responded.get() {
+                Some(began) if liveness.resumes_download(*began).await => {}
+                _ => return status,
+            }
         }
     }
 

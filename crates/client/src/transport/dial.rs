@@ -18,6 +18,8 @@ use crate::transport::lookup;
 
 /// Head start of one address of a name before the next one is tried as well (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Idle time before a TCP keep-alive probe, and between probes, as in Go's dialer.
+const TCP_KEEPALIVE_PERIOD: Duration = Duration::from_secs(15);
 /// Prefix of errors that occur before a socket is connected.
 const DIAL_ERROR: &str = "transport: Error while dialing: ";
 
@@ -179,12 +181,26 @@ async fn connect_address(address: SocketAddr) -> Result<TcpStream, String> {
     })?;
     // A failure only costs latency.
     let _ = stream.set_nodelay(true);
+    // A stream that only receives would never notice that its member's machine was reset.
+    let keepalive = socket2::TcpKeepalive::new()
+        .with_time(TCP_KEEPALIVE_PERIOD)
+        .with_interval(TCP_KEEPALIVE_PERIOD);
+    let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive);
     Ok(stream)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn idle_connections_are_probed() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = connect_address(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        assert!(socket2::SockRef::from(&stream).keepalive().unwrap());
+    }
 
     async fn attempt(target: &'static str) -> Result<&'static str, String> {
         match target {

@@ -27,6 +27,8 @@ const PROBE_STEP: Duration = Duration::from_millis(250);
 const PROBE_STEPS: u32 = 4;
 /// How long calls avoid a member that could not serve one.
 const AVOIDANCE: Duration = Duration::from_secs(5);
+/// Maximum extra time for which a stalled download is awaited.
+const MAX_DOWNLOAD_GAP: Duration = Duration::from_secs(10);
 /// Any response proves liveness, including an error from a server without this service.
 const PROBE_METHOD: &str = "/grpc.health.v1.Health/Check";
 /// An empty gRPC message with its length prefix.
@@ -89,6 +91,14 @@ impl Liveness {
 
     pub(crate) fn last_read(&self) -> Instant {
         *self.last_read.lock()
+    }
+
+    /// Waits for a stalled download for twice as long as it has run, and returns whether it resumed. The
+    /// gap may be in the client's own link, and then a download that started over would never finish.
+    pub(crate) async fn resumes_download(&self, began: Instant) -> bool {
+        let last_read = self.last_read();
+        sleep((2 * last_read.duration_since(began)).min(MAX_DOWNLOAD_GAP)).await;
+        self.last_read() > last_read
     }
 
     pub(crate) fn is_suspect(&self) -> bool {
@@ -162,5 +172,23 @@ pub(crate) async fn monitor(mut connection: Connection) -> Infallible {
             never = connection.liveness.time_probe() => match never {},
         }
         connection.liveness.stalled.send_replace(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn long_download_outlasts_a_gap_but_a_short_one_does_not_wait() {
+        let liveness = Liveness::new();
+        assert!(!liveness.resumes_download(Instant::now()).await);
+        let mut resumes =
+            std::pin::pin!(liveness.resumes_download(liveness.last_read() - PROBE_STEP));
+        assert!(resumes.as_mut().now_or_never().is_none());
+        liveness.record_read();
+        assert!(resumes.await);
     }
 }
