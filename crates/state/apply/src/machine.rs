@@ -380,8 +380,12 @@ impl StateMachine {
         if !available && result.is_ok() {
             result = Err(api::Error::NoSpace);
         }
-        let raise =
-            matches!(result, Err(api::Error::NoSpace)) && !self.alarms.any(pb::AlarmType::Nospace);
+        // A member that catches up outruns its compactions, so its size says nothing about the
+        // cluster's. The member that has the client enforces the quota meanwhile.
+        let store = self.kv.store();
+        let raise = matches!(result, Err(api::Error::NoSpace))
+            && !self.alarms.any(pb::AlarmType::Nospace)
+            && (has_waiter || store.finished_compaction() >= store.compact_revision());
         Ok(Applied {
             result: Some(result),
             effect: raise.then_some(Effect::RaiseNoSpace),

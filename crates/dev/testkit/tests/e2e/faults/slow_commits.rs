@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use testkit::grpc::Clients;
-use testkit::{Server, own, wait};
+use testkit::server::Builder;
+use testkit::{Cluster, Server, own, wait};
 
 /// Matches the database and its temporary copy, but not the WAL.
 const DATABASE: &str = "snap/db";
@@ -115,4 +116,25 @@ async fn hash_header_has_the_revision_that_was_hashed() {
         }
     };
     while_writing(&server, 1000, hash).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_whose_compaction_lags_raises_no_alarm() {
+    let mut cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
+    cluster.servers[2].add_arg("--quota-backend-bytes=2000000");
+    cluster.servers[2].restart().unwrap();
+    cluster.move_leader(0).await;
+    let follower = &cluster.servers[2];
+    follower.wait_storage_version();
+    follower.syncs().hang(DATABASE);
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for _ in 0..8 {
+        let revision = clients.put("key", &"x".repeat(1_000_000)).await.unwrap();
+        clients.compact(revision, false).await.unwrap();
+    }
+    // This read waits until the follower has applied all writes.
+    Clients::new(&follower.url()).revision().await.unwrap();
+    clients.put("key", "small").await.unwrap();
+    assert!(!follower.log().contains("raising alarm"));
+    follower.syncs().clear();
 }
