@@ -1,5 +1,7 @@
 //! The plan: the requests that make a cluster match a file.
 
+use std::collections::BTreeSet;
+
 use api::authpb::{Permission, UserAddOptions, permission::Type};
 use api::etcdserverpb as pb;
 use auth::AuthOp;
@@ -23,8 +25,8 @@ pub struct Change {
 struct Plan(Vec<Change>);
 
 impl AuthFile {
-    /// Returns the changes that turn `current` into this file. Pruning comes last, so that a client
-    /// whose permission moves to another role keeps its access. It never locks root out.
+    /// Returns the changes that turn `current` into this file. Pruning comes last where that is safe, so
+    /// that a client whose permission moves to another role keeps its access. It never locks root out.
     pub fn plan(&self, current: &Accounts) -> Result<Vec<Change>, Error> {
         let (wanted, mut plan) = (&self.accounts, Plan::default());
         for (name, permissions) in &wanted.roles {
@@ -55,12 +57,36 @@ impl AuthFile {
                     .is_pruning = true;
             }
         }
-        plan.0.sort_by_key(|change| change.is_pruning);
+        plan.order(current);
         Ok(plan.0)
     }
 }
 
 impl Plan {
+    /// Moves pruning to the end, or to the start if a grant would otherwise give a user access that
+    /// neither state has. A watch would keep that access.
+    fn order(&mut self, current: &Accounts) {
+        let (mut widened, mut joined) = (BTreeSet::new(), BTreeSet::new());
+        for change in &self.0 {
+            match &change.op {
+                AuthOp::RoleGrantPermission(it) => widened.insert(it.name.clone()),
+                AuthOp::UserGrantRole(it) => joined.insert(it.role.clone()),
+                _ => continue,
+            };
+        }
+        // The root role has all access already, and the caller needs it until the end.
+        let is_urgent = |op: &AuthOp| match op {
+            AuthOp::UserRevokeRole(it) => it.role != ROOT && widened.contains(&it.role),
+            AuthOp::UserDelete(it) => (current.users.get(&it.name)).is_some_and(|user| {
+                !user.roles.contains(ROOT) && !user.roles.is_disjoint(&widened)
+            }),
+            AuthOp::RoleRevokePermission(it) => joined.contains(&it.role),
+            _ => false,
+        };
+        self.0
+            .sort_by_key(|it| (!(it.is_pruning && is_urgent(&it.op)), it.is_pruning));
+    }
+
     fn push(&mut self, op: AuthOp, description: String) -> &mut Change {
         let (at, is_pruning) = (self.0.len(), false);
         self.0.push(Change {
@@ -175,5 +201,28 @@ impl Plan {
                 self.push(op, description).is_pruning = true;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_leaves_a_role_before_it_gains_access_and_joins_after_it_has_lost_some() {
+        let user = |roles: &[&str]| User {
+            login: Login::NoPassword,
+            roles: roles.iter().map(ToString::to_string).collect(),
+        };
+        let (mut plan, end) = (Plan::default(), Bytes::new());
+        plan.grant("app", Type::Read, &"new".into(), &end);
+        plan.set_roles("bob", &user(&["app"]), None);
+        plan.set_roles("alice", &user(&[]), Some(&user(&["app", "other"])));
+        plan.revoke("app", Type::Read, &"old".into(), &end)
+            .is_pruning = true;
+        plan.order(&Accounts::default());
+        let pruning: Vec<bool> = plan.0.iter().map(|it| it.is_pruning).collect();
+        assert_eq!(pruning, [true, true, false, false, true]);
+        assert!(plan.0[4].description.contains("other"));
     }
 }
