@@ -70,7 +70,9 @@ impl AutoJoin {
     fn announced_status(&self) -> Status {
         let view = &self.admission.view;
         // Until the forced removals are applied, the view would pass for that of a mere survivor.
-        if self.record.origin == Origin::Forced && !view.is_published() {
+        // `etcdutl recover` logs such removals too, and leaves no record of that.
+        let may_be_forced = self.record.origin == Origin::Forced || view.is_replaying_alone();
+        if may_be_forced && !view.is_published() {
             let cluster_id = Some(view.cluster_id);
             return Status::Starting { cluster_id };
         }

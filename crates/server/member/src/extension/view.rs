@@ -142,6 +142,12 @@ impl MemberView {
         self.member.peer_shutdown_notices()
     }
 
+    /// Returns whether the member has neither a leader nor applied what its log has as committed.
+    pub fn is_replaying_alone(&self) -> bool {
+        let status = self.member.node.status();
+        status.leader == 0 && self.applied() < status.committed
+    }
+
     /// Returns the peers whose keys differ from this member's. Either side may be the wrong one.
     pub fn differing_peers(&self) -> Vec<u64> {
         let extensions = self.member.extensions.iter();
