@@ -117,7 +117,7 @@ fn learn(backups: &Backups, poll: &Poll, took: Duration) {
     let mut shared = backups.shared();
     let reports = || poll.reports.iter();
     shared.does_peer_encrypt = reports().any(|r| r.is_eligible && r.status.is_encrypted);
-    // At a new URL, only the peers can tell a new member that the backups were encrypted. Their
+    // At a new URL, a new member learns only from its peers that the backups were encrypted. Their
     // memory may be outdated, so a working writer overrides it, here and below.
     if !shared.is_writer || shared.status.progress.head.is_none() {
         shared.was_encrypted |= reports().any(|report| report.was_encrypted);
