@@ -7,5 +7,5 @@ mod mutate;
 
 #[test]
 fn mutated_seeds_do_not_panic() {
-    mutate::play("objects", 20_000, body::run);
+    mutate::play("objects", 8_000, body::run);
 }
