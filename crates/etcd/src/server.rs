@@ -16,8 +16,9 @@ pub fn run(config: Config, version: Version<'static>) -> i32 {
     // The server reports a limit that is still too low.
     let _ = process::raise_limit();
     let (sender, signals) = mpsc::channel(1);
+    let idles_at_start = config.auto_join || config.maintenance_mode;
     // Signals after the first are ignored.
-    let watch = SignalWatch::start(move |signal| _ = sender.try_send(signal));
+    let watch = SignalWatch::start(idles_at_start, move |signal| _ = sender.try_send(signal));
     let hooks = Hooks {
         // Startup may wait for a file lock forever, so until here a signal terminates the process
         // immediately, as in etcd. Startup is crash-safe, so that is harmless.

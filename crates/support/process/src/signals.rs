@@ -2,18 +2,22 @@
 
 use std::fmt::Write as _;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{
-    SIGALRM, SIGINT, SIGIO, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
+    SIGALRM, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU,
+    SIGXFSZ,
 };
 
 /// Signals that terminate a process by default, but that etcd ignores. With SIGXFSZ ignored,
 /// exceeding the file size limit is a write error, which is logged.
-const IGNORED_SIGNALS: [i32; 8] = [
-    SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGXCPU, SIGXFSZ, SIGIO, SIGPWR,
+const IGNORED_SIGNALS: [i32; 9] = [
+    SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGXCPU, SIGXFSZ, SIGIO, SIGPWR, SIGPROF,
 ];
+/// The real-time signals that etcd ignores too. C libraries reserve the lower ones.
+const REAL_TIME_SIGNALS: RangeInclusive<i32> = 35..=64;
 /// Linux's signal for a power failure.
 const SIGPWR: i32 = 30;
 /// The exit code of a Go program after SIGQUIT, or after a signal that cannot kill it.
@@ -30,9 +34,15 @@ impl SignalWatch {
     /// ignored, and SIGTERM and SIGINT terminate the process immediately. That also holds for PID 1
     /// in a container, for which the kernel takes no default action. After
     /// [`Self::enable_graceful_shutdown`], those two signals are passed to `stop` instead.
-    pub fn start(stop: impl Fn(i32) + Send + 'static) -> io::Result<Self> {
+    ///
+    /// Until then, PID 1 exits with 2 like etcd, or with 0 if it `idles_at_start`, where a stop is no failure.
+    pub fn start(idles_at_start: bool, stop: impl Fn(i32) + Send + 'static) -> io::Result<Self> {
         for signal in IGNORED_SIGNALS {
             signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)))?;
+        }
+        for signal in REAL_TIME_SIGNALS {
+            // Emulators keep some of these for themselves.
+            let _ = signal_hook::flag::register(signal, Arc::default());
         }
         let mut signals = signal_hook::iterator::Signals::new([SIGQUIT, SIGTERM, SIGINT])?;
         let serving = Arc::new(AtomicBool::new(false));
@@ -49,7 +59,7 @@ impl SignalWatch {
                     }
                     if !serving.load(Ordering::Acquire) {
                         signal_hook::low_level::exit(match reraise_signal(signal) {
-                            0 => QUIT_EXIT_CODE,
+                            0 if !idles_at_start => QUIT_EXIT_CODE,
                             code => code,
                         });
                     }
@@ -68,7 +78,7 @@ impl SignalWatch {
 
 /// Installs the signal handling of etcd's proxies, which exit without a graceful shutdown.
 pub fn exit_on_signals() -> io::Result<()> {
-    SignalWatch::start(drop).map(drop)
+    SignalWatch::start(false, drop).map(drop)
 }
 
 /// Terminates the process with `signal`, so that its parent sees which one it was. PID 1 in a

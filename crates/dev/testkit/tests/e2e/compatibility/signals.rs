@@ -2,7 +2,7 @@
 //! as on etcd 3.7.3.
 
 use std::path::Path;
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 
 use rustix::process::Signal;
 use testkit::interop::{self, Version};
@@ -54,6 +54,10 @@ fn stray_signals_do_nothing() {
     for signal in [Signal::USR1, Signal::USR2, Signal::ALARM, Signal::XFSZ] {
         server.signal(signal);
     }
+    server.signal(Signal::PROF);
+    let real_time = format!("kill -35 {0} && kill -40 {0}", server.pid().unwrap());
+    let sent = Command::new("sh").args(["-c", &real_time]).status();
+    assert!(sent.unwrap().success());
     // The signals above are delivered before this one.
     server.signal(Signal::TERM);
     let status = server.wait_exit(wait::TIMEOUT);

@@ -1,11 +1,13 @@
-//! The tools exit on SIGTERM and SIGINT, as PID 1 and while they wait for a lock.
+//! The binaries exit on SIGTERM and SIGINT, as PID 1 and while they wait for a lock.
 
+use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::interop::{self, Version};
+use testkit::ports::Port;
 use testkit::{Server, Skip, guard, need, own, wait};
 
 use super::require_wrapper;
@@ -152,4 +154,25 @@ fn etcdutl_exits_while_it_waits_for_the_database() {
 fn etcdutl_as_pid_1_exits_while_it_waits_for_the_database() {
     need_kernel!(require_pid_namespaces());
     interrupt_lock_waits(AS_INIT, |status, _| status.code() == Some(2));
+}
+
+#[test]
+fn member_as_pid_1_exits_cleanly_while_it_waits_for_its_peers() {
+    need_kernel!(require_pid_namespaces());
+    let dir = tempfile::tempdir().unwrap();
+    let ports = [(); 3].map(|()| Port::reserve());
+    let address = |port: &Port| format!("127.0.0.1:{}", port.number());
+    let [client, peer, absent] = ports.each_ref().map(address);
+    let args = [
+        "--auto-join",
+        &format!("--data-dir={}", dir.path().display()),
+        &format!("--listen-client-urls=http://{client}"),
+        &format!("--advertise-client-urls=http://{client}"),
+        &format!("--listen-peer-urls=http://{peer}"),
+        &format!("--initial-advertise-peer-urls=http://{peer}"),
+        &format!("--initial-cluster=default=http://{peer},absent=http://{absent}"),
+    ];
+    let member = Tool::start(AS_INIT, &own::etcd(), &args);
+    wait::until(wait::TIMEOUT, || TcpStream::connect(&peer).ok()).expect("the member listens");
+    assert_eq!(member.stop(Signal::TERM).code(), Some(0));
 }
