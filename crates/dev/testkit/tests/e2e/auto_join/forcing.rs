@@ -1,8 +1,11 @@
-//! `--force-new-cluster` that is left on, or given to all members.
+//! `--force-new-cluster` that is left on, or given to all members, and `etcdutl recover`.
 
-use testkit::Server;
+use std::process::Command;
+use std::time::Duration;
 
-use super::{Site, form, has_key, log_line, members, retry, wipe};
+use testkit::{Builder, Cluster, Server, own, web};
+
+use super::{Site, WAITING, eventually, form, has_key, log_line, members, retry, wipe};
 
 const FLAG: &str = "--force-new-cluster";
 const IGNORING: &str = "ignoring --force-new-cluster";
@@ -105,4 +108,36 @@ fn members_that_all_restart_with_the_flag_at_once_stay_one_cluster() {
     for server in &servers {
         assert_eq!(members(server), before);
     }
+}
+
+/// Between its two forced removals, the survivor has two voters. A waiting member that saw this
+/// would return under its old ID, just before that ID is removed.
+#[test]
+fn a_waiting_member_never_sees_the_membership_of_a_half_replayed_recovery() {
+    let mut cluster = Cluster::start_with(&vec![own::etcd(); 3], &["--auto-join"], Builder::syncs);
+    let servers = &mut cluster.servers;
+    retry(&servers[0], &["put", "k", "v"]);
+    servers[0].stop();
+    servers[1..].iter_mut().for_each(wipe);
+    let mut recover = Command::new(own::etcdutl());
+    recover.args(["recover", "--apply"]);
+    let output = recover.arg(servers[0].data_dir()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    servers[1].respawn();
+    log_line(&servers[1], &[WAITING]);
+
+    // Each removal waits for a commit, so every intermediate membership outlasts several polls.
+    let survivor = &mut servers[0];
+    survivor.syncs().delay("/db", Duration::from_millis(250));
+    survivor.respawn();
+    log_line(survivor, &["serving peer traffic"]);
+    let first_view = eventually("the survivor announces its view", || {
+        let response = web::get(&survivor.peer_endpoint(), "/members/auto-join");
+        let status: serde_json::Value = serde_json::from_str(&response.text()).ok()?;
+        (status["state"] == "running").then_some(status)
+    });
+    let removed = first_view["removed"].as_array().unwrap();
+    assert_eq!(removed.len(), 2, "{first_view}");
+    survivor.syncs().clear();
+    has_key(&servers[1]);
 }
