@@ -60,6 +60,14 @@ soak:
     STELE_LONG=1 cargo test --test e2e -- faults::disruptions faults::checked_load faults::sigkill --nocapture --test-threads=1
     STELE_LONG=1 cargo test --test e2e faults::failpoints -- --ignored --nocapture --test-threads=1
 
+# Three members with every extension, under load and faults (an hour); STELE_ETCD selects a release binary.
+soak-extensions seconds="3600":
+    STELE_SOAK_SECONDS={{seconds}} cargo test --test e2e release::soak -- --ignored --nocapture
+
+# A rolling upgrade under load from the earlier Stele release whose binaries are in a directory.
+upgrade-test dir:
+    STELE_EARLIER_RELEASE={{quote(dir)}} cargo test --test e2e release::upgrade -- --ignored --nocapture
+
 # Simulated clusters: runs new seeds until one fails, then shrinks it; `just sim 600` stops after ten minutes.
 sim *args:
     cargo run --release -p sim -- {{args}}

@@ -96,6 +96,19 @@ fn balance_of(pair: &KeyState) -> i64 {
 
 /// Creates the accounts in one transaction. Returns whether that succeeded.
 pub(super) async fn open_bank(worker: &mut Worker) -> bool {
+    let mut is_retry = false;
+    while worker.shared.now() < crate::wait::TIMEOUT {
+        let request = create_accounts(worker);
+        if let Some(response) = worker.request(request).await {
+            // An attempt that has timed out on a busy machine may have taken effect.
+            return is_retry || response.body == ResponseBody::Swapped;
+        }
+        is_retry = true;
+    }
+    false
+}
+
+fn create_accounts(worker: &mut Worker) -> Request {
     let expects = (0..ACCOUNT_COUNT).map(|number| (account(worker, number), 0));
     let expects: Vec<_> = expects.collect();
     let mut writes = Vec::new();
@@ -103,8 +116,7 @@ pub(super) async fn open_bank(worker: &mut Worker) -> bool {
         let value = worker.value(&format!("{} ", TOTAL_BALANCE / ACCOUNT_COUNT as i64));
         writes.push((account(worker, number), value));
     }
-    let response = worker.request(Request::Swap { expects, writes }).await;
-    response.is_some_and(|response| response.body == ResponseBody::Swapped)
+    Request::Swap { expects, writes }
 }
 
 /// Reads all accounts and records a violation if the total balance is wrong.

@@ -26,8 +26,9 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
+use crate::grpc::Clients;
 use crate::wait;
-use history::{History, Request, ResponseBody};
+use history::{History, KeyState, Request, ResponseBody};
 use watchers::WatchResult;
 use worker::{LoadState, Record, Worker};
 
@@ -128,6 +129,19 @@ impl fmt::Display for Report {
 }
 
 impl Report {
+    /// Returns the keys that the load had at `revision`.
+    pub fn keys_at(&self, revision: i64) -> BTreeMap<String, KeyState> {
+        let mut keys = BTreeMap::new();
+        let changes = self.reference.iter();
+        for change in changes.filter(|change| change.revision <= revision) {
+            match &change.after {
+                Some(state) => keys.insert(change.key.clone(), state.clone()),
+                None => keys.remove(&change.key),
+            };
+        }
+        keys
+    }
+
     /// Returns the errors that neither a lost connection nor a missing leader explains.
     pub fn unexpected_errors(&self) -> Vec<&String> {
         self.errors
@@ -150,6 +164,23 @@ impl Report {
         );
         assert!(self.completed > 100, "{self}");
     }
+}
+
+/// Reads the keys with `prefix` at `revision` (0 for the latest), to compare them with
+/// [`Report::keys_at`].
+pub async fn read_keys(
+    clients: &mut Clients,
+    prefix: &str,
+    revision: i64,
+) -> Result<BTreeMap<String, KeyState>, tonic::Status> {
+    let request = api::etcdserverpb::RangeRequest {
+        key: prefix.to_owned().into(),
+        range_end: clients::prefix_end(prefix).into(),
+        revision,
+        ..Default::default()
+    };
+    let response = clients.kv.range(request).await?.into_inner();
+    Ok(response.kvs.iter().map(KeyState::from_kv).collect())
 }
 
 /// Returns whether clients can legitimately get `error` during faults.
@@ -360,7 +391,7 @@ impl CheckedLoad {
 async fn current_revision(url: &str) -> i64 {
     let start = Instant::now();
     loop {
-        match crate::grpc::Clients::new(url).revision().await {
+        match Clients::new(url).revision().await {
             Ok(revision) => return revision,
             Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
         }

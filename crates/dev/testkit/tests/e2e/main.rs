@@ -17,4 +17,5 @@ mod compatibility;
 mod faults;
 mod interop;
 mod operations;
+mod release;
 mod tooling;

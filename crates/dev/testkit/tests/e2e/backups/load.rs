@@ -1,9 +1,6 @@
 //! Restores to random revisions equal the history that a checked load has recorded under faults.
 
-use std::collections::BTreeMap;
-
-use testkit::checked::history::KeyState;
-use testkit::checked::{CheckedLoad, Config};
+use testkit::checked::{CheckedLoad, Config, read_keys};
 use testkit::grpc::Clients;
 use testkit::s3::S3Server;
 use testkit::{Cluster, Version, interop, need, own};
@@ -79,41 +76,10 @@ async fn restores_match_the_history(backup: &Backup, mut set_away: impl FnMut(bo
         rng.pick(&revisions),
         last,
     ] {
-        let mut expected = BTreeMap::new();
-        for change in report
-            .reference
-            .iter()
-            .filter(|change| change.revision <= revision)
-        {
-            match &change.after {
-                Some(state) => expected.insert(change.key.clone(), state.clone()),
-                None => expected.remove(&change.key),
-            };
-        }
         let server = backup.serve(&["--to-revision", &revision.to_string()], &etcdutl, &etcd);
         // Leases start to expire, so read at the revision.
-        let (key, range_end) = client::prefix_range("checked/");
-        let request = api::etcdserverpb::RangeRequest {
-            key,
-            range_end,
-            revision,
-            ..Default::default()
-        };
-        let found = Clients::new(&server.url())
-            .kv
-            .range(request)
-            .await
-            .unwrap()
-            .into_inner()
-            .kvs;
-        assert_eq!(
-            found
-                .iter()
-                .map(KeyState::from_kv)
-                .collect::<BTreeMap<_, _>>(),
-            expected,
-            "{revision}"
-        );
+        let found = read_keys(&mut Clients::new(&server.url()), "checked/", revision).await;
+        assert_eq!(found.unwrap(), report.keys_at(revision), "{revision}");
     }
 }
 

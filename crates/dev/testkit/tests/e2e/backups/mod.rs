@@ -1,5 +1,6 @@
 //! Continuous backups and recovery, with real binaries and real stores.
 
+mod altered_stores;
 mod bad_files;
 mod directories;
 mod histories;
@@ -20,14 +21,14 @@ use tempfile::TempDir;
 use testkit::{Builder, Etcdctl, Output, Server, own, scrape, wait};
 
 /// A backup URL, with the variables that it needs and a scratch directory.
-struct Backup {
+pub struct Backup {
     url: String,
     env: Vec<(String, String)>,
     home: TempDir,
 }
 
 impl Backup {
-    fn directory() -> Self {
+    pub fn directory() -> Self {
         Self::directory_in(TempDir::new().unwrap())
     }
 
@@ -49,11 +50,11 @@ impl Backup {
         }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
 
-    fn flags(&self) -> [String; 2] {
+    pub fn flags(&self) -> [String; 2] {
         [
             format!("--backup-url={}", self.url),
             "--backup-interval=200ms".to_owned(),
@@ -81,12 +82,12 @@ impl Backup {
     }
 
     /// Runs `etcdutl backup COMMAND URL ARGS`.
-    fn run(&self, command: &str, args: &[&str]) -> Output {
+    pub fn run(&self, command: &str, args: &[&str]) -> Output {
         self.etcdutl()
             .run(["backup", command, &self.url].iter().chain(args))
     }
 
-    fn json(&self, command: &str, args: &[&str]) -> Value {
+    pub fn json(&self, command: &str, args: &[&str]) -> Value {
         serde_json::from_str(&self.run(command, &[args, &["-w", "json"]].concat()).ok()).unwrap()
     }
 
@@ -118,7 +119,7 @@ impl Backup {
 
     /// Restores a snapshot with these flags, turns it into a data directory with `etcdutl`, and
     /// starts `etcd` on that.
-    fn serve(&self, flags: &[&str], etcdutl: &Path, etcd: &Path) -> Server {
+    pub fn serve(&self, flags: &[&str], etcdutl: &Path, etcd: &Path) -> Server {
         self.run("restore", &[flags, &["--output", "restored.db"]].concat())
             .ok();
         let dir = TempDir::new_in(self.home.path())
@@ -150,7 +151,7 @@ fn ctl(server: &Server) -> Etcdctl {
 }
 
 /// Runs `etcdctl backup now` until it succeeds, and returns the status.
-fn back_up(server: &Server, flags: &[&str]) -> Value {
+pub fn back_up(server: &Server, flags: &[&str]) -> Value {
     let mut last = String::new();
     let done = wait::until(wait::TIMEOUT, || {
         let output = ctl(server).run(
