@@ -43,14 +43,18 @@ impl WriteGuard for PrefixLimits {
                 }
             }
             match op {
-                // Such a compare may read any number of keys.
-                Op::Txn(txn) if compares_ranges(txn) => {
+                Op::Txn(txn) => {
+                    // Compares may read any number of keys, or wait for the disk.
+                    if !compares_ranges(txn)
+                        && let Some(changes) = mvcc::if_cached(|| Changes::chosen(txn, store))
+                    {
+                        return self.decide(&changes);
+                    }
                     let (this, txn) = (Arc::clone(&self), txn.clone());
                     let decide =
                         move || this.decide(&Changes::chosen(&txn, this.inspector.store()));
                     self.inspector.inspect(decide).await?
                 }
-                Op::Txn(txn) => self.decide(&Changes::chosen(txn, store)),
                 _ => self.decide(&Changes::possible(op)),
             }
         })

@@ -41,7 +41,8 @@ use crate::snapshot::save::Snapshots;
 use crate::space::Space;
 use crate::tasks::background::{self, Signals};
 use crate::{
-    IdGenerator, LargeRangePool, Member, Network, PeerSink, PendingReads, Runtime, Settings,
+    DiskReadPool, IdGenerator, LargeRangePool, Member, Network, PeerSink, PendingReads, Runtime,
+    Settings,
 };
 
 /// Wraps an error in a generic startup failure.
@@ -288,6 +289,7 @@ impl<'a> Loaded<'a> {
             hub: state.hub,
             auth: state.auth,
             pools: Pools {
+                disk_reads: DiskReadPool::default(),
                 large_ranges: LargeRangePool::start().map_err(failed)?,
                 passwords: state.passwords,
                 inspections: Inspections::default(),

@@ -58,4 +58,5 @@ use propose::ids::IdGenerator;
 use propose::pending::Pending;
 use propose::read_index::PendingReads;
 use propose::waiter::WakeBatch;
+use tasks::disk_read_pool::DiskReadPool;
 use tasks::large_range_pool::LargeRangePool;

@@ -29,7 +29,7 @@ use crate::rpc::renewals::Renewals;
 use crate::serving::Serving;
 use crate::space::Space;
 use crate::tasks::background::Signals;
-use crate::{Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
+use crate::{DiskReadPool, Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
 
 /// A cluster member, as used by its frontends.
 pub struct Member {
@@ -83,6 +83,7 @@ pub struct Member {
 
 /// The threads for requests that would hold up a frontend.
 pub(crate) struct Pools {
+    pub disk_reads: DiskReadPool,
     pub large_ranges: LargeRangePool,
     pub passwords: auth::PasswordPool,
     pub inspections: Inspections,

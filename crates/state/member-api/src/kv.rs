@@ -97,6 +97,15 @@ pub trait Kv: Sync {
         range: &DeferredRange,
     ) -> impl Future<Output = Result<Vec<RawKv>, Error>> + Send;
 
+    /// Runs a read of the store on a thread that may wait for the disk. A store without a disk can
+    /// run it at once.
+    fn read_from_disk<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Error>> + Send {
+        std::future::ready(Ok(read()))
+    }
+
     /// Compacts the history.
     fn compact(
         &self,

@@ -154,6 +154,17 @@ struct Cursor {
     /// `None` once the range needs no further record.
     hold: Option<Hold>,
     reservation: Option<Reservation>,
+    /// Whether the next batch was prefetched, which makes its values look recently used.
+    is_prefetched: bool,
+}
+
+/// The next rows of a deferred range.
+struct Batch {
+    rows: Vec<Row>,
+    /// The indexes of the rows that were loaded from the backend.
+    loaded: Vec<usize>,
+    /// The key at which a scan continues.
+    next: Option<Box<[u8]>>,
 }
 
 #[derive(Debug)]
@@ -239,6 +250,12 @@ impl DeferredRange {
         }
     }
 
+    /// Brings the next pairs into the page cache. Leaves errors to [`DeferredRange::read`].
+    pub fn prefetch(&self, store: &Store) {
+        let cursor = &mut *self.0.cursor.lock();
+        cursor.is_prefetched = self.0.load_batch(store, cursor).is_ok();
+    }
+
     /// Returns the next pairs; none if a filter rejects all keys of this step. After an error the
     /// position is unchanged.
     ///
@@ -246,19 +263,8 @@ impl DeferredRange {
     pub fn read(&self, store: &Store) -> Result<Vec<RawKv>, Error> {
         let range = &*self.0;
         let cursor = &mut *range.cursor.lock();
-        range.reads.fetch_add(1, Ordering::Relaxed);
-        if matches!(cursor.source, Source::Unsorted { .. }) {
-            range.list(store, cursor)?;
-        }
-        let (mut rows, next) = match &cursor.source {
-            Source::Scan(start) => range.scan_batch(store, start, cursor.left.pairs)?,
-            Source::Listed(list) => (list.batch(batch_bytes(&store.config.responses)), None),
-            Source::Unsorted { .. } | Source::Closed => return Err(Error::Closed),
-        };
-        if rows.iter().any(|row| row.kv.is_none()) {
-            let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
-            let extent = rows::Extent::of_deferred(range.extent.pairs);
-            let loaded = hold.load(store, &mut rows, extent)?;
+        let Batch { rows, loaded, next } = range.load_batch(store, cursor)?;
+        if !std::mem::take(&mut cursor.is_prefetched) {
             store.offer_to_cache(&rows, loaded);
         }
         let read = Extent::of(&rows);
@@ -287,6 +293,27 @@ impl Range {
             epoch: self.epoch,
             options: &self.options,
         }
+    }
+
+    /// Loads the next batch without advancing the cursor.
+    fn load_batch(&self, store: &Store, cursor: &mut Cursor) -> Result<Batch, Error> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        if matches!(cursor.source, Source::Unsorted { .. }) {
+            self.list(store, cursor)?;
+        }
+        let (mut rows, next) = match &cursor.source {
+            Source::Scan(start) => self.scan_batch(store, start, cursor.left.pairs)?,
+            Source::Listed(list) => (list.batch(batch_bytes(&store.config.responses)), None),
+            Source::Unsorted { .. } | Source::Closed => return Err(Error::Closed),
+        };
+        let loaded = if rows.iter().any(|row| row.kv.is_none()) {
+            let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
+            let extent = rows::Extent::of_deferred(self.extent.pairs);
+            hold.load(store, &mut rows, extent)?
+        } else {
+            Vec::new()
+        };
+        Ok(Batch { rows, loaded, next })
     }
 
     /// Returns up to `max` rows from `start` on, and the key to continue at.

@@ -54,6 +54,7 @@ mod testing;
 mod txn;
 mod writer;
 
+pub use backend::if_cached;
 pub use browse::{Browser, Change, Child, KeyRanges, Page, child_prefix};
 pub use compaction::{
     CompactionJob, FINISHED as FINISHED_COMPACTION, SCHEDULED as SCHEDULED_COMPACTION,

@@ -13,12 +13,18 @@ use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 const MAX_VALUES_PER_LOOKUP: usize = 256;
 /// Maximum number of values that a read loads without read-ahead.
 const MAX_POINT_READS: usize = 128;
+/// Maximum number of scattered values that a read loads without read-ahead.
+const MAX_SCATTERED_READS: usize = 1000;
+/// Maximum distance in revisions between records that count as neighbours in the file.
+const MAX_NEIGHBOUR_DISTANCE: u64 = 16;
 
 /// How much of a read its rows are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// The whole read, or one batch of a short response.
     Whole,
+    /// One batch of a response for which read-ahead pays only if its records are neighbours.
+    Medium,
     /// One batch of a long response. Read-ahead serves the next ones, however few rows it has.
     Batch,
 }
@@ -28,6 +34,8 @@ impl Extent {
     pub fn of_deferred(pairs: usize) -> Self {
         if pairs <= MAX_POINT_READS {
             Self::Whole
+        } else if pairs <= MAX_SCATTERED_READS {
+            Self::Medium
         } else {
             Self::Batch
         }
@@ -143,15 +151,32 @@ pub(crate) fn load(
             .iter()
             .map(|i| rows[*i].meta.modified.key(false))
             .collect();
-        let found = match &view {
-            Some(view) => view.get_many(Bucket::Key, &keys)?,
-            None => values.get_many(&keys)?,
+        let together = || match &view {
+            Some(view) => view.get_many(Bucket::Key, &keys),
+            None => values.get_many(&keys),
+        };
+        let is_long = extent == Extent::Batch || missing.len() > MAX_SCATTERED_READS;
+        let found = if is_long || !is_scattered(rows, chunk) {
+            together()?
+        } else {
+            let one_by_one = || keys.iter().map(|key| values.get(key)).collect();
+            backend::if_cached(together).unwrap_or_else(one_by_one)?
         };
         for (i, value) in chunk.iter().zip(found) {
             fill(&mut rows[*i], value);
         }
     }
     corrupt.map_or(Ok(missing), |revision| Err(Error::CorruptRecord(revision)))
+}
+
+/// Returns whether most of the `chosen` rows are far from their predecessors in the file, which is
+/// ordered by revision.
+fn is_scattered(rows: &[Row], chosen: &[usize]) -> bool {
+    let is_far = |pair: &&[usize]| {
+        let (a, b) = (rows[pair[0]].meta.modified, rows[pair[1]].meta.modified);
+        a.main.abs_diff(b.main).max(a.sub.abs_diff(b.sub)) > MAX_NEIGHBOUR_DISTANCE
+    };
+    chosen.windows(2).filter(is_far).count() * 2 >= chosen.len()
 }
 
 /// Returns whether a record from the backend may be served, and registers it if it is corrupt.

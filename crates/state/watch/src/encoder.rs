@@ -268,4 +268,12 @@ impl Encoder {
         }
         Ok(self.output.take())
     }
+
+    /// Like [`Self::next_chunk`], but returns `None` instead of waiting for the disk.
+    pub fn next_cached_chunk(
+        &mut self,
+        history: &dyn History,
+    ) -> Option<Result<Bytes, HistoryError>> {
+        mvcc::if_cached(|| self.next_chunk(history))
+    }
 }

@@ -46,6 +46,7 @@ mod writer;
 pub use bucket::Bucket;
 pub use config::{Config, Observer};
 pub use defrag::remove_orphaned_files;
+pub use disk::if_cached;
 pub use error::Error;
 pub use handle::{Backend, MaintenanceGuard, Op, Visitor};
 pub use hash::hash_database;

@@ -5,7 +5,7 @@ use crate::cursor::Cursor;
 use crate::error::{Error, corrupt};
 use crate::format::{BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, MAX_DEPTH};
 use crate::page::{Element, Page};
-use crate::space::{NodeRef, Space, View};
+use crate::space::{NodeRef, ReadAhead, Space, View};
 
 /// Read-only view of a bucket in a transaction. Returned slices live as long as the transaction.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +57,7 @@ impl<'a> Bucket<'a> {
 
     /// Returns the leaf element for `key`, whether it holds a value or a bucket.
     pub(crate) fn element(&self, key: &[u8]) -> Result<Option<Element<'a>>, Error> {
-        element_in(&self.leaf(key)?, key)
+        element_in(&self.leaf(key, ReadAhead::On)?, key)
     }
 
     /// Like [`Bucket::element`], but reads only the pages that it needs from the disk.
@@ -65,24 +65,18 @@ impl<'a> Bucket<'a> {
         &self,
         key: &[u8],
     ) -> Result<Option<Element<'a>>, Error> {
-        let leaf = self.descend(key, |node| self.space.view_without_read_ahead(node))?;
+        let leaf = self.leaf(key, ReadAhead::Off)?;
         let element = element_in(&leaf, key)?;
-        Ok(element.inspect(|element| self.space.request_element(&leaf, element)))
+        self.space
+            .announce_element(&leaf, element.as_ref(), ReadAhead::Off)?;
+        Ok(element)
     }
 
     /// Returns the leaf in which `key` belongs.
-    fn leaf(&self, key: &[u8]) -> Result<View<'a>, Error> {
-        self.descend(key, |node| self.space.view(node))
-    }
-
-    fn descend(
-        &self,
-        key: &[u8],
-        open: impl Fn(NodeRef<'a>) -> Result<View<'a>, Error>,
-    ) -> Result<View<'a>, Error> {
+    fn leaf(&self, key: &[u8], read_ahead: ReadAhead) -> Result<View<'a>, Error> {
         let mut node = self.root;
         for _ in 0..MAX_DEPTH {
-            let view = open(node)?;
+            let view = self.space.view_for_search(node, read_ahead)?;
             if view.is_leaf() {
                 return Ok(view);
             }
@@ -105,9 +99,11 @@ impl<'a> Bucket<'a> {
         move |key| {
             let leaf = match last.take() {
                 Some(leaf) if spans(&leaf, key)? => leaf,
-                _ => self.leaf(key)?,
+                _ => self.leaf(key, ReadAhead::On)?,
             };
             let element = element_in(last.insert(leaf), key)?;
+            self.space
+                .announce_element(&leaf, element.as_ref(), ReadAhead::On)?;
             Ok(element
                 .filter(|e| e.flags & ELEMENT_BUCKET == 0)
                 .map(|e| e.value))

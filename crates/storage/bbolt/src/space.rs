@@ -29,6 +29,13 @@ pub(crate) struct Space<'a> {
     last_window: Option<&'a AtomicU64>,
 }
 
+/// Whether the kernel may read the surroundings of the uncached pages that a lookup needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReadAhead {
+    On,
+    Off,
+}
+
 /// Reference to a node of the tree.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NodeRef<'a> {
@@ -184,31 +191,52 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Like [`Space::view`], but first [requests](Map::request) what a search of the node reads.
-    pub(crate) fn view_without_read_ahead(&self, node: NodeRef<'a>) -> Result<View<'a>, Error> {
+    /// Announces an access to a range of the file. Fails only inside [`disk::if_cached`].
+    fn announce(&self, offset: u64, len: usize, read_ahead: ReadAhead) -> Result<(), Error> {
+        match read_ahead {
+            ReadAhead::On => self.map.check(offset, len as u64),
+            ReadAhead::Off => self.map.request(offset, len as u64),
+        }
+        .map_err(Error::io("read a page"))
+    }
+
+    /// Like [`Space::view`], but first announces what a search of the node reads.
+    pub(crate) fn view_for_search(
+        &self,
+        node: NodeRef<'a>,
+        read_ahead: ReadAhead,
+    ) -> Result<View<'a>, Error> {
         let NodeRef::Page(id) = node else {
             return self.view(node);
         };
         let offset = id.saturating_mul(self.page_size);
-        self.map.request(offset, self.page_size);
+        self.announce(offset, self.page_size(), read_ahead)?;
         let page = self.page(id)?;
         if page.len() > MAX_REQUESTED_NODE_BYTES {
             for index in 0..page.count().min(MAX_REQUESTED_KEYS) {
                 let (key, location) = page.key(index)?;
-                self.map.request(location.offset, key.len() as u64);
+                self.announce(location.offset, key.len(), read_ahead)?;
             }
         } else if page.len() > self.page_size() {
-            self.map.request(offset, page.len() as u64);
+            self.announce(offset, page.len(), read_ahead)?;
         }
         Ok(View::Page(page))
     }
 
-    /// Requests an element of `leaf`, unless [`Space::view_without_read_ahead`] has done so.
-    pub(crate) fn request_element(&self, leaf: &View<'a>, element: &Element<'a>) {
-        if matches!(leaf, View::Page(page) if page.len() > MAX_REQUESTED_NODE_BYTES) {
+    /// Announces an element of `leaf`, unless [`Space::view_for_search`] has done so.
+    pub(crate) fn announce_element(
+        &self,
+        leaf: &View<'a>,
+        element: Option<&Element<'a>>,
+        read_ahead: ReadAhead,
+    ) -> Result<(), Error> {
+        if let Some(element) = element
+            && matches!(leaf, View::Page(page) if page.len() > MAX_REQUESTED_NODE_BYTES)
+        {
             let len = element.key.len() + element.value.len();
-            self.map.request(element.location.offset, len as u64);
+            self.announce(element.location.offset, len, read_ahead)?;
         }
+        Ok(())
     }
 
     pub(crate) fn view(&self, node: NodeRef<'a>) -> Result<View<'a>, Error> {

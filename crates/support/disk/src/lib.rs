@@ -9,6 +9,7 @@
 mod ownership;
 mod real;
 mod recent;
+mod residency;
 pub mod testing;
 mod unlinked;
 mod write_behind;
@@ -21,6 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use ownership::{for_file, for_member, may_change_owners};
 pub use real::RealFs;
+pub use residency::if_cached;
 pub use write_behind::WriteBehind;
 
 /// Options for opening a file.
@@ -156,6 +158,7 @@ pub struct Map {
     /// unused.
     file: Arc<real::SharedFile>,
     requested: recent::RecentRanges,
+    residency: residency::Residency,
 }
 
 /// Number of mapped bytes released per system call. Other threads that allocate memory block during
@@ -212,13 +215,28 @@ impl Map {
         }
     }
 
+    /// Announces an access to a range. Fails inside [`if_cached`] if that would wait for the disk.
+    #[inline]
+    pub fn check(&self, offset: u64, len: u64) -> io::Result<()> {
+        if residency::may_wait() || self.residency.require(self, offset, len) {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::WouldBlock.into())
+        }
+    }
+
     /// Starts reading exactly this range into the page cache. An access to an uncached page would
-    /// otherwise read the device's whole read-ahead window around it. Errors are ignored.
-    pub fn request(&self, offset: u64, len: u64) {
+    /// otherwise read the device's whole read-ahead window around it. Inside [`if_cached`], this only
+    /// [checks](Map::check) the range. It never fails otherwise.
+    pub fn request(&self, offset: u64, len: u64) -> io::Result<()> {
+        if !residency::may_wait() {
+            return self.check(offset, len);
+        }
         if len > 0 && self.requested.insert(offset, len) {
             let advice = rustix::fs::Advice::WillNeed;
             let _ = rustix::fs::fadvise(&**self.file, offset, NonZeroU64::new(len), advice);
         }
+        Ok(())
     }
 
     /// Prefaults a range. An error means that the disk cannot read it, in which case a plain access

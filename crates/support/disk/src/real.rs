@@ -12,6 +12,7 @@ use rustix::fs::{CWD, FallocateFlags, FlockOperation, RenameFlags, renameat_with
 use rustix::io::Errno;
 
 use crate::recent::RecentRanges;
+use crate::residency::Residency;
 use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, unlinked};
 
 /// The operating system's file system.
@@ -203,6 +204,7 @@ impl File for RealFile {
             inner: options.map_raw_read_only(&**self.0)?,
             file: Arc::clone(&self.0),
             requested: RecentRanges::new(),
+            residency: Residency::new(),
         })
     }
 }

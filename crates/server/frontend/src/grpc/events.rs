@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use api::Error;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use member_api::Frontend;
 use metrics::WatchResponseKind;
 use threads::InlinePhase;
@@ -33,7 +34,12 @@ enum Current {
     /// An inline poll has left it to the stream's own thread, or it waits for a repair.
     Postponed(Box<WatchItem>),
     Chunked(Box<Chunked>),
+    /// Another thread encodes its next chunk, because a previous pair is not cached.
+    Loading(BoxFuture<'static, Result<Encoded, Error>>),
 }
+
+/// An item and its next chunk.
+type Encoded = (Box<Chunked>, Result<Bytes, HistoryError>);
 
 /// The state of an item that is encoded in chunks.
 struct Chunked {
@@ -157,12 +163,13 @@ impl<F: Frontend> WatchResponses<F> {
     /// Polls for the next chunk of an item.
     fn poll_chunk(
         &mut self,
-        item: &mut Chunked,
+        mut item: Box<Chunked>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Bytes, Status>> {
         if std::mem::take(&mut item.must_yield)
             || (!item.is_cheap && InlinePhase::current() == InlinePhase::Polling)
         {
+            self.current = Some(Current::Chunked(item));
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -175,10 +182,30 @@ impl<F: Frontend> WatchResponses<F> {
             let kind = WatchResponseKind::Events(message.events);
             self.begin_message(kind, started, message.length);
         }
-        match encoder.next_chunk(&*self.history) {
+        if let Some(chunk) = encoder.next_cached_chunk(&*self.history) {
+            return self.finish_chunk((item, chunk), cx);
+        }
+        let (member, history) = (Arc::clone(&self.services.member), Arc::clone(&self.history));
+        let encode = move || {
+            let chunk = item.encoder.next_chunk(&*history);
+            (item, chunk)
+        };
+        let loading = async move { member.read_from_disk(encode).await };
+        self.current = Some(Current::Loading(Box::pin(loading)));
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Returns an item's chunk, and keeps the item current if it has more.
+    fn finish_chunk(
+        &mut self,
+        (mut item, chunk): Encoded,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>> {
+        let poll = match chunk {
             Ok(chunk) => {
                 item.must_yield = true;
-                self.is_in_message = encoder.is_in_message();
+                self.is_in_message = item.encoder.is_in_message();
                 Poll::Ready(Ok(chunk))
             }
             Err(HistoryError::Repairing) => {
@@ -187,7 +214,11 @@ impl<F: Frontend> WatchResponses<F> {
                 Poll::Pending
             }
             Err(_) => Poll::Ready(Err(Status::unavailable(TOO_SLOW))),
+        };
+        if !item.encoder.is_finished() {
+            self.current = Some(Current::Chunked(item));
         }
+        poll
     }
 
     /// Polls for the next chunk of the current item, or else of the receiver's next one.
@@ -195,6 +226,16 @@ impl<F: Frontend> WatchResponses<F> {
         if let Some(retry) = &mut self.retry {
             ready!(retry.as_mut().poll(cx));
             self.retry = None;
+        }
+        if let Some(Current::Loading(loading)) = &mut self.current {
+            // The first poll starts a thread, which Raft must not wait for.
+            if InlinePhase::current() == InlinePhase::Polling {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            let encoded = ready!(loading.as_mut().poll(cx));
+            self.current = None;
+            return self.finish_chunk(encoded?, cx);
         }
         match self.current.take() {
             None => {
@@ -212,15 +253,11 @@ impl<F: Frontend> WatchResponses<F> {
             chunked => self.current = chunked,
         }
         let is_chunked = |current: &mut Current| matches!(current, Current::Chunked(_));
-        let Some(Current::Chunked(mut item)) = self.current.take_if(is_chunked) else {
+        let Some(Current::Chunked(item)) = self.current.take_if(is_chunked) else {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         };
-        let chunk = self.poll_chunk(&mut item, cx);
-        if !item.encoder.is_finished() {
-            self.current = Some(Current::Chunked(item));
-        }
-        chunk
+        self.poll_chunk(item, cx)
     }
 
     /// Records the send metrics for the message that the transport has taken.

@@ -122,6 +122,13 @@ impl Kv for Member {
         }
     }
 
+    async fn read_from_disk<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, api::Error> {
+        self.pools.disk_reads.run(&*self.runtime, read).await
+    }
+
     async fn compact(
         &self,
         request: pb::CompactionRequest,
@@ -171,11 +178,43 @@ impl Member {
         }
     }
 
+    /// Repeats a read that needs uncached pages, without blocking the calling thread.
+    ///
+    /// Another thread only prefetches the pages. If it returned the pairs, all pipelined calls of a
+    /// connection would hold theirs at once, however slowly the client reads.
+    async fn read_cold<R: Send + 'static, T: Send + 'static>(
+        &self,
+        request: R,
+        prefetch: fn(&mvcc::Store, &R),
+        read: fn(&mvcc::Store, &R) -> T,
+    ) -> Result<T, api::Error> {
+        let store = Arc::clone(&self.store);
+        let prefetched = self.read_from_disk(move || {
+            prefetch(&store, &request);
+            (store, request)
+        });
+        let (store, request) = prefetched.await?;
+        match mvcc::if_cached(|| read(&store, &request)) {
+            Some(result) => Ok(result),
+            // The pages may never all be cached at once.
+            None => self.read_from_disk(move || read(&store, &request)).await,
+        }
+    }
+
     /// Reads the next pairs of a response, on the large-range pool if that may take long.
     async fn next_batch(&self, range: &DeferredRange) -> Result<Vec<api::RawKv>, api::Error> {
         let is_small = range.pairs() <= MAX_INLINE_RANGE_KEYS as usize;
         let batch = if range.is_ready() && (is_small || self.backend.fits_in_page_cache()) {
-            range.read(&self.store)
+            if let Some(batch) = mvcc::if_cached(|| range.read(&self.store)) {
+                batch
+            } else {
+                let read = self.read_cold(
+                    range.clone(),
+                    |store, range| range.prefetch(store),
+                    |store, range| range.read(store),
+                );
+                Box::pin(read).await?
+            }
         } else {
             range.reserve(&self.store).await;
             let (store, range) = (Arc::clone(&self.store), range.clone());
@@ -251,8 +290,11 @@ impl Member {
                 .large_ranges
                 .run(move || range_now(&store, &request))
                 .await?
+        } else if let Some(result) = mvcc::if_cached(|| range_now(&self.store, &request)) {
+            result
         } else {
-            range_now(&self.store, &request)
+            let prefetch = |store: &_, request: &_| drop(range_now(store, request));
+            Box::pin(self.read_cold(request, prefetch, range_now)).await?
         };
         self.metrics.mvcc.read(1);
         let took = self.runtime.since(started).as_secs_f64();
@@ -271,7 +313,12 @@ impl Member {
             .flatten()
             .map(|range| self.keys_read_by(range, false));
         if compared.chain(read).fold(0, i64::saturating_add) <= MAX_INLINE_RANGE_KEYS {
-            return apply::read_only_txn(&self.store, request);
+            if let Some(result) = mvcc::if_cached(|| apply::read_only_txn(&self.store, request)) {
+                return result;
+            }
+            let prefetch = |store: &_, request: &_| drop(apply::read_only_txn(store, request));
+            return Box::pin(self.read_cold(request.clone(), prefetch, apply::read_only_txn))
+                .await?;
         }
         let (store, request) = (Arc::clone(&self.store), request.clone());
         let read = move || apply::read_only_txn(&store, &request);

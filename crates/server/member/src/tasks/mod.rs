@@ -3,6 +3,7 @@
 pub(crate) mod apply_survey;
 pub(crate) mod background;
 pub(crate) mod compactor;
+pub(crate) mod disk_read_pool;
 pub(crate) mod large_range_pool;
 pub(crate) mod leases;
 pub(crate) mod promotion;

@@ -2,6 +2,7 @@
 
 mod audit;
 mod auto_defrag;
+mod cold_reads;
 mod console;
 mod du;
 mod footprint;

@@ -1,0 +1,139 @@
+//! Page cache residency: whether an access to a mapped page would wait for the disk.
+//!
+//! A page fault blocks its thread. A thread that serves many clients therefore reads inside
+//! [`if_cached`], and leaves the read to another thread if that fails.
+
+use std::cell::Cell;
+use std::io::IoSliceMut;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::Map;
+
+/// Number of pages in a window, which one system call examines.
+const WINDOW_PAGES: u64 = 32;
+/// Number of windows that are remembered: 1 GiB with pages of 4 KiB.
+const SLOT_COUNT: u64 = 8192;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    MayWait,
+    CachedOnly,
+    Missed,
+}
+
+thread_local! {
+    static MODE: Cell<Mode> = const { Cell::new(Mode::MayWait) };
+}
+
+/// Restores the thread's mode, also after a panic.
+struct Restore(Mode);
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        MODE.set(self.0);
+    }
+}
+
+/// Runs `read`, during which [`Map::check`] and [`Map::request`] fail for pages that are not in the
+/// page cache. Returns `None` if one did, so `read` must be repeatable after such an error.
+#[inline]
+pub fn if_cached<T>(read: impl FnOnce() -> T) -> Option<T> {
+    let _restore = Restore(MODE.replace(Mode::CachedOnly));
+    let result = read();
+    (MODE.get() != Mode::Missed).then_some(result)
+}
+
+/// Returns whether the calling thread is outside [`if_cached`].
+#[inline]
+pub(crate) fn may_wait() -> bool {
+    MODE.get() == Mode::MayWait
+}
+
+/// The pages of a mapping that were found cached in the current second, so that a hot page costs no
+/// system call. An eviction can therefore go unnoticed for up to a second.
+pub(crate) struct Residency {
+    /// Direct-mapped by window: a tag in the upper half, and a bit for each page in the lower.
+    slots: Box<[AtomicU64]>,
+    page_shift: u32,
+    may_call_mincore: bool,
+}
+
+impl Residency {
+    pub fn new() -> Self {
+        // SAFETY: the call takes no pointer.
+        let page_size = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+        // SAFETY: the call takes no pointer.
+        let is_filtered = || unsafe { libc::prctl(libc::PR_GET_SECCOMP) } > 0;
+        Self {
+            slots: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
+            page_shift: page_size.trailing_zeros(),
+            // systemd's usual filter, `@system-service`, kills a process that calls `mincore`.
+            may_call_mincore: std::env::var_os("INVOCATION_ID").is_none() || !is_filtered(),
+        }
+    }
+
+    /// Returns whether a range of `map` is cached, and otherwise fails the enclosing [`if_cached`].
+    pub fn require(&self, map: &Map, offset: u64, len: u64) -> bool {
+        let end = offset.saturating_add(len).min(map.len() as u64);
+        if offset >= end {
+            return true;
+        }
+        let now = clock_gettime(ClockId::MonotonicCoarse);
+        let mut pages = (offset >> self.page_shift)..=((end - 1) >> self.page_shift);
+        let is_cached = pages.all(|page| self.is_cached(map, page, now.tv_sec.cast_unsigned()));
+        if !is_cached {
+            MODE.set(Mode::Missed);
+        }
+        is_cached
+    }
+
+    fn is_cached(&self, map: &Map, page: u64, second: u64) -> bool {
+        let (window, bit) = (page / WINDOW_PAGES, 1 << (page % WINDOW_PAGES));
+        let slot = &self.slots[(window % SLOT_COUNT) as usize];
+        let tag = ((second << 10) ^ (window / SLOT_COUNT)) << WINDOW_PAGES;
+        let known = Some(slot.load(Ordering::Relaxed) ^ tag);
+        let known = known.filter(|bits| bits >> WINDOW_PAGES == 0).unwrap_or(0);
+        if known & bit != 0 {
+            return true;
+        }
+        let found = match self.probe_window(map, window) {
+            Some(found) => found,
+            None if self.probe_page(map, page) => known | bit,
+            None => known,
+        };
+        slot.store(tag | found, Ordering::Relaxed);
+        found & bit != 0
+    }
+
+    /// Returns a bit for each cached page of a window that begins inside the mapping.
+    fn probe_window(&self, map: &Map, window: u64) -> Option<u64> {
+        if !self.may_call_mincore {
+            return None;
+        }
+        let window_bytes = (WINDOW_PAGES as usize) << self.page_shift;
+        let start = window as usize * window_bytes;
+        let address = map.as_ptr().wrapping_add(start).cast_mut();
+        let len = window_bytes.min(map.len() - start);
+        let mut pages = [0_u8; WINDOW_PAGES as usize];
+        // SAFETY: the kernel writes one byte for each page of the range, and `pages` has that many.
+        let result = unsafe { libc::mincore(address.cast(), len, pages.as_mut_ptr()) };
+        let push = |bits: u64, page: &u8| (bits << 1) | u64::from(page & 1);
+        (result == 0).then(|| pages.iter().rfold(0, push))
+    }
+
+    /// Returns whether a page is cached, or true if the file system cannot report that.
+    fn probe_page(&self, map: &Map, page: u64) -> bool {
+        let (mut byte, offset) = ([0], page << self.page_shift);
+        let buffers = &mut [IoSliceMut::new(&mut byte)];
+        preadv2(&**map.file, buffers, offset, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN)
+    }
+}
+
+impl std::fmt::Debug for Residency {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Residency").finish_non_exhaustive()
+    }
+}
