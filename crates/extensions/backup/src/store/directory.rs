@@ -66,6 +66,19 @@ fn unmounted(error: &Error, dir: &Path) -> Error {
     ))
 }
 
+/// Fails if `path` is missing because a link's target is. Backups on an unmounted volume must not
+/// look as if they had never been written.
+fn reject_broken_link(path: &Path) -> Result<(), Error> {
+    let mut missing = path.ancestors().take_while(|dir| !dir.exists());
+    match missing.find(|dir| dir.is_symlink()) {
+        Some(link) => Err(Error::Store(format!(
+            "{} is a broken link; mount its volume, or remove it to continue without its backups",
+            link.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Returns the number of reserved inodes if no others are free. A file system without a limit, such
 /// as Btrfs, reports a total of 0.
 fn reached_inode_reserve(total: u64, free: u64) -> Option<u64> {
@@ -122,10 +135,10 @@ impl Directory {
     }
 
     /// Returns the bytes that must stay free for the member, or `None` if it uses another file
-    /// system.
-    fn reserve(&self) -> Option<u64> {
+    /// system than `dir`.
+    fn reserve(&self, dir: &Path) -> Option<u64> {
         let device = |path: &Path| self.fs.id(path).ok().map(|id| id.device);
-        let own = device(&self.root)?;
+        let own = device(dir)?;
         let is_shared = |dir: &Path| device(dir) == Some(own);
         let data_dir = self.data_dir.as_deref()?;
         let dirs = data_dir::DataDir::new(data_dir, self.wal_dir.as_deref());
@@ -138,16 +151,19 @@ impl Directory {
         is_shared(&dirs.wal).then_some(RESERVED_BYTES)
     }
 
-    /// Fails if writing `bytes` would leave too little space or too few inodes for the member,
-    /// which a full disk stops.
-    fn check_space(&self, bytes: u64) -> Result<(), Error> {
-        let Some(reserve) = self.reserve() else {
+    /// Fails if writing `bytes` to `dir` would leave too little space or too few inodes for the
+    /// member, which a full disk stops.
+    fn check_space(&self, dir: &Path, bytes: u64) -> Result<(), Error> {
+        // A link can lead to another file system than that of the root.
+        let existing = dir.ancestors().find(|dir| self.fs.exists(dir));
+        let dir = existing.unwrap_or(&self.root);
+        let Some(reserve) = self.reserve(dir) else {
             return Ok(());
         };
-        let free = self.fs.free_space(&self.root).unwrap_or(u64::MAX);
+        let free = self.fs.free_space(dir).unwrap_or(u64::MAX);
         let reserved = if free < reserve.saturating_add(bytes) {
             go_compat::human_bytes(reserve)
-        } else if let Ok(stats) = rustix::fs::statvfs(&self.root)
+        } else if let Ok(stats) = rustix::fs::statvfs(dir)
             && let Some(inodes) = reached_inode_reserve(stats.f_files, stats.f_favail)
         {
             format!("{inodes} inodes")
@@ -160,13 +176,23 @@ impl Directory {
         )))
     }
 
-    /// Returns the entries of `dir`, which need not exist.
+    /// Returns the entries of `dir`, which need not exist. Listings follow links, as writes do.
     fn entries(&self, dir: &str) -> Result<Vec<DirEntry>, Error> {
         let path = self.root.join(dir);
-        match self.fs.read_dir(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            entries => entries.map_err(failed("open", &path)),
+        let mut entries = match self.fs.read_dir(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return reject_broken_link(&path).map(|()| Vec::new());
+            }
+            entries => entries.map_err(failed("open", &path))?,
+        };
+        for entry in entries.iter_mut().filter(|entry| !entry.is_dir) {
+            // Histories and groups have such names. A foreign link may lead to a hung mount.
+            if entry.name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                let path = path.join(&entry.name);
+                entry.is_dir = path.is_symlink() && !path.is_file();
+            }
         }
+        Ok(entries)
     }
 
     fn write(&self, path: &Path, content: &[u8]) -> io::Result<()> {
@@ -228,9 +254,9 @@ impl Directory {
 impl Store for Directory {
     fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
         self.require_root()?;
-        self.check_space(content.len() as u64)?;
         let (path, temporary) = (self.root.join(name), self.root.join(format!("{name}.tmp")));
         let dir = disk::parent(&path);
+        self.check_space(&dir, content.len() as u64)?;
         self.fs
             .create_dir_all(&dir, DIR_MODE)
             .map_err(failed("mkdir", &dir))?;

@@ -27,7 +27,7 @@ impl Base {
 }
 
 /// A trace, and what it has found so far.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Trace {
     /// The sequence number and the ID of the next manifest.
     next: (u64, Digest),

@@ -10,13 +10,16 @@ use crate::write::chain::{Chain, Verdict};
 use crate::write::pruner::Scope;
 use crate::write::retention::Window;
 use crate::write::trace::{Base, Trace};
-use crate::{Error, History, Id, Name, Time, format};
+use crate::{Error, History, Id, Manifest, Name, Time, format};
 
 /// The pause after an audit is at least this many times the duration of its listings, which leaves
 /// time for other work.
 const PAUSE_PER_DURATION: u32 = 10;
 /// Number of consecutive audits that may fail to reach the full copy before a new one replaces it.
 const MAX_FAILED_TRACES: u32 = 3;
+/// How long a requested audit reads manifests, newest first. A long chain in a remote store would
+/// take minutes, so the rest is left to the samples.
+const MAX_READ_TIME: Duration = Duration::from_millis(500);
 
 /// An audit in progress.
 #[derive(Debug)]
@@ -34,6 +37,8 @@ struct Audit {
     request: u64,
     /// The duration of its listings.
     took: Duration,
+    /// How much longer it may read manifests.
+    read_time: Duration,
 }
 
 /// The schedule of the audits.
@@ -175,6 +180,7 @@ impl Writer {
         let Some(head) = head else {
             return self.upkeep.pruner.begin(history, None);
         };
+        let is_requested = self.audits.requested > self.audits.completed;
         self.audits.current = Some(Audit {
             head,
             trace: Trace::new(&head),
@@ -184,6 +190,11 @@ impl Writer {
             may_prune,
             request: self.audits.requested,
             took: Duration::ZERO,
+            read_time: if is_requested {
+                MAX_READ_TIME
+            } else {
+                Duration::ZERO
+            },
         });
     }
 
@@ -196,10 +207,14 @@ impl Writer {
         let (store, group) = (self.parts.store.as_ref(), format::group_of(entered_at));
         let listed = History::list_group(store, audit.head.history, group);
         audit.took += self.now().saturating_sub(started);
-        let part = match listed {
+        let mut part = match listed {
             Ok(part) => self.upkeep.damage.mark(part),
             Err(error) => return self.audit_failed(error, audit.took),
         };
+        while let Some(name) = self.find_corrupt_manifest(&mut audit, &part) {
+            self.upkeep.damage.insert(name.id);
+            part.exclude(|id| id == name.id);
+        }
         let chain = audit.trace.advance(&part);
         let passed = audit.trace.sequence() + 1..=entered_at;
         for tip in part.tips() {
@@ -220,6 +235,23 @@ impl Writer {
             self.finish_audit(audit);
         }
         Ok(())
+    }
+
+    /// Reads the chain's manifests in `part`. A name has the size of the pieces but not its own, so a
+    /// listing does not show a truncated manifest.
+    fn find_corrupt_manifest(&self, audit: &mut Audit, part: &History) -> Option<Name> {
+        let mut chain = audit.trace.clone().advance(part).into_iter();
+        while !audit.read_time.is_zero() {
+            let (name, started) = (chain.next()?, self.now());
+            let read = Manifest::read(self.parts.store.as_ref(), &name);
+            let took = self.now().saturating_sub(started);
+            audit.read_time = audit.read_time.saturating_sub(took);
+            if let Err(error) = read {
+                tracing::warn!(%error, "failed to read a backup back");
+                return error.damaged_object().map(|_| name);
+            }
+        }
+        None
     }
 
     fn audit_failed(&mut self, error: Error, took: Duration) -> Result<(), Error> {
