@@ -111,8 +111,9 @@ impl ClientBuilder {
         self
     }
 
-    /// Sends a ping every `interval`, which is raised to at least 10 s, and closes the connection
-    /// if no response arrives within `timeout`.
+    /// Sends a ping after `interval` without progress, and closes the connection after another
+    /// `timeout` without any. The interval is raised to at least 10 s. Received bytes and an
+    /// advancing upload count as progress.
     pub fn keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
         self.config.keepalive_time = interval;
         self.config.keepalive_timeout = timeout;

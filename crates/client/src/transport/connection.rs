@@ -10,13 +10,14 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tls::ClientTls;
 
 use crate::endpoint::Endpoint;
 use crate::transport::body::RequestBody;
 use crate::transport::dial::{Route, dial_route, first_success, routes};
 use crate::transport::liveness::Liveness;
+use crate::transport::ping_timer::PingTimer;
 use crate::transport::preface::Preface;
 use crate::{Config, Peer, Status};
 
@@ -95,12 +96,11 @@ impl Connector {
         endpoint: &Endpoint,
         route: Route,
     ) -> Result<(Connection, impl Future<Output = ()> + Send + use<>), String> {
-        let (io, peer) = dial_route(endpoint, route, self.tls.as_ref()).await?;
         let liveness = Arc::new(Liveness::new());
+        let (io, peer) = dial_route(endpoint, route, self.tls.as_ref(), Some(&liveness)).await?;
         let (io, mut ready) = Preface::new(io, Arc::clone(&liveness));
         let mut builder = Builder::new(TokioExecutor::new());
         builder
-            .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(MAX_FRAME_BYTES)
@@ -108,9 +108,15 @@ impl Connector {
             // closes the connection, with all its other calls, after 1,024 of them.
             .max_local_error_reset_streams(None);
         if !self.keepalive_time.is_zero() {
+            let timer = PingTimer {
+                liveness: Arc::clone(&liveness),
+                interval: self.keepalive_time.clamp(MIN_PING_INTERVAL, MAX_DURATION),
+                timeout: self.keepalive_timeout.min(MAX_DURATION),
+            };
             builder
-                .keep_alive_interval(self.keepalive_time.clamp(MIN_PING_INTERVAL, MAX_DURATION))
-                .keep_alive_timeout(self.keepalive_timeout.min(MAX_DURATION))
+                .keep_alive_interval(timer.interval)
+                .keep_alive_timeout(timer.timeout)
+                .timer(timer)
                 .keep_alive_while_idle(self.keepalive_without_calls);
         }
         let (sender, connection) = builder
@@ -198,7 +204,7 @@ fn http2_error(error: &hyper::Error) -> Option<&h2::Error> {
 }
 
 /// Whether the server signalled that it has not started to process the request.
-fn was_not_processed(error: &hyper::Error) -> bool {
+pub(super) fn was_not_processed(error: &hyper::Error) -> bool {
     http2_error(error).is_some_and(|error| {
         error.is_remote()
             && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))

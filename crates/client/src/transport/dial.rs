@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -13,13 +14,19 @@ use tokio::net::{TcpStream, UnixStream};
 
 use crate::Peer;
 use crate::endpoint::{Address, Endpoint};
+use crate::transport::drain::DrainTracker;
 use crate::transport::http_proxy::HttpProxy;
+use crate::transport::liveness::Liveness;
 use crate::transport::lookup;
 
 /// Head start of one address of a name before the next one is tried as well (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Idle time before a TCP keep-alive probe, and between probes, as in Go's dialer.
 const TCP_KEEPALIVE_PERIOD: Duration = Duration::from_secs(15);
+/// Limit on the bytes that the kernel has accepted but not yet transmitted. By default it takes a whole
+/// upload, which hides the upload's progress and delays pings and renewals. Bytes in flight do not count.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_BYTES: u32 = 16 << 10;
 /// Prefix of errors that occur before a socket is connected.
 const DIAL_ERROR: &str = "transport: Error while dialing: ";
 
@@ -44,7 +51,7 @@ pub(crate) async fn dial(
     by_proxy: bool,
 ) -> Result<(BoxIo, Peer), String> {
     let routes = routes(endpoint, by_proxy).await?;
-    first_success(routes, |route| dial_route(endpoint, route, tls)).await
+    first_success(routes, |route| dial_route(endpoint, route, tls, None)).await
 }
 
 /// Returns all routes to an endpoint, in order of preference.
@@ -62,15 +69,19 @@ pub(crate) async fn routes(endpoint: &Endpoint, by_proxy: bool) -> Result<Vec<Ro
     }
 }
 
-/// Connects over one route, with TLS if configured.
+/// Connects over one route, with TLS if configured. The socket reports uploads to `liveness`.
 pub(crate) async fn dial_route(
     endpoint: &Endpoint,
     route: Route,
     tls: Option<&ClientTls>,
+    liveness: Option<&Arc<Liveness>>,
 ) -> Result<(BoxIo, Peer), String> {
-    let (io, mut peer) = connect(route)
+    let (mut io, mut peer) = connect(route)
         .await
         .map_err(|error| format!("{DIAL_ERROR}{error}"))?;
+    if let Some(liveness) = liveness {
+        io = Box::new(DrainTracker::new(io, Arc::clone(liveness)));
+    }
     let Some(tls) = tls else {
         peer.security = Some("insecure");
         return Ok((io, peer));
@@ -181,6 +192,8 @@ async fn connect_address(address: SocketAddr) -> Result<TcpStream, String> {
     })?;
     // A failure only costs latency.
     let _ = stream.set_nodelay(true);
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
     // A stream that only receives would never notice that its member's machine was reset.
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(TCP_KEEPALIVE_PERIOD)

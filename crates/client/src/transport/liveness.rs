@@ -37,6 +37,8 @@ const PROBE_REQUEST: &[u8] = &[0; 5];
 /// Whether the member at the other end of one connection responds.
 pub(crate) struct Liveness {
     last_read: Mutex<Instant>,
+    /// When a full send buffer last had room again.
+    last_drain: Mutex<Instant>,
     /// When the member last responded that it cannot serve.
     refused: Mutex<Option<Instant>>,
     /// An urgent request was sent and nothing has arrived since.
@@ -52,6 +54,7 @@ impl Liveness {
     pub(crate) fn new() -> Self {
         Self {
             last_read: Mutex::new(Instant::now()),
+            last_drain: Mutex::new(Instant::now()),
             refused: Mutex::default(),
             is_urgent: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
@@ -67,6 +70,17 @@ impl Liveness {
         if self.suspect.swap(false, Ordering::Relaxed) {
             self.stalled.send_replace(false);
         }
+    }
+
+    /// Records that a blocked write has continued.
+    pub(crate) fn record_drain(&self) {
+        *self.last_drain.lock() = Instant::now();
+    }
+
+    /// Returns when bytes last arrived or an upload last advanced. A server with a large window sends
+    /// nothing during an upload.
+    pub(crate) fn last_progress(&self) -> Instant {
+        self.last_read().max(*self.last_drain.lock())
     }
 
     /// Records a request that cannot wait for [`IDLE_BEFORE_PROBE`].

@@ -8,6 +8,7 @@ mod connecting;
 mod errors;
 mod exclusion;
 mod leases;
+mod pings;
 mod resilience;
 mod running;
 #[path = "../../../../../../client/examples/tour.rs"]
