@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::Upstream;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Consecutive `no leader` responses that take a member out of rotation while another has a leader. They
 /// outlast the time for which an isolated leader still reports itself.
 const MAX_LEADERLESS_PROBES: u32 = 3;
@@ -27,19 +26,18 @@ impl Upstream {
                 self.has_serving_member.store(false, Ordering::Relaxed);
                 continue;
             }
-            let probes = members.iter().map(|m| timeout(PROBE_TIMEOUT, m.probe()));
-            let results = join_all(probes).await;
+            let results = join_all(members.iter().map(|member| member.probe())).await;
             // If no member responds, moving streams gains nothing, and the fault may be the proxy's own.
-            let all_failed = results.iter().all(Result::is_err);
-            let any_serves = results.iter().any(|result| matches!(result, Ok(Ok(()))));
+            let all_failed = results.iter().all(Option::is_none);
+            let any_serves = results.iter().any(|result| matches!(result, Some(Ok(()))));
             self.has_serving_member.store(any_serves, Ordering::Relaxed);
             let mut lost = false;
             for (member, result) in members.iter().zip(results) {
                 let lacks_leader =
-                    matches!(&result, Ok(Err(error)) if error.is(&api::Error::NoLeader));
+                    matches!(&result, Some(Err(error)) if error.is(&api::Error::NoLeader));
                 let is_cut_off =
                     member.count_probe(lacks_leader && any_serves) >= MAX_LEADERLESS_PROBES;
-                let responsive = result.is_ok() && !is_cut_off || all_failed;
+                let responsive = result.is_some() && !is_cut_off || all_failed;
                 let endpoint = &member.endpoint;
                 match (member.set_responsive(responsive), responsive) {
                     (true, true) => tracing::info!(endpoint, "member is back in rotation"),
@@ -51,10 +49,29 @@ impl Upstream {
                     (false, _) => {}
                 }
             }
+            self.replace_dead_connections();
             self.update_balancer();
             if lost {
                 self.member_lost.notify_waiters();
             }
+        }
+    }
+
+    /// Abandons all connections to each member that responds only on a new one. TCP would take up to 15 minutes
+    /// to close them.
+    fn replace_dead_connections(&self) {
+        for member in self.members().iter_mut() {
+            let Some(reconnected) = member.reconnected() else {
+                continue;
+            };
+            let old = std::mem::replace(member, Arc::new(reconnected));
+            tracing::info!(endpoint = old.endpoint, "replaced dead connections");
+            // If all members fell silent together, streams and unary calls still use these connections.
+            old.set_responsive(false);
+            let endpoints = self.client.endpoints();
+            let others = endpoints.iter().filter(|other| **other != old.endpoint);
+            self.client.set_endpoints(others.cloned().collect());
+            self.client.set_endpoints(endpoints);
         }
     }
 

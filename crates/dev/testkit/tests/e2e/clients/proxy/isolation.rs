@@ -1,6 +1,7 @@
 //! Client isolation in `grpc-proxy`: no client affects another, and clients survive member
 //! failures.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -11,6 +12,8 @@ use testkit::proxy::{Kind, Proxy};
 use testkit::raw::{RawConnection, Received, kind};
 use testkit::server::Server;
 use testkit::{own, wait};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -386,6 +389,58 @@ async fn calls_and_streams_leave_a_frozen_member() {
         assert!(result.err().is_none_or(|e| e.code() == Code::Unavailable));
     }
     follower.resume();
+}
+
+/// Relays connections to `target`, and returns the relay's address. When `moved` is signaled, the existing
+/// connections stay open but fall silent, like those to a member's former address.
+async fn movable_endpoint(target: String, moved: Arc<Notify>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let moved = Arc::clone(&moved).notified_owned();
+            let mut member = TcpStream::connect(&target).await.unwrap();
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = moved => std::future::pending().await,
+                    _ = tokio::io::copy_bidirectional(&mut client, &mut member) => {}
+                }
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_and_streams_follow_members_to_new_addresses() {
+    let server = Server::fresh(own::etcd());
+    let moved = Arc::new(Notify::new());
+    let endpoint = || movable_endpoint(server.endpoint(), Arc::clone(&moved));
+    let endpoints = [endpoint().await, endpoint().await];
+    let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &endpoints, &[]);
+    let mut clients = proxy.clients();
+    clients.put("k", "before").await.unwrap();
+    let mut watcher = watch(&clients, "k", 0).await;
+    let probed = || {
+        let metrics = testkit::scrape::scrape(&server.endpoint());
+        let mut calls = metrics["grpc_server_started_total"].samples.iter();
+        let is_probed =
+            calls.any(|(name, count)| format!("{name:?}").contains("Check") && *count >= 4.0);
+        is_probed.then_some(())
+    };
+    block_in_place(|| wait::until(wait::TIMEOUT, probed)).expect("two rounds of probes");
+    moved.notify_waiters();
+    Clients::new(&server.url()).put("k", "after").await.unwrap();
+    assert_eq!(next_value(&mut watcher).await, "after");
+    let replaced = || (proxy.log().matches("replaced dead").count() >= 2).then_some(());
+    block_in_place(|| wait::until(wait::TIMEOUT, replaced)).expect("both members reconnect");
+    let mut watcher = watch(&clients, "new", 0).await;
+    for _ in &endpoints {
+        let put = timeout(wait::TIMEOUT, clients.put("new", "v"));
+        put.await.unwrap().unwrap();
+        assert_eq!(next_value(&mut watcher).await, "v");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
