@@ -128,7 +128,7 @@ impl<A: Message + Default> Messages<A> {
                 State::Open(reader) => {
                     match self.member.limit(self.deadline, reader.next()).await {
                         Ok(next) => Ok(next),
-                        Err(status) => Err((status, false)),
+                        Err(status) => Err((status, reader.was_refused())),
                     }
                 }
                 State::Over(error) => return error.take().map_or(Ok(None), Err),

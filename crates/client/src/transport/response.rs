@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use crate::Status;
-use crate::transport::connection::transport_status;
+use crate::transport::connection::{transport_status, was_not_processed};
 use crate::transport::frame::Deframer;
 
 /// Reads the messages of a response body.
@@ -16,6 +16,7 @@ pub(crate) struct ResponseReader {
     body: Incoming,
     deframer: Deframer,
     final_status: Option<Result<(), Status>>,
+    was_refused: bool,
 }
 
 impl ResponseReader {
@@ -25,7 +26,13 @@ impl ResponseReader {
             body,
             deframer: Deframer::new(limit),
             final_status: check_head(head.status, &head.headers),
+            was_refused: false,
         }
+    }
+
+    /// Whether the server has ended the call as unprocessed. A starting member does so after the headers.
+    pub(crate) const fn was_refused(&self) -> bool {
+        self.was_refused
     }
 
     /// Returns the next message, or `None` after the last one. Cancel safe.
@@ -49,7 +56,10 @@ impl ResponseReader {
                             Some(grpc_status(&trailers).unwrap_or_else(|| Err(no_trailers())));
                     }
                 },
-                Some(Err(error)) => self.final_status = Some(Err(transport_status(&error))),
+                Some(Err(error)) => {
+                    self.was_refused = was_not_processed(&error);
+                    self.final_status = Some(Err(transport_status(&error)));
+                }
                 None => self.final_status = Some(Err(no_trailers())),
             }
             if self.final_status == Some(Ok(())) && !self.deframer.is_empty() {

@@ -187,8 +187,8 @@ impl<F: Frontend> Services<F> {
         call.request_reconnect();
         let entrant = call.entrant(Instant::now())?;
         self.member.hold_or_refuse(entrant).await.err()?;
-        let response = finish(Err(Error::NoLeader.into()), &self.begin(call));
-        Some(response.map(|_| ResponseBody::refused()))
+        self.begin(call).end(Some(&Error::NoLeader.into()));
+        Some(Response::new(ResponseBody::refused_after_headers()))
     }
 
     async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {

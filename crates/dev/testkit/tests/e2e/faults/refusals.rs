@@ -427,6 +427,29 @@ fn member_that_starts_without_a_leader_refuses_json_calls_or_stays_silent() {
     cluster.servers[1].wait_ready().unwrap();
 }
 
+/// nginx takes a server out of its rotation if it resets a stream before the response headers.
+#[tokio::test(flavor = "multi_thread")]
+async fn starting_member_refuses_a_stream_after_its_headers_and_the_client_retries() {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
+    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.servers[0].respawn();
+    let server = &cluster.servers[0];
+    server.wait_for_log("found no leader");
+    let client = Client::builder([server.url()]).build().await.unwrap();
+    let client = client.without_deadline();
+    let mut range = client.range_stream(read(false)).await.unwrap();
+
+    let mut request = tonic::Request::new(tokio_stream::pending::<pb::WatchRequest>());
+    let version = "3.7".parse().unwrap();
+    request.metadata_mut().insert("client-api-version", version);
+    let mut headers = clients(server).watch.watch(request).await.unwrap();
+    headers.get_mut().message().await.unwrap_err();
+
+    // The range is older than the watch, so it has been refused too.
+    cluster.servers[1].restart().unwrap();
+    assert!(range.message().await.unwrap().is_some());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn member_that_starts_without_a_leader_fails_no_grpc_call_for_good() {
     let mut cluster = Cluster::start(&vec![own::etcd(); 2], &["--fast-failover=false"]);
