@@ -46,7 +46,9 @@ pub use storage::{
     MetaChange, StorageVersionError, check_storage_version, detect_storage_version,
     plan_storage_migration, wal_version,
 };
-pub use strict::{Link, Reconfiguration, check_promotable, check_strict, is_learner_ready};
+pub use strict::{
+    Link, Reconfiguration, Voter, check_promotable, check_quorum, check_strict, is_learner_ready,
+};
 pub use version::{
     Version, VersionDecision, VersionError, compatible_with_cluster, decide_cluster_version,
     min_member_version,

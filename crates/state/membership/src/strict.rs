@@ -28,6 +28,17 @@ pub enum Link {
     Stable,
 }
 
+/// What the local member knows of a voter.
+#[derive(Clone, Copy, Debug)]
+pub struct Voter {
+    /// The member ID.
+    pub id: u64,
+    /// Whether it is known to have started.
+    pub is_started: bool,
+    /// The connection to it; [`Link::Stable`] for the local member.
+    pub link: Link,
+}
+
 /// Applies `--strict-reconfig-check`: a change must leave a quorum of started and connected
 /// members. `link` is called only for other members.
 pub fn check_strict(
@@ -35,19 +46,34 @@ pub fn check_strict(
     change: Reconfiguration,
     link: &dyn Fn(u64) -> Link,
 ) -> Result<(), api::Error> {
+    if let Reconfiguration::Remove(id) = change
+        && membership.member(id).is_some_and(|m| m.is_learner)
+    {
+        return Ok(());
+    }
+    let voters = membership.voters().map(|m| Voter {
+        id: m.id,
+        is_started: m.is_started(),
+        link: if m.id == membership.local_id() {
+            Link::Stable
+        } else {
+            link(m.id)
+        },
+    });
+    check_quorum(&voters.collect::<Vec<_>>(), change)
+}
+
+/// The rule of [`check_strict`], given `all` voters. The removal of a learner needs no check.
+pub fn check_quorum(all: &[Voter], change: Reconfiguration) -> Result<(), api::Error> {
     let counted = || {
-        membership
-            .voters()
+        all.iter()
             .filter(|m| change != Reconfiguration::AddLearnerInPlaceOf(m.id))
     };
     let voters = counted().count();
-    let stable = counted()
-        .filter(|m| m.id == membership.local_id() || link(m.id) == Link::Stable)
-        .count();
+    let stable = counted().filter(|m| m.link == Link::Stable).count();
     let started = |skip: Option<u64>| {
-        membership
-            .voters()
-            .filter(|m| Some(m.id) != skip && m.is_started())
+        all.iter()
+            .filter(|m| Some(m.id) != skip && m.is_started)
             .count()
     };
     let enough_started = |started: usize, of: usize| {
@@ -77,13 +103,10 @@ pub fn check_strict(
             connected(voters <= 1 || stable >= quorum(voters + 1))
         }
         Reconfiguration::Remove(id) => {
-            if membership.member(id).is_some_and(|m| m.is_learner) {
-                return Ok(());
-            }
-            let remaining = membership.voters().filter(|m| m.id != id).count();
+            let remaining = all.iter().filter(|m| m.id != id).count();
             enough_started(started(Some(id)), remaining)?;
             // Removing a member that is down does not reduce the active quorum.
-            let is_down = id != membership.local_id() && link(id) == Link::Down;
+            let is_down = all.iter().all(|m| m.id != id || m.link == Link::Down);
             connected(is_down || stable > 1 + voters.saturating_sub(1) / 2)
         }
         Reconfiguration::Promote(_) => enough_started(started(None) + 1, voters + 1),

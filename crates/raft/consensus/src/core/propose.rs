@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::raftpb::{ConfChange, ConfChangeType};
+use membership::{Link, Reconfiguration, Voter};
 use raft::{StateRole, eraftpb};
 
 use super::Core;
@@ -163,28 +164,28 @@ impl Core {
     /// Returns whether a held conf change was checked against other voters, and would now leave no
     /// responsive quorum. It then times out, as any overlapping change does in etcd.
     fn has_become_unsafe(&self, entry: &eraftpb::Entry) -> bool {
-        let (raft, mut voters) = (&self.node.raft, self.voter_set());
+        let (raft, voters) = (&self.node.raft, self.voter_set());
         let is_outdated = self.voters_at_hold.as_ref().is_some_and(|it| *it != voters);
         if raft.state != StateRole::Leader || !is_outdated {
             return false;
         }
-        let Ok(change) = <ConfChange as prost::Message>::decode(entry.data.clone()) else {
+        let data = translate::entry_out(entry).data;
+        let Ok(change) = <ConfChange as prost::Message>::decode(data) else {
             return false;
         };
         let id = change.node_id;
-        let changes_voters = match change.r#type() {
-            ConfChangeType::AddNode => voters.insert(id),
-            ConfChangeType::RemoveNode => voters.remove(&id),
-            _ => false,
+        let is_learner = raft.prs().conf().learners().contains(&id);
+        let change = match (change.r#type(), voters.contains(&id)) {
+            (ConfChangeType::AddNode, false) if is_learner => Reconfiguration::Promote(id),
+            (ConfChangeType::AddNode, false) => Reconfiguration::AddVoter,
+            (ConfChangeType::RemoveNode, true) => Reconfiguration::Remove(id),
+            _ => return false,
         };
-        // A promotion has required the learner to be up to date.
-        let promoted = raft.prs().conf().learners().get(&id).copied();
-        let heard = self.responsive_progress().map(|(id, _)| id);
-        let responsive = heard.chain([raft.id]).chain(promoted);
-        let count = responsive.filter(|id| voters.contains(id)).count();
-        let lacks_quorum = changes_voters && count <= voters.len() / 2;
         // etcd members crash on the removal of the last voter.
-        let is_unsafe = voters.is_empty() || self.config.strict_reconfig && lacks_quorum;
+        let removes_last = voters.iter().eq([&id]);
+        let voters: Vec<_> = voters.iter().map(|id| self.observed_voter(*id)).collect();
+        let is_unsafe = removes_last
+            || self.config.strict_reconfig && membership::check_quorum(&voters, change).is_err();
         if is_unsafe {
             tracing::warn!(
                 target: "raft",
@@ -193,6 +194,16 @@ impl Core {
             );
         }
         is_unsafe
+    }
+
+    /// Describes a voter, which counts as started and connected if it responds to this leader.
+    fn observed_voter(&self, id: u64) -> Voter {
+        let responds = id == self.config.id || self.responsive_progress().any(|(it, _)| it == id);
+        Voter {
+            id,
+            is_started: responds,
+            link: if responds { Link::Stable } else { Link::Down },
+        }
     }
 
     fn propose_entries(&mut self, entries: Vec<eraftpb::Entry>) {

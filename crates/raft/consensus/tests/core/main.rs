@@ -318,6 +318,40 @@ fn concurrent_conf_changes_stop_before_they_break_the_quorum() {
 }
 
 #[test]
+fn held_conf_change_is_judged_by_its_kind_and_member() {
+    use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
+    let change = |kind: ConfChangeType, node_id| ConfChange {
+        r#type: kind as i32,
+        ..add_learner(node_id)
+    };
+    // The first change leaves voters 1 to 3, of which 3 is down, and learner 5.
+    for (kind, id, is_safe) in [
+        (RemoveNode, 2, false),
+        (RemoveNode, 3, true),
+        (RemoveNode, 5, true),
+        (AddNode, 5, true),
+        (AddNode, 6, false),
+        (AddLearnerNode, 6, true),
+        (UpdateNode, 3, true),
+    ] {
+        let (mut core, first) = (leader_of(&[1, 2, 3, 4], &[5]), change(RemoveNode, 4));
+        core.tick();
+        core.propose_conf_change(&first, consensus::Handoff::default());
+        core.propose_conf_change(&change(kind, id), consensus::Handoff::default());
+        for index in [11, 12] {
+            settle(&mut core);
+            acknowledge(&mut core, 2, index);
+            acknowledge(&mut core, 4, index);
+        }
+        core.poll();
+        core.apply_conf_change(12, Some(&first)).unwrap();
+        core.applied(12);
+        settle(&mut core);
+        assert_eq!(core.log_range().1 == 13, is_safe, "{kind:?} {id}");
+    }
+}
+
+#[test]
 fn rule_b_applied_index_raises_commit_index() {
     let mut begin = start(members(&[1, 2, 3], &[]));
     begin.hard_state.commit = 4;
