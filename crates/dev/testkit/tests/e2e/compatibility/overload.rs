@@ -4,25 +4,15 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
-use pb::range_request::{SortOrder, SortTarget};
-use pb::request_op::Request as Op;
 use testkit::grpc::Clients;
 use testkit::{Server, own, wait};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-/// Number of keys that the slow transaction sorts.
-const KEY_COUNT: usize = 20_000;
-/// How long the slow transaction blocks the apply thread.
-const APPLY_BLOCK_DURATION: Duration = Duration::from_secs(6);
 /// How long a member delays a proposal before it rejects it.
 const MAX_DELAY: Duration = Duration::from_secs(3);
-/// Number of concurrent puts, somewhat above the limit of unapplied entries.
-const FLOOD_PUTS: usize = 5500;
-
-fn operation(op: Op) -> pb::RequestOp {
-    pb::RequestOp { request: Some(op) }
-}
+/// Number of unapplied entries above which a member delays proposals.
+const MAX_BACKLOG: u64 = 5000;
 
 fn put(key: &str) -> pb::PutRequest {
     pb::PutRequest {
@@ -32,133 +22,62 @@ fn put(key: &str) -> pb::PutRequest {
     }
 }
 
-/// Returns a small but slow transaction that sorts all keys `times` times. It includes a put, so
-/// that it goes through the log.
-fn slow_txn(times: usize) -> pb::TxnRequest {
-    let sorted = pb::RangeRequest {
-        key: vec![0].into(),
-        range_end: vec![0].into(),
-        limit: 1,
-        sort_target: SortTarget::Value as i32,
-        sort_order: SortOrder::Descend as i32,
-        ..Default::default()
+/// Waits until `count` committed entries follow index `applied`.
+async fn wait_for_backlog(clients: &mut Clients, applied: u64, count: u64) {
+    let committed = async {
+        while commit_index(clients).await < applied + count {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     };
-    let mut success = vec![operation(Op::RequestRange(sorted)); times];
-    success.push(operation(Op::RequestPut(put("slow"))));
-    pb::TxnRequest {
-        success,
-        ..Default::default()
-    }
+    tokio::time::timeout(wait::TIMEOUT, committed)
+        .await
+        .expect("the entries are committed");
 }
 
-async fn fill(clients: &mut Clients) {
-    let keys: Vec<usize> = (0..KEY_COUNT).collect();
-    for part in keys.chunks(1000) {
-        let put = |number: &usize| {
-            let mut put = put(&format!("{number:06}"));
-            put.value = format!("{:06}", number * 7919 % KEY_COUNT)
-                .into_bytes()
-                .into();
-            operation(Op::RequestPut(put))
-        };
-        let request = pb::TxnRequest {
-            success: part.iter().map(put).collect(),
-            ..Default::default()
-        };
-        clients.kv.txn(request).await.unwrap();
-    }
-}
-
-/// Measures how many sorts keep this server busy for `APPLY_BLOCK_DURATION`.
-async fn calibrate_sorts(clients: &mut Clients) -> usize {
-    let mut times = 4;
-    loop {
-        let start = Instant::now();
-        clients.kv.txn(slow_txn(times)).await.unwrap();
-        let took = start.elapsed();
-        if took > APPLY_BLOCK_DURATION / 40 {
-            return (times as f64 * APPLY_BLOCK_DURATION.as_secs_f64() / took.as_secs_f64())
-                as usize;
-        }
-        times *= 2;
-    }
-}
-
-/// Returns the number of committed entries that are not yet applied.
-async fn apply_backlog(clients: &mut Clients) -> u64 {
+async fn commit_index(clients: &mut Clients) -> u64 {
     let status = clients.maintenance.status(pb::StatusRequest {}).await;
-    let status = status.unwrap().into_inner();
-    status.raft_index - status.raft_applied_index
+    status.unwrap().into_inner().raft_index
 }
 
-type CallResult = Result<(), Status>;
-
-/// Blocks apply with `times` sorts, and sends puts until the backlog exceeds the limit. Returns
-/// `None` if the sorts finished first, which can happen because machine speed varies.
-async fn block(
-    server: &Server,
-    clients: &mut Clients,
-    times: usize,
-) -> Option<(JoinHandle<CallResult>, JoinSet<CallResult>)> {
-    let mut busy = clients.clone();
-    let busy = tokio::spawn(async move { busy.kv.txn(slow_txn(times)).await.map(drop) });
-    while apply_backlog(clients).await == 0 {
-        if busy.is_finished() {
-            return None;
-        }
-    }
-    let mut flood = JoinSet::new();
-    for part in 0..10 {
-        let clients = Clients::new(&server.url());
-        for number in 0..FLOOD_PUTS / 10 {
-            let mut clients = clients.clone();
-            let key = format!("flood/{part}/{number}");
-            flood.spawn(async move { clients.kv.put(put(&key)).await.map(drop) });
-        }
-    }
-    while apply_backlog(clients).await <= 5001 {
-        if busy.is_finished() {
-            flood.join_all().await;
-            return None;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Some((busy, flood))
-}
-
-/// Runs a call and returns whether it succeeded. It may fail only after the delay.
-async fn accepted<T>(call: impl Future<Output = Result<T, Status>>) -> bool {
+async fn assert_delayed_and_rejected<T>(call: impl Future<Output = Result<T, Status>>) {
     let start = Instant::now();
-    let Err(status) = call.await else { return true };
+    let status = call.await.map(drop).unwrap_err();
     assert_eq!(status.code(), Code::Unknown, "{status}");
     assert_eq!(status.message(), "etcdserver: too many requests");
     assert!(start.elapsed() >= MAX_DELAY, "{:?}", start.elapsed());
-    false
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_member_delays_proposals_before_it_rejects_them() {
-    // The election timeout raises the request timeout to 25 seconds.
-    let args = ["--max-txn-ops=1000000", "--election-timeout=10000"];
-    let builder = Server::builder(own::etcd()).args(&args);
-    let server = tokio::task::block_in_place(|| builder.start()).unwrap();
+    // The election timeout raises the request timeout to 105 seconds.
+    let builder = Server::builder(own::etcd()).arg("--election-timeout=50000");
+    let server = tokio::task::block_in_place(|| builder.syncs().start()).unwrap();
+    server.wait_storage_version();
     let mut clients = Clients::new(&server.url());
-    fill(&mut clients).await;
+    clients.kv.put(put("early")).await.unwrap();
     clients.grant(6, 600).await.unwrap();
     clients.grant(7, 600).await.unwrap();
-    let mut blocked = None;
-    for _ in 0..5 {
-        let times = calibrate_sorts(&mut clients).await;
-        blocked = block(&server, &mut clients, times).await;
-        if blocked.is_some() {
-            break;
+    let applied = commit_index(&mut clients).await;
+
+    // After an auth change, apply waits for a database commit.
+    server.syncs().hang("snap/db");
+    let (mut admitted, mut other) = (JoinSet::new(), clients.clone());
+    let role = pb::AuthRoleAddRequest { name: "r".into() };
+    admitted.spawn(async move { other.auth.role_add(role).await.map(drop) });
+    wait_for_backlog(&mut clients, applied, 1).await;
+    for part in 0..10 {
+        let clients = Clients::new(&server.url());
+        for number in 0..MAX_BACKLOG / 10 {
+            let mut clients = clients.clone();
+            let key = format!("flood/{part}/{number}");
+            admitted.spawn(async move { clients.kv.put(put(&key)).await.map(drop) });
         }
     }
-    let (busy, flood) = blocked.expect("the flood is too slow every time");
+    wait_for_backlog(&mut clients, applied, MAX_BACKLOG + 1).await;
 
     // Requests that free resources are not held back, so they succeed once apply continues.
     let mut other = clients.clone();
-    let freeing = tokio::spawn(async move {
+    admitted.spawn(async move {
         let revoke = other.lease.lease_revoke(pb::LeaseRevokeRequest { id: 7 });
         let compact = other.kv.compact(pb::CompactionRequest {
             revision: 2,
@@ -166,19 +85,20 @@ async fn lagging_member_delays_proposals_before_it_rejects_them() {
         });
         tokio::try_join!(revoke, compact).map(drop)
     });
+    wait_for_backlog(&mut clients, applied, MAX_BACKLOG + 3).await;
+    let lease = pb::LeaseGrantRequest { ttl: 600, id: 8 };
+    tokio::join!(
+        assert_delayed_and_rejected(clients.kv.put(put("late"))),
+        assert_delayed_and_rejected(clients.lease.lease_grant(lease)),
+    );
+
+    // Serializable reads and renewals do not wait for apply.
     let read = pb::RangeRequest {
-        key: b"000001".to_vec().into(),
+        key: b"early".to_vec().into(),
         serializable: true,
         ..Default::default()
     };
     clients.kv.range(read).await.unwrap();
-    let lease = pb::LeaseGrantRequest { ttl: 600, id: 8 };
-    let mut other = clients.clone();
-    let late = tokio::spawn(async move {
-        let put = accepted(other.kv.put(put("late")));
-        tokio::join!(put, accepted(other.lease.lease_grant(lease)))
-    });
-    // A renewal does not wait for apply.
     let renewer = client::Client::new(client::Config::new([server.endpoint()]))
         .await
         .unwrap();
@@ -188,18 +108,10 @@ async fn lagging_member_delays_proposals_before_it_rejects_them() {
         .await
         .unwrap();
     assert_eq!(stream.message().await.unwrap().unwrap().ttl, 600);
-    late.await.unwrap();
 
-    let recovered = async { while !accepted(clients.kv.put(put("late"))).await {} };
-    tokio::time::timeout(wait::TIMEOUT, recovered)
-        .await
-        .expect("the member accepts requests again");
-    busy.await.unwrap().unwrap();
-    freeing.await.unwrap().unwrap();
-    let mut rejected = 0;
-    for status in flood.join_all().await.into_iter().filter_map(Result::err) {
-        assert_eq!(status.message(), "etcdserver: too many requests");
-        rejected += 1;
+    server.syncs().clear();
+    for result in admitted.join_all().await {
+        result.unwrap();
     }
-    assert!(rejected <= FLOOD_PUTS - 5000, "{rejected} were rejected");
+    clients.kv.put(put("late")).await.unwrap();
 }
