@@ -634,7 +634,8 @@ impl Core {
             {
                 self.acknowledged_term = self.acknowledged_term.max(message.term);
             }
-            let message = translate::message_out(message);
+            let mut message = translate::message_out(message);
+            self.report_pre_candidate(&mut message);
             transitions::log_sent(self.config.id, &message);
             if message.r#type == api::raftpb::MessageType::MsgSnap as i32 {
                 self.request_snapshot_send(message);

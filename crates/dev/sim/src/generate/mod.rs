@@ -279,7 +279,11 @@ fn trial(action: Action, seed: u64) -> Script {
         Action::TryFailover => (seed % FAULT_COUNT, seed / FAULT_COUNT % 4),
         Action::TryMinimalQuorum => {
             initial_members = if matches!(seed % 8, 0 | 1 | 3) { 3 } else { 5 };
-            (0, seed % 4)
+            if seed % 12 < 8 {
+                (0, seed % 4)
+            } else {
+                (rng.pick(&[150, 220, 270]), 4)
+            }
         }
         Action::TryStalledApply | Action::TryFullHistory => (0, seed % 3),
         Action::TryWipe => {

@@ -103,6 +103,26 @@ impl World {
         self.require_write_within(&load, MAX_REPLACEMENT_TIME - 2 * ELECTION)
     }
 
+    /// The healthy members replace a leader that commits slowly, although it does not hear them all.
+    pub(super) fn try_slow_cut_off_leader(
+        &mut self,
+        roles: &Roles,
+        sync_time: u64,
+    ) -> Result<(), String> {
+        let (leader, load) = (roles.leader, Load::light());
+        let until = self.now + MAX_REPLACEMENT_TIME;
+        for member in roles.split_quorum().1 {
+            self.cut(*member, leader, until);
+            self.cut(leader, *member, until);
+        }
+        self.slow_down(&[leader], sync_time);
+        let is_replaced = |world: &World, meter: &Meter| meter.new_terms(world) > 0;
+        if !Meter::start(self).drive_until(self, &load, MAX_REPLACEMENT_TIME, is_replaced) {
+            return Err("the only member with a slow disk still leads".to_owned());
+        }
+        self.require_write_within(&load, MAX_REPLACEMENT_TIME)
+    }
+
     /// The leader stays, because its vote would take longer than any successor waits.
     pub(super) fn try_slow_minimal_quorum(&mut self, roles: &Roles) -> Result<(), String> {
         self.hold_down(roles.split_quorum().1);

@@ -13,6 +13,7 @@ impl Core {
     /// Steps a message from a peer. An error means that the message was rejected without being
     /// stepped.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
+        let vote = message.vote;
         let message = translate::message_in(message, self.config.id)?;
         if message.from == self.unreachable_leader {
             self.unreachable_leader = 0;
@@ -20,7 +21,7 @@ impl Core {
         if !self.admit_while_catching_up(&message) {
             return Ok(());
         }
-        self.observe_received(&message);
+        self.observe_received(&message, vote);
         self.note_transfer(&message);
         match message.get_msg_type() {
             Type::MsgPropose => {

@@ -7,6 +7,7 @@
 //! lease. Being slow is therefore never enough: each rule needs evidence that other members are
 //! doing better, so that it does not fire when all of them are slow.
 
+mod cut_off;
 mod silence;
 mod stuck;
 mod yielding;
@@ -23,6 +24,7 @@ pub(super) struct Stall {
     own: stuck::State,
     leader: yielding::State,
     silence: silence::State,
+    pre_vote: cut_off::PreVote,
 }
 
 /// How long an index that should advance has not done so.
@@ -49,11 +51,18 @@ impl Core {
         self.update_silence();
     }
 
-    /// Collects the evidence in a peer's message.
-    pub(super) fn observe_received(&mut self, message: &eraftpb::Message) {
+    /// Collects the evidence in a peer's message, and in its `vote` field, which `raft` lacks.
+    pub(super) fn observe_received(&mut self, message: &eraftpb::Message, vote: u64) {
         if message.term >= self.node.raft.term {
             self.stall.own.received(message, self.ticks);
-            self.stall.leader.received(message, self.ticks);
+            self.stall.leader.received(message, vote, self.ticks);
+            if message.get_msg_type() == eraftpb::MessageType::MsgRequestPreVote {
+                self.stall.pre_vote = cut_off::PreVote {
+                    from: message.from,
+                    term: message.term,
+                    received_at: self.ticks,
+                };
+            }
         }
     }
 

@@ -147,6 +147,80 @@ fn leader_whose_wal_hangs_keeps_its_term_if_the_unheard_voter_is_down() {
     }
 }
 
+/// Selects the messages between member 1 and members 3 and 5.
+fn is_cut(message: &Message) -> bool {
+    matches!((message.from, message.to), (1, 3 | 5) | (3 | 5, 1))
+}
+
+/// Writes at member 1. The `slow` members take `ticks` to sync the entry.
+fn write_slowly(group: &mut Group, slow: &[u64], ticks: u64) {
+    for id in slow {
+        group.member(*id).wal_hangs = true;
+    }
+    group.write(1);
+    group.run(ticks);
+    for id in slow {
+        group.member(*id).wal_hangs = false;
+    }
+    group.settle();
+}
+
+#[test]
+fn slow_leader_yields_to_a_follower_that_hears_a_cut_off_voter() {
+    for count in 3..=5 {
+        for delay in (3 * TIMEOUT..5 * TIMEOUT).step_by(3) {
+            let mut group = Group::new(count);
+            group.loses = is_cut;
+            group.run(delay);
+            write_slowly(&mut group, &[1], TIMEOUT);
+            assert_eq!(group.leader(), (2, 4), "{count} voters, {delay} ticks");
+        }
+    }
+}
+
+#[test]
+fn slow_leader_stays_and_delays_no_commit_if_the_cut_off_voter_has_died() {
+    for ticks in [12, 19, 27, 60] {
+        let mut group = Group::new(3);
+        group.loses = is_cut;
+        group.run(3 * TIMEOUT);
+        group.loses = |it| it.to == 3 || it.from == 3;
+        group.run(TIMEOUT + 2);
+        for _ in 0..20 {
+            write_slowly(&mut group, &[1], ticks);
+            let leader = &group.member(1).core;
+            assert_eq!(leader.committed(), leader.log_range().1, "{ticks} ticks");
+            assert_eq!(group.leader(), (1, 3));
+        }
+    }
+}
+
+#[test]
+fn slow_leader_stays_despite_a_cut_off_voter_if_a_follower_is_slow_too() {
+    for count in 3..=5 {
+        let mut group = Group::new(count);
+        group.loses = is_cut;
+        (0..20).for_each(|_| write_slowly(&mut group, &[1, 2], 19));
+        assert_eq!(group.leader(), (1, 3));
+    }
+}
+
+#[test]
+fn only_an_unheard_voter_counts_as_cut_off() {
+    for from in [1, 4, 9] {
+        let mut group = Group::new(5);
+        group.loses = |it| matches!((it.from, it.to), (3 | 5, _) | (_, 3 | 5 | 9));
+        group.run(3 * TIMEOUT);
+        let request = Message {
+            to: 2,
+            ..crate::message(MessageType::MsgPreVote, from, 4)
+        };
+        group.member(2).core.step(request).unwrap();
+        write_slowly(&mut group, &[1], 19);
+        assert_eq!(group.leader(), (1, 3), "request from {from}");
+    }
+}
+
 #[test]
 fn leader_whose_apply_hangs_yields_to_a_member_that_applies() {
     for (hung, timeouts) in [(1, 5), (2, 13)] {

@@ -11,7 +11,7 @@ use super::{CodecError, MAX_ENTRIES};
 /// Decodes a message from etcd 3.5, 3.6 or 3.7. Each entry gets its own allocation, so that
 /// retaining one entry does not retain the whole receive buffer.
 ///
-/// Skips the fields that are local to Go's storage threads (13 and up), and the empty snapshot that
+/// Skips the fields that are local to Go's storage threads (14 and up), and the empty snapshot that
 /// 3.5 writes into every message.
 pub fn decode_message(mut input: &[u8]) -> Result<Message, CodecError> {
     let mut message = Message::default();
@@ -60,6 +60,7 @@ fn merge_field(
         10 => bool::merge(wire_type, &mut into.reject, input, context),
         11 => uint64::merge(wire_type, &mut into.reject_hint, input, context),
         12 => bytes::merge(wire_type, &mut into.context, input, context),
+        13 => uint64::merge(wire_type, &mut into.vote, input, context),
         _ => skip_field(wire_type, tag, input, context),
     }
 }

@@ -225,10 +225,10 @@ fn drops_empty_snapshot_of_old_releases_and_keeps_real_one() {
 
 #[test]
 fn skips_fields_local_to_go_storage() {
-    // `vote`, `responses`, and two fields that the `raft` crate would interpret.
+    // `vote`, which is kept, then `responses`, and two fields that the `raft` crate would interpret.
     let bytes = hex("0808 1001 1802 2003 6805 720208 04 7801 800105");
     let message = decode_message(&bytes).unwrap();
-    assert_eq!((message.vote, message.responses.len()), (0, 0));
+    assert_eq!((message.vote, message.responses.len()), (5, 0));
     assert_eq!((message.term, message.to), (3, 1));
 }
 

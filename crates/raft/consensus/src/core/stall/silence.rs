@@ -1,8 +1,9 @@
 //! Silence: a leader that waits for a hung disk lets its followers' election timers expire.
 //!
-//! A leader that does not hear some voters cannot know whether they are down or only cut off from
-//! it. If they are cut off, its heartbeats keep a healthy quorum from forming. If they are down, a
-//! transfer would leave the cluster without a leader, because any election needs the hung disk too.
+//! Without a [follower's report](super::cut_off), a leader cannot know whether the voters that it
+//! does not hear are down or only cut off from it. If they are cut off, its heartbeats keep a healthy
+//! quorum from forming. If they are down, a transfer would leave the cluster without a leader,
+//! because any election needs the hung disk too.
 //!
 //! The leader therefore does what an etcd leader does during a sync: it stops its timers, and sends
 //! neither heartbeats nor appends. The followers' pre-vote then succeeds only if they have a quorum.

@@ -61,6 +61,8 @@ struct Link {
     breaks: u32,
     /// The tick of the last such break.
     broken_at: u64,
+    /// The member that the voter [reports](super::cut_off) as campaigning, or 0.
+    pre_candidate: u64,
 }
 
 #[derive(Debug, Default)]
@@ -75,13 +77,15 @@ pub(super) struct State {
 }
 
 impl State {
-    pub fn received(&mut self, message: &eraftpb::Message, now: u64) {
+    pub fn received(&mut self, message: &eraftpb::Message, vote: u64, now: u64) {
         let kind = message.get_msg_type();
         if matches!(kind, Type::MsgAppendResponse | Type::MsgHeartbeatResponse)
             && let Some(link) = self.links.get_mut(&message.from)
         {
             link.heard_at = Some(now);
-            if kind == Type::MsgAppendResponse && !message.reject {
+            if kind == Type::MsgHeartbeatResponse {
+                link.pre_candidate = vote;
+            } else if !message.reject {
                 link.breaks = 0;
             }
         }
@@ -104,7 +108,7 @@ impl Core {
         state.backoff > 0 && self.ticks - state.yielded_at < self.timeouts(MIN_BACKOFF_TIMEOUTS)
     }
 
-    /// Gives up leadership after a stall, if the responsive voters form a quorum without this member.
+    /// Gives up leadership after a stall, if a successor can be elected without this member.
     pub(super) fn yield_if_stalled(&mut self) {
         let oldest = self.unpersisted.front().map(|job| job.number);
         self.stall.leader.wal.tick(oldest);
@@ -116,11 +120,14 @@ impl Core {
         self.observe_links();
         if self.node.raft.lead_transferee.is_some()
             || self.ticks - self.stall.leader.yielded_at < self.backoff()
-            || !self.is_quorum(self.responsive().count())
         {
             return;
         }
-        if let Some((waited, to)) = self.wal_successor() {
+        if !self.is_quorum(self.responsive().count()) {
+            if let Some((waited, to)) = self.better_connected_successor() {
+                self.hand_on("wal", waited, to);
+            }
+        } else if let Some((waited, to)) = self.wal_successor() {
             self.hand_on("wal", waited, to);
         } else if let Some(to) = self.apply_successor() {
             self.hand_on("apply", self.apply_stall_ticks(), to);
@@ -225,12 +232,7 @@ impl Core {
     /// election timeout and a quorum of followers was much faster. After a long stall one follower
     /// suffices, because the others may be waiting for entries from this disk.
     fn wal_successor(&self) -> Option<(u64, u64)> {
-        let jobs = self
-            .unpersisted
-            .iter()
-            .map(|job| (job, self.ticks - job.submitted_at));
-        let mut overdue = jobs.take_while(|(_, waited)| *waited >= self.timeouts(1));
-        overdue.find_map(|(job, waited)| {
+        self.overdue_jobs().find_map(|(job, waited)| {
             let faster = self.faster_voters(job);
             if faster.is_empty()
                 || (!self.is_quorum(faster.len()) && waited < self.timeouts(LONG_STALL_TIMEOUTS))
@@ -239,6 +241,34 @@ impl Core {
             }
             Some((waited, self.transferee_among(&faster)?))
         })
+    }
+
+    /// Returns the ticks waited and the successor, if a write is overdue and the followers that were
+    /// much faster form a quorum with a [cut-off voter](super::cut_off) that the successor hears.
+    fn better_connected_successor(&self) -> Option<(u64, u64)> {
+        // A transfer needs appends and a running timer.
+        if self.is_silent() {
+            return None;
+        }
+        let links = &self.stall.leader.links;
+        let is_unheard = |id| links.get(&id).is_some_and(|it| it.heard_at.is_none());
+        self.overdue_jobs().find_map(|(job, waited)| {
+            let faster = self.faster_voters(job);
+            let electors = || self.responsive().filter(|(id, _)| faster.contains(id));
+            if !self.is_quorum(electors().count() + 1) {
+                return None;
+            }
+            let connected = electors().filter(|(_, link)| is_unheard(link.pre_candidate));
+            let connected: Vec<_> = connected.map(|(id, _)| *id).collect();
+            Some((waited, self.transferee_among(&connected)?))
+        })
+    }
+
+    /// Returns the jobs that have not become durable within an election timeout, with the ticks waited.
+    fn overdue_jobs(&self) -> impl Iterator<Item = (&Unpersisted, u64)> {
+        let jobs = self.unpersisted.iter();
+        jobs.map(|job| (job, self.ticks - job.submitted_at))
+            .take_while(|(_, waited)| *waited >= self.timeouts(1))
     }
 
     /// Returns the voters that have synced the entries of `job` much faster than this member.
