@@ -188,13 +188,34 @@ impl Connection {
         }
     }
 
-    /// Writes the queued output, if the server's window has room for it.
+    /// Writes the queued frames for which the server's window has room.
     pub fn flush(&mut self) -> Result<(), Error> {
-        if self.window >= 0 && !self.output.is_empty() {
-            self.stream.write_all(&self.output)?;
-            self.output.clear();
+        let mut end = self.output.len();
+        if self.window < 0 {
+            let mut excess = -self.window;
+            for (start, length) in self.queued_data_frames().into_iter().rev() {
+                (end, excess) = (start, excess - i64::from(length));
+                if excess <= 0 {
+                    break;
+                }
+            }
         }
+        self.stream.write_all(&self.output[..end])?;
+        self.output.drain(..end);
         Ok(())
+    }
+
+    /// Returns the offset and the payload length of each queued DATA frame.
+    fn queued_data_frames(&self) -> Vec<(usize, u32)> {
+        let (mut frames, mut at) = (Vec::new(), 0);
+        while let Some(head) = self.output.get(at..at + 9) {
+            let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+            if head[3] == DATA {
+                frames.push((at, length));
+            }
+            at += 9 + length as usize;
+        }
+        frames
     }
 
     /// Reads once and appends the resulting events, each with its stream ID and the time since that
