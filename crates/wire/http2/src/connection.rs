@@ -24,6 +24,7 @@ use crate::hpack::Decoder;
 use crate::intake::Counters;
 use crate::options::Options;
 use crate::pings::Strikes;
+use crate::receive_window::ReceiveWindow;
 use crate::request::{Rejection, RequestBuilder};
 use crate::sender::Sender;
 use crate::stream::{Opening, Phase, Stream};
@@ -107,8 +108,7 @@ pub(crate) struct Connection<S: Service> {
     ready: Arc<ReadyQueue>,
     woken: Vec<usize>,
     backlog: Backlog,
-    /// Received bytes for which the connection window has not been returned yet.
-    credit: usize,
+    receive_window: ReceiveWindow,
     idle_frames: u32,
     /// DATA frames received since the last write attempt.
     data_frames: usize,
@@ -149,7 +149,7 @@ impl<S: Service> Connection<S> {
             ready: Arc::default(),
             woken: Vec::new(),
             backlog,
-            credit: 0,
+            receive_window: ReceiveWindow::new(options.adaptive_window, Instant::now()),
             idle_frames: 0,
             data_frames: 0,
             read_cost: 0,
@@ -180,13 +180,7 @@ impl<S: Service> Connection<S> {
                 out.extend(value.to_be_bytes());
             }
         });
-        let increment = self
-            .options
-            .connection_window
-            .saturating_sub(DEFAULT_WINDOW);
-        if increment > 0 {
-            self.sender.window_update(0, increment);
-        }
+        self.send_credit();
     }
 
     /// Returns the queue of woken streams.

@@ -26,9 +26,11 @@ mod header_memory;
 mod hpack;
 mod huffman;
 mod intake;
+mod link_speed;
 mod options;
 mod output;
 mod pings;
+mod receive_window;
 mod request;
 mod schedule;
 mod sender;
@@ -49,9 +51,10 @@ pub use body::{Aborted, Body};
 pub use field::Target;
 pub use frame::{PREFACE, Reason};
 pub use intake::Intake;
+pub use link_speed::LinkSpeed;
 pub use options::Options;
 pub use schedule::Class;
-pub use serve::serve;
+pub use serve::{serve, serve_with_queues};
 pub use trace::Trace;
 
 /// Constant header fields, which are sent without building and comparing a header map.

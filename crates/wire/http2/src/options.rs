@@ -10,8 +10,8 @@ pub struct Options {
     /// Bytes that a client may send ahead of the reader of one request, unless the reader
     /// [expects](crate::Body::expect) more. A small memory budget lowers it.
     pub stream_window: u32,
-    /// Bytes a client may have in flight on the connection. The window is returned on receipt.
-    pub connection_window: u32,
+    /// Whether pings size the connection's receive window to the link. Otherwise it is about 1 MiB.
+    pub adaptive_window: bool,
     /// Maximum size of a request's header list, counting 32 bytes of overhead per field.
     pub max_header_list: usize,
     /// A header whose value differs between otherwise identical calls. It is passed to the service
@@ -31,7 +31,7 @@ impl Default for Options {
         Self {
             max_concurrent_streams: None,
             stream_window: 128 << 10,
-            connection_window: 4 << 20,
+            adaptive_window: true,
             max_header_list: 16 << 20,
             varying: None,
             ping_interval: None,

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Instant;
 
 use bytes::Bytes;
 use http::Response;
@@ -14,6 +15,7 @@ use http_body::Body as _;
 use crate::bandwidth_probe::{self, BandwidthProbe};
 use crate::encoder::Encoder;
 use crate::frame::{MAX_PAYLOAD_BYTES, Reason, flag, kind};
+use crate::link_speed::{LinkSpeed, Meter};
 use crate::output::Output;
 use crate::request::CONNECTION_HEADERS;
 use crate::schedule::{Class, Schedule};
@@ -26,7 +28,7 @@ use crate::{Content, ReceivedData, Service, StaticHeaders};
 const DEFAULT_WINDOW: i64 = 65_535;
 /// Response data is queued only while less than this is waiting to be written.
 const SEND_PAUSE_BYTES: usize = 128 * 1024;
-/// Like [`SEND_PAUSE_BYTES`], while the server's pool for responses is full.
+/// Like [`SEND_PAUSE_BYTES`], while the server's pool for responses is full or the link is slow.
 const THROTTLED_SEND_PAUSE_BYTES: usize = 16 * 1024;
 /// Reading pauses while more than this is waiting to be written, so that a client that does not
 /// read cannot create more work.
@@ -64,6 +66,7 @@ pub(crate) struct Sender {
     /// The response bytes so far.
     pub sent_bytes: u64,
     pub probe: BandwidthProbe,
+    pub link: Meter,
     pub unsent: Unsent,
     max_payload: usize,
     schedule: Schedule,
@@ -83,6 +86,7 @@ impl Sender {
             has_sent_data: false,
             sent_bytes: 0,
             probe: BandwidthProbe::default(),
+            link: Meter::new(Instant::now()),
             unsent: Unsent::new(),
             max_payload: MAX_PAYLOAD_BYTES,
             schedule: Schedule::default(),
@@ -105,7 +109,9 @@ impl Sender {
         let queued = self.output.len();
         self.window > 0
             && (queued < THROTTLED_SEND_PAUSE_BYTES
-                || (queued < SEND_PAUSE_BYTES && !self.unsent.pool().is_full()))
+                || (queued < SEND_PAUSE_BYTES
+                    && self.link.speed != LinkSpeed::Slow
+                    && !self.unsent.pool().is_full()))
     }
 
     /// Returns whether there is memory for another frame.

@@ -16,6 +16,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use crate::Service;
 use crate::bandwidth_probe::MAX_ACK_DELAY;
 use crate::connection::{Connection, DRAIN_ACK_TIMEOUT, POLL_BUDGET, STALL_CHECK_INTERVAL};
+use crate::link_speed::LinkSpeed;
 use crate::options::Options;
 use crate::output::MAX_IO_SLICES;
 use crate::trace::Trace;
@@ -51,6 +52,28 @@ where
     I: AsyncRead + AsyncWrite + Unpin,
     S: Service + Unpin,
 {
+    serve_with_queues(io, |_, _| (), received, service, options, trace, stop).await
+}
+
+/// Like [`serve`], for a transport that has send queues of its own. Calls `resize_queues` at the start,
+/// and whenever the speed of the link changes.
+///
+/// # Errors
+/// The connection failed, or the client violated the protocol.
+pub async fn serve_with_queues<I, S>(
+    mut io: I,
+    resize_queues: fn(&mut I, LinkSpeed),
+    received: &[u8],
+    service: S,
+    options: &Options,
+    trace: Trace,
+    stop: CancellationToken,
+) -> io::Result<()>
+where
+    I: AsyncRead + AsyncWrite + Unpin,
+    S: Service + Unpin,
+{
+    resize_queues(&mut io, LinkSpeed::Unknown);
     let mut connection = Connection::new(service, *options, trace);
     let preface = crate::PREFACE.as_slice();
     let mut rest = preface.len();
@@ -72,6 +95,7 @@ where
     timer_waker.wake_by_ref();
     let mut serving = ConnectionFuture {
         io,
+        resize_queues,
         connection,
         timer_waker: Waker::from(Arc::clone(&timer_waker)),
         timer_signal: timer_waker,
@@ -109,6 +133,7 @@ struct Keepalive {
 
 struct ConnectionFuture<I, S: Service> {
     io: I,
+    resize_queues: fn(&mut I, LinkSpeed),
     connection: Connection<S>,
     /// The waker of the timers, which are polled only after it has fired.
     timer_waker: Waker,
@@ -205,7 +230,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
 
     /// Writes as much queued output as the socket accepts. Returns whether anything was written.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        let mut any = false;
+        self.connection.piggyback_credit();
+        let mut total = 0;
         while !self.connection.sender.output.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
             let count = self.connection.sender.output.slices(&mut slices);
@@ -220,16 +246,22 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
                 Poll::Ready(Ok(count)) => {
                     self.connection.sender.output.advance(count);
                     self.unflushed = true;
-                    any = true;
+                    total += count;
                 }
                 Poll::Ready(Err(error)) => return Err(error),
-                Poll::Pending => return Ok(any),
+                Poll::Pending => break,
             }
         }
-        if self.unflushed {
+        let sender = &mut self.connection.sender;
+        if self.unflushed && sender.output.is_empty() {
             self.unflushed = Pin::new(&mut self.io).poll_flush(cx)?.is_pending();
         }
-        Ok(any)
+        let is_blocked = self.unflushed || !sender.output.is_empty();
+        let clock = std::time::Instant::now;
+        if let Some(speed) = sender.link.record(total, is_blocked, clock) {
+            (self.resize_queues)(&mut self.io, speed);
+        }
+        Ok(total > 0)
     }
 
     /// Reads from the socket once if `wanted` is set.

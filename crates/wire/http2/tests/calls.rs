@@ -829,3 +829,58 @@ fn bandwidth_probe_is_acknowledged_after_other_pings() {
         assert!(received.ends_with(&acknowledgements));
     });
 }
+
+#[test]
+fn connection_window_starts_small_and_grows_with_uploads() {
+    run(async {
+        // The stream window must exceed that of the connection.
+        in_flight::set_budget(256 << 20);
+        let stop = CancellationToken::new();
+        let client = connect(serve(&Echo::default(), Options::default(), &stop)).await;
+        let credit = async || {
+            let request = Request::post("http://localhost/echo").body(());
+            let mut ready = client.clone().ready().await.unwrap();
+            let (_response, mut body) = ready.send_request(request.unwrap(), false).unwrap();
+            call(&client, "/echo", vec![]).await.unwrap();
+            body.reserve_capacity(1 << 20);
+            body.capacity()
+        };
+        assert!((65_535..80_000).contains(&credit().await));
+        while credit().await < 80_000 {
+            call(&client, "/echo", vec![vec![0; 500_000].into()])
+                .await
+                .unwrap();
+        }
+    });
+}
+
+#[test]
+fn little_is_queued_ahead_of_a_small_response_to_a_slow_reader() {
+    let get = |stream, path: &str| {
+        let block = [&[0x82, 0x86, 4, path.len() as u8], path.as_bytes()].concat();
+        frame(1, 5, stream, &block)
+    };
+    run(async {
+        let stop = CancellationToken::new();
+        let mut io = serve(&Echo::default(), Options::default(), &stop);
+        let start = [
+            client_preface(),
+            get(1, "/large/2000000"),
+            frame(8, 0, 0, &[1, 0, 0, 0]),
+            frame(8, 0, 1, &[1, 0, 0, 0]),
+        ];
+        io.write_all(&start.concat()).await.unwrap();
+        for _ in 0..10 {
+            io.read_exact(&mut vec![0; 16_384]).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        io.write_all(&get(3, "/early")).await.unwrap();
+        // The pipe holds 64 KiB of these.
+        let mut next = vec![0; 140 << 10];
+        for chunk in next.chunks_mut(4096) {
+            io.read_exact(chunk).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+        assert!(next.windows(5).any(|bytes| bytes == b"early"));
+    });
+}

@@ -182,7 +182,7 @@ fn stream_window_grows_only_by_what_the_reader_expects() {
 }
 
 #[test]
-fn request_of_100_kb_needs_no_window_update_at_a_budget_of_256_mib() {
+fn request_of_100_kb_needs_no_stream_credit_at_a_budget_of_256_mib() {
     run(async {
         in_flight::set_budget(256 * MIB as u64);
         let client = connect(0).await;
@@ -190,9 +190,11 @@ fn request_of_100_kb_needs_no_window_update_at_a_budget_of_256_mib() {
         let request = Request::post("http://localhost/").body(());
         let mut ready = client.clone().ready().await.unwrap();
         let (_response, mut body) = ready.send_request(request.unwrap(), false).unwrap();
-        body.reserve_capacity(110_000);
-        get(&client, "/urgent").await.await.unwrap();
-        assert_eq!(body.capacity(), 110_000);
+        // The request is never read, so only the connection's window is returned.
+        body.send_data(vec![0; 110_000].into(), false).unwrap();
+        while InFlight::requests().usage().used < 110_000 / 16_384 * 16_384 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     });
 }
 

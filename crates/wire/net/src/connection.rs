@@ -37,7 +37,7 @@ pub struct Options {
     /// `--grpc-keepalive-min-time`: the minimum interval between client pings while a call is open.
     pub keepalive_min_time: Duration,
     /// Whether `keepalive_min_time` is also enforced over TLS. As in etcd, it is on ports that
-    /// serve only gRPC.
+    /// serve only gRPC. Their receive window also adapts to the link, as without TLS.
     pub limit_tls_pings: bool,
     /// `--grpc-keepalive-interval`: the idle time before the server pings. Zero disables pings.
     pub keepalive_interval: Duration,
@@ -82,8 +82,8 @@ impl Options {
     fn http2(&self, secure: bool) -> http2::Options {
         let streams = self.max_concurrent_streams;
         // If a port serves both gRPC and HTTP over TLS, etcd uses an HTTP server that does not
-        // limit pings.
-        let counted = !secure || self.limit_tls_pings;
+        // limit pings, and has a fixed window.
+        let is_grpc_server = !secure || self.limit_tls_pings;
         let min_interval = if self.keepalive_min_time.is_zero() {
             DEFAULT_KEEPALIVE_MIN_TIME
         } else {
@@ -94,7 +94,8 @@ impl Options {
             max_concurrent_streams: Some(streams).filter(|limit| !matches!(*limit, 0 | u32::MAX)),
             // Dumping headers requires parsing them for every call, so disable the cache.
             varying: (!header_dump::is_enabled()).then_some(VARYING_HEADER),
-            ping_interval: counted.then_some(min_interval),
+            adaptive_window: is_grpc_server,
+            ping_interval: is_grpc_server.then_some(min_interval),
             keepalive: probing.then_some((self.keepalive_interval, self.keepalive_timeout)),
             ..http2::Options::default()
         }
@@ -156,7 +157,17 @@ pub(super) async fn serve(
         let options = options.http2(connection_service.secured.is_some());
         let trace = trace.clone();
         let connection = async move {
-            http2::serve(io, &first, connection_service, &options, trace, stop).await
+            let resize = Stream::resize_queues;
+            http2::serve_with_queues(
+                io,
+                resize,
+                &first,
+                connection_service,
+                &options,
+                trace,
+                stop,
+            )
+            .await
         };
         InlineTask::new(connection).await.map_err(Into::into)
     } else {

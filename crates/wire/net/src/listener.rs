@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 /// Limit on the bytes that the kernel has accepted but not yet transmitted. By default it takes
 /// megabytes of bulk data, which a small response could not overtake. Bytes in flight do not count,
 /// so this does not limit the throughput.
-const MAX_UNSENT_BYTES: u32 = 128 << 10;
+pub(super) const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 /// A bound listening socket.
 #[derive(Debug)]

@@ -8,15 +8,20 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use http::Request;
+use http2::LinkSpeed;
 use tls::{Rejection, ServerStream, ServerTls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Listener;
-use super::listener::Raw;
+use super::listener::{MAX_UNSENT_BYTES, Raw};
 
 /// Timeout for the first byte of a connection. It equals etcd's timeout for request headers.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_mins(5);
+/// Limit on the unsent TLS records of a connection. It equals the default of rustls.
+const MAX_TLS_QUEUE_BYTES: usize = 64 << 10;
+/// Limit on each send queue of a slow link.
+const SHORT_QUEUE_BYTES: u32 = 16 << 10;
 
 /// The transport security that a port accepts.
 #[derive(Clone, Default)]
@@ -155,6 +160,30 @@ pub(super) struct Stream {
 enum Kind {
     Plain(Raw),
     Tls(Box<ServerStream<Raw>>),
+}
+
+impl Stream {
+    /// Fits the send queues of TLS and of the kernel to the link. The kernel's starts short, because
+    /// only a blocked write reveals a slow link.
+    pub fn resize_queues(&mut self, speed: LinkSpeed) {
+        let (records, unsent) = match speed {
+            LinkSpeed::Slow => (SHORT_QUEUE_BYTES as usize, SHORT_QUEUE_BYTES),
+            LinkSpeed::Unknown => (MAX_TLS_QUEUE_BYTES, SHORT_QUEUE_BYTES),
+            LinkSpeed::Fast => (MAX_TLS_QUEUE_BYTES, MAX_UNSENT_BYTES),
+        };
+        let raw = match &mut self.kind {
+            Kind::Plain(raw) => raw,
+            Kind::Tls(io) => {
+                let (raw, session) = io.get_mut();
+                session.set_buffer_limit(Some(records));
+                raw
+            }
+        };
+        if let Raw::Tcp(socket) = &*raw {
+            // The connection also works on a kernel without this option.
+            let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(unsent);
+        }
+    }
 }
 
 impl Drop for Stream {

@@ -6,6 +6,7 @@ use super::{
     Connection, ConnectionError, DRAIN_PING, MAX_WINDOW, connection_error, protocol_error,
 };
 use crate::frame::{self, FrameHeader, MAX_PAYLOAD_BYTES, Reason, flag, kind, setting};
+use crate::receive_window::SAMPLE_PING;
 use crate::{Service, bandwidth_probe};
 
 impl<S: Service> Connection<S> {
@@ -95,6 +96,9 @@ impl<S: Service> Connection<S> {
         if head.has(flag::ACK) {
             if payload == DRAIN_PING {
                 self.finish_drain();
+            } else if payload == SAMPLE_PING {
+                self.receive_window.ping_acknowledged(self.read_at);
+                self.send_credit();
             }
             return Ok(());
         }
@@ -129,6 +133,7 @@ impl<S: Service> Connection<S> {
             return Err(connection_error(Reason::FrameSize, "wrong SETTINGS"));
         }
         if ack {
+            self.receive_window.settings_acknowledged(self.read_at);
             return Ok(());
         }
         self.settings_received = true;

@@ -7,10 +7,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::Connection;
+use super::{Connection, State};
 use crate::Service;
 use crate::body::Inbox;
 use crate::frame::{Reason, kind, setting};
+use crate::receive_window::{Reply, SAMPLE_PING};
 use crate::stream::Phase;
 
 /// Maximum window that a stream gets in advance. It keeps the window within the protocol's limit.
@@ -40,10 +41,26 @@ impl<S: Service> Connection<S> {
 
     /// Returns the connection window for bytes that were received, whether or not their stream reads them.
     pub(super) fn return_connection_window(&mut self, count: usize) {
-        self.credit += count;
-        if self.credit >= self.options.connection_window as usize / 4 {
-            let increment = std::mem::take(&mut self.credit);
-            self.sender.window_update(0, increment as u32);
+        let reply = self.receive_window.received(count, self.read_at);
+        if reply != Reply::Nothing {
+            self.send_credit();
+        }
+        // Proxies that limit pings accept one that follows credit.
+        if reply == Reply::CreditAndPing {
+            self.sender.ping(0, SAMPLE_PING);
+        }
+    }
+
+    pub(super) fn send_credit(&mut self) {
+        if let Some(increment) = self.receive_window.take_credit() {
+            self.sender.window_update(0, increment);
+        }
+    }
+
+    /// Adds connection credit to waiting output, so that small requests need no write for it.
+    pub fn piggyback_credit(&mut self) {
+        if self.state == State::Open && !self.sender.output.is_empty() {
+            self.send_credit();
         }
     }
 
