@@ -165,7 +165,8 @@ impl Bootstrap<'_> {
             // `etcdutl recover`, or a start that was cut short, may have logged the removals.
             identity.start.forced_out = identity.membership.conf_state().voters;
         }
-        if let Some(index) = identity.wal.wants_snapshot_at() {
+        let has_peers = identity.membership.len() > 1;
+        if let Some(index) = identity.wal.wants_snapshot_at(has_peers) {
             let applied = backend.position().map_or(0, |position| position.index);
             identity
                 .snapshot_at

@@ -28,9 +28,15 @@ pub fn is_short(fs: &dyn Fs, dir: &Path, min_free: u64) -> bool {
 /// Returns the lowest index at which an extra snapshot frees a segment, if space is short. It must
 /// still suffice for the snapshot, whose failure would stop the member.
 ///
-/// An earlier snapshot only does harm: after a restart, followers cannot get the entries before it.
-pub fn wants_snapshot_at(fs: &dyn Fs, dir: &Path, min_free: u64) -> Option<u64> {
+/// A member that `has_peers` waits until no further segment fits, which is when etcd runs out of
+/// room. A follower may need the freed entries, and have no room for a second database instead.
+pub fn wants_snapshot_at(fs: &dyn Fs, dir: &Path, min_free: u64, has_peers: bool) -> Option<u64> {
     const SNAPSHOT_ROOM_BYTES: u64 = 1 << 20;
+    let min_free = if has_peers {
+        min_free.min(crate::SEGMENT_SIZE)
+    } else {
+        min_free
+    };
     if !is_short(fs, dir, min_free) || is_short(fs, dir, SNAPSHOT_ROOM_BYTES) {
         return None;
     }
@@ -111,7 +117,11 @@ pub fn unrecorded_databases(
     wal_dir: &Path,
     start: u64,
 ) -> Result<(), Error> {
-    let index_of = |name: &str| name.strip_suffix(".snap.db").and_then(parse_hex);
+    // Any other spelling, such as a date, is an operator's copy.
+    let index_of = |name: &str| {
+        let index = parse_hex(name.strip_suffix(".snap.db")?)?;
+        (name == format!("{index:016x}.snap.db")).then_some(index)
+    };
     let mut orphans = fs.read_dir(snap_dir).at(snap_dir)?;
     orphans.retain(|file| index_of(&file.name) > Some(start));
     if orphans.is_empty() {

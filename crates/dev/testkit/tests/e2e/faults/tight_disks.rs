@@ -225,9 +225,12 @@ fn start_deletes_a_received_database_that_it_cannot_install() {
     let orphan = server
         .data_dir()
         .join("member/snap/0000000000001000.snap.db");
+    let copy = orphan.with_file_name("20261230.snap.db");
     fs::write(&orphan, "").unwrap();
+    fs::write(&copy, "").unwrap();
     server.restart().unwrap();
     assert!(!orphan.exists());
+    assert!(copy.exists(), "an operator's copy stays");
 }
 
 #[test]
@@ -255,7 +258,7 @@ fn defragmentation_needs_no_second_full_mapping() {
 /// any member has them.
 #[tokio::test]
 async fn follower_gets_a_snapshot_if_its_entries_were_purged() {
-    let mounts = [need!(Tmpfs::mount(220)), need!(Tmpfs::mount(220))];
+    let mounts = [need!(Tmpfs::mount(140)), need!(Tmpfs::mount(140))];
     let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--memory-budget-bytes=67108864"]);
     for (server, mount) in cluster.servers.iter_mut().zip(&mounts) {
         super::disruptions::move_to(server, mount);
@@ -269,6 +272,33 @@ async fn follower_gets_a_snapshot_if_its_entries_were_purged() {
     cluster.servers[2].restart().unwrap();
     assert_written(&cluster.servers[2], 110).await;
     cluster.assert_same_history().await;
+}
+
+/// A follower on such a volume may have no room for the leader's database.
+#[tokio::test]
+async fn early_snapshots_leave_the_recent_log_to_a_follower() {
+    let mounts = [need!(Tmpfs::mount(220)), need!(Tmpfs::mount(220))];
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &[]);
+    for (server, mount) in cluster.servers.iter_mut().zip(&mounts) {
+        super::disruptions::move_to(server, mount);
+    }
+    write(&cluster.servers[2], 0..80).await;
+    cluster.assert_same_history().await;
+    cluster.servers[2].kill();
+    for (server, mount) in cluster.servers.iter().zip(&mounts) {
+        assert_eq!(segments(server), 2, "another segment still fits");
+        leave_free(mount, 55);
+    }
+    write(&cluster.servers[0], 80..98).await;
+    for server in &mut cluster.servers[..2] {
+        server.wait_for_log(PURGED_EARLY);
+        server.kill();
+    }
+    for server in &mut cluster.servers {
+        server.respawn();
+    }
+    assert_written(&cluster.servers[2], 98).await;
+    assert!(!cluster.servers[2].log().contains("applying snapshot"));
 }
 
 /// Returns the last segment and the end of its records.
