@@ -30,10 +30,12 @@ const MIN_BULK_FRAME_BYTES: usize = 16_000;
 const MAX_UNSAMPLED_WINDOWS: usize = 4;
 /// Minimum time between pings while the window is mostly unused.
 const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a busy link may take to drain a window that exceeds the floor.
+/// Beyond the floor, the window grows to what a busy link drains in this time.
 const MAX_QUEUE_DELAY: Duration = Duration::from_millis(250);
-/// Weight of a gap in the time to drain. Credit returns in quarters, so a round trip has several gaps.
-const GAPS_PER_ROUND_TRIP: u32 = 3;
+/// Minimum round trip of a sample that shrinks the window. A shorter one endangers no lease.
+const MIN_SHRINK_ROUND_TRIP: Duration = Duration::from_secs(1);
+/// Weight of a gap in the time to drain. A higher one would overfill a link that delivers in bursts.
+const GAPS_PER_ROUND_TRIP: u32 = 2;
 /// Number of round trips from which the average favours the latest one.
 const WARM_UP_ROUND_TRIPS: u32 = 10;
 
@@ -222,7 +224,8 @@ impl ReceiveWindow {
         let is_busy = bytes >= self.size / 2;
         self.was_busy = Some(is_busy);
         // A client that sends little says nothing about the limit of its link.
-        let min_size = if is_busy { 0 } else { self.size };
+        let may_shrink = is_busy && round_trip >= MIN_SHRINK_ROUND_TRIP;
+        let min_size = if may_shrink { 0 } else { self.size };
         let max_size = self.size.max(2 * bytes.max(INITIAL_WINDOW_BYTES));
         // A single gap may be a retransmission.
         let gap = sample.longest_gap.min(self.previous_gap);
