@@ -66,12 +66,12 @@ impl Residency {
         // SAFETY: the call takes no pointer.
         let page_size = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
         // SAFETY: the call takes no pointer.
-        let is_filtered = || unsafe { libc::prctl(libc::PR_GET_SECCOMP) } > 0;
+        let is_filtered = unsafe { libc::prctl(libc::PR_GET_SECCOMP) } > 0;
         Self {
             slots: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
             page_shift: page_size.trailing_zeros(),
             // systemd's usual filter, `@system-service`, kills a process that calls `mincore`.
-            may_call_mincore: std::env::var_os("INVOCATION_ID").is_none() || !is_filtered(),
+            may_call_mincore: !is_filtered,
         }
     }
 
