@@ -187,7 +187,8 @@ pub struct Message {
     /// The context of a read request, or the string that marks a leadership transfer election.
     #[prost(bytes = "bytes", tag = "12")]
     pub context: Bytes,
-    /// Used only by Go's asynchronous storage, since etcd 3.6.
+    /// In a heartbeat response from Stele, a member that is asking for pre-votes. etcd uses the field
+    /// only for messages to its own storage threads.
     #[prost(uint64, tag = "13")]
     pub vote: u64,
     /// Used only by Go's asynchronous storage, since etcd 3.6.
