@@ -218,19 +218,26 @@ impl Map {
     /// Announces an access to a range. Fails inside [`if_cached`] if that would wait for the disk.
     #[inline]
     pub fn check(&self, offset: u64, len: u64) -> io::Result<()> {
-        if residency::may_wait() || self.residency.require(self, offset, len) {
-            Ok(())
-        } else {
-            Err(io::ErrorKind::WouldBlock.into())
+        self.is_known_to_be_cached(offset, len).map(drop)
+    }
+
+    #[inline]
+    fn is_known_to_be_cached(&self, offset: u64, len: u64) -> io::Result<bool> {
+        if residency::may_wait() {
+            return Ok(false);
+        }
+        match self.residency.require(self, offset, len) {
+            Some(false) => Err(io::ErrorKind::WouldBlock.into()),
+            known => Ok(known.is_some()),
         }
     }
 
     /// Starts reading exactly this range into the page cache. An access to an uncached page would
-    /// otherwise read the device's whole read-ahead window around it. Inside [`if_cached`], this only
-    /// [checks](Map::check) the range. It never fails otherwise.
+    /// otherwise read the device's whole read-ahead window around it. Fails only where
+    /// [`Map::check`] does.
     pub fn request(&self, offset: u64, len: u64) -> io::Result<()> {
-        if !residency::may_wait() {
-            return self.check(offset, len);
+        if self.is_known_to_be_cached(offset, len)? {
+            return Ok(());
         }
         if len > 0 && self.requested.insert(offset, len) {
             let advice = rustix::fs::Advice::WillNeed;

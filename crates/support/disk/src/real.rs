@@ -46,7 +46,7 @@ const MAX_INTERRUPTIONS: usize = 10;
 
 /// Returns whether an optional system call failed because the kernel, the file system, a sandbox or
 /// a seccomp filter does not offer it. None of these is an error of the disk.
-fn is_unavailable(errno: Errno) -> bool {
+pub(crate) fn is_unavailable(errno: Errno) -> bool {
     use Errno as E;
     [
         E::NOSYS,
@@ -204,7 +204,7 @@ impl File for RealFile {
             inner: options.map_raw_read_only(&**self.0)?,
             file: Arc::clone(&self.0),
             requested: RecentRanges::new(),
-            residency: Residency::new(),
+            residency: Residency::new(&self.0),
         })
     }
 }

@@ -5,9 +5,11 @@
 
 use std::cell::Cell;
 use std::io::IoSliceMut;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+use rustix::io::{ReadWriteFlags, preadv2};
+use rustix::thread::{SecureComputingMode, secure_computing_mode};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::Map;
@@ -59,53 +61,59 @@ pub(crate) struct Residency {
     slots: Box<[AtomicU64]>,
     page_shift: u32,
     may_call_mincore: bool,
+    /// Whether a read can probe a page. It must not update the access time, which waits for ext4's
+    /// journal.
+    may_read: AtomicBool,
 }
 
 impl Residency {
-    pub fn new() -> Self {
+    pub fn new(file: &std::fs::File) -> Self {
         // SAFETY: the call takes no pointer.
         let page_size = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-        // SAFETY: the call takes no pointer.
-        let is_filtered = unsafe { libc::prctl(libc::PR_GET_SECCOMP) } > 0;
+        let is_filtered = secure_computing_mode() == Ok(SecureComputingMode::Filter);
+        let disable_atime = || fcntl_setfl(file, fcntl_getfl(file)? | OFlags::NOATIME);
         Self {
             slots: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
             page_shift: page_size.trailing_zeros(),
             // systemd's usual filter, `@system-service`, kills a process that calls `mincore`.
             may_call_mincore: !is_filtered,
+            may_read: AtomicBool::new(disable_atime().is_ok()),
         }
     }
 
-    /// Returns whether a range of `map` is cached, and otherwise fails the enclosing [`if_cached`].
-    pub fn require(&self, map: &Map, offset: u64, len: u64) -> bool {
+    /// Returns whether a range of `map` is cached, or `None` if the system cannot report that. An
+    /// uncached range fails the enclosing [`if_cached`].
+    pub fn require(&self, map: &Map, offset: u64, len: u64) -> Option<bool> {
         let end = offset.saturating_add(len).min(map.len() as u64);
         if offset >= end {
-            return true;
+            return Some(true);
         }
         let now = clock_gettime(ClockId::MonotonicCoarse);
-        let mut pages = (offset >> self.page_shift)..=((end - 1) >> self.page_shift);
-        let is_cached = pages.all(|page| self.is_cached(map, page, now.tv_sec.cast_unsigned()));
-        if !is_cached {
-            MODE.set(Mode::Missed);
+        for page in (offset >> self.page_shift)..=((end - 1) >> self.page_shift) {
+            if !self.is_cached(map, page, now.tv_sec.cast_unsigned())? {
+                MODE.set(Mode::Missed);
+                return Some(false);
+            }
         }
-        is_cached
+        Some(true)
     }
 
-    fn is_cached(&self, map: &Map, page: u64, second: u64) -> bool {
+    fn is_cached(&self, map: &Map, page: u64, second: u64) -> Option<bool> {
         let (window, bit) = (page / WINDOW_PAGES, 1 << (page % WINDOW_PAGES));
         let slot = &self.slots[(window % SLOT_COUNT) as usize];
         let tag = ((second << 10) ^ (window / SLOT_COUNT)) << WINDOW_PAGES;
         let known = Some(slot.load(Ordering::Relaxed) ^ tag);
         let known = known.filter(|bits| bits >> WINDOW_PAGES == 0).unwrap_or(0);
         if known & bit != 0 {
-            return true;
+            return Some(true);
         }
         let found = match self.probe_window(map, window) {
             Some(found) => found,
-            None if self.probe_page(map, page) => known | bit,
+            None if self.probe_page(map, page)? => known | bit,
             None => known,
         };
         slot.store(tag | found, Ordering::Relaxed);
-        found & bit != 0
+        Some(found & bit != 0)
     }
 
     /// Returns a bit for each cached page of a window that begins inside the mapping.
@@ -124,11 +132,21 @@ impl Residency {
         (result == 0).then(|| pages.iter().rfold(0, push))
     }
 
-    /// Returns whether a page is cached, or true if the file system cannot report that.
-    fn probe_page(&self, map: &Map, page: u64) -> bool {
+    /// Returns whether a page is cached, or `None` if the file system cannot report that.
+    fn probe_page(&self, map: &Map, page: u64) -> Option<bool> {
+        if !self.may_read.load(Ordering::Relaxed) {
+            return None;
+        }
         let (mut byte, offset) = ([0], page << self.page_shift);
         let buffers = &mut [IoSliceMut::new(&mut byte)];
-        preadv2(&**map.file, buffers, offset, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN)
+        match preadv2(&**map.file, buffers, offset, ReadWriteFlags::NOWAIT) {
+            Ok(_) => Some(true),
+            Err(errno) if crate::real::is_unavailable(errno) => {
+                self.may_read.store(false, Ordering::Relaxed);
+                None
+            }
+            Err(_) => Some(false),
+        }
     }
 }
 

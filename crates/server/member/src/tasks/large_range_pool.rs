@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use primitives::Mutex;
+use rustix::thread::{SecureComputingMode, secure_computing_mode};
 use tokio::sync::oneshot;
 
 /// Size of the pool.
@@ -57,6 +58,11 @@ impl LargeRangePool {
 
 /// Gives the calling thread a lower priority than the write path.
 pub(crate) fn lower_thread_priority() {
+    // Hardened systemd units kill a process for this call. The filters of containers allow it.
+    let is_filtered = secure_computing_mode() == Ok(SecureComputingMode::Filter);
+    if is_filtered && std::env::var_os("INVOCATION_ID").is_some() {
+        return;
+    }
     // If that is not permitted, the thread keeps its normal priority.
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), LOW_PRIORITY_NICE);
 }

@@ -104,6 +104,11 @@ async fn check(server: &Server, name: &str, max_bytes: u64, read: impl AsyncFn(C
 
 #[tokio::test]
 async fn frontend_threads_do_not_wait_for_the_disk() {
+    // The fallback under a filter does not work on a container's overlay file system.
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    if status.contains("Seccomp:\t2") {
+        return testkit::skip::report(&Skip::new("needs a host without a seccomp filter"));
+    }
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut server = Server::builder(own::etcd())
         .data_dir(dir.path().join("data"))

@@ -1,7 +1,10 @@
 //! Members with few capabilities and few system calls.
 
+use std::fs::{File, FileTimes};
 use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 use rustix::io::Errno;
 use testkit::{Server, Skip, cache, own, wait};
@@ -46,10 +49,9 @@ fn root_with_few_capabilities_keeps_access_to_its_files() {
     }
 }
 
-#[test]
-fn member_runs_without_optional_system_calls() {
-    let dir = tempfile::tempdir_in(cache::dir("deny")).unwrap();
-    let (source, deny) = (dir.path().join("deny.c"), dir.path().join("deny"));
+/// Compiles `deny.c` in `dir`. Returns `None`, and reports a skip, if the kernel lacks seccomp.
+fn build_filter(dir: &Path) -> Option<PathBuf> {
+    let (source, deny) = (dir.join("deny.c"), dir.join("deny"));
     std::fs::write(&source, include_str!("deny.c")).unwrap();
     let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
     assert!(
@@ -66,8 +68,45 @@ fn member_runs_without_optional_system_calls() {
         .unwrap()
         .success()
     {
-        return testkit::skip::report(&Skip::new("needs seccomp"));
+        testkit::skip::report(&Skip::new("needs seccomp"));
+        return None;
     }
+    Some(deny)
+}
+
+/// An update of the access time would make a frontend thread wait for the file system's journal.
+#[test]
+fn hardened_unit_reads_without_forbidden_calls_or_access_times() {
+    let dir = tempfile::tempdir_in(cache::dir("deny")).unwrap();
+    let Some(deny) = build_filter(dir.path()) else {
+        return;
+    };
+    let mut server = Server::builder(own::etcd())
+        .data_dir(dir.path().join("data"))
+        .wrapper(&[deny.to_str().unwrap(), "0"])
+        .env("INVOCATION_ID", "1")
+        .start()
+        .unwrap();
+    let ctl = server.etcdctl(own::etcdctl());
+    for value in ["old", "new"] {
+        ctl.ok(&[TIMEOUT, "put", "key", value]);
+    }
+    server.stop();
+    server.restart().unwrap();
+    let file = File::open(server.data_dir().join("member/snap/db")).unwrap();
+    file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH))
+        .unwrap();
+    // The value cache has no old revisions.
+    assert_eq!(ctl.ok(&[TIMEOUT, "get", "key", "--rev=2"]), "key\nold\n");
+    assert_eq!(file.metadata().unwrap().accessed().unwrap(), UNIX_EPOCH);
+}
+
+#[test]
+fn member_runs_without_optional_system_calls() {
+    let dir = tempfile::tempdir_in(cache::dir("deny")).unwrap();
+    let Some(deny) = build_filter(dir.path()) else {
+        return;
+    };
     for errno in [Errno::NOSYS, Errno::PERM, Errno::OPNOTSUPP, Errno::INVAL] {
         let wrapper = [deny.to_str().unwrap(), &errno.raw_os_error().to_string()];
         let builder = || Server::builder(own::etcd()).wrapper(&wrapper);
