@@ -5,9 +5,10 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::net::{RecvFlags, recv};
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
@@ -15,6 +16,12 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 /// megabytes of bulk data, which a small response could not overtake. Bytes in flight do not count,
 /// so this does not limit the throughput.
 pub(super) const MAX_UNSENT_BYTES: u32 = 128 << 10;
+/// TCP keep-alive, as in etcd. It keeps a quiet connection in the tables of NATs and firewalls, and
+/// closes one whose client host is gone.
+const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(15))
+    .with_retries(9);
 
 /// A bound listening socket.
 #[derive(Debug)]
@@ -122,6 +129,7 @@ impl AsyncListener {
                 let (stream, _) = listener.accept().await?;
                 // If the client has already disconnected, serving the connection will detect it.
                 let _ = stream.set_nodelay(true);
+                let _ = SockRef::from(&stream).set_tcp_keepalive(&TCP_KEEPALIVE);
                 // The connection also works on a kernel without this option.
                 let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
                 Ok(DetachedStream::Tcp(stream.into_std()?))
