@@ -54,7 +54,7 @@ pub use intake::Intake;
 pub use link_speed::LinkSpeed;
 pub use options::Options;
 pub use schedule::Class;
-pub use serve::{serve, serve_with_queues};
+pub use serve::{SendProgress, SendQueues, serve, serve_with_queues};
 pub use trace::Trace;
 
 /// Constant header fields, which are sent without building and comparing a header map.

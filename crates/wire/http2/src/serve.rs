@@ -33,6 +33,24 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BUFFER_BYTES]);
 }
 
+/// Access to the send queues of a transport.
+#[derive(Debug)]
+pub struct SendQueues<I> {
+    /// Fits the queues to the link. Called at the start, and whenever the speed of the link changes.
+    pub resize: fn(&mut I, LinkSpeed),
+    /// Samples their progress. Called only for a client that has been silent.
+    pub progress: fn(&I) -> SendProgress,
+}
+
+/// A sample of a transport's progress in sending.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SendProgress {
+    /// Whether data is waiting to be transmitted.
+    pub has_backlog: bool,
+    /// Number of packets that the client's host has acknowledged. It wraps around.
+    pub delivered_packets: u32,
+}
+
 /// Serves a connection until the client closes it or `stop` is canceled. On `stop`, calls in
 /// progress finish first.
 ///
@@ -52,17 +70,20 @@ where
     I: AsyncRead + AsyncWrite + Unpin,
     S: Service + Unpin,
 {
-    serve_with_queues(io, |_, _| (), received, service, options, trace, stop).await
+    let queues = SendQueues {
+        resize: |_, _| (),
+        progress: |_| SendProgress::default(),
+    };
+    serve_with_queues(io, queues, received, service, options, trace, stop).await
 }
 
-/// Like [`serve`], for a transport that has send queues of its own. Calls `resize_queues` at the start,
-/// and whenever the speed of the link changes.
+/// Like [`serve`], for a transport that has send queues of its own.
 ///
 /// # Errors
 /// The connection failed, or the client violated the protocol.
 pub async fn serve_with_queues<I, S>(
     mut io: I,
-    resize_queues: fn(&mut I, LinkSpeed),
+    queues: SendQueues<I>,
     received: &[u8],
     service: S,
     options: &Options,
@@ -73,7 +94,7 @@ where
     I: AsyncRead + AsyncWrite + Unpin,
     S: Service + Unpin,
 {
-    resize_queues(&mut io, LinkSpeed::Unknown);
+    (queues.resize)(&mut io, LinkSpeed::Unknown);
     let mut connection = Connection::new(service, *options, trace);
     let preface = crate::PREFACE.as_slice();
     let mut rest = preface.len();
@@ -95,7 +116,7 @@ where
     timer_waker.wake_by_ref();
     let mut serving = ConnectionFuture {
         io,
-        resize_queues,
+        queues,
         connection,
         timer_waker: Waker::from(Arc::clone(&timer_waker)),
         timer_signal: timer_waker,
@@ -110,6 +131,7 @@ where
             timeout,
             last_read: Instant::now(),
             ping_sent: None,
+            progress: SendProgress::default(),
         }),
         unflushed: false,
         linger: None,
@@ -129,11 +151,13 @@ struct Keepalive {
     last_read: Instant,
     /// When the outstanding ping was sent, if there is one.
     ping_sent: Option<Instant>,
+    /// The progress of the transport when the timeout last started.
+    progress: SendProgress,
 }
 
 struct ConnectionFuture<I, S: Service> {
     io: I,
-    resize_queues: fn(&mut I, LinkSpeed),
+    queues: SendQueues<I>,
     connection: Connection<S>,
     /// The waker of the timers, which are polled only after it has fired.
     timer_waker: Waker,
@@ -259,7 +283,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
         let is_blocked = self.unflushed || !sender.output.is_empty();
         let clock = std::time::Instant::now;
         if let Some(speed) = sender.link.record(total, is_blocked, clock) {
-            (self.resize_queues)(&mut self.io, speed);
+            (self.queues.resize)(&mut self.io, speed);
         }
         Ok(total > 0)
     }
@@ -354,21 +378,29 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
             return Ok(());
         };
         while keepalive.timer.as_mut().poll(cx).is_ready() {
+            let now = Instant::now();
             if keepalive
                 .ping_sent
                 .is_some_and(|sent| keepalive.last_read < sent)
             {
+                // On a slow link, the ping waits behind responses. Their delivery shows that the client is alive.
+                let progress = (self.queues.progress)(&self.io);
+                let before = std::mem::replace(&mut keepalive.progress, progress);
+                if before.has_backlog && before.delivered_packets != progress.delivered_packets {
+                    keepalive.timer.as_mut().reset(now + keepalive.timeout);
+                    continue;
+                }
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
                     "keep-alive ping timed out",
                 ));
             }
-            let now = Instant::now();
             let mut next = keepalive.last_read + keepalive.interval;
             keepalive.ping_sent = None;
             if next <= now {
                 self.connection.send_keepalive();
                 keepalive.ping_sent = Some(now);
+                keepalive.progress = (self.queues.progress)(&self.io);
                 next = now + keepalive.timeout;
             }
             keepalive.timer.as_mut().reset(next);

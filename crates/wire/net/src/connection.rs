@@ -157,10 +157,13 @@ pub(super) async fn serve(
         let options = options.http2(connection_service.secured.is_some());
         let trace = trace.clone();
         let connection = async move {
-            let resize = Stream::resize_queues;
+            let queues = http2::SendQueues {
+                resize: Stream::resize_queues,
+                progress: Stream::send_progress,
+            };
             http2::serve_with_queues(
                 io,
-                resize,
+                queues,
                 &first,
                 connection_service,
                 &options,

@@ -19,6 +19,7 @@ mod listener;
 mod normalize;
 mod paced;
 mod security;
+mod tcp_info;
 mod threads;
 mod yield_policy;
 

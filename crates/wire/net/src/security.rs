@@ -8,13 +8,13 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use http::Request;
-use http2::LinkSpeed;
+use http2::{LinkSpeed, SendProgress};
 use tls::{Rejection, ServerStream, ServerTls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::Listener;
 use super::listener::{MAX_UNSENT_BYTES, Raw};
+use super::{Listener, tcp_info};
 
 /// Timeout for the first byte of a connection. It equals etcd's timeout for request headers.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_mins(5);
@@ -163,6 +163,21 @@ enum Kind {
 }
 
 impl Stream {
+    fn raw(&self) -> &Raw {
+        match &self.kind {
+            Kind::Plain(raw) => raw,
+            Kind::Tls(io) => io.get_ref().0,
+        }
+    }
+
+    /// Returns the progress of the kernel's send queue.
+    pub fn send_progress(&self) -> SendProgress {
+        match self.raw() {
+            Raw::Tcp(socket) => tcp_info::send_progress(socket),
+            Raw::Unix(_) => SendProgress::default(),
+        }
+    }
+
     /// Fits the send queues of TLS and of the kernel to the link. The kernel's starts short, because
     /// only a blocked write reveals a slow link.
     pub fn resize_queues(&mut self, speed: LinkSpeed) {
@@ -188,12 +203,8 @@ impl Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        let raw = match &self.kind {
-            Kind::Plain(raw) => raw,
-            Kind::Tls(io) => io.get_ref().0,
-        };
         let must_reset = |flag: &Arc<AtomicBool>| flag.load(Ordering::Relaxed);
-        if let Raw::Tcp(socket) = raw
+        if let Raw::Tcp(socket) = self.raw()
             && self.resets_on_drop.as_ref().is_some_and(must_reset)
         {
             // If this fails, the socket is closed already.

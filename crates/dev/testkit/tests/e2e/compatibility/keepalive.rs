@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use testkit::interop::{self, Version};
-use testkit::raw::{ACK, Frame, RawConnection, Received, kind};
+use testkit::raw::{ACK, Frame, RawConnection, Received, frame, kind};
 use testkit::{Server, need, own};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::Instant;
 
 /// Timeout for any response.
@@ -213,4 +215,77 @@ async fn idle_clients_are_pinged_and_closed_if_unresponsive() {
     assert_eq!(outcomes[0], ["ping", "ping", "ping", "closed"]);
     assert!(outcomes[1].is_empty(), "{:?}", outcomes[1]);
     assert_eq!(outcomes[..2], outcomes[2..]);
+}
+
+/// Waits until `condition` accepts the columns of `/proc/net/tcp` for the server's end of a connection.
+async fn until_server_socket(client: &TcpStream, condition: impl Fn(&[&str]) -> bool) {
+    let ends = [client.peer_addr(), client.local_addr()]
+        .map(|end| format!("0100007F:{:04X}", end.unwrap().port()));
+    let ends = ends.join(" ");
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    loop {
+        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let row = table.lines().find(|row| row.contains(&ends));
+        if row.is_some_and(|row| condition(&row.split_whitespace().collect::<Vec<_>>())) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{row:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn accepted_connections_have_tcp_keepalive() {
+    let server = Server::fresh(own::etcd());
+    for endpoint in [server.endpoint(), server.peer_endpoint()] {
+        let client = TcpStream::connect(endpoint).await.unwrap();
+        // Timer 2 is the keep-alive timer. It counts hundredths of a second.
+        until_server_socket(&client, |columns| {
+            let left = columns[5].strip_prefix("02:");
+            left.is_some_and(|left| u64::from_str_radix(left, 16).unwrap() <= 3000)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn ping_timeout_spares_a_slow_download_but_not_a_stalled_one() {
+    const ESTABLISHED: &str = "01";
+    let server = Server::builder(own::etcd())
+        .args(&[
+            "--grpc-keepalive-interval=1s",
+            "--grpc-keepalive-timeout=2s",
+        ])
+        .start()
+        .unwrap();
+    let put = api::etcdserverpb::PutRequest {
+        key: "k".into(),
+        value: vec![0; 60_000].into(),
+        ..Default::default()
+    };
+    let put = testkit::raw::call::message(0, &prost::Message::encode_to_vec(&put));
+    testkit::raw::call::RawCall::new("/etcdserverpb.KV/Put", put)
+        .send(&server.endpoint())
+        .await;
+    let download = async || {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(2048).unwrap();
+        let mut stream = socket
+            .connect(server.endpoint().parse().unwrap())
+            .await
+            .unwrap();
+        let mut raw = RawConnection::over(&mut stream).await.unwrap();
+        raw.call(1, RANGE, Some(RANGE_K), true).await.unwrap();
+        stream
+    };
+    let (mut slow, stalled) = (download().await, download().await);
+    for _ in 0..40 {
+        slow.read_exact(&mut [0; 1000]).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    slow.write_all(&frame(kind::PING, ACK, 0, &[0; 8]))
+        .await
+        .unwrap();
+    until_server_socket(&slow, |columns| columns[3] == ESTABLISHED).await;
+    until_server_socket(&stalled, |columns| columns[3] != ESTABLISHED).await;
 }
