@@ -7,6 +7,7 @@ use go_compat::Hex;
 use membership::Member;
 
 use crate::protocol::{Status, Vacancy, View, shares_url};
+use crate::role::Role;
 
 /// A listed member and its status, or the reason why it gave none. The ID in `listed` is not used.
 pub(crate) struct Response {
@@ -30,6 +31,8 @@ pub(crate) enum Step {
     Wait(Obstacle),
     /// Reserves a new member ID.
     Reserve,
+    /// Reserves another ID, for the role of the member that it replaces.
+    Adopt(Role),
     /// The cluster has removed the reserved ID.
     Leave,
     /// Asks the listed member at this position to admit it to this cluster.
@@ -194,9 +197,12 @@ impl Round<'_> {
         let admitters = self.views().filter(|(_, view)| view.can_admit());
         match admitters.min_by_key(|(_, view)| view.preference()) {
             Some(_) if self.id.is_none() => Step::Reserve,
-            Some((position, _)) => Step::Request {
-                position,
-                cluster_id,
+            Some((position, view)) => match self.role_to_adopt(view) {
+                Some(role) => Step::Adopt(role),
+                None => Step::Request {
+                    position,
+                    cluster_id,
+                },
             },
             None if self.views().next().is_none() => {
                 self.wait("the cluster's members are starting")
@@ -208,6 +214,14 @@ impl Round<'_> {
                 "the cluster has no leader, and a lost quorum is never repaired automatically",
             ),
         }
+    }
+
+    /// Returns the role of the member that this one replaces, unless the reserved ID has that role.
+    fn role_to_adopt(&self, view: &View) -> Option<Role> {
+        let own = self.own();
+        let is_old = |it: &&Member| it.name == own.name && shares_url(it, &own.peer_urls);
+        let role = Role::of(view.members.iter().find(is_old)?);
+        (role != Role::of_reserved(self.id?)).then_some(role)
     }
 
     /// Returns whether a peer knows that a member has run under `id`, or that it was removed.

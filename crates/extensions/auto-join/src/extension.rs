@@ -11,6 +11,7 @@ use crate::admission::{Admission, status_at};
 use crate::gather::gather;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, Status, View, encode, rejection};
 use crate::record::{Origin, Record};
+use crate::role::Role;
 
 /// Number of failed requests for promotion per warning.
 const ATTEMPTS_PER_WARNING: u32 = 20;
@@ -58,7 +59,9 @@ impl AutoJoin {
             id: view.id,
             leader,
             applied,
-            is_joining: self.record.has_chosen_id && !is_voter,
+            is_joining: self.record.has_chosen_id
+                && !is_voter
+                && Role::of_reserved(view.id) == Role::Voter,
             is_catching_up,
             members: membership.members().cloned().collect(),
             removed: membership.removed().collect(),

@@ -15,6 +15,7 @@ mod gather;
 mod objection;
 mod protocol;
 mod record;
+mod role;
 mod startup;
 mod wait_log;
 

@@ -27,6 +27,7 @@ use crate::protocol::{
     parse_status, rejection, shares_url,
 };
 use crate::record::{Record, Stage, mark_removed};
+use crate::role::Role;
 use crate::wait_log::{WaitLog, log_idle};
 
 /// Number of rounds per election timeout while the member waits.
@@ -136,6 +137,13 @@ impl Startup {
             self.record
                 .take_if(|record| record.is_unused() && record.name != self.config.name);
         }
+        // A start without `--auto-join` can rename the member, and leaves the marker alone.
+        if let Some(record) = &mut self.record
+            && record.name != self.config.name
+            && self.dirs.stored_name(&self.env.fs, record.id).as_ref() == Some(&self.config.name)
+        {
+            record.name.clone_from(&self.config.name);
+        }
         let owner = self.record.as_ref().map_or("", |record| &record.name);
         check_owner(&self.dirs, owner, &self.config.name)
     }
@@ -156,7 +164,7 @@ impl Startup {
         self.env.announcement.set(Status::Starting { cluster_id });
         if let Some((id, cluster_id)) = ids.filter(|_| self.force == Force::Armed) {
             self.check_stored_owner(id)?;
-            if self.obeys_force(id, cluster_id).await {
+            if self.obeys_force(id, cluster_id).await? {
                 return Ok(true);
             }
         }
@@ -235,7 +243,21 @@ impl Startup {
         )
         .await;
         self.views = views.into_iter().flatten().flatten().collect();
-        self.views.iter().any(|view| view.removed.contains(&id))
+        self.views
+            .iter()
+            .any(|view| view.removed.contains(&id) || self.is_left_behind(id, view))
+    }
+
+    /// Returns whether `view` is that of a leader whose cluster was forced from a log without member
+    /// `id`. A leader that merely lags has removed only members that had left before `id` was added.
+    fn is_left_behind(&self, id: u64, view: &View) -> bool {
+        if view.leader == 0 || view.leader != view.id || view.member(id).is_some() {
+            return false;
+        }
+        let stored = self.dirs.stored_members(&self.env.fs, id);
+        stored.is_some_and(|own| {
+            own.local().is_some() && own.members().any(|it| view.removed.contains(&it.id))
+        })
     }
 
     /// Waits until the member has a place in a cluster, or until a restore has given it data.
@@ -313,10 +335,8 @@ impl Startup {
                 log_idle();
                 std::future::pending::<()>().await;
             }
-            Step::Reserve | Step::Leave => {
-                self.reserve()?;
-                self.env.runtime.sleep(self.pause()).await;
-            }
+            Step::Reserve | Step::Leave => self.reserve(Role::Voter).await?,
+            Step::Adopt(role) => self.reserve(role).await?,
             Step::Wait(obstacle) => self.wait(&obstacle).await,
             Step::Request { .. } | Step::Start(_) => {}
         }
@@ -337,12 +357,15 @@ impl Startup {
         (record.stage == Stage::Reserved).then_some(record.id)
     }
 
-    fn reserve(&mut self) -> Result<(), StartError> {
-        let mut ids = std::iter::repeat_with(|| self.rng.bits());
+    /// Reserves a new ID, and waits for the next round.
+    async fn reserve(&mut self, role: Role) -> Result<(), StartError> {
+        let mut ids = std::iter::repeat_with(|| role.tag(self.rng.bits()));
         let id = ids
             .find(|id| membership::is_valid_member_id(*id))
             .unwrap_or_default();
-        self.write_record(Record::new(&self.config.name, id, Stage::Reserved))
+        self.write_record(Record::new(&self.config.name, id, Stage::Reserved))?;
+        self.env.runtime.sleep(self.pause()).await;
+        Ok(())
     }
 
     fn announce(&self, objection: Option<Objection>) -> Status {

@@ -341,3 +341,23 @@ fn a_cluster_without_the_listed_name_and_url_is_not_joined_and_prevents_forming(
         assert_eq!(decide(view(2), foreign), request_to(1));
     }
 }
+
+#[test]
+fn a_replacement_adopts_the_role_of_a_standby_but_not_that_of_an_unfinished_joiner() {
+    let (joiner, standby) = (Role::Voter.tag(1), Role::Standby.tag(1));
+    for (id, old, is_learner, expected) in [
+        (1, published(1), true, Step::Adopt(Role::Standby)),
+        (standby, record(1, 0), true, Step::Adopt(Role::Standby)),
+        (standby, published(1), false, request_to(2)),
+        (joiner, published(1), true, request_to(2)),
+        (1, record(1, 0), true, request_to(2)),
+    ] {
+        let mut leader = view(3);
+        leader.members[0] = Member {
+            id,
+            is_learner,
+            ..old
+        };
+        assert_eq!(decide(None, leader), expected, "{id:x}");
+    }
+}

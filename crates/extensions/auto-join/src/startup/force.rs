@@ -1,44 +1,97 @@
 //! The part of a start that asks the peers whether to obey `--force-new-cluster`.
 
-use bootstrap::Marker;
+use bootstrap::{Marker, StartError};
 use futures_util::future::join_all;
 use membership::{InitialCluster, Member, Membership};
 
 use super::Startup;
 use crate::decision::Obstacle;
 use crate::forcing::{Force, Roster, Verdict, judge};
-use crate::protocol::{Status, Survivor};
+use crate::protocol::{Status, Survivor, shares_url};
 use crate::record::{Record, Stage};
 
 /// For how many election timeouts a member keeps asking peers that may be restarting along with it.
 const GRACE_ELECTIONS: u32 = 3;
 
+/// Returns the error for a spent flag at a new address. Forcing would split a member that has moved
+/// from its cluster, and ignoring the flag would let a copy into that cluster.
+fn moved_or_copied(stored: &Member) -> StartError {
+    StartError::Failed(format!(
+        "--force-new-cluster was already used, and the data directory is that of the member at {}; \
+         if that member has moved here, remove --force-new-cluster; to make a separate cluster from \
+         a copy, start once with --force-new-cluster and without --auto-join",
+        stored.peer_urls.join(",")
+    ))
+}
+
 impl Startup {
     /// Returns whether member `id` forces a new cluster. Otherwise the flag is spent.
-    pub(super) async fn obeys_force(&mut self, id: u64, cluster_id: u64) -> bool {
+    pub(super) async fn obeys_force(
+        &mut self,
+        id: u64,
+        cluster_id: u64,
+    ) -> Result<bool, StartError> {
         let record = self.record.clone().filter(|record| record.id == id);
-        if record.as_ref().is_some_and(|record| record.is_force_spent) {
-            self.ignore_force("the previous start had it too");
-            return false;
-        }
+        let is_spent = record.as_ref().is_some_and(|it| it.is_force_spent);
+        let is_removed = record.as_ref().is_some_and(|it| it.stage == Stage::Removed);
+        let stored = self.dirs.stored_members(&self.env.fs, id);
+        let members = stored.iter().flat_map(Membership::members);
+        let peers: Vec<Member> = members.filter(|it| it.id != id).cloned().collect();
         let own = Survivor {
             cluster_id,
             id,
             applied: self.dirs.stored_index(&self.env.fs).unwrap_or(0),
             is_catching_up: self.env.fs.exists(&self.dirs.marker(Marker::IncompleteLog)),
         };
+        // A copy that ignored the flag would act as the original in the original's cluster.
+        if let Some(original) = stored.as_ref().and_then(Membership::local)
+            && !is_removed
+            && !peers.is_empty()
+            && self.runs_elsewhere(own, original).await
+        {
+            return if is_spent {
+                Err(moved_or_copied(original))
+            } else {
+                Ok(true)
+            };
+        }
+        if is_spent {
+            self.ignore_force("the previous start had it too");
+            return Ok(false);
+        }
         self.env.announcement.set(Status::Forcing(own));
-        let (reason, cluster_id) = (self.reason_not_to_force(own).await, Some(cluster_id));
+        let reason = self.reason_not_to_force(own, &peers).await;
+        let cluster_id = Some(cluster_id);
         self.env.announcement.set(Status::Starting { cluster_id });
         let Some(reason) = reason else {
-            return true;
+            return Ok(true);
         };
         self.ignore_force(reason);
         // Loading the data takes time, and after a crash the peers may be unreachable.
         // `Arrival::confirm` repeats a failed write, and reports it.
         let record = record.unwrap_or_else(|| Record::new(&self.config.name, id, Stage::Started));
         let _ = self.write_record(record);
-        false
+        Ok(false)
+    }
+
+    /// Returns whether this process neither advertises a peer URL of the `stored` member nor responds
+    /// at one. The flags alone prove nothing, because a restart works with outdated ones.
+    async fn runs_elsewhere(&self, own: Survivor, stored: &Member) -> bool {
+        let advertised = self.config.advertise_peer_urls.iter();
+        let advertised: Vec<String> = advertised.map(ToString::to_string).collect();
+        if shares_url(stored, &advertised) {
+            return false;
+        }
+        self.env.announcement.set(Status::Forcing(own));
+        let deadline = self.env.runtime.now() + GRACE_ELECTIONS * self.config.election_timeout;
+        let mut status = self.status_of(stored).await;
+        while status.is_err() && self.env.runtime.now() < deadline {
+            self.env.runtime.sleep(self.pause()).await;
+            status = self.status_of(stored).await;
+        }
+        let cluster_id = Some(own.cluster_id);
+        self.env.announcement.set(Status::Starting { cluster_id });
+        !status.is_ok_and(|it| it == Status::Forcing(own))
     }
 
     /// Disarms the flag, if it is set.
@@ -53,8 +106,12 @@ impl Startup {
         }
     }
 
-    async fn reason_not_to_force(&mut self, own: Survivor) -> Option<&'static str> {
-        let roster = Roster::new(self.listed_peers(), &self.stored_peers(own.id));
+    async fn reason_not_to_force(
+        &mut self,
+        own: Survivor,
+        stored: &[Member],
+    ) -> Option<&'static str> {
+        let roster = Roster::new(self.listed_peers(), stored);
         let peers = &roster.peers;
         let deadline = self.env.runtime.now() + GRACE_ELECTIONS * self.config.election_timeout;
         loop {
@@ -78,13 +135,6 @@ impl Startup {
             })
             .await;
         }
-    }
-
-    /// Returns the members other than `id` that the data directory knows.
-    fn stored_peers(&self, id: u64) -> Vec<Member> {
-        let stored = self.dirs.stored_members(&self.env.fs, id);
-        let members = stored.iter().flat_map(Membership::members);
-        members.filter(|it| it.id != id).cloned().collect()
     }
 
     /// Returns the other listed members. A restart does not require a valid list.

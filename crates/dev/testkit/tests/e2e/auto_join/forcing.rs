@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testkit::{Builder, Cluster, Server, own, web};
 
-use super::{Site, WAITING, eventually, form, has_key, log_line, members, retry, wipe};
+use super::{Site, TIMEOUT, WAITING, eventually, form, has_key, log_line, members, retry, wipe};
 
 const FLAG: &str = "--force-new-cluster";
 const IGNORING: &str = "ignoring --force-new-cluster";
@@ -73,8 +73,61 @@ fn a_member_that_lists_only_itself_asks_its_stored_peers_before_it_forces() {
     retry(&servers[0], &["put", "k", "v"]);
     has_key(&servers[1]);
     servers[0].add_arg(FLAG);
+    // An outdated flag does not make it a copy.
+    let outdated = Site::new(1, "http");
+    servers[0].add_arg(&format!(
+        "--initial-advertise-peer-urls={}",
+        outdated.urls[0]
+    ));
     assert!(!restart_forces(&mut servers[0]));
     assert_eq!(members(&servers[0]).len(), 2);
+}
+
+/// Stops a member, and forces a copy of its volume at a new address.
+fn force_copy(original: &mut Server, name: &str) -> Server {
+    original.stop();
+    let dir = original.home().join(name);
+    testkit::files::copy_dir(original.data_dir(), &dir);
+    Site::new(1, "http").spawn(0, &[FLAG, &format!("--data-dir={}", dir.display())])
+}
+
+#[test]
+fn a_forced_copy_at_a_new_address_never_joins_the_cluster_of_the_original() {
+    let mut servers = form(2, &[]);
+    let mut copy = force_copy(&mut servers[0], "first");
+    assert_eq!(members(&copy).len(), 1);
+    assert!(!restart_forces(&mut copy));
+    retry(&copy, &["del", "k"]);
+
+    servers[0].add_arg(FLAG);
+    assert!(!restart_forces(&mut servers[0]));
+    servers.iter().for_each(has_key);
+    let mut spent = force_copy(&mut servers[0], "second");
+    assert_eq!(spent.wait_exit(TIMEOUT).unwrap().code(), Some(1));
+    log_line(&spent, &["--force-new-cluster was already used"]);
+}
+
+#[test]
+fn a_member_that_the_forced_survivor_never_knew_sets_its_data_aside() {
+    let mut site = Site::new(4, "http");
+    let three = site.list(3);
+    let lax = "--strict-reconfig-check=false";
+    let mut servers: Vec<Server> = (0..3).map(|at| site.spawn(at, &[&three, lax])).collect();
+    retry(&servers[0], &["put", "k", "v"]);
+    servers[0].stop();
+    let mut late = site.spawn(3, &[]);
+    has_key(&late);
+    late.kill();
+    servers[1..].iter_mut().for_each(Server::kill);
+    servers[0].add_arg(FLAG);
+    assert!(restart_forces(&mut servers[0]));
+    has_key(&servers[0]);
+    // On a busy machine, the survivor may respond too late for a start.
+    eventually("the member notices", || {
+        restart_forces(&mut late);
+        late.log().contains("set aside the data").then_some(())
+    });
+    has_key(&late);
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn a_member_that_an_operator_has_added_keeps_its_id() {
 }
 
 #[test]
-fn a_learner_that_an_operator_has_added_does_not_ask_for_promotion() {
+fn a_learner_that_an_operator_has_added_does_not_ask_for_promotion_even_after_a_wipe() {
     let mut site = Site::new(2, "http");
     let first = site.spawn(0, &[&site.list(1)]);
     let url = site.urls[1].clone();
@@ -100,12 +100,20 @@ fn a_learner_that_an_operator_has_added_does_not_ask_for_promotion() {
         etcdctl(&first).run(["member", "add", "m1", "--learner", "--peer-urls", &url]);
         (members(&first).len() == 2).then_some(())
     });
-    let second = site.spawn(1, &[]);
-    log_line(&second, &["ready to serve client requests"]);
-    let status = testkit::web::get(&second.peer_endpoint(), "/members/auto-join");
+    let mut second = site.spawn(1, &[]);
+    assert_standby(&first, &second);
+    wipe(&mut second);
+    second.respawn();
+    assert_standby(&first, &second);
+}
+
+/// Checks that `standby` starts as a learner that does not ask for its promotion.
+fn assert_standby(voter: &Server, standby: &Server) {
+    log_line(standby, &["ready to serve client requests"]);
+    let status = testkit::web::get(&standby.peer_endpoint(), "/members/auto-join");
     let status: serde_json::Value = serde_json::from_slice(&status.body).unwrap();
     assert_eq!(status["is_joining"], false, "{status}");
-    let learners = members(&first).into_iter().filter(|member| member.2);
+    let learners = members(voter).into_iter().filter(|member| member.2);
     assert_eq!(learners.count(), 1);
 }
 
@@ -333,7 +341,7 @@ fn a_volume_that_returns_after_a_failed_mount_joins_again_although_it_starts_fir
 }
 
 #[test]
-fn a_joiner_serves_no_clients_until_it_is_promoted() {
+fn a_joiner_serves_no_clients_until_it_is_promoted_even_after_a_wipe() {
     let mut site = Site::new(2, "http");
     let mut first = site.spawn(0, &[&site.list(1)]);
     retry(&first, &["put", "k", "v"]);
@@ -349,7 +357,23 @@ fn a_joiner_serves_no_clients_until_it_is_promoted() {
     log_line(&second, &["published local member"]);
     log_line(&second, &["serving peer traffic"]);
     assert_alive_and_unready(&second);
+    // Only its ID tells it from a standby now.
+    wipe(&mut second);
+    second.respawn();
     first.add_arg("--auto-join");
     first.respawn();
     has_key(&second);
+}
+
+#[test]
+fn a_member_that_was_renamed_without_the_flag_starts_under_its_new_name() {
+    let mut server = form(1, &[]).remove(0);
+    server.remove_arg("--auto-join");
+    for arg in ["--name=renamed", "--auto-join"] {
+        server.stop();
+        server.add_arg(arg);
+        server.respawn();
+        log_line(&server, &["published local member"]);
+        has_key(&server);
+    }
 }
