@@ -76,6 +76,21 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<pb::AuthenticateResponse, Status> {
+        let fails_over = call.fails_over();
+        tokio::select! {
+            biased;
+            // If all members are stopping, the login would time out, or yield a token that their restart
+            // forgets. Either is final for the watch that Go's client is about to resume.
+            () = self.stop.cancelled(), if fails_over => Err(retry_login()),
+            result = self.log_in(call, tally) => result,
+        }
+    }
+
+    async fn log_in(
+        &self,
+        call: &mut Call,
+        tally: &Tally,
+    ) -> Result<pb::AuthenticateResponse, Status> {
         let mut request: pb::AuthenticateRequest = self.receive(call, tally).await?;
         // Thousands of checks may wait for long, so each keeps only the bytes that it needs.
         if request.name.len() <= SMALL_BYTES {
@@ -85,12 +100,13 @@ impl<F: Frontend> Services<F> {
         }
         let token = match self.member.authenticate(call.remote, request).await {
             // The login may be for a stream that a stuck member has ended, and that etcd would have kept.
-            Err(
-                Error::Timeout
-                | Error::TimeoutConnLost
-                | Error::TimeoutLeaderFail
-                | Error::LeaderChanged,
-            ) if call.requires_leader() && call.fails_over() => return Err(retry_login()),
+            Err(Error::Timeout | Error::TimeoutConnLost | Error::TimeoutLeaderFail)
+                if call.requires_leader() && call.fails_over() =>
+            {
+                return Err(retry_login());
+            }
+            // A stopping leader ends its streams just before it hands over, so their logins meet the change.
+            Err(Error::LeaderChanged) if call.fails_over() => return Err(retry_login()),
             result => result?,
         };
         Ok(pb::AuthenticateResponse {

@@ -102,7 +102,13 @@ impl<F: Frontend> Services<F> {
                 Ok(Some((request, length))) => {
                     tally.received(length);
                     let entry = self.audit(|| call.audited());
-                    if let Some(reason) = self.denial_reason(&caller, &request, entry).await {
+                    let denial = tokio::select! {
+                        biased;
+                        denial = self.denial_reason(&caller, &request, entry) => denial,
+                        // The token's login may never be applied here, and a denial would be final.
+                        () = self.stop.cancelled() => return Err(Error::Stopped.into()),
+                    };
+                    if let Some(reason) = denial {
                         // Reject through the hub, so that responses to earlier requests are sent
                         // first.
                         control.reject(reason).map_err(|_| Error::Stopped)?;

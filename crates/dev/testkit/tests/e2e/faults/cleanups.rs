@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use testkit::raw::call::{RawCall, message};
 use testkit::{Cluster, Server, own, wait};
 
 use super::corruption::{clients, eventually, metric, put, value};
@@ -40,6 +41,26 @@ async fn graceful_stop_leaves_no_waiter_of_an_election_or_a_lock() {
     for (key, exists) in [("e/1", true), ("e/2", false), ("e/3", false)] {
         assert_eq!(value(&server, key).await.is_some(), exists, "{key}");
     }
+}
+
+/// Go's client logs in before it resumes a watch, and closes the watch after any of etcd's errors.
+#[tokio::test(flavor = "multi_thread")]
+async fn login_at_a_stopping_member_can_be_retried() {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &["--fast-failover=false"]);
+    cluster.servers[1].kill();
+    let server = &cluster.servers[0];
+    let started = || metric(server, "grpc_server_started_total");
+    let (before, endpoint) = (started(), server.endpoint());
+    let login = RawCall::new("/etcdserverpb.Auth/Authenticate", message(0, &[]))
+        .header("client-api-version", "3.7");
+    let login = tokio::spawn(async move { login.send(&endpoint).await });
+    eventually(async || (started() > before).then_some(()).ok_or("no login")).await;
+    server.signal(rustix::process::Signal::TERM);
+    let outcome = login.await.unwrap();
+    assert!(
+        outcome.contains("there is no connection available"),
+        "{outcome}"
+    );
 }
 
 /// Takes a lock, and returns the task of a second caller that waits for it with the key `l/2`.
