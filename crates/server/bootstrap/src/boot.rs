@@ -165,8 +165,7 @@ impl Bootstrap<'_> {
             // `etcdutl recover`, or a start that was cut short, may have logged the removals.
             identity.start.forced_out = identity.membership.conf_state().voters;
         }
-        let has_peers = identity.membership.len() > 1;
-        if let Some(index) = identity.wal.wants_snapshot_at(has_peers) {
+        if let Some(index) = identity.wal.wants_snapshot_at() {
             let applied = backend.position().map_or(0, |position| position.index);
             identity
                 .snapshot_at

@@ -77,10 +77,11 @@ impl Space {
         })
     }
 
-    /// See [`wal::purge::wants_snapshot_at`]. Blocks.
-    pub fn wants_snapshot_at(&self, has_peers: bool) -> Option<u64> {
+    /// Returns whether a snapshot at `index` should release WAL segments to free the disk.
+    pub fn wants_snapshot(&self, index: u64) -> bool {
         let Files { fs, dirs } = &self.files;
-        wal::purge::wants_snapshot_at(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes, has_peers)
+        wal::purge::wants_snapshot_at(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes)
+            .is_some_and(|lowest| index >= lowest)
     }
 
     /// Returns the time and space that a database copy starting now may spend on throttling.

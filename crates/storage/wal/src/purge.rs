@@ -28,15 +28,10 @@ pub fn is_short(fs: &dyn Fs, dir: &Path, min_free: u64) -> bool {
 /// Returns the lowest index at which an extra snapshot frees a segment, if space is short. It must
 /// still suffice for the snapshot, whose failure would stop the member.
 ///
-/// A member that `has_peers` waits until no further segment fits, which is when etcd runs out of
-/// room. A follower may need the freed entries, and have no room for a second database instead.
-pub fn wants_snapshot_at(fs: &dyn Fs, dir: &Path, min_free: u64, has_peers: bool) -> Option<u64> {
+/// An earlier snapshot only does harm: after a restart, followers cannot get the entries before it.
+/// Waiting for less free space does too, because a catch-up or a defragmentation needs that room.
+pub fn wants_snapshot_at(fs: &dyn Fs, dir: &Path, min_free: u64) -> Option<u64> {
     const SNAPSHOT_ROOM_BYTES: u64 = 1 << 20;
-    let min_free = if has_peers {
-        min_free.min(crate::SEGMENT_SIZE)
-    } else {
-        min_free
-    };
     if !is_short(fs, dir, min_free) || is_short(fs, dir, SNAPSHOT_ROOM_BYTES) {
         return None;
     }

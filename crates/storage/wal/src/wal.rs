@@ -352,13 +352,8 @@ impl Wal {
     }
 
     /// See [`purge::wants_snapshot_at`].
-    pub fn wants_snapshot_at(&self, has_peers: bool) -> Option<u64> {
-        purge::wants_snapshot_at(
-            self.fs.as_ref(),
-            &self.dir,
-            self.min_free_bytes(),
-            has_peers,
-        )
+    pub fn wants_snapshot_at(&self) -> Option<u64> {
+        purge::wants_snapshot_at(self.fs.as_ref(), &self.dir, self.min_free_bytes())
     }
 
     fn make_room(&self) {

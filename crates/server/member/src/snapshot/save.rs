@@ -2,12 +2,9 @@
 //!
 //! The `.snap` file contains only the membership, for releases that read it at startup. The data is
 //! in the database, which must be committed up to the snapshot's index first.
-//!
-//! An *early* snapshot frees a WAL segment on a tight disk. After a restart, followers cannot get the
-//! entries before a snapshot, so it is taken at a past index, just after the oldest segment.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::raftpb::{ConfState, Snapshot, SnapshotMetadata};
 use apply::{SnapshotPlan, StateMachine};
@@ -31,11 +28,8 @@ pub struct Snapshots {
     writer: Arc<Writer>,
     /// Size of the entries that were applied since the last check of the WAL's disk.
     unchecked_bytes: usize,
-    /// The states at the checks since the last snapshot, oldest first. The plan's limit on the bytes
-    /// between snapshots keeps them to a few dozen.
-    candidates: Vec<Snapshot>,
-    /// The lowest index at which the last check wants an early snapshot, or 0.
-    wanted_at: Arc<AtomicU64>,
+    /// Set by a check that has found disk space short, and a segment to release.
+    is_disk_short: Arc<AtomicBool>,
 }
 
 impl Snapshots {
@@ -47,8 +41,7 @@ impl Snapshots {
             last_memory_snapshot: last,
             writer: Arc::default(),
             unchecked_bytes: 0,
-            candidates: Vec::new(),
-            wanted_at: Arc::default(),
+            is_disk_short: Arc::default(),
         }
     }
 
@@ -63,30 +56,19 @@ impl Snapshots {
         self.unchecked_bytes += bytes;
     }
 
-    /// Starts a check of the WAL's disk. It runs on another thread, so its result applies to a later
-    /// batch.
-    fn check_disk(&self, member: &Member) {
-        let (space, wanted_at) = (Arc::clone(&member.space), Arc::clone(&self.wanted_at));
-        let has_peers = member.membership().len() > 1;
-        let check = move || {
-            let index = space.wants_snapshot_at(has_peers);
-            wanted_at.store(index.unwrap_or(0), Ordering::Relaxed);
-        };
-        // If no thread starts, the next check makes up for this one.
-        let _ = member.runtime.spawn_blocking("disk-space", Box::new(check));
-    }
-
-    /// Takes the early snapshot that a check wants, unless a running one is about to free space.
-    fn take_early(&mut self, member: &Arc<Member>, applied: u64) {
-        if self.wanted_at.load(Ordering::Relaxed) == 0 {
-            return;
+    /// Forces a snapshot if disk space is short and it would release a WAL segment.
+    /// The check runs on another thread, so its result applies to a later batch.
+    fn force_if_disk_is_short(&mut self, member: &Member, applied: u64) {
+        if self.is_disk_short.load(Ordering::Relaxed) {
+            self.is_disk_short.store(false, Ordering::Relaxed);
+            self.plan.force();
         }
-        let lowest = self.wanted_at.swap(0, Ordering::Relaxed);
-        let is_useful = |candidate: &Snapshot| candidate.metadata.index >= lowest;
-        self.candidates.retain(is_useful);
-        if lowest > 0 && !self.candidates.is_empty() && !self.writer.lock().running {
-            self.log_trigger(member, applied, true);
-            self.writer.write(member, self.candidates.remove(0));
+        if self.unchecked_bytes >= BYTES_PER_DISK_CHECK {
+            self.unchecked_bytes = 0;
+            let (space, is_short) = (Arc::clone(&member.space), Arc::clone(&self.is_disk_short));
+            let check = move || is_short.store(space.wants_snapshot(applied), Ordering::Relaxed);
+            // If no thread starts, the next check makes up for this one.
+            let _ = member.runtime.spawn_blocking("disk-space", Box::new(check));
         }
     }
 
@@ -98,7 +80,6 @@ impl Snapshots {
     /// Records that a snapshot from the leader is on disk.
     pub fn received(&mut self, index: u64) {
         self.plan.received(index);
-        self.candidates.clear();
         self.last_memory_snapshot = index;
     }
 
@@ -110,15 +91,7 @@ impl Snapshots {
         conf_state: &ConfState,
         applied: u64,
     ) {
-        self.take_early(member, applied);
-        if self.unchecked_bytes >= BYTES_PER_DISK_CHECK
-            && let Some(position) = machine.position_at(applied)
-        {
-            self.unchecked_bytes = 0;
-            let candidate = capture(member, conf_state, applied, position.term);
-            self.candidates.push(candidate);
-            self.check_disk(member);
-        }
+        self.force_if_disk_is_short(member, applied);
         let due = self.plan.is_due(applied);
         let position = machine.position_at(applied).filter(|_| due);
         // A forced snapshot cannot be deferred to the next batch, because an idle cluster has none.
@@ -132,35 +105,26 @@ impl Snapshots {
         let Some(position) = take_at else {
             return;
         };
-        self.log_trigger(member, applied, self.plan.is_forced());
-        self.plan.taken(applied);
-        self.candidates.clear();
-        let snapshot = capture(member, conf_state, applied, position.term);
-        self.writer.write(member, snapshot);
-    }
-
-    fn log_trigger(&self, member: &Member, applied: u64, is_forced: bool) {
         tracing::info!(
             "local-member-id" = %Hex(member.id),
             "local-member-applied-index" = applied,
             "local-member-snapshot-index" = self.plan.last(),
             "local-member-snapshot-count" = self.plan.interval(),
-            "snapshot-forced" = is_forced,
+            "snapshot-forced" = self.plan.is_forced(),
             "triggering snapshot"
         );
-    }
-}
-
-/// Returns the snapshot of a member that has just applied the entry at `index`.
-fn capture(member: &Member, conf_state: &ConfState, index: u64, term: u64) -> Snapshot {
-    let data = v2store::Cluster::from(&*member.membership()).to_document();
-    Snapshot {
-        data: data.into(),
-        metadata: SnapshotMetadata {
+        self.plan.taken(applied);
+        let data = v2store::Cluster::from(&*member.membership()).to_document();
+        let metadata = SnapshotMetadata {
             conf_state: conf_state.clone(),
-            index,
-            term,
-        },
+            index: applied,
+            term: position.term,
+        };
+        let snapshot = Snapshot {
+            data: data.into(),
+            metadata,
+        };
+        self.writer.write(member, snapshot);
     }
 }
 

@@ -258,7 +258,7 @@ fn defragmentation_needs_no_second_full_mapping() {
 /// any member has them.
 #[tokio::test]
 async fn follower_gets_a_snapshot_if_its_entries_were_purged() {
-    let mounts = [need!(Tmpfs::mount(140)), need!(Tmpfs::mount(140))];
+    let mounts = [need!(Tmpfs::mount(220)), need!(Tmpfs::mount(220))];
     let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--memory-budget-bytes=67108864"]);
     for (server, mount) in cluster.servers.iter_mut().zip(&mounts) {
         super::disruptions::move_to(server, mount);
@@ -274,31 +274,15 @@ async fn follower_gets_a_snapshot_if_its_entries_were_purged() {
     cluster.assert_same_history().await;
 }
 
-/// A follower on such a volume may have no room for the leader's database.
+/// A catch-up, an automatic defragmentation and a long list each need more than a segment of room.
 #[tokio::test]
-async fn early_snapshots_leave_the_recent_log_to_a_follower() {
-    let mounts = [need!(Tmpfs::mount(220)), need!(Tmpfs::mount(220))];
-    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &[]);
-    for (server, mount) in cluster.servers.iter_mut().zip(&mounts) {
-        super::disruptions::move_to(server, mount);
-    }
-    write(&cluster.servers[2], 0..80).await;
-    cluster.assert_same_history().await;
-    cluster.servers[2].kill();
-    for (server, mount) in cluster.servers.iter().zip(&mounts) {
-        assert_eq!(segments(server), 2, "another segment still fits");
-        leave_free(mount, 55);
-    }
-    write(&cluster.servers[0], 80..98).await;
-    for server in &mut cluster.servers[..2] {
-        server.wait_for_log(PURGED_EARLY);
-        server.kill();
-    }
-    for server in &mut cluster.servers {
-        server.respawn();
-    }
-    assert_written(&cluster.servers[2], 98).await;
-    assert!(!cluster.servers[2].log().contains("applying snapshot"));
+async fn member_with_peers_frees_segments_well_before_its_volume_is_full() {
+    let mount = need!(Tmpfs::mount(300));
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
+    let server = &mut cluster.servers[0];
+    super::disruptions::move_to(server, &mount);
+    write(server, 0..90).await;
+    server.wait_for_log(PURGED_EARLY);
 }
 
 /// Returns the last segment and the end of its records.
