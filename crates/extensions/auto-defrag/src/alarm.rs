@@ -40,8 +40,8 @@ impl AutoDefrag {
         let mut alarms = self.member.alarms();
         alarms.retain(|alarm| alarm.alarm == AlarmType::Nospace as i32);
         let mut members: Vec<_> = self.member.membership().members().cloned().collect();
-        // A learner that has never started has no database.
-        members.retain(|member| member.is_started() || !member.is_learner);
+        // A learner that has never started has no database. With `--auto-join`, it has a name.
+        members.retain(|member| !member.client_urls.is_empty() || !member.is_learner);
         let reports = join_all(members.iter().map(|member| self.space_of(member))).await;
         for (member, report) in members.iter().zip(reports) {
             let id = Hex(member.id);
