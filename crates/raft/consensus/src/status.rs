@@ -48,6 +48,7 @@ pub(crate) struct SharedStatus {
     vote: AtomicU64,
     transfer_term: AtomicU64,
     committed: AtomicU64,
+    missed_index: AtomicU64,
     transferee: AtomicU64,
     has_uncommitted_change: AtomicBool,
     stuck: AtomicBool,
@@ -99,6 +100,8 @@ impl SharedStatus {
         self.leader.store(leader, Ordering::Release);
         self.role.store(role as u8, Ordering::Release);
         self.committed.store(core.committed(), Ordering::Release);
+        self.missed_index
+            .store(core.missed_index(), Ordering::Relaxed);
         self.transferee.store(core.transferee(), Ordering::Release);
         self.has_uncommitted_change
             .store(core.has_uncommitted_change(), Ordering::Release);
@@ -117,6 +120,10 @@ impl SharedStatus {
 
     pub fn sole_voter_read_index(&self) -> Option<u64> {
         Some(self.sole_voter_read_index.load(Ordering::SeqCst)).filter(|index| *index > 0)
+    }
+
+    pub fn missed_index(&self) -> u64 {
+        self.missed_index.load(Ordering::Relaxed)
     }
 
     pub fn held_bytes(&self) -> usize {

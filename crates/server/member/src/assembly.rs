@@ -286,6 +286,7 @@ impl<'a> Loaded<'a> {
             alarms: state.alarms,
             corruption,
             space,
+            missed_compaction: (-1).into(),
             hub: state.hub,
             auth: state.auth,
             pools: Pools {

@@ -1,7 +1,7 @@
 //! Member state shared by all threads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -67,6 +67,8 @@ pub struct Member {
     pub(crate) local_data: LocalData,
     pub(crate) corruption: Corruption,
     pub(crate) space: Arc<Space>,
+    /// The compacted revision after the last entry that this member had missed; −1 if none.
+    pub(crate) missed_compaction: AtomicI64,
     pub(crate) pools: Pools,
     pub(crate) signals: Arc<Signals>,
     /// The origin of [`Member::now`].

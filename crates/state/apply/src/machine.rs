@@ -53,6 +53,8 @@ pub struct StateMachine {
     lessor: Arc<Mutex<Lessor>>,
     membership: Arc<RwLock<Membership>>,
     quota: Quota,
+    /// See [`Quota::admits`].
+    quota_grace_revision: i64,
     alarms: Alarms,
     alarm_view: Arc<AlarmView>,
     auth: AuthStore,
@@ -141,6 +143,7 @@ impl StateMachine {
             lessor: parts.lessor,
             membership: parts.membership,
             quota: parts.quota,
+            quota_grace_revision: -1,
             alarms,
             alarm_view: parts.alarm_view,
             auth: parts.auth,
@@ -177,6 +180,12 @@ impl StateMachine {
         self.rules = Rules::of(&membership);
         self.auth.set_rules(self.rules.auth());
         membership.version()
+    }
+
+    /// Suspends the quota while a compaction up to `revision` is unfinished. That affects responses
+    /// and the proposal of the alarm, but not the state.
+    pub fn set_quota_grace_revision(&mut self, revision: i64) {
+        self.quota_grace_revision = revision;
     }
 
     /// Returns the position of the last entry written to the backend, which may not be committed
@@ -370,7 +379,8 @@ impl StateMachine {
         // File sizes differ between members, so exceeding the quota must not prevent the change. It
         // only turns the response into an error.
         let cost = Quota::cost(&op);
-        let available = self.quota.admits(&self.backend, self.kv.store(), cost);
+        let (store, grace) = (self.kv.store(), self.quota_grace_revision);
+        let available = self.quota.admits(&self.backend, store, cost, grace);
         let mut result = self.dispatch(op, has_waiter, now);
         match result {
             Err(error @ api::Error::Other { .. }) => return Err(Fatal::Store(error)),
@@ -380,12 +390,8 @@ impl StateMachine {
         if !available && result.is_ok() {
             result = Err(api::Error::NoSpace);
         }
-        // A member that catches up outruns its compactions, so its size says nothing about the
-        // cluster's. The member that has the client enforces the quota meanwhile.
-        let store = self.kv.store();
-        let raise = matches!(result, Err(api::Error::NoSpace))
-            && !self.alarms.any(pb::AlarmType::Nospace)
-            && (has_waiter || store.finished_compaction() >= store.compact_revision());
+        let raise =
+            matches!(result, Err(api::Error::NoSpace)) && !self.alarms.any(pb::AlarmType::Nospace);
         Ok(Applied {
             result: Some(result),
             effect: raise.then_some(Effect::RaiseNoSpace),

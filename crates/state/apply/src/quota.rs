@@ -41,10 +41,26 @@ impl Quota {
         self.bytes
     }
 
+    /// Returns whether a request of this cost is allowed. The quota is suspended until the
+    /// compactions up to `grace_revision` have finished.
+    pub fn admits(
+        self,
+        backend: &backend::Backend,
+        store: &mvcc::Store,
+        cost: i64,
+        grace_revision: i64,
+    ) -> bool {
+        if self.fits(backend, store, cost) {
+            return true;
+        }
+        // The last compaction may have finished since the sizes were read.
+        store.is_compacting(grace_revision) || self.fits(backend, store, cost)
+    }
+
     /// Returns whether a request of this cost fits into the database. Free pages count only once
     /// the history has been compacted. Before that they are just leftovers from commits and are
     /// ignored, as in etcd.
-    pub fn admits(self, backend: &backend::Backend, store: &mvcc::Store, cost: i64) -> bool {
+    fn fits(self, backend: &backend::Backend, store: &mvcc::Store, cost: i64) -> bool {
         if cost > 0
             && let Ok(quota) = u64::try_from(self.bytes)
             && backend.will_exceed(quota + MAX_UNCOMMITTED_EXCESS_BYTES)

@@ -141,6 +141,12 @@ impl Compaction {
         self.queue.lock().finished
     }
 
+    /// Returns whether a job at or below `revision` is queued or running.
+    pub fn is_pending(&self, revision: i64) -> bool {
+        let queue = self.queue.lock();
+        queue.outcome(revision.min(queue.scheduled)).is_none()
+    }
+
     /// Records a failure, after which no further compaction finishes.
     pub fn fail(&self, error: Error) {
         self.update_and_notify(|queue| queue.failed = Some(error));

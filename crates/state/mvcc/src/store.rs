@@ -243,6 +243,12 @@ impl Store {
         self.compaction.finished()
     }
 
+    /// Returns whether compacted records up to `revision` still await their deletion. After a failed
+    /// compaction, none do.
+    pub fn is_compacting(&self, revision: i64) -> bool {
+        self.compaction.is_pending(revision)
+    }
+
     /// Returns statistics for metrics.
     pub fn stats(&self) -> Stats {
         let state = self.read();

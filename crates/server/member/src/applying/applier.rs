@@ -18,6 +18,7 @@ use threads::InlinePhase;
 use wal::snap::Snapshotter;
 
 use crate::Event;
+use crate::applying::catch_up::CatchUpPacer;
 use crate::applying::pause::Pause;
 use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
@@ -59,6 +60,7 @@ pub(crate) struct Applier {
     /// The waiter of an entry that has just hit a corrupt record.
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
+    pacer: CatchUpPacer,
     /// The last index that Raft has handed over, for the assertions.
     last_submitted: Option<u64>,
     /// Set once the member is stopping; nothing is applied after that.
@@ -85,6 +87,7 @@ impl Applier {
             v2_requests: V2Requests::new(member.corruption.replay_end),
             postponed: None,
             pause: None,
+            pacer: CatchUpPacer::default(),
             last_submitted: None,
             stopped: false,
             observer,
@@ -177,7 +180,11 @@ impl Applier {
             self.observe(&entry);
             self.snapshots.add_entry(entry.data.len());
             (last, count) = (Some(entry.index), count + 1);
-            if count.is_multiple_of(ENTRIES_PER_WAKE) {
+            if self.pacer.must_wait_after(&self.member, &entry) {
+                self.announce_applied(entry.index, &mut wakes);
+                self.member.node.applied(entry.index);
+                self.pacer.wait(&self.member);
+            } else if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.announce_applied(entry.index, &mut wakes);
             }
         }
@@ -335,6 +342,8 @@ impl Applier {
         &'a mut self,
         wakes: &'a mut WakeBatch,
     ) -> (&'a mut StateMachine, MemberHost<'a>) {
+        let grace = self.member.quota_grace_revision();
+        self.machine.set_quota_grace_revision(grace);
         let host = MemberHost {
             member: &self.member,
             snapshots: &mut self.snapshots,

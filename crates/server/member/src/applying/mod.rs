@@ -1,6 +1,7 @@
 //! Application of committed entries to the state machine.
 
 pub(crate) mod applier;
+pub(crate) mod catch_up;
 pub(crate) mod consensus_hooks;
 pub(crate) mod pause;
 pub(crate) mod scheduling;

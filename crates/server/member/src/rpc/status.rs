@@ -92,7 +92,8 @@ impl State for Member {
             let size = self.backend.size();
             self.space.quota.available(size, size, cost)
         } else {
-            self.space.quota.admits(&self.backend, &self.store, cost)
+            let (quota, grace) = (self.space.quota, self.quota_grace_revision());
+            quota.admits(&self.backend, &self.store, cost, grace)
         };
         if fits {
             return Ok(());

@@ -124,8 +124,10 @@ async fn follower_whose_compaction_lags_raises_no_alarm() {
     cluster.servers[2].add_arg("--quota-backend-bytes=2000000");
     cluster.servers[2].restart().unwrap();
     cluster.move_leader(0).await;
+    cluster.servers[2].wait_storage_version();
+    // Every commit now needs the follower, so it misses no entry and must not wait.
+    cluster.servers[1].kill();
     let follower = &cluster.servers[2];
-    follower.wait_storage_version();
     follower.syncs().hang(DATABASE);
     let mut clients = Clients::new(&cluster.servers[0].url());
     for _ in 0..8 {
@@ -133,8 +135,57 @@ async fn follower_whose_compaction_lags_raises_no_alarm() {
         clients.compact(revision, false).await.unwrap();
     }
     // This read waits until the follower has applied all writes.
-    Clients::new(&follower.url()).revision().await.unwrap();
+    let mut local = Clients::new(&follower.url());
+    local.revision().await.unwrap();
+    local.put("key", "small").await.unwrap();
     clients.put("key", "small").await.unwrap();
     assert!(!follower.log().contains("raising alarm"));
     follower.syncs().clear();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_that_catches_up_stays_within_its_quota() {
+    let flags = ["--quota-backend-bytes=10000000"];
+    let mut cluster = Cluster::start_with(&vec![own::etcd(); 3], &flags, Builder::syncs);
+    cluster.move_leader(0).await;
+    cluster.servers[2].kill();
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for _ in 0..10 {
+        for _ in 0..7 {
+            clients.put("key", &"x".repeat(200_000)).await.unwrap();
+        }
+        let revision = clients.revision().await.unwrap();
+        clients.compact(revision, true).await.unwrap();
+    }
+    let follower = &mut cluster.servers[2];
+    follower.add_arg("--compaction-batch-limit=1");
+    follower.add_arg("--compaction-sleep-interval=30ms");
+    follower.restart().unwrap();
+    let mut local = Clients::new(&follower.url());
+    local.put("key", "small").await.unwrap();
+    local.flush_to_disk().await.unwrap();
+    let status = local.maintenance.status(pb::StatusRequest {}).await;
+    let size = status.unwrap().into_inner().db_size;
+    assert!(size < 10_000_000, "{size}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_enforces_the_quota_while_all_compactions_lag() {
+    let flags = [
+        "--quota-backend-bytes=2000000",
+        "--compaction-batch-limit=1",
+        "--compaction-sleep-interval=1h",
+    ];
+    let cluster = Cluster::start_with(&vec![own::etcd(); 3], &flags, Builder::syncs);
+    cluster.move_leader(0).await;
+    let mut clients = Clients::new(&cluster.servers[1].url());
+    let revision = fill(&mut clients, 1).await;
+    clients.compact(revision, false).await.unwrap();
+    for _ in 0..50 {
+        if let Err(error) = clients.put("key", &"x".repeat(1_000_000)).await {
+            assert!(error.message().contains("space exceeded"), "{error}");
+            return;
+        }
+    }
+    panic!("the quota is ignored");
 }
