@@ -643,7 +643,7 @@ impl Core {
                 self.acknowledged_term = self.acknowledged_term.max(message.term);
             }
             let mut message = translate::message_out(message);
-            self.report_pre_candidate(&mut message);
+            self.report_to_leader(&mut message);
             transitions::log_sent(self.config.id, &message);
             if message.r#type == api::raftpb::MessageType::MsgSnap as i32 {
                 self.request_snapshot_send(message);

@@ -281,6 +281,8 @@ fn trial(action: Action, seed: u64) -> Script {
             initial_members = if matches!(seed % 8, 0 | 1 | 3) { 3 } else { 5 };
             if seed % 12 < 8 {
                 (0, seed % 4)
+            } else if seed % 12 == 11 {
+                (0, 5)
             } else {
                 (rng.pick(&[150, 220, 270]), 4)
             }

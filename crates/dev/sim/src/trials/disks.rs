@@ -123,6 +123,22 @@ impl World {
         self.require_write_within(&load, MAX_REPLACEMENT_TIME)
     }
 
+    /// The only member that reaches all others leads again after one stall of its disk.
+    pub(super) fn try_separated_followers(&mut self, roles: &Roles) -> Result<(), String> {
+        let until = self.now + MAX_REPLACEMENT_TIME + ELECTION;
+        for from in &roles.followers {
+            for to in roles.followers.iter().filter(|to| *to != from) {
+                self.cut(*from, *to, until);
+            }
+        }
+        self.hosts[roles.leader].log_until = self.now + 2 * ELECTION;
+        Meter::start(self).drive(self, &Load::light(), MAX_REPLACEMENT_TIME);
+        if self.leader() != Some(roles.leader) {
+            return Err("a handover has left a voter without a leader".to_owned());
+        }
+        Ok(())
+    }
+
     /// The leader stays, because its vote would take longer than any successor waits.
     pub(super) fn try_slow_minimal_quorum(&mut self, roles: &Roles) -> Result<(), String> {
         self.hold_down(roles.split_quorum().1);

@@ -239,7 +239,7 @@ fn one_failing_member_fails_no_call_and_loses_no_lease() {
 
 #[test]
 fn leader_that_needs_a_stalled_disk_is_replaced_only_if_the_others_form_a_quorum() {
-    pass(Action::TryMinimalQuorum, 11);
+    pass(Action::TryMinimalQuorum, 12);
 }
 
 #[test]

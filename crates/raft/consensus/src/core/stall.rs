@@ -8,10 +8,12 @@
 //! doing better, so that it does not fire when all of them are slow.
 
 mod cut_off;
+mod reclaim;
 mod silence;
 mod stuck;
 mod yielding;
 
+use api::raftpb::{Message, MessageType};
 use raft::eraftpb;
 
 pub use self::stuck::ApplySurvey;
@@ -23,6 +25,7 @@ use super::Core;
 pub(super) struct Stall {
     own: stuck::State,
     leader: yielding::State,
+    reclaim: reclaim::State,
     silence: silence::State,
     pre_vote: cut_off::PreVote,
 }
@@ -47,6 +50,8 @@ impl Core {
     /// Applies all rules. Called on every tick.
     pub(super) fn check_stalls(&mut self) {
         self.update_stuck();
+        self.report_if_stranded();
+        self.review_handover();
         self.yield_if_stalled();
         self.update_silence();
     }
@@ -56,6 +61,7 @@ impl Core {
         if message.term >= self.node.raft.term {
             self.stall.own.received(message, self.ticks);
             self.stall.leader.received(message, vote, self.ticks);
+            self.observe_stranded(message);
             if message.get_msg_type() == eraftpb::MessageType::MsgRequestPreVote {
                 self.stall.pre_vote = cut_off::PreVote {
                     from: message.from,
@@ -63,6 +69,19 @@ impl Core {
                     received_at: self.ticks,
                 };
             }
+        }
+    }
+
+    /// Names a member that needs the leader's attention in an outgoing heartbeat response: this one
+    /// if its apply has stalled, or else one that is [campaigning](cut_off).
+    pub(super) fn report_to_leader(&self, message: &mut Message) {
+        if message.r#type() != MessageType::MsgHeartbeatResp {
+            return;
+        }
+        if self.apply_stall_ticks() >= self.timeouts(1) {
+            message.vote = self.config.id;
+        } else if let Some(id) = self.pre_candidate(message.term) {
+            message.vote = id;
         }
     }
 

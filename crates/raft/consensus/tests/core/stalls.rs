@@ -221,6 +221,106 @@ fn only_an_unheard_voter_counts_as_cut_off() {
     }
 }
 
+/// Returns the two ends of a message's link, the lower ID first.
+fn link(message: &Message) -> (u64, u64) {
+    (message.from.min(message.to), message.from.max(message.to))
+}
+
+#[test]
+fn recovered_leader_reclaims_leadership_if_its_successor_does_not_reach_a_voter() {
+    for count in 3..=5 {
+        for ticks in [11, 15, 19, 25, 40, 200] {
+            let mut group = Group::new(count);
+            group.loses = |it| link(it) == (2, 3);
+            write_slowly(&mut group, &[1], ticks);
+            group.run(6 * TIMEOUT);
+            let leader = group.leader().0;
+            assert!(
+                ![0, 2, 3].contains(&leader),
+                "{count} voters, {ticks} ticks"
+            );
+            assert_calm(&mut group, 20);
+        }
+    }
+}
+
+#[test]
+fn stuck_voter_undoes_a_handover_only_if_entries_do_not_reach_it() {
+    for (fault, leader) in [("link", (1, 5)), ("wal", (2, 4)), ("apply", (2, 4))] {
+        let mut group = Group::new(3);
+        write_slowly(&mut group, &[1], 15);
+        if fault == "link" {
+            group.loses = |it| link(it) == (2, 3) && has_entries(it);
+        }
+        let voter = group.member(3);
+        (voter.wal_hangs, voter.apply_hangs) = (fault == "wal", fault == "apply");
+        group.write(3);
+        group.run(10 * TIMEOUT);
+        assert_eq!(group.leader(), leader, "{fault}");
+    }
+}
+
+#[test]
+fn next_handover_avoids_the_successors_that_did_not_reach_a_voter() {
+    let mut group = Group::new(5);
+    group.loses = |it| link(it) == (2, 3);
+    for leader in [(1, 5), (1, 7), (4, 8)] {
+        write_slowly(&mut group, &[1], 15);
+        group.run(20 * TIMEOUT);
+        assert_eq!(group.leader(), leader);
+    }
+}
+
+#[test]
+fn former_leader_that_stays_slow_does_not_reclaim_leadership() {
+    for ticks in [11, 15, 100] {
+        let mut group = Group::new(5);
+        group.loses = |it| link(it) == (2, 3);
+        (0..20).for_each(|_| write_slowly(&mut group, &[1], ticks));
+        assert_eq!(group.leader(), (2, 4), "{ticks} ticks");
+    }
+}
+
+#[test]
+fn leadership_settles_if_no_member_reaches_all_others() {
+    let mut group = Group::new(5);
+    group.loses = |it| matches!(link(it), (1 | 4, 5) | (2, 3));
+    group.run(3 * TIMEOUT);
+    write_slowly(&mut group, &[1], 15);
+    group.run(100 * TIMEOUT);
+    assert_eq!(group.leader(), (1, 5));
+}
+
+#[test]
+fn link_that_breaks_long_after_a_handover_does_not_undo_it() {
+    let mut group = Group::new(3);
+    write_slowly(&mut group, &[1], 15);
+    group.run(8 * TIMEOUT);
+    group.loses = |it| link(it) == (2, 3);
+    group.run(20 * TIMEOUT);
+    assert_eq!(group.leader(), (2, 4));
+}
+
+#[test]
+fn follower_whose_apply_hangs_is_the_successor_only_as_a_last_resort() {
+    for (last_hung, timeouts, leader) in [(2, 2, (3, 4)), (3, 10, (1, 3)), (3, 13, (2, 4))] {
+        let mut group = Group::new(3);
+        (2..=last_hung).for_each(|id| group.member(id).apply_hangs = true);
+        group.write(1);
+        group.run(2);
+        write_slowly(&mut group, &[1], timeouts * TIMEOUT);
+        assert_eq!(group.leader(), leader);
+    }
+}
+
+#[test]
+fn hung_leader_tries_another_successor_after_a_failed_transfer() {
+    let mut group = Group::new(5);
+    group.loses = |it| it.to == 2 && it.r#type() == MessageType::MsgTimeoutNow;
+    write_slowly(&mut group, &[1], 7 * TIMEOUT);
+    assert_eq!(group.leader(), (3, 4));
+}
+
 #[test]
 fn leader_whose_apply_hangs_yields_to_a_member_that_applies() {
     for (hung, timeouts) in [(1, 5), (2, 13)] {

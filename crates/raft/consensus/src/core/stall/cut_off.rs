@@ -6,12 +6,10 @@
 //! A cut-off voter keeps asking the followers that it reaches for pre-votes. They name it in the
 //! `vote` field of their heartbeat responses, which etcd neither sets nor reads in peer messages.
 
-use api::raftpb::{Message, MessageType};
-
 use crate::Core;
 
 /// How long a pre-vote request is reported, in election timeouts. Its sender repeats it by then.
-const REPORT_TIMEOUTS: u64 = 2;
+pub(super) const REPORT_TIMEOUTS: u64 = 2;
 
 /// The last pre-vote request that this member has received.
 #[derive(Debug, Default)]
@@ -22,15 +20,11 @@ pub(super) struct PreVote {
 }
 
 impl Core {
-    /// Names the member that is campaigning, if any, in an outgoing heartbeat response.
-    pub(in crate::core) fn report_pre_candidate(&self, message: &mut Message) {
+    /// Returns the member that is campaigning to end `term`, if any.
+    pub(super) fn pre_candidate(&self, term: u64) -> Option<u64> {
         let request = &self.stall.pre_vote;
+        let is_recent = self.ticks - request.received_at <= self.timeouts(REPORT_TIMEOUTS);
         // A member that is in a later term would not vote in the next one.
-        if request.term == message.term + 1
-            && message.r#type() == MessageType::MsgHeartbeatResp
-            && self.ticks - request.received_at <= self.timeouts(REPORT_TIMEOUTS)
-        {
-            message.vote = request.from;
-        }
+        (is_recent && request.term == term + 1).then_some(request.from)
     }
 }

@@ -167,6 +167,21 @@ impl Core {
         self.is_quorum(self.voters_applying_for(1).count())
     }
 
+    /// Returns whether this member is stuck although it has stored and applied all that has arrived.
+    pub(super) fn is_starved(&self) -> bool {
+        self.is_stuck() && self.unpersisted.is_empty() && self.stall.own.apply.index.is_none()
+    }
+
+    /// Returns whether this member follows a leader, has stored what is committed, and applies it.
+    pub(super) fn keeps_up(&self) -> bool {
+        let (raft, own) = (&self.node.raft, &self.stall.own);
+        raft.state == StateRole::Follower
+            && raft.leader_id != raft::INVALID_ID
+            && raft.commit_to_current_term()
+            && own.log.index.is_none()
+            && own.apply.ticks == 0
+    }
+
     pub(super) fn apply_stall_ticks(&self) -> u64 {
         self.stall.own.apply.ticks
     }

@@ -63,6 +63,8 @@ struct Link {
     broken_at: u64,
     /// The member that the voter [reports](super::cut_off) as campaigning, or 0.
     pre_candidate: u64,
+    /// Whether the voter reports that its apply has stalled. An etcd member never does.
+    has_stalled_apply: bool,
 }
 
 #[derive(Debug, Default)]
@@ -84,7 +86,8 @@ impl State {
         {
             link.heard_at = Some(now);
             if kind == Type::MsgHeartbeatResponse {
-                link.pre_candidate = vote;
+                link.has_stalled_apply = vote == message.from;
+                link.pre_candidate = if link.has_stalled_apply { 0 } else { vote };
             } else if !message.reject {
                 link.breaks = 0;
             }
@@ -145,6 +148,7 @@ impl Core {
             "the log does not become durable; handing leadership on"
         );
         self.back_off();
+        self.watch_handover(to);
         self.transfer_leader(to);
     }
 
@@ -301,7 +305,10 @@ impl Core {
         if self.is_quorum(1 + working.count()) {
             return None;
         }
-        self.successor(|_, _| true)
+        // Only a voter with the longest log is sure to win without this member's entries.
+        self.responsive_progress()
+            .min_by_key(|(id, it)| (Reverse(it.matched), self.handicap(*id), self.distance(*id)))
+            .map(|(id, _)| id)
     }
 
     /// Returns the other voters that have responded within an election timeout.
@@ -320,19 +327,32 @@ impl Core {
 
     /// Returns the best of `voters` that receives appends and has the entry that is due here.
     fn transferee_among(&self, voters: &[u64]) -> Option<u64> {
-        self.successor(|id, it| {
-            voters.contains(&id)
-                && it.state == ProgressState::Replicate
-                && it.matched > self.window.applied()
-        })
+        // A leader that does not apply renews no lease, but it can still replicate.
+        let is_last_resort = self.stall.leader.wal.ticks >= self.timeouts(DECISIVE_LEAD_TIMEOUTS);
+        self.responsive_progress()
+            .filter(|(id, it)| {
+                voters.contains(id)
+                    && it.state == ProgressState::Replicate
+                    && it.matched > self.window.applied()
+                    && (is_last_resort || !self.has_stalled_apply(*id))
+            })
+            .min_by_key(|(id, it)| (self.handicap(*id), Reverse(it.matched), self.distance(*id)))
+            .map(|(id, _)| id)
     }
 
-    /// Returns the responsive, eligible voter with the longest log.
-    fn successor(&self, is_eligible: impl Fn(u64, &Progress) -> bool) -> Option<u64> {
-        // Ties go to the next higher ID, so that a series of transfers reaches every voter.
-        self.responsive_progress()
-            .filter(|(id, it)| is_eligible(*id, it))
-            .max_by_key(|(id, it)| (it.matched, Reverse(id.wrapping_sub(self.config.id))))
-            .map(|(id, _)| id)
+    fn has_stalled_apply(&self, id: u64) -> bool {
+        let link = self.stall.leader.links.get(&id);
+        link.is_some_and(|it| it.has_stalled_apply)
+    }
+
+    /// Orders successors: those that apply come first, and those that have failed take turns.
+    fn handicap(&self, id: u64) -> (bool, Option<u64>) {
+        let failed_at = self.stall.reclaim.failed_at.get(&id);
+        (self.has_stalled_apply(id), failed_at.copied())
+    }
+
+    /// Breaks ties in favor of the next higher ID, so that a series of transfers reaches every voter.
+    fn distance(&self, id: u64) -> u64 {
+        id.wrapping_sub(self.config.id)
     }
 }
