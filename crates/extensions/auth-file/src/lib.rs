@@ -3,6 +3,9 @@
 //! [`AuthFile::plan`] turns the difference between a file and a cluster's [`Accounts`] into ordinary
 //! auth requests. The server and `etcdctl` send them; this crate calls no cluster.
 
+mod access;
+mod graph;
+mod order;
 mod parse;
 mod plan;
 mod print;
@@ -12,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::authpb::{Permission, permission::Type};
 use bytes::Bytes;
 
+pub use order::order;
 pub use parse::{AuthFile, Error};
 pub use plan::Change;
 

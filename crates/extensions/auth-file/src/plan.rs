@@ -9,7 +9,7 @@ use bytes::Bytes;
 use go_compat::quote;
 
 use crate::print::permission;
-use crate::{Accounts, AuthFile, Error, Login, ROOT, User, access_by_range};
+use crate::{Accounts, AuthFile, Error, Login, ROOT, access_by_range};
 
 /// One request of a plan.
 pub struct Change {
@@ -25,8 +25,8 @@ pub struct Change {
 struct Plan(Vec<Change>);
 
 impl AuthFile {
-    /// Returns the changes that turn `current` into this file. Pruning comes last where that is safe, so
-    /// that a client whose permission moves to another role keeps its access. It never locks root out.
+    /// Returns the changes that turn `current` into this file. They never lock root out. If the
+    /// cluster serves clients, pass them through [`order`](crate::order()).
     pub fn plan(&self, current: &Accounts) -> Result<Vec<Change>, Error> {
         let (wanted, mut plan) = (&self.accounts, Plan::default());
         for (name, permissions) in &wanted.roles {
@@ -41,7 +41,11 @@ impl AuthFile {
             let old = current.users.get(name);
             plan.set_login(name, &user.login, old.map(|old| &old.login))
                 .map_err(|problem| self.user_error(name, problem))?;
-            plan.set_roles(name, user, old);
+            plan.set_roles(
+                name,
+                &user.roles,
+                old.map_or(&BTreeSet::new(), |old| &old.roles),
+            );
         }
         for name in current.users.keys() {
             if name != ROOT && !wanted.users.contains_key(name) {
@@ -57,36 +61,19 @@ impl AuthFile {
                     .is_pruning = true;
             }
         }
-        plan.order(current);
         Ok(plan.0)
     }
 }
 
-impl Plan {
-    /// Moves pruning to the end, or to the start if a grant would otherwise give a user access that
-    /// neither state has. A watch would keep that access.
-    fn order(&mut self, current: &Accounts) {
-        let (mut widened, mut joined) = (BTreeSet::new(), BTreeSet::new());
-        for change in &self.0 {
-            match &change.op {
-                AuthOp::RoleGrantPermission(it) => widened.insert(it.name.clone()),
-                AuthOp::UserGrantRole(it) => joined.insert(it.role.clone()),
-                _ => continue,
-            };
-        }
-        // The root role has all access already, and the caller needs it until the end.
-        let is_urgent = |op: &AuthOp| match op {
-            AuthOp::UserRevokeRole(it) => it.role != ROOT && widened.contains(&it.role),
-            AuthOp::UserDelete(it) => (current.users.get(&it.name)).is_some_and(|user| {
-                !user.roles.contains(ROOT) && !user.roles.is_disjoint(&widened)
-            }),
-            AuthOp::RoleRevokePermission(it) => joined.contains(&it.role),
-            _ => false,
-        };
-        self.0
-            .sort_by_key(|it| (!(it.is_pruning && is_urgent(&it.op)), it.is_pruning));
-    }
+/// Returns the changes that take roles from a user, and grant them again.
+pub(crate) fn leave_and_rejoin(name: &str, roles: &BTreeSet<String>) -> Vec<Change> {
+    let (mut plan, none) = (Plan::default(), BTreeSet::new());
+    plan.set_roles(name, &none, roles);
+    plan.set_roles(name, roles, &none);
+    plan.0
+}
 
+impl Plan {
     fn push(&mut self, op: AuthOp, description: String) -> &mut Change {
         let (at, is_pruning) = (self.0.len(), false);
         self.0.push(Change {
@@ -185,15 +172,14 @@ impl Plan {
         self.push(op, format!("add user {}", quote(name)));
     }
 
-    fn set_roles(&mut self, name: &str, wanted: &User, old: Option<&User>) {
-        let old = old.map(|old| old.roles.clone()).unwrap_or_default();
-        for role in wanted.roles.difference(&old).cloned() {
+    fn set_roles(&mut self, name: &str, wanted: &BTreeSet<String>, old: &BTreeSet<String>) {
+        for role in wanted.difference(old).cloned() {
             let description = format!("grant role {} to user {}", quote(&role), quote(name));
             let user = name.to_owned();
             let op = AuthOp::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role });
             self.push(op, description);
         }
-        for role in old.difference(&wanted.roles).cloned() {
+        for role in old.difference(wanted).cloned() {
             let description = format!("revoke role {} from user {}", quote(&role), quote(name));
             let name = name.to_owned();
             let op = AuthOp::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role });
@@ -201,28 +187,5 @@ impl Plan {
                 self.push(op, description).is_pruning = true;
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn user_leaves_a_role_before_it_gains_access_and_joins_after_it_has_lost_some() {
-        let user = |roles: &[&str]| User {
-            login: Login::NoPassword,
-            roles: roles.iter().map(ToString::to_string).collect(),
-        };
-        let (mut plan, end) = (Plan::default(), Bytes::new());
-        plan.grant("app", Type::Read, &"new".into(), &end);
-        plan.set_roles("bob", &user(&["app"]), None);
-        plan.set_roles("alice", &user(&[]), Some(&user(&["app", "other"])));
-        plan.revoke("app", Type::Read, &"old".into(), &end)
-            .is_pruning = true;
-        plan.order(&Accounts::default());
-        let pruning: Vec<bool> = plan.0.iter().map(|it| it.is_pruning).collect();
-        assert_eq!(pruning, [true, true, false, false, true]);
-        assert!(plan.0[4].description.contains("other"));
     }
 }

@@ -3,12 +3,15 @@
 use std::ffi::OsStr;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use auth::AuthOp;
 use auth_file::{Accounts, AuthFile, Login, ROOT, SEEDING_USER, User};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use cli::{Command, Failure, Flag};
 use client::{Client, Config, Error};
+use futures_util::future::join_all;
 
 use crate::commands::arguments::exactly;
 use crate::{Ctl, connect, online};
@@ -38,7 +41,7 @@ pub(super) fn export_command() -> Command {
 
 async fn export(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "auth export command does not accept any arguments")?;
-    let client = connect(ctl).await?;
+    let client = connect(ctl.config().await?, ctl.timeout()).await?;
     let mut accounts = read_accounts(&client).await.map_err(Failure::error)?;
     accounts.users.remove(SEEDING_USER);
     for (name, user) in &mut accounts.users {
@@ -54,7 +57,8 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [_] = exactly(ctl, "auth apply command requires a file as its argument")?;
     let path = OsStr::from_bytes(&ctl.call.args[0]);
     let file = AuthFile::read(path.as_ref()).map_err(Failure::error)?;
-    let client = connect(ctl).await?;
+    let mut config = ctl.config().await?;
+    let mut client = connect(config.clone(), ctl.timeout()).await?;
     let mut current = read_accounts(&client).await.map_err(Failure::error)?;
     for (name, user) in &mut current.users {
         user.login = match file.accounts.users.get(name).map(|user| &user.login) {
@@ -64,10 +68,13 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         };
     }
     let plan = file.plan(&current).map_err(Failure::error)?.into_iter();
-    let (mut changes, skipped): (Vec<_>, Vec<_>) =
+    let (changes, skipped): (Vec<_>, Vec<_>) =
         plan.partition(|change| !change.is_pruning || ctl.flag(&PRUNE));
-    let caller = ctl.config().await?.user;
-    changes.sort_by_key(|change| locked_out(&change.op).map(|user| user == caller));
+    let changes = auth_file::order(changes, &current, &caller(&config).unwrap_or_default());
+    let lacks_password = |op: &AuthOp| matches!(op, AuthOp::UserAdd(it) if it.password.is_empty());
+    if changes.iter().any(|change| lacks_password(&change.op)) {
+        require_no_password_support(&client).await?;
+    }
     // Releases before 3.5 cannot report the status.
     let status = client.auth_status(pb::AuthStatusRequest {}).await;
     let is_unchecked = |user: &User| user.login == Login::Unknown;
@@ -80,7 +87,17 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         writeln!(ctl.call.err, "{warning}")?;
     }
     let (count, is_dry_run) = (changes.len(), ctl.flag(&DRY_RUN));
+    let mut own_new_password = None;
     for change in changes {
+        if !is_dry_run && let Some(password) = own_new_password.take() {
+            config.password = password;
+            client = connect(config.clone(), ctl.timeout()).await?;
+        }
+        if let AuthOp::UserChangePassword(it) = &change.op
+            && it.name == config.user
+        {
+            own_new_password = Some(it.password.clone());
+        }
         if !is_dry_run && let Err(error) = send(&client, change.op).await {
             let message = format!("failed to {}: {error}", change.description);
             return Err(Failure::error(message));
@@ -99,10 +116,9 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 }
 
 /// Returns a client with a timeout for each call. It logs nothing, because logins are expected to fail.
-async fn connect(ctl: &mut Ctl<'_>) -> Result<Client, Failure> {
-    let mut config = ctl.config().await?;
+async fn connect(mut config: Config, timeout: Duration) -> Result<Client, Failure> {
     config.observer = Config::new(&config.endpoints).observer;
-    Ok(connect::client(config).await?.with_timeout(ctl.timeout()))
+    Ok(connect::client(config).await?.with_timeout(timeout))
 }
 
 async fn read_accounts(client: &Client) -> Result<Accounts, Error> {
@@ -137,14 +153,43 @@ async fn try_login(client: &Client, name: &str, password: &str) -> Result<Login,
     }
 }
 
-/// Returns the user that could not make further changes after this one.
-fn locked_out(op: &AuthOp) -> Option<&str> {
-    match op {
-        AuthOp::UserChangePassword(request) => Some(&request.name),
-        AuthOp::UserDelete(request) => Some(&request.name),
-        AuthOp::UserRevokeRole(request) if request.role == ROOT => Some(&request.name),
-        _ => None,
+/// Returns the user that the cluster sees in this client, if the client can tell.
+fn caller(config: &Config) -> Option<String> {
+    if !config.token.is_empty() {
+        let claims = BASE64_URL_SAFE_NO_PAD.decode(config.token.split('.').nth(1)?);
+        let claims: serde_json::Value = serde_json::from_slice(&claims.ok()?).ok()?;
+        claims["username"].as_str().map(str::to_owned)
+    } else if config.password.is_empty() {
+        tls::common_name(&config.tls.as_ref()?.cert_file).ok()
+    } else {
+        Some(config.user.clone())
     }
+}
+
+/// Fails if an endpoint would ignore `no-password`, and so create a user with an empty password.
+async fn require_no_password_support(client: &Client) -> Result<(), Failure> {
+    let endpoints = client.endpoints();
+    let calls = endpoints
+        .iter()
+        .map(|endpoint| async move { client.at(endpoint)?.status(pb::StatusRequest {}).await });
+    let statuses: Vec<Result<_, Error>> = join_all(calls).await;
+    // A member that is down must not block the command.
+    if let Some(Err(error)) = statuses.iter().min_by_key(|status| status.is_err()) {
+        return Err(Failure::error(format!(
+            "failed to check the server version: {error}"
+        )));
+    }
+    for pb::StatusResponse { version, .. } in statuses.iter().flatten() {
+        if ["3.0.", "3.1.", "3.2.", "3.3."]
+            .iter()
+            .any(|old| version.starts_with(old))
+        {
+            return Err(Failure::error(format!(
+                "no-password needs etcd 3.4 or later; version {version:?} would accept an empty password"
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn send(client: &Client, op: AuthOp) -> Result<(), Error> {

@@ -67,6 +67,53 @@ fn apply_writes_only_differences_and_removes_only_on_request() {
     );
 }
 
+#[test]
+fn caller_can_change_its_password_and_give_up_the_root_role() {
+    let with_ann = |fields: &str| {
+        Files::new(format!(
+            "users: [{{name: root, password-file: secret, roles: [root]}}, {{name: ann, {fields}}}]"
+        ))
+    };
+    let server = start(
+        own::etcd(),
+        &with_ann("password-file: secret, roles: [root]"),
+    );
+    let new = with_ann("password-file: other");
+    run(
+        &server,
+        &["--user=ann:secret", "auth", "apply", "--prune", &new.path()],
+    )
+    .ok();
+    assert_eq!(apply(&server, &new, &["--prune"]), "No changes\n");
+}
+
+#[test]
+fn old_password_ends_between_the_old_and_the_new_access() {
+    let files = Files::with_user("ann");
+    let server = start(own::etcd(), &files);
+    let old = std::fs::read_to_string(files.path()).unwrap();
+    let new = Files::new(old.replace("other", "secret").replace("ann/", "new/"));
+    let output = apply(&server, &new, &["--prune"]);
+    let verbs: Vec<_> = output
+        .lines()
+        .filter_map(|it| it.split(' ').next())
+        .collect();
+    assert_eq!(verbs, ["revoke", "change", "grant", "Changes"]);
+}
+
+#[test]
+fn no_password_is_rejected_where_it_would_be_an_empty_password() {
+    let server = Server::builder(need!(interop::etcd(Version::V33)))
+        .start()
+        .unwrap();
+    let files = Files::new("users: [{name: ann, no-password: true}]");
+    assert_fails(
+        &run(&server, &["auth", "apply", &files.path()]),
+        "needs etcd 3.4",
+    );
+    assert_eq!(run(&server, &["user", "list"]).ok(), "");
+}
+
 /// Every kind of range, and names that need quoting, as `auth export` prints them.
 const EXPORTED: &str = r#"users:
   - name: "a: \"b\" #\n\x1b\u2028é"
