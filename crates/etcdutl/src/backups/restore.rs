@@ -54,6 +54,10 @@ impl Drop for PartialFile<'_> {
     }
 }
 
+fn bump_past(highest: i64, restored: &Restored) -> u64 {
+    BUMP_MARGIN + (highest - restored.revision).max(0) as u64
+}
+
 /// Fails if a rename to `path` would replace a special file, or the database of a running member.
 fn check_replaceable(path: &Path) -> Result<(), Error> {
     let is_locked = |file: Arc<dyn File>| {
@@ -103,7 +107,15 @@ impl Backups<'_> {
             fs: fs.as_ref(),
             path: Some(part.clone()),
         };
-        let outcome = self.write_database(at, moment, leases, &file, &part, Bump::Automatic)?;
+        let mut outcome = self.write_database(at, moment, leases, &file, &part, Bump::By(0))?;
+        // The bump of a snapshot is only advice, so it must not depend on reading other histories.
+        let highest = History::highest_revision(self.reader.store.as_ref());
+        self.interrupt.check()?;
+        let highest = highest.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to list the other histories; the advised --bump-revision may be too low");
+            super::ends(&self.histories[at]).1.revision
+        });
+        outcome.bump = bump_past(highest, &outcome.restored);
         let digest = self.hash(file.as_ref(), &part, outcome.restored.bytes)?;
         let written = file.write_all_at(&digest, outcome.restored.bytes);
         written
@@ -188,8 +200,12 @@ impl Backups<'_> {
         let bump = match bump {
             Bump::By(bump) => bump,
             Bump::Automatic => {
-                let highest = History::highest_revision(self.reader.store.as_ref())?;
-                BUMP_MARGIN + (highest - restored.revision).max(0) as u64
+                let highest = History::highest_revision(self.reader.store.as_ref());
+                self.interrupt.check()?;
+                let problem = "without --bump-revision, the revisions of all histories are needed";
+                let highest =
+                    highest.map_err(|error| Error::Other(format!("{problem}: {error}")))?;
+                bump_past(highest, &restored)
             }
         };
         Ok(Outcome {

@@ -37,6 +37,23 @@ fn readers_follow_linked_directories_and_reject_broken_links() {
 }
 
 #[test]
+fn broken_link_of_another_history_blocks_only_the_automatic_bump() {
+    let backup = Backup::directory();
+    let server = backup.member().start().unwrap();
+    assert_next_write_is_restorable(&backup, &server);
+    let manifest = backup.files("/manifests/").remove(0);
+    let history = manifest.ancestors().nth(3).unwrap();
+    symlink("gone", history.with_file_name("0123456789abcdef")).unwrap();
+    let chosen = format!("--history={}", history.file_name().unwrap().display());
+    let snapshot = backup.run("restore", &[&chosen, "--output=restored.db"]);
+    assert!(snapshot.err().contains("may be too low"));
+    snapshot.ok();
+    let flags = [chosen.as_str(), "--data-dir=restored", "--bump-revision=9"];
+    backup.fails("restore", &flags[..2], "without --bump-revision");
+    backup.run("restore", &flags).ok();
+}
+
+#[test]
 fn backup_now_replaces_a_chain_with_a_truncated_manifest() {
     let backup = Backup::directory();
     // With this interval, no sample finds the damage first.
