@@ -123,7 +123,15 @@ impl Recovery {
             let restore = self.restore_command(home, first);
             steps.push(step(text, aside.into_iter().chain([restore])));
         }
-        let text = format!("Start {name}, {usual}.");
+        // The files do not show whether the WAL is lost, or `--wal-dir` was forgotten.
+        let text = if home.lacks_wal && home.wal_dir.is_none() {
+            format!(
+                "Start {name}, {usual} except --wal-dir. If such a WAL still exists, it may hold newer writes: \
+                 put the old data back instead, and run recover again with --wal-dir."
+            )
+        } else {
+            format!("Start {name}, {usual}.")
+        };
         steps.push(step(text, [start(home, first)]));
         steps
     }
