@@ -29,7 +29,7 @@ const OUTPUT: Flag<String> =
     Flag::text("output", "", "Path of the snapshot file to write").short('o');
 const DROP_LEASES: Flag<bool> = Flag::switch(
     "drop-leases",
-    "Delete all leases and their keys, which would otherwise live for a whole TTL again",
+    "Delete all leases and their keys, which would otherwise live for up to a whole TTL again",
 );
 const ALLOW_OTHER_FILES: Flag<bool> = Flag::switch(
     "allow-other-files",

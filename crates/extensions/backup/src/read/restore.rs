@@ -23,7 +23,7 @@ use crate::{Error, Id};
 /// database keeps some compacted records, and the server removes them when it starts.
 const MAX_TRACKED_KEYS: usize = 1_800_000;
 
-/// What a restore does with leases. Each restored lease starts with its full TTL again.
+/// What a restore does with leases. Each restored lease starts with its full or checkpointed TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leases {
     /// Restores them.
