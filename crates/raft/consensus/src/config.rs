@@ -136,8 +136,8 @@ pub struct Start {
     /// The member may be rolled back to an old copy of its files, or of its whole machine. A leader
     /// that counts on entries which it lacks then starts the recovery of an incomplete log.
     pub may_be_old_copy: bool,
-    /// The members that this start removes by force. It discards entries on purpose, so their
-    /// heartbeats reveal no loss.
+    /// The members that this start removes by force. Their messages are dropped even before the
+    /// removals are applied, because their log has other entries in place of those removals.
     pub forced_out: Vec<u64>,
 }
 

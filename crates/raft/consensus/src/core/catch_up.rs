@@ -113,7 +113,7 @@ impl Core {
 
     /// Starts the recovery, because a heartbeat of `leader` has revealed that the log is an old copy.
     pub(super) fn on_lost_entries(&mut self, leader: u64) {
-        if !self.may_be_old_copy || self.catch_up.is_some() || self.forced_out.contains(&leader) {
+        if !self.may_be_old_copy || self.catch_up.is_some() {
             return;
         }
         let (voters, own) = (self.conf_state().voters, self.config.id);

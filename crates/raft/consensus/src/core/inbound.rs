@@ -15,6 +15,10 @@ impl Core {
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
         let vote = message.vote;
         let message = translate::message_in(message, self.config.id)?;
+        // A forwarded proposal can return with this member as its sender.
+        if message.from != self.config.id && self.forced_out.contains(&message.from) {
+            return Ok(());
+        }
         if message.from == self.unreachable_leader {
             self.unreachable_leader = 0;
         }

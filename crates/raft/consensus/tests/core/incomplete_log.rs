@@ -98,6 +98,13 @@ fn a_heartbeat_beyond_the_log_stops_the_voting_also_after_an_earlier_recovery() 
 }
 
 #[test]
+fn a_forced_member_does_not_follow_its_old_leader_while_it_replays() {
+    let mut core = watchful(&[1, 2, 3], &[1, 2, 3]);
+    core.step(message(MessageType::MsgHeartbeat, 2, 2)).unwrap();
+    assert!(settle(&mut core).messages.is_empty());
+}
+
+#[test]
 fn a_heartbeat_commits_no_entries_that_its_leader_may_have_replaced() {
     for (log_term, is_lost, committed) in [(2, false, 12), (3, true, 10)] {
         let mut core = watchful(&[1, 2, 3], &[]);
