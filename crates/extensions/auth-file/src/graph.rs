@@ -99,10 +99,10 @@ impl<'a> Graph<'a> {
         match &changes[at].op {
             AuthOp::UserChangePassword(it) => self.user(&it.name).rotation = Some(at),
             AuthOp::UserGrantRole(it) => {
-                begin(&mut self.user(&it.user).roles, it.role.as_str(), at, steps)
+                begin(&mut self.user(&it.user).roles, it.role.as_str(), at, steps);
             }
             AuthOp::UserRevokeRole(it) => {
-                end(&mut self.user(&it.name).roles, &it.role.as_str(), at, steps)
+                end(&mut self.user(&it.name).roles, &it.role.as_str(), at, steps);
             }
             AuthOp::UserDelete(it) => {
                 steps[at].removes = true;

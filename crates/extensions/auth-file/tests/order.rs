@@ -38,7 +38,10 @@ impl Store {
         for role in ROLES {
             if rng.chance(percent) {
                 let permissions = RANGES.iter().filter_map(|&(key, end, _)| {
-                    rng.chance(25).then(|| Permission {
+                    if !rng.chance(25) {
+                        return None;
+                    }
+                    Some(Permission {
                         perm_type: rng.pick(&[0, 1, 2, 2, 2]),
                         key: key.into(),
                         range_end: end.into(),
