@@ -15,7 +15,7 @@ const MIN_SLOW_BLOCKED_TIME: Duration = Duration::from_millis(250);
 /// How fast a client receives its responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkSpeed {
-    /// Too little was sent to tell.
+    /// Too little was sent for an estimate.
     Unknown,
     /// Less than 1 MiB per second.
     Slow,

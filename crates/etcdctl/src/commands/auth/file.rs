@@ -153,7 +153,7 @@ async fn try_login(client: &Client, name: &str, password: &str) -> Result<Login,
     }
 }
 
-/// Returns the user that the cluster sees in this client, if the client can tell.
+/// Returns the user that the cluster sees in this client, if that is known.
 fn caller(config: &Config) -> Option<String> {
     if !config.token.is_empty() {
         let claims = BASE64_URL_SAFE_NO_PAD.decode(config.token.split('.').nth(1)?);

@@ -357,7 +357,7 @@ fn a_joiner_serves_no_clients_until_it_is_promoted_even_after_a_wipe() {
     log_line(&second, &["published local member"]);
     log_line(&second, &["serving peer traffic"]);
     assert_alive_and_unready(&second);
-    // Only its ID tells it from a standby now.
+    // Only its ID distinguishes it from a standby now.
     wipe(&mut second);
     second.respawn();
     first.add_arg("--auto-join");
