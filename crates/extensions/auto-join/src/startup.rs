@@ -164,7 +164,7 @@ impl Startup {
         self.env.announcement.set(Status::Starting { cluster_id });
         if let Some((id, cluster_id)) = ids.filter(|_| self.force == Force::Armed) {
             self.check_stored_owner(id)?;
-            if self.obeys_force(id, cluster_id).await? {
+            if self.obeys_force(id, cluster_id).await {
                 return Ok(true);
             }
         }

@@ -1,6 +1,6 @@
 //! The part of a start that asks the peers whether to obey `--force-new-cluster`.
 
-use bootstrap::{Marker, StartError};
+use bootstrap::Marker;
 use futures_util::future::join_all;
 use membership::{InitialCluster, Member, Membership};
 
@@ -13,24 +13,9 @@ use crate::record::{Record, Stage};
 /// For how many election timeouts a member keeps asking peers that may be restarting along with it.
 const GRACE_ELECTIONS: u32 = 3;
 
-/// Returns the error for a spent flag at a new address. Forcing would split a member that has moved
-/// from its cluster, and ignoring the flag would let a copy into that cluster.
-fn moved_or_copied(stored: &Member) -> StartError {
-    StartError::Failed(format!(
-        "--force-new-cluster was already used, and the data directory is that of the member at {}; \
-         if that member has moved here, remove --force-new-cluster; to make a separate cluster from \
-         a copy, start once with --force-new-cluster and without --auto-join",
-        stored.peer_urls.join(",")
-    ))
-}
-
 impl Startup {
     /// Returns whether member `id` forces a new cluster. Otherwise the flag is spent.
-    pub(super) async fn obeys_force(
-        &mut self,
-        id: u64,
-        cluster_id: u64,
-    ) -> Result<bool, StartError> {
+    pub(super) async fn obeys_force(&mut self, id: u64, cluster_id: u64) -> bool {
         let record = self.record.clone().filter(|record| record.id == id);
         let is_spent = record.as_ref().is_some_and(|it| it.is_force_spent);
         let is_removed = record.as_ref().is_some_and(|it| it.stage == Stage::Removed);
@@ -48,38 +33,33 @@ impl Startup {
             && !is_removed
             && !peers.is_empty()
             && self.runs_elsewhere(own, original).await
+            && !self.has_moved(own, &peers).await
         {
-            return if is_spent {
-                Err(moved_or_copied(original))
-            } else {
-                Ok(true)
-            };
+            return true;
         }
         if is_spent {
             self.ignore_force("the previous start had it too");
-            return Ok(false);
+            return false;
         }
         self.env.announcement.set(Status::Forcing(own));
         let reason = self.reason_not_to_force(own, &peers).await;
         let cluster_id = Some(cluster_id);
         self.env.announcement.set(Status::Starting { cluster_id });
         let Some(reason) = reason else {
-            return Ok(true);
+            return true;
         };
         self.ignore_force(reason);
         // Loading the data takes time, and after a crash the peers may be unreachable.
         // `Arrival::confirm` repeats a failed write, and reports it.
         let record = record.unwrap_or_else(|| Record::new(&self.config.name, id, Stage::Started));
         let _ = self.write_record(record);
-        Ok(false)
+        false
     }
 
     /// Returns whether this process neither advertises a peer URL of the `stored` member nor responds
     /// at one. The flags alone prove nothing, because a restart works with outdated ones.
     async fn runs_elsewhere(&self, own: Survivor, stored: &Member) -> bool {
-        let advertised = self.config.advertise_peer_urls.iter();
-        let advertised: Vec<String> = advertised.map(ToString::to_string).collect();
-        if shares_url(stored, &advertised) {
+        if self.advertises(stored) {
             return false;
         }
         self.env.announcement.set(Status::Forcing(own));
@@ -92,6 +72,23 @@ impl Startup {
         let cluster_id = Some(own.cluster_id);
         self.env.announcement.set(Status::Starting { cluster_id });
         !status.is_ok_and(|it| it == Status::Forcing(own))
+    }
+
+    /// Returns whether a peer lists this member at the advertised address, as it does after a
+    /// `member update` that the member itself has missed.
+    async fn has_moved(&self, own: Survivor, peers: &[Member]) -> bool {
+        let statuses = join_all(peers.iter().map(|peer| self.status_of(peer))).await;
+        statuses.iter().any(|status| match status {
+            Ok(Status::Running(view)) if view.cluster_id == own.cluster_id => {
+                view.member(own.id).is_some_and(|it| self.advertises(it))
+            }
+            _ => false,
+        })
+    }
+
+    fn advertises(&self, member: &Member) -> bool {
+        let urls = self.config.advertise_peer_urls.iter();
+        shares_url(member, &urls.map(ToString::to_string).collect::<Vec<_>>())
     }
 
     /// Disarms the flag, if it is set.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testkit::{Builder, Cluster, Server, own, web};
 
-use super::{Site, TIMEOUT, WAITING, eventually, form, has_key, log_line, members, retry, wipe};
+use super::{Site, WAITING, eventually, form, has_key, log_line, members, retry, wipe};
 
 const FLAG: &str = "--force-new-cluster";
 const IGNORING: &str = "ignoring --force-new-cluster";
@@ -102,9 +102,27 @@ fn a_forced_copy_at_a_new_address_never_joins_the_cluster_of_the_original() {
     servers[0].add_arg(FLAG);
     assert!(!restart_forces(&mut servers[0]));
     servers.iter().for_each(has_key);
-    let mut spent = force_copy(&mut servers[0], "second");
-    assert_eq!(spent.wait_exit(TIMEOUT).unwrap().code(), Some(1));
-    log_line(&spent, &["--force-new-cluster was already used"]);
+    let spent = force_copy(&mut servers[0], "second");
+    has_key(&spent);
+    assert_eq!(members(&spent).len(), 1);
+}
+
+#[test]
+fn a_member_that_moves_with_the_flag_left_on_stays_in_its_cluster() {
+    let mut servers = form(3, &[]);
+    servers[0].add_arg(FLAG);
+    assert!(!restart_forces(&mut servers[0]));
+    servers.iter().for_each(has_key);
+    let (_, id, _) = &members(&servers[0])[0];
+    servers[0].stop();
+
+    let mut site = Site::new(1, "http");
+    let url = format!("--peer-urls={}", site.urls[0]);
+    retry(&servers[1], &["member", "update", id, &url]);
+    let dir = format!("--data-dir={}", servers[0].data_dir().display());
+    let moved = site.spawn(0, &[FLAG, &dir]);
+    has_key(&moved);
+    assert_eq!(members(&moved).len(), 3);
 }
 
 #[test]
