@@ -77,7 +77,7 @@ clients:
     CI=true STELE_CLIENTS=1 cargo test --test e2e -- --include-ignored python_etcd3 node_etcd3 java_jetcd rust_etcd_client go_clients http_tools patroni
 
 # Fuzzes every parser of untrusted input (docs/internals/testing.md); installs cargo-fuzz when missing.
-fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway headers tokens entries config objects auth_file prefix_limits certificates tls_files backups markers":
+fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway headers tokens entries config objects auth_file prefix_limits certificates tls_files backups markers host_files":
     command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
     for target in {{targets}}; do mkdir -p fuzz/corpus/$target fuzz/seeds/$target && RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_LTO=off cargo fuzz run --features libfuzzer -O -a $target fuzz/corpus/$target fuzz/seeds/$target -- -max_total_time={{seconds}} || exit 1; done
 

@@ -8,6 +8,8 @@ mod backups;
 mod certificates;
 #[path = "../bodies/files.rs"]
 mod files;
+#[path = "../bodies/host_files.rs"]
+mod host_files;
 #[path = "../bodies/markers.rs"]
 mod markers;
 #[path = "../mutate.rs"]
@@ -37,3 +39,4 @@ survives_mutated_seeds!(certificates, 500);
 survives_mutated_seeds!(tls_files, 100);
 survives_mutated_seeds!(backups, 300);
 survives_mutated_seeds!(markers, 500);
+survives_mutated_seeds!(host_files, 500);

@@ -89,7 +89,7 @@ impl MemoryBudget {
 type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
 /// Returns the smallest of the machine's memory and the limits of this process's cgroups.
-fn memory_limit(read: ReadFile<'_>) -> Option<u64> {
+pub fn memory_limit(read: ReadFile<'_>) -> Option<u64> {
     let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let limits = cgroups.lines().filter_map(|line| cgroup_limit(line, read));
     limits.chain(machine_memory(read)).min()

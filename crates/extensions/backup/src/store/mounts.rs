@@ -33,7 +33,7 @@ pub fn require_mounted(dir: &Path) -> Result<(), Error> {
 }
 
 /// Returns the innermost mount point of `dir` other than the root, from a table in fstab format.
-fn mount_point(table: &str, dir: &Path) -> Option<PathBuf> {
+pub fn mount_point(table: &str, dir: &Path) -> Option<PathBuf> {
     let points = table.lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
         let (source, point) = (fields.next()?, fields.next()?);
