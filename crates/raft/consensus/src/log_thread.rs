@@ -77,7 +77,7 @@ impl LogThread {
             jobs.clear();
             return Ok(());
         }
-        // Reads come first, because they take far less time than a slow sync.
+        // Reads come first, because their time is bounded, and that of a sync is not.
         for job in jobs.iter() {
             if let Job::Read(read) = job {
                 let result = (read.clone(), writer.read(read));

@@ -1,11 +1,15 @@
 //! Group commit: writes a batch of jobs to the log, and syncs once.
 
 use std::mem;
+use std::time::Duration;
 
 use api::raftpb::{Entry, HardState, Snapshot};
 use tokio::sync::oneshot;
 
-use crate::{LogRead, LogStore, Persist, StoreError};
+use crate::{Clock, LogRead, LogStore, Persist, StoreError};
+
+/// How long a read may delay the writes while syncs are fast.
+const MIN_READ_SLICE: Duration = Duration::from_millis(50);
 
 /// Work for the log thread.
 #[derive(Debug)]
@@ -50,16 +54,26 @@ pub struct LogWriter {
     last_snapshot: u64,
     /// A write has failed. The disk state is unknown, so nothing more is written.
     failed: bool,
+    clock: Clock,
+    /// Duration of the last group commit's sync.
+    last_sync: Duration,
 }
 
 impl LogWriter {
     /// Creates a writer. `hard_state` and `last_snapshot` must match the contents of `store`.
-    pub fn new(store: Box<dyn LogStore>, hard_state: HardState, last_snapshot: u64) -> Self {
+    pub fn new(
+        store: Box<dyn LogStore>,
+        hard_state: HardState,
+        last_snapshot: u64,
+        clock: Clock,
+    ) -> Self {
         Self {
             store,
             hard_state,
             last_snapshot,
             failed: false,
+            clock,
+            last_sync: Duration::ZERO,
         }
     }
 
@@ -83,6 +97,13 @@ impl LogWriter {
         self.store.append(job.hard_state.as_ref(), &job.entries)
     }
 
+    fn sync(&mut self) -> Result<(), StoreError> {
+        let started = (self.clock)();
+        self.store.sync()?;
+        self.last_sync = (self.clock)().saturating_duration_since(started);
+        Ok(())
+    }
+
     /// Returns whether a write has failed.
     pub(crate) fn has_failed(&self) -> bool {
         self.failed
@@ -91,7 +112,12 @@ impl LogWriter {
     /// Reads entries back. A failed read is not fatal: a follower gets a snapshot instead, and this
     /// member can still vote.
     pub(crate) fn read(&self, read: &LogRead) -> Vec<Entry> {
-        let entries = self.store.read(read.indexes.clone(), read.max_bytes);
+        // Reads and syncs alternate, so a shorter slice would starve a follower when syncs are slow.
+        let deadline = (self.clock)() + self.last_sync.max(MIN_READ_SLICE);
+        let is_overdue = || (self.clock)() >= deadline;
+        let entries = self
+            .store
+            .read(read.indexes.clone(), read.max_bytes, &is_overdue);
         entries.unwrap_or_else(|error| {
             let index = read.indexes.start;
             tracing::error!(index, %error, "failed to read entries back from the WAL");
@@ -163,7 +189,7 @@ impl LogWriter {
             }
         }
         if sync {
-            self.store.sync()?;
+            self.sync()?;
         }
         // All jobs are durable, but not yet reported.
         failpoint::pass!(raftAfterSave, if last.is_some());
@@ -198,24 +224,36 @@ impl LogWriter {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
     use std::sync::Arc;
+    use std::time::Instant;
 
     use api::raftpb::SnapshotMetadata;
     use primitives::Mutex;
 
     use super::*;
 
-    /// A log store that records its calls in order.
+    /// A log store that records its calls in order. A sync takes 1 s, and reading an entry 10 ms.
     #[derive(Clone, Default)]
-    struct RecordingStore(Arc<Mutex<Vec<String>>>);
+    struct RecordingStore {
+        calls: Arc<Mutex<Vec<String>>>,
+        elapsed: Arc<Mutex<Duration>>,
+    }
 
     impl RecordingStore {
+        #[allow(clippy::disallowed_methods)] // only the origin of the fake clock
+        fn writer(&self, hard_state: HardState) -> LogWriter {
+            let (start, elapsed) = (Instant::now(), Arc::clone(&self.elapsed));
+            let clock = Arc::new(move || start + *elapsed.lock());
+            LogWriter::new(Box::new(self.clone()), hard_state, 0, clock)
+        }
+
         fn record(&self, what: String) {
-            self.0.lock().push(what);
+            self.calls.lock().push(what);
         }
 
         fn take(&self) -> Vec<String> {
-            mem::take(&mut *self.0.lock())
+            mem::take(&mut *self.calls.lock())
         }
     }
 
@@ -229,7 +267,20 @@ mod tests {
             Ok(())
         }
         fn sync(&mut self) -> Result<(), StoreError> {
+            *self.elapsed.lock() += Duration::from_secs(1);
             Ok(())
+        }
+        fn read(
+            &self,
+            indexes: Range<u64>,
+            _: usize,
+            is_overdue: &dyn Fn() -> bool,
+        ) -> Result<Vec<Entry>, StoreError> {
+            let entries = indexes.take_while(|_| !is_overdue()).map(|_| {
+                *self.elapsed.lock() += Duration::from_millis(10);
+                Entry::default()
+            });
+            Ok(entries.collect())
         }
         fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
             self.record(format!("snapshot {}", snapshot.metadata.index));
@@ -262,9 +313,26 @@ mod tests {
     }
 
     #[test]
+    fn slow_reads_and_slow_syncs_do_not_starve_each_other() {
+        let mut writer = RecordingStore::default().writer(state(4, 1, 9));
+        let read = LogRead {
+            member: 2,
+            indexes: 1..1000,
+            max_bytes: usize::MAX,
+        };
+        assert_eq!(writer.read(&read).len(), 5);
+        let job = Job::Persist(Persist {
+            sync: true,
+            ..Persist::default()
+        });
+        writer.write(&mut vec![job], |_| {}).unwrap();
+        assert_eq!(writer.read(&read).len(), 100);
+    }
+
+    #[test]
     fn local_snapshot_never_retracts_vote() {
         let log = RecordingStore::default();
-        let mut writer = LogWriter::new(Box::new(log.clone()), state(4, 1, 9), 0);
+        let mut writer = log.writer(state(4, 1, 9));
         let (reply, done) = oneshot::channel();
         // The snapshot is requested before the vote but written after it: persist jobs go first.
         let vote = Persist {
@@ -296,7 +364,7 @@ mod tests {
     #[test]
     fn received_database_is_kept_until_applied() {
         let log = RecordingStore::default();
-        let mut writer = LogWriter::new(Box::new(log.clone()), state(4, 0, 9), 0);
+        let mut writer = log.writer(state(4, 0, 9));
         let received = Persist {
             snapshot: Some(snapshot(20)),
             hard_state: Some(state(4, 0, 20)),

@@ -189,7 +189,12 @@ impl Node {
         let core = Core::new(config.clone(), start, config.seed)?;
         let shared = Arc::new(SharedStatus::new(&core));
         let inbox = Arc::new(Inbox::default());
-        let writer = LogWriter::new(wiring.log, core.hard_state(), last_snapshot);
+        let writer = LogWriter::new(
+            wiring.log,
+            core.hard_state(),
+            last_snapshot,
+            Arc::clone(&clock),
+        );
         let log = LogThread::new(writer, Arc::clone(&inbox), Arc::clone(&wiring.events));
         let sinks = Sinks {
             log: Arc::clone(&log),

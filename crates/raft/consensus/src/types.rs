@@ -129,7 +129,7 @@ pub struct LogRead {
     pub member: u64,
     /// The entries, all of which are durable.
     pub indexes: Range<u64>,
-    /// The read ends with the entry whose data reaches this total size.
+    /// The read ends with the entry whose data reaches this total size, or earlier on a slow disk.
     pub max_bytes: usize,
 }
 

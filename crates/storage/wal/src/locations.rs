@@ -81,7 +81,12 @@ impl Locations {
     }
 
     /// See [`crate::Wal::read`].
-    pub fn read(&self, mut wanted: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, Error> {
+    pub fn read(
+        &self,
+        mut wanted: Range<u64>,
+        max_bytes: usize,
+        is_overdue: &dyn Fn() -> bool,
+    ) -> Result<Vec<Entry>, Error> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         let first = self
             .runs
@@ -103,6 +108,9 @@ impl Locations {
                 if bytes >= max_bytes {
                     return Ok(entries);
                 }
+            }
+            if is_overdue() {
+                break;
             }
         }
         Ok(entries)

@@ -332,9 +332,15 @@ impl Wal {
     }
 
     /// Reads synced entries back, starting with the first of `indexes`. Stops once their data has
-    /// reached `max_bytes`. Returns no entries if the first one has been released.
-    pub fn read(&self, indexes: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, Error> {
-        self.locations.read(indexes, max_bytes)
+    /// reached `max_bytes`, or early if the read `is_overdue`, but never before the first entry.
+    /// Returns no entries if that one has been released.
+    pub fn read(
+        &self,
+        indexes: Range<u64>,
+        max_bytes: usize,
+        is_overdue: &dyn Fn() -> bool,
+    ) -> Result<Vec<Entry>, Error> {
+        self.locations.read(indexes, max_bytes, is_overdue)
     }
 
     /// Unlocks the segments that contain nothing after `index`, so that [`crate::purge`] can delete

@@ -26,7 +26,11 @@ fn write(wal: &mut Wal, indexes: std::ops::RangeInclusive<u64>) {
 }
 
 fn first_readable(wal: &Wal) -> u64 {
-    let is_readable = |index: &u64| !wal.read(*index..index + 1, 1).unwrap().is_empty();
+    let is_readable = |index: &u64| {
+        !wal.read(*index..index + 1, 1, &|| false)
+            .unwrap()
+            .is_empty()
+    };
     (1..=wal.last_index()).find(is_readable).unwrap()
 }
 
@@ -53,9 +57,14 @@ proptest! {
         for _ in 0..2 {
             for from in (0..log.len()).step_by(3) {
                 let first = from as u64 + 1;
-                prop_assert!(wal.read(first..u64::MAX, usize::MAX).unwrap() == log[from..]);
-                prop_assert!(wal.read(first..first + 1, usize::MAX).unwrap() == log[from..=from]);
-                prop_assert!(wal.read(first..u64::MAX, 0).unwrap() == log[from..=from]);
+                let read = |end, bytes| wal.read(first..end, bytes, &|| false).unwrap();
+                prop_assert!(read(u64::MAX, usize::MAX) == log[from..]);
+                prop_assert!(read(first + 1, usize::MAX) == log[from..=from]);
+                prop_assert!(read(u64::MAX, 0) == log[from..=from]);
+                // An empty result would cost a follower a snapshot.
+                let overdue = wal.read(first..u64::MAX, usize::MAX, &|| true).unwrap();
+                prop_assert!(!overdue.is_empty() && log[from..].starts_with(&overdue));
+                prop_assert!(overdue.iter().map(|it| it.data.len()).sum::<usize>() < 400_000);
             }
             wal.close().unwrap();
             wal = Wal::open(real(), &dir, &WalSnapshot::default(), options.clone()).unwrap().0;
@@ -70,7 +79,7 @@ fn read_ends_at_the_gap_before_a_received_snapshot() {
     write(&mut wal, 1..=3);
     wal.save_snapshot(&snapshot(1, 9)).unwrap();
     write(&mut wal, 10..=12);
-    let count = |first| wal.read(first..99, usize::MAX).unwrap().len();
+    let count = |first| wal.read(first..99, usize::MAX, &|| false).unwrap().len();
     assert_eq!([count(2), count(5), count(10), count(13)], [2, 0, 3, 0]);
 }
 
@@ -83,9 +92,9 @@ fn corrupt_entry_is_an_error_that_leaves_the_wal_usable() {
     let first = dir.join(&segment_names(&dir)[0]);
     let file = std::fs::File::options().write(true).open(first).unwrap();
     file.write_all_at(b"corrupt", 500).unwrap();
-    assert!(wal.read(1..40, usize::MAX).is_err());
+    assert!(wal.read(1..40, usize::MAX, &|| false).is_err());
     write(&mut wal, 41..=41);
-    assert_eq!(wal.read(40..42, usize::MAX).unwrap().len(), 2);
+    assert_eq!(wal.read(40..42, usize::MAX, &|| false).unwrap().len(), 2);
 }
 
 #[test]
