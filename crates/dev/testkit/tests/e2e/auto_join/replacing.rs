@@ -1,5 +1,7 @@
 //! Members that return with an empty volume, an old one, or that of another member.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
 
 use testkit::interop::{self, Version};
@@ -145,29 +147,68 @@ fn a_voter_starts_although_it_cannot_write_the_marker() {
     has_key(&servers[0]);
 }
 
+/// Requests the admission of member 5, and returns the response.
+fn request_join(admitter: &Server, name: &str, url: &str) -> String {
+    let endpoint = admitter.peer_endpoint();
+    let status = testkit::web::get(&endpoint, "/members/auto-join");
+    let status: serde_json::Value = serde_json::from_slice(&status.body).unwrap();
+    let body = serde_json::json!({
+        "cluster_id": status["cluster_id"], "id": 5, "name": name, "peer_urls": [url], "has_caught_up": false,
+    });
+    let path = "/members/auto-join/request";
+    let request = raw_http::request("POST", path, "", body.to_string().as_bytes());
+    raw_http::exchange(&endpoint, &request, raw_http::Until::End).text()
+}
+
+/// Serves the status of an empty member 5 until the tests end, and returns its peer URL.
+fn joiner_that_never_starts() -> String {
+    const RESPONSE: &str = concat!(
+        "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n",
+        r#"{"state":"empty","name":"m1","id":5,"initial_cluster":"","token":""}"#,
+    );
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut peer in listener.incoming().flatten() {
+            let lines = BufReader::new(&peer).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            if head.starts_with("GET /members/auto-join ") {
+                let _ = peer.write_all(RESPONSE.as_bytes());
+            }
+        }
+    });
+    url
+}
+
+#[test]
+fn a_joiner_that_never_starts_does_not_block_the_recovery_from_nospace() {
+    let server = &form(1, &["--auto-defrag", "--auto-defrag-interval=100ms"])[0];
+    let id = u64::from_str_radix(&members(server)[0].1, 16).unwrap();
+    let url = joiner_that_never_starts();
+    eventually("the joiner is added", || {
+        request_join(server, "m1", &url);
+        (members(server).len() == 2).then_some(())
+    });
+    let alarm = format!(r#"{{"action":"ACTIVATE","alarm":"NOSPACE","memberID":"{id}"}}"#);
+    let alarm = raw_http::request("POST", "/v3/maintenance/alarm", "", alarm.as_bytes());
+    eventually("the alarm is raised", || {
+        let response = raw_http::exchange(&server.endpoint(), &alarm, raw_http::Until::End);
+        response.text().contains(r#""alarms""#).then_some(())
+    });
+    retry(server, &["put", "after", "recovery"]);
+    assert_eq!(retry(server, &["alarm", "list"]), "");
+}
+
 #[test]
 fn a_request_evicts_no_member_that_responds_or_is_merely_down() {
     let mut servers = form(3, &[]);
     let before = members(&servers[0]);
-    let status = testkit::web::get(&servers[0].peer_endpoint(), "/members/auto-join");
-    let status: serde_json::Value = serde_json::from_slice(&status.body).unwrap();
-    let (admitter, url) = (
-        servers[0].peer_endpoint(),
-        format!("http://{}", servers[2].peer_endpoint()),
-    );
+    let mut victim = servers.remove(2);
+    let url = format!("http://{}", victim.peer_endpoint());
     let is_rejected = |name: &str, url: &str, reason: &str| {
-        let body = serde_json::json!({
-            "cluster_id": status["cluster_id"], "id": 5, "name": name, "peer_urls": [url], "has_caught_up": false,
-        });
-        let request = raw_http::request(
-            "POST",
-            "/members/auto-join/request",
-            "",
-            body.to_string().as_bytes(),
-        );
         eventually(reason, || {
-            let response = raw_http::exchange(&admitter, &request, raw_http::Until::End);
-            response.text().contains(reason).then_some(())
+            let response = request_join(&servers[0], name, url);
+            response.contains(reason).then_some(())
         });
     };
     is_rejected("m2", &url, "another process responds");
@@ -178,7 +219,7 @@ fn a_request_evicts_no_member_that_responds_or_is_merely_down() {
         "has this name, but another peer URL",
     );
     is_rejected("", &url, "lacks a valid ID or a name");
-    servers[2].stop();
+    victim.stop();
     is_rejected("m2", &url, "cannot be reached");
     assert_eq!(members(&servers[0]), before);
 }

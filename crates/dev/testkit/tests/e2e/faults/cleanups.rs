@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use prost::Message as _;
 use testkit::raw::call::{RawCall, message};
 use testkit::{Cluster, Server, own, wait};
 
@@ -59,6 +60,34 @@ async fn login_at_a_stopping_member_can_be_retried() {
     let outcome = login.await.unwrap();
     assert!(
         outcome.contains("there is no connection available"),
+        "{outcome}"
+    );
+}
+
+/// A denial is a response that ends the watch for good, whereas Go's client resumes a failed stream.
+#[tokio::test(flavor = "multi_thread")]
+async fn watch_that_waits_for_its_login_is_not_denied_at_a_stop() {
+    // The wait for the login lasts for over two election timeouts.
+    let cluster = Cluster::start(&[own::etcd()], &["--election-timeout=30000"]);
+    super::disruptions::enable_auth(&cluster).await;
+    let server = &cluster.servers[0];
+    let received = || metric(server, "grpc_server_msg_received_total");
+    let (before, endpoint) = (received(), server.endpoint());
+    let create = pb::watch_request::RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
+    let request = pb::WatchRequest {
+        request_union: Some(create),
+    };
+    let watch = RawCall::new(
+        "/etcdserverpb.Watch/Watch",
+        message(0, &request.encode_to_vec()),
+    )
+    .header("token", "abcdefghijklmnop.1000000");
+    let watch = tokio::spawn(async move { watch.send(&endpoint).await });
+    eventually(async || (received() > before).then_some(()).ok_or("no watch")).await;
+    server.signal(rustix::process::Signal::TERM);
+    let outcome = watch.await.unwrap();
+    assert!(
+        outcome.contains(" 0 bytes") && outcome.contains("server stopped"),
         "{outcome}"
     );
 }

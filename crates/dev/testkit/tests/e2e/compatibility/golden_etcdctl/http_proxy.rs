@@ -102,6 +102,21 @@ fn connects_through_proxy_from_environment() {
 }
 
 #[test]
+fn an_endpoint_uses_the_proxy_although_the_first_bypasses_it() {
+    let server = Server::fresh(own::etcd());
+    let proxy = HttpProxy::start(server.endpoint(), 0);
+    let closed = testkit::ports::Port::reserve();
+    let endpoints = format!("127.0.0.1:{},etcd.invalid:2379", closed.number());
+    let result = put(
+        &own::etcdctl(),
+        &endpoints,
+        &[("HTTPS_PROXY", &proxy.address)],
+    );
+    assert_eq!(result, (Some(0), "OK".to_owned()));
+    assert_eq!(proxy.heads()[0][0], "CONNECT etcd.invalid:2379 HTTP/1.1");
+}
+
+#[test]
 fn retries_after_proxy_rejection() {
     let real = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
