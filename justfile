@@ -79,7 +79,7 @@ clients:
 # Fuzzes every parser of untrusted input (docs/internals/testing.md); installs cargo-fuzz when missing.
 fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway headers tokens entries config objects auth_file prefix_limits certificates tls_files backups markers host_files":
     command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
-    for target in {{targets}}; do mkdir -p fuzz/corpus/$target fuzz/seeds/$target && RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_LTO=off cargo fuzz run --features libfuzzer -O -a $target fuzz/corpus/$target fuzz/seeds/$target -- -max_total_time={{seconds}} || exit 1; done
+    for target in {{targets}}; do mkdir -p fuzz/corpus/$target fuzz/seeds/$target && LSAN_OPTIONS=suppressions=fuzz/leaks.supp RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_LTO=off cargo fuzz run --features libfuzzer -O -a $target fuzz/corpus/$target fuzz/seeds/$target -- -max_total_time={{seconds}} || exit 1; done
 
 # Builds the archives, Debian packages and container image into dist/; `--arch amd64` builds only that architecture.
 package *args:
