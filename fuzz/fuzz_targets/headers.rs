@@ -4,4 +4,9 @@
 #[path = "../bodies/headers.rs"]
 mod body;
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| body::run(input));
+/// Rust's `main` ignores SIGPIPE, and the server relies on that. libFuzzer's `main` does not.
+fn survive_sigpipe() {
+    signal_hook::flag::register(signal_hook::consts::SIGPIPE, std::sync::Arc::default()).unwrap();
+}
+
+libfuzzer_sys::fuzz_target!(init: survive_sigpipe(), |input: &[u8]| body::run(input));
