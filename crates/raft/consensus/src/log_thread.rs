@@ -77,7 +77,7 @@ impl LogThread {
             jobs.clear();
             return Ok(());
         }
-        // Reads come first, because their time is bounded, and that of a sync is not.
+        // Reads come first, because a slow read can be cut short, and a slow sync cannot.
         for job in jobs.iter() {
             if let Job::Read(read) = job {
                 let result = (read.clone(), writer.read(read));
