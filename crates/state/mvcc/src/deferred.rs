@@ -1,9 +1,11 @@
 //! Deferred ranges: the pairs of a large response, which are read while it is being sent.
 //!
-//! A deferred range is normally just a position in the index. Before a compaction or a snapshot
-//! removes its revision, it is *detached*: its remaining records are listed, and its [`Hold`] gets a
-//! view of the database that still has them.
+//! A deferred range is normally just a position in the index. Before a compaction removes its
+//! revision, the range gets the [superseded] states that it has yet to read, and its [`Hold`] gets a
+//! view of the database that still has their records. A snapshot replaces the whole index, so the
+//! range is then *detached*: all its remaining records are listed.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,10 +15,11 @@ use in_flight::{Charge, InFlight, Reservation};
 use primitives::Mutex;
 
 use crate::collector::{Collector, Query};
-use crate::index::Location;
+use crate::index::{KeyMeta, Leaves, Location};
 use crate::pins::{Hold, Reads};
 use crate::rows::{self, Row};
 use crate::span::Span;
+use crate::superseded;
 use crate::{Deferral, Error, RangeOptions, Revision, Store};
 
 /// A batch ends with the pair that reaches this size.
@@ -151,8 +154,10 @@ impl Source {
 struct Cursor {
     source: Source,
     left: Extent,
-    /// `None` once the range needs no further record.
+    /// `None` once the range is complete or was abandoned.
     hold: Option<Hold>,
+    /// The states that compactions have removed from the index before the range could read them.
+    superseded: Vec<Arc<superseded::Table>>,
     reservation: Option<Reservation>,
     /// Whether the next batch was prefetched, which makes its values look recently used.
     is_prefetched: bool,
@@ -176,7 +181,7 @@ pub(crate) struct Range {
     options: RangeOptions,
     extent: Extent,
     reads: Reads,
-    /// Locked for a whole batch. A compaction detaches the range first, so a batch needs no pin.
+    /// Locked for a whole batch. A compaction takes this lock first, so a batch needs no pin.
     cursor: Mutex<Cursor>,
 }
 
@@ -235,7 +240,7 @@ impl DeferredRange {
 
     /// Waits for the memory that the next batch needs to sort the range, if it does.
     pub async fn reserve(&self, store: &Store) {
-        // A compaction that holds the lock lists the range itself.
+        // Only briefly does another thread hold the lock. The list is then charged without waiting.
         let without_room = || {
             self.0.cursor.try_lock().filter(|cursor| {
                 matches!(cursor.source, Source::Unsorted { .. }) && cursor.reservation.is_none()
@@ -302,7 +307,7 @@ impl Range {
             self.list(store, cursor)?;
         }
         let (mut rows, next) = match &cursor.source {
-            Source::Scan(start) => self.scan_batch(store, start, cursor.left.pairs)?,
+            Source::Scan(start) => self.scan_batch(store, cursor, start, cursor.left.pairs)?,
             Source::Listed(list) => (list.batch(batch_bytes(&store.config.responses)), None),
             Source::Unsorted { .. } | Source::Closed => return Err(Error::Closed),
         };
@@ -316,32 +321,90 @@ impl Range {
         Ok(Batch { rows, loaded, next })
     }
 
+    /// Visits the keys from `start` on in order, as far as a few index leaves reach, and including
+    /// the superseded ones. Returns the key to continue at, which is the one at which `visit` broke.
+    fn step(
+        &self,
+        store: &Store,
+        cursor: &Cursor,
+        start: &[u8],
+        mut visit: impl FnMut(&[u8], KeyMeta, &dyn Fn() -> Row) -> ControlFlow<()>,
+    ) -> Result<Option<Box<[u8]>>, Error> {
+        let (span, from_index) = (self.query(start).span, self.options.needs_no_records());
+        let leaves = self.leaves(store, span)?;
+        let end = leaves.next.as_deref().or(span.end);
+        let saved = superseded::states_at(&cursor.superseded, Span { start, end }, self.at);
+        let mut saved = saved.peekable();
+        let mut entries = leaves.entries(span);
+        loop {
+            let next = entries.find_map(|entry| Some((entry, entry.after(self.at)?)));
+            let is_before = |key: &[u8]| next.is_none_or(|(entry, _)| key < entry.key());
+            while let Some((key, meta)) = saved.next_if(|(key, _)| is_before(key)) {
+                if visit(key, meta, &|| Row::superseded(key, meta, from_index)).is_break() {
+                    return Ok(Some(key.into()));
+                }
+            }
+            let Some((entry, meta)) = next else {
+                return Ok(leaves.next.clone());
+            };
+            // The compaction that saved this state has not reached its key yet.
+            saved.next_if(|(key, _)| *key == entry.key());
+            if visit(entry.key(), meta, &|| Row::new(entry, meta, from_index)).is_break() {
+                return Ok(Some(entry.key().into()));
+            }
+        }
+    }
+
+    /// Returns the first few index leaves of a span.
+    fn leaves(&self, store: &Store, span: Span<'_>) -> Result<Leaves, Error> {
+        let index = store.index(self.epoch).ok_or(Error::Closed)?;
+        Ok(index.leaves_at(span, self.at.last_complete(), BATCH_LEAVES))
+    }
+
     /// Returns up to `max` rows from `start` on, and the key to continue at.
     #[allow(clippy::type_complexity)]
     fn scan_batch(
         &self,
         store: &Store,
+        cursor: &Cursor,
         start: &[u8],
         max: usize,
     ) -> Result<(Vec<Row>, Option<Box<[u8]>>), Error> {
-        let span = self.query(start).span;
-        let index = store.index(self.epoch).ok_or(Error::Closed)?;
-        let leaves = index.leaves_at(span, self.at.last_complete(), BATCH_LEAVES);
-        drop(index);
         let (mut rows, mut bytes, max_bytes) =
             (Vec::new(), 0, batch_bytes(&store.config.responses));
-        for entry in leaves.entries(span) {
+        let next = self.step(store, cursor, start, |_, meta, row| {
             if rows.len() == max || bytes >= max_bytes {
-                return Ok((rows, Some(entry.key().into())));
+                return ControlFlow::Break(());
             }
-            let meta = entry.after(self.at);
-            if let Some(meta) = meta.filter(|meta| rows::passes(meta, &self.options)) {
-                let row = Row::new(entry, meta, self.options.keys_only);
+            if rows::passes(&meta, &self.options) {
+                let row = row();
                 bytes += row.size();
                 rows.push(row);
             }
+            ControlFlow::Continue(())
+        })?;
+        Ok((rows, next))
+    }
+
+    /// Repeats a read that is not in key order, and returns all its `pairs` rows.
+    fn sort_again(&self, store: &Store, cursor: &Cursor, pairs: usize) -> Result<Vec<Row>, Error> {
+        let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
+        let values = hold.values(store)?;
+        let mut deferral = Deferral::never();
+        let mut collector = Collector::new(store, self.query(&self.start), &mut deferral);
+        collector.expect(pairs);
+        if cursor.superseded.is_empty() {
+            store.scan(&mut collector, None).ok_or(Error::Closed)?;
+        } else {
+            let (mut next, mut flow) = (Some(self.start.clone()), ControlFlow::Continue(()));
+            while let Some(start) = next.take().filter(|_| flow.is_continue()) {
+                next = self.step(store, cursor, &start, |key, meta, row| {
+                    flow = collector.add(key, meta, row);
+                    flow
+                })?;
+            }
         }
-        Ok((rows, leaves.next))
+        collector.into_sorted(&values)
     }
 
     /// Makes the range independent of the index.
@@ -360,19 +423,14 @@ impl Range {
                     (new_list(), Some(start.clone()), cursor.left.pairs);
                 while let Some(start) = next.take().filter(|_| left > 0) {
                     let rows;
-                    (rows, next) = self.scan_batch(store, &start, left)?;
+                    (rows, next) = self.scan_batch(store, cursor, &start, left)?;
                     list.extend(&rows, &self.options);
                     left -= rows.len();
                 }
                 list
             }
             Source::Unsorted { skip } => {
-                let values = store.values(self.epoch).ok_or(Error::Closed)?;
-                let mut deferral = Deferral::never();
-                let mut collector = Collector::new(store, self.query(&self.start), &mut deferral);
-                collector.expect(skip + self.extent.pairs);
-                store.scan(&mut collector, None).ok_or(Error::Closed)?;
-                let rows = collector.into_sorted(&values)?;
+                let rows = self.sort_again(store, cursor, skip + self.extent.pairs)?;
                 let mut list = new_list();
                 list.extend(rows.get(*skip..).unwrap_or_default(), &self.options);
                 list
@@ -380,7 +438,60 @@ impl Range {
             Source::Listed(_) | Source::Closed => return Ok(()),
         };
         cursor.source = Source::Listed(list);
+        cursor.superseded.clear();
         Ok(())
+    }
+
+    /// Returns whether the range may have to read records from the database.
+    pub fn needs_records(&self) -> bool {
+        !self.options.needs_no_records()
+    }
+
+    /// Adds the states that the range has yet to read, and that a compaction at `revision` removes,
+    /// to `saved`. Returns whether there are any.
+    pub fn find_superseded(
+        &self,
+        store: &Store,
+        revision: i64,
+        saved: &mut superseded::Builder,
+    ) -> bool {
+        // The response goes on meanwhile, which can only make some of the states unnecessary.
+        let cursor = self.cursor.lock();
+        let (mut next, mut left) = match &cursor.source {
+            Source::Scan(start) => (Some(start.clone()), cursor.left.pairs),
+            Source::Unsorted { .. } => (Some(self.start.clone()), usize::MAX),
+            Source::Listed(_) | Source::Closed => return false,
+        };
+        drop(cursor);
+        let mut has_found = false;
+        while let Some(start) = next.take().filter(|_| left > 0) {
+            let span = self.query(&start).span;
+            let Ok(leaves) = self.leaves(store, span) else {
+                break;
+            };
+            let states = leaves.entries(span).filter_map(|entry| {
+                let meta = entry.after(self.at)?;
+                rows::passes(&meta, &self.options).then_some((entry, meta))
+            });
+            for (entry, meta) in states.take(left) {
+                left -= 1;
+                if entry.at(revision).map(|kept| kept.modified) != Some(meta.modified) {
+                    saved.add(entry.key(), meta, self.at);
+                    has_found = true;
+                }
+            }
+            next = leaves.next;
+        }
+        saved.end_response();
+        has_found
+    }
+
+    /// Lets the range read the states in `table`, which are about to leave the index.
+    pub fn add_superseded(&self, table: &Arc<superseded::Table>) {
+        let mut cursor = self.cursor.lock();
+        if matches!(cursor.source, Source::Scan(_) | Source::Unsorted { .. }) {
+            cursor.superseded.push(Arc::clone(table));
+        }
     }
 
     /// Lists the remaining records, or abandons the range if there is no memory for that.
@@ -390,8 +501,6 @@ impl Range {
             matches!(cursor.source, Source::Listed(_)) || !store.config.responses.is_overdrawn();
         if !has_room || self.list(store, cursor).is_err() {
             *cursor = Cursor::default();
-        } else if self.options.keys_only {
-            cursor.hold = None;
         }
     }
 }

@@ -50,6 +50,7 @@ mod shortlist;
 mod span;
 mod state;
 mod store;
+mod superseded;
 mod testing;
 mod txn;
 mod writer;

@@ -19,7 +19,7 @@ use crate::deferred::Range;
 use crate::index::Location;
 use crate::rows::{self, Row};
 use crate::state::ValueSource;
-use crate::{Error, Revision, Store};
+use crate::{Error, Revision, Store, superseded};
 
 /// Time for which a view may go unread while writers need the space.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
@@ -95,6 +95,14 @@ enum Holding {
 }
 
 impl Holding {
+    fn values(&self, store: &Store, epoch: u64) -> Result<ValueSource, Error> {
+        match self {
+            Self::Live => store.values(epoch).ok_or(Error::Closed),
+            Self::Pinned(pinned) => Ok(ValueSource::Frozen(pinned.view.clone())),
+            Self::Released => Err(Error::Closed),
+        }
+    }
+
     const fn pinned(view: View, in_use: u64) -> Self {
         Self::Pinned(Pinned {
             view,
@@ -153,6 +161,12 @@ impl Hold {
         matches!(*self.0.holding.lock(), Holding::Released)
     }
 
+    /// Returns the source of the records. The caller must keep a compaction from beginning while it
+    /// uses that.
+    pub(crate) fn values(&self, store: &Store) -> Result<ValueSource, Error> {
+        self.0.holding.lock().values(store, self.0.epoch)
+    }
+
     /// Like [`rows::load`].
     pub(crate) fn load(
         &self,
@@ -161,11 +175,7 @@ impl Hold {
         extent: rows::Extent,
     ) -> Result<Vec<usize>, Error> {
         let (holding, epoch) = (self.0.holding.lock(), self.0.epoch);
-        let values = match &*holding {
-            Holding::Live => store.values(epoch).ok_or(Error::Closed)?,
-            Holding::Pinned(pinned) => ValueSource::Frozen(pinned.view.clone()),
-            Holding::Released => return Err(Error::Closed),
-        };
+        let values = holding.values(store, epoch)?;
         let loaded = rows::load(store, epoch, &values, rows, extent);
         let loaded = store.unless_replaced(loaded, &values, epoch)?;
         loaded.ok_or(Error::Closed)
@@ -245,31 +255,51 @@ impl Pins {
         hold
     }
 
-    /// Gives a view to the holds that need a revision below `revision`, and makes their ranges
-    /// independent of the index. No read below `revision` may be in progress.
+    /// Keeps the holds readable through a compaction at `revision`. No read below `revision` may be
+    /// in progress.
     pub(crate) fn protect_below(&self, store: &Store, revision: i64) {
+        let mut ranges = self.pin_views(store, revision);
+        let mut saved = superseded::Builder::default();
+        ranges.retain(|range| range.find_superseded(store, revision, &mut saved));
+        let table = saved.finish(&store.config.responses);
+        for range in ranges {
+            range.add_superseded(&table);
+        }
+    }
+
+    /// Keeps the holds readable while the database and the index are replaced.
+    pub(crate) fn detach_all(&self, store: &Store) {
+        for range in self.pin_views(store, i64::MAX) {
+            range.detach(store);
+        }
+    }
+
+    /// Gives a view to the holds that need records from below `revision` and have none. Returns the
+    /// ranges that read below `revision`.
+    fn pin_views(&self, store: &Store, revision: i64) -> Vec<Arc<Range>> {
         let mut slots = self.holds.all();
         slots.retain(|slot| slot.oldest < revision);
         if slots.is_empty() {
-            return;
+            return Vec::new();
         }
         let state = store.read();
         let (values, epoch, backend) = (state.values(), state.epoch, Arc::clone(&state.backend));
         drop(state);
         // Such a view does not count as a long read, so it postpones no defragmentation.
         let view = values.view_until(Revision::end_of(i64::MAX));
-        for slot in slots {
+        let mut ranges = Vec::new();
+        for slot in slots.iter().filter(|slot| slot.epoch == epoch) {
+            let range = slot.range.upgrade();
+            let needs_records = range.as_ref().is_none_or(|range| range.needs_records());
             let mut holding = slot.holding.lock();
-            if !matches!(*holding, Holding::Live) || slot.epoch != epoch {
-                continue;
+            if needs_records && matches!(*holding, Holding::Live) {
+                *holding = Holding::pinned(view.clone(), backend.size_in_use());
+                drop(holding);
+                self.views.push(slot);
             }
-            *holding = Holding::pinned(view.clone(), backend.size_in_use());
-            drop(holding);
-            self.views.push(&slot);
-            if let Some(range) = slot.range.upgrade() {
-                range.detach(store);
-            }
+            ranges.extend(range);
         }
+        ranges
     }
 
     /// Takes their views from the holds that `space` objects to, and returns them with the reasons.

@@ -73,6 +73,15 @@ impl Row {
         Self { meta, kv, is_hot }
     }
 
+    /// Like [`Row::new`], for a state that is no longer in the index.
+    pub fn superseded(key: &[u8], meta: KeyMeta, from_index: bool) -> Self {
+        Self {
+            meta,
+            kv: from_index.then(|| without_value(key, meta)),
+            is_hot: false,
+        }
+    }
+
     /// Returns the row of a record. Its metadata suffices only for loading it.
     pub fn at(Location(stamp): Location) -> Self {
         let meta = KeyMeta {

@@ -185,7 +185,7 @@ impl Writer {
         self.suspend();
         // Reads have continued since `suspend`. A range that is deferred after this is abandoned
         // together with the index.
-        self.store.pins.protect_below(&self.store, i64::MAX);
+        self.store.pins.detach_all(&self.store);
         let store = Arc::clone(&self.store);
         let _rebuild = store.rebuild.lock();
         self.release_index();
@@ -239,7 +239,7 @@ impl Writer {
             return;
         }
         self.stop();
-        self.store.pins.protect_below(&self.store, i64::MAX);
+        self.store.pins.detach_all(&self.store);
         let mut state = self.store.write();
         let view = state.backend.latest(Bucket::Key);
         state.frozen = Some(view);

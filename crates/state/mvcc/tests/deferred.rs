@@ -36,7 +36,8 @@ enum Step {
     Read(Read),
     /// Reads one batch of every open range.
     Advance,
-    Compact,
+    /// Compacts this many revisions before the current one.
+    Compact(i64),
     Defragment,
     /// Installs a copy of the database as a snapshot.
     Install,
@@ -86,7 +87,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => proptest::collection::vec(op, 1..6).prop_map(Step::Txn),
         6 => read().prop_map(Step::Read),
         2 => Just(Step::Advance),
-        2 => Just(Step::Compact),
+        4 => prop_oneof![Just(0), 0..4_i64].prop_map(Step::Compact),
         1 => Just(Step::Defragment),
         1 => Just(Step::Install),
     ]
@@ -194,8 +195,10 @@ fn run(steps: &[Step], is_memory_short: bool) {
                 store.range_deferring(k, e, o, d)
             })),
             Step::Advance => opened.retain_mut(|open| open.advance(&store)),
-            Step::Compact if current > store.compact_revision() => member.compact(current).unwrap(),
-            Step::Compact => {}
+            Step::Compact(back) if current - back > store.compact_revision().max(0) => {
+                member.compact(current - back).unwrap();
+            }
+            Step::Compact(_) => {}
             Step::Defragment => member.backend.defrag_while(&|_| true).unwrap(),
             Step::Install => install_copy(&mut member, dir.path()),
         }
@@ -234,6 +237,49 @@ fn compacted_list(dir: &std::path::Path) -> (Member, DeferredRange) {
     member.compact(deleted).unwrap();
     assert!(!member.backend.has_long_readers());
     (member, range)
+}
+
+#[test]
+fn compactions_end_no_range_however_little_memory_is_left() {
+    let (dir, pool) = (tempfile::tempdir().unwrap(), in_flight::InFlight::new(1));
+    let mut member = open_in_pool(dir.path(), pool.clone());
+    let _overdraft = pool.charge(1 << 20);
+    apply(&mut member, &[Op::Put(0, KEYS, 300)], &mut Vec::new());
+    let (store, mut opened) = (member.store.clone(), Vec::new());
+    for (keys_only, sort_order) in [
+        (false, SortOrder::None),
+        (true, SortOrder::None),
+        (true, SortOrder::Descend),
+    ] {
+        let read = Read {
+            keys: (0, Some(KEYS)),
+            options: RangeOptions {
+                sort_order,
+                keys_only,
+                ..RangeOptions::default()
+            },
+            allowance: 0,
+        };
+        for _ in 0..20 {
+            opened.extend(open(&read, 0, &|k, e, o, d| {
+                store.range_deferring(k, e, o, d)
+            }));
+        }
+    }
+    let before = pool.usage().used;
+    let unrelated = member.put("other", "");
+    member.compact(unrelated).unwrap();
+    assert_eq!(pool.usage().used, before, "unchanged keys cost nothing");
+    for change in [Op::Put(0, KEYS / 2, 10), Op::Delete(0, KEYS)] {
+        apply(&mut member, &[change], &mut Vec::new());
+        member.compact(store.current_revision()).unwrap();
+    }
+    let per_key = (pool.usage().used - before) / (KEYS / 3);
+    assert!(per_key < 100, "the ranges share {per_key} bytes per key");
+    for mut open in opened {
+        while open.advance(&store) {}
+    }
+    assert!(pool.usage().used <= before);
 }
 
 const QUOTA: u64 = 1 << 30;

@@ -55,6 +55,14 @@ fn put(key: usize, bytes: usize) -> Op {
     })
 }
 
+/// Returns a put with a key of 3 KB and no value.
+fn long_key(number: usize) -> Op {
+    Op::RequestPut(pb::PutRequest {
+        key: format!("k/{number:03000}").into(),
+        ..Default::default()
+    })
+}
+
 fn txn(ops: impl IntoIterator<Item = Op>) -> pb::TxnRequest {
     let op = |op| pb::RequestOp { request: Some(op) };
     pb::TxnRequest {
@@ -341,12 +349,6 @@ async fn sorted_list_does_not_wait_for_a_paused_one_that_leaves_room() {
     let server = builder.start().unwrap();
     let mut clients = Clients::new(&server.url());
     for first in (0..3000).step_by(100) {
-        let long_key = |number| {
-            Op::RequestPut(pb::PutRequest {
-                key: format!("k/{number:03000}").into(),
-                ..Default::default()
-            })
-        };
         let puts = txn((first..first + 100).map(long_key));
         clients.kv.txn(puts).await.unwrap();
     }
@@ -385,4 +387,33 @@ async fn range_stream_finishes_during_a_graceful_stop() {
         keys += chunk.range_response.unwrap().kvs.len();
     }
     assert_eq!(keys, 1000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_ends_no_response_whose_keys_exceed_the_memory_budget() {
+    let builder = Server::builder(own::etcd()).arg("--memory-budget-bytes=67108864");
+    let server = builder.start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    for first in (0..3000).step_by(100) {
+        let puts = txn((first..first + 100).map(long_key));
+        clients.kv.txn(puts).await.unwrap();
+    }
+    let keys = pb::RangeRequest {
+        keys_only: true,
+        ..all()
+    };
+    let expected = clients.kv.range(keys.clone()).await.unwrap().into_inner();
+    let mut lists = Vec::new();
+    for _ in 0..5 {
+        lists.push(PausedCall::start(&server, RANGE, &keys).await);
+    }
+    let deletion = PausedCall::start(&server, DELETE, &delete_all()).await;
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    let deleted: pb::DeleteRangeResponse = deletion.resume().await.unwrap();
+    assert!(deleted.prev_kvs.iter().eq(&expected.kvs));
+    for list in lists {
+        let listed: pb::RangeResponse = list.resume().await.unwrap();
+        assert!(listed.kvs.iter().eq(&expected.kvs));
+    }
 }
