@@ -291,7 +291,8 @@ impl<'a> Loaded<'a> {
             auth: state.auth,
             pools: Pools {
                 disk_reads: DiskReadPool::default(),
-                large_ranges: LargeRangePool::start().map_err(failed)?,
+                large_ranges: LargeRangePool::for_scans().map_err(failed)?,
+                large_pages: LargeRangePool::for_pages().map_err(failed)?,
                 passwords: state.passwords,
                 inspections: Inspections::default(),
             },

@@ -87,6 +87,8 @@ pub struct Member {
 pub(crate) struct Pools {
     pub disk_reads: DiskReadPool,
     pub large_ranges: LargeRangePool,
+    /// A paginated list or a RangeStream is many reads, and must not wait for a scan before each.
+    pub large_pages: LargeRangePool,
     pub passwords: auth::PasswordPool,
     pub inspections: Inspections,
 }

@@ -201,10 +201,9 @@ impl Member {
         }
     }
 
-    /// Reads the next pairs of a response, on the large-range pool if that may take long.
+    /// Reads the next pairs of a response, on the large-range pool if that needs a sort.
     async fn next_batch(&self, range: &DeferredRange) -> Result<Vec<api::RawKv>, api::Error> {
-        let is_small = range.pairs() <= MAX_INLINE_RANGE_KEYS as usize;
-        let batch = if range.is_ready() && (is_small || self.backend.fits_in_page_cache()) {
+        let batch = if range.is_ready() {
             if let Some(batch) = mvcc::if_cached(|| range.read(&self.store)) {
                 batch
             } else {
@@ -285,11 +284,13 @@ impl Member {
     ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         let started = self.runtime.now();
         let result = if self.keys_read_by(&request, true) > MAX_INLINE_RANGE_KEYS {
+            let pool = if is_page(&request) {
+                &self.pools.large_pages
+            } else {
+                &self.pools.large_ranges
+            };
             let store = Arc::clone(&self.store);
-            self.pools
-                .large_ranges
-                .run(move || range_now(&store, &request))
-                .await?
+            pool.run(move || range_now(&store, &request)).await?
         } else if let Some(result) = mvcc::if_cached(|| range_now(&self.store, &request)) {
             result
         } else {
@@ -332,13 +333,7 @@ impl Member {
         if request.range_end.is_empty() || (request.count_only && !is_past) {
             return 1;
         }
-        let plain = !request.count_only
-            && request.sort_target == 0
-            && request.min_mod_revision == 0
-            && request.max_mod_revision == 0
-            && request.min_create_revision == 0
-            && request.max_create_revision == 0;
-        if plain && (1..=MAX_INLINE_RANGE_KEYS).contains(&request.limit) {
+        if is_page(request) && request.limit <= MAX_INLINE_RANGE_KEYS {
             return request.limit;
         }
         let options = apply::range_options(request);
@@ -433,6 +428,17 @@ fn record_read_latency(began: Instant, readable_at: Instant, finished: Instant) 
         apply: finished.saturating_duration_since(readable_at),
     };
     breakdown.record();
+}
+
+/// Returns whether a range is one page of a list: it visits no more keys than its limit.
+fn is_page(request: &pb::RangeRequest) -> bool {
+    request.limit > 0
+        && !request.count_only
+        && request.sort_target == 0
+        && request.min_mod_revision == 0
+        && request.max_mod_revision == 0
+        && request.min_create_revision == 0
+        && request.max_create_revision == 0
 }
 
 /// Serves a range from the applied state on the calling thread.

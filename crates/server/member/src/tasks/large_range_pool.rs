@@ -7,8 +7,8 @@ use primitives::Mutex;
 use rustix::thread::{SecureComputingMode, secure_computing_mode};
 use tokio::sync::oneshot;
 
-/// Size of the pool.
-const THREAD_COUNT: usize = 2;
+/// Number of scans that run at once. Each can need memory for sorting all keys of its range.
+const SCAN_THREADS: usize = 2;
 /// Capacity of the job queue. Further requests are rejected.
 const MAX_QUEUED_JOBS: usize = 4096;
 /// Nice value of low-priority threads.
@@ -26,11 +26,21 @@ pub struct LargeRangePool {
 }
 
 impl LargeRangePool {
-    /// Starts the threads. They exit when the pool is dropped.
-    pub fn start() -> std::io::Result<Self> {
+    /// Starts the pool for reads that visit their whole range.
+    pub fn for_scans() -> std::io::Result<Self> {
+        Self::start(0..SCAN_THREADS)
+    }
+
+    /// Starts the pool for reads in key order that end at their limit.
+    pub fn for_pages() -> std::io::Result<Self> {
+        Self::start([SCAN_THREADS])
+    }
+
+    /// Starts a thread for each of the `numbers`. They exit when the pool is dropped.
+    fn start(numbers: impl IntoIterator<Item = usize>) -> std::io::Result<Self> {
         let (jobs, queue) = sync_channel::<Job>(MAX_QUEUED_JOBS);
         let queue = Arc::new(Mutex::new(queue));
-        for number in 0..THREAD_COUNT {
+        for number in numbers {
             let queue = Arc::clone(&queue);
             threads::spawn(format!("bulk-{number}"), move || run_worker(&queue))?;
         }
@@ -84,7 +94,7 @@ mod tests {
 
     #[test]
     fn runs_job_on_another_thread_and_returns_result() {
-        let pool = LargeRangePool::start().unwrap();
+        let pool = LargeRangePool::for_scans().unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();

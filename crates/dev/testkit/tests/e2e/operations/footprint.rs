@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::net::TcpStream;
 use std::process::Command;
 
+use api::etcdserverpb as pb;
 use tempfile::TempDir;
 use testkit::grpc::Clients;
 use testkit::proxy::{Kind, Proxy};
@@ -22,11 +23,20 @@ const MANY_CORES: &str = r#"
         return openat(AT_FDCWD, strcmp(path, "/proc/self/cgroup") ? path : "", flags, mode);
     }"#;
 
-/// Compiles [`MANY_CORES`], and returns the library's path.
-fn many_cores(dir: &TempDir) -> Result<String, Skip> {
-    fs::write(dir.path().join("cores.c"), MANY_CORES).unwrap();
+/// A library that hides the size of the memory, so that no database is taken to fit into it.
+const UNKNOWN_MEMORY: &str = r#"
+    #include <fcntl.h>
+    #include <string.h>
+    int open64(const char *path, int flags, int mode) {
+        int is_hidden = !strcmp(path, "/proc/self/cgroup") || !strcmp(path, "/proc/meminfo");
+        return openat(AT_FDCWD, is_hidden ? "" : path, flags, mode);
+    }"#;
+
+/// Compiles a library for `LD_PRELOAD`, and returns its path.
+fn library(dir: &TempDir, source: &str) -> Result<String, Skip> {
+    fs::write(dir.path().join("host.c"), source).unwrap();
     let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o", "cores.so", "cores.c"])
+        .args(["-shared", "-fPIC", "-o", "host.so", "host.c"])
         .current_dir(dir)
         .status();
     assert!(
@@ -34,11 +44,11 @@ fn many_cores(dir: &TempDir) -> Result<String, Skip> {
             .map_err(|_| Skip::new("needs a C compiler"))?
             .success()
     );
-    Ok(dir.path().join("cores.so").display().to_string())
+    Ok(dir.path().join("host.so").display().to_string())
 }
 
 fn on_large_host(dir: &TempDir) -> Result<Builder, Skip> {
-    Ok(Server::builder(own::etcd()).env("LD_PRELOAD", many_cores(dir)?.as_str()))
+    Ok(Server::builder(own::etcd()).env("LD_PRELOAD", library(dir, MANY_CORES)?.as_str()))
 }
 
 fn proc_entries(server: &Server, dir: &str) -> impl Iterator<Item = fs::DirEntry> {
@@ -77,7 +87,7 @@ async fn proxy_threads_are_bounded_on_a_large_host() {
     let dir = TempDir::new().unwrap();
     let wrapper = [
         "env".to_owned(),
-        format!("LD_PRELOAD={}", need!(many_cores(&dir))),
+        format!("LD_PRELOAD={}", need!(library(&dir, MANY_CORES))),
     ];
     let server = Server::fresh(own::etcd());
     for kind in [Kind::Gateway, Kind::Grpc] {
@@ -189,4 +199,64 @@ fn cold_lookup_reads_a_few_pages() {
         }
         assert!(pages <= 16, "{pages} pages");
     }
+}
+
+/// Returns how often the threads that run whole scans have waited for work.
+fn scan_thread_waits(server: &Server) -> Result<u64, Skip> {
+    let runs_scans = |task: &fs::DirEntry| {
+        let name = fs::read_to_string(task.path().join("comm")).unwrap_or_default();
+        ["bulk-0\n", "bulk-1\n"].contains(&name.as_str())
+    };
+    let waits = |task: fs::DirEntry| {
+        let status = task.path().join("status").display().to_string();
+        proc_number(&status, "voluntary_ctxt_switches:")
+    };
+    let tasks = proc_entries(server, "task").filter(runs_scans);
+    tasks.map(waits).sum()
+}
+
+/// Each visit to a scan thread can wait for other clients' scans, so a list may need only one.
+#[tokio::test]
+async fn list_on_a_small_host_does_not_queue_behind_scans_for_each_piece() {
+    const KEYS: usize = 12_000;
+    let dir = TempDir::new().unwrap();
+    let library = need!(library(&dir, UNKNOWN_MEMORY));
+    // The size of RangeStream's chunks follows this limit.
+    let builder = Server::builder(own::etcd()).arg("--max-request-bytes=600000");
+    let server = builder.env("LD_PRELOAD", &*library).start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    let put = |number| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
+            key: format!("k{number:05}").into(),
+            value: vec![0; 250].into(),
+            ..Default::default()
+        })),
+    };
+    for first in (0..KEYS).step_by(100) {
+        let txn = pb::TxnRequest {
+            success: (first..first + 100).map(put).collect(),
+            ..Default::default()
+        };
+        clients.kv.txn(txn).await.unwrap();
+    }
+    let all = pb::RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        ..Default::default()
+    };
+    let before = need!(scan_thread_waits(&server));
+    let stream = clients.kv.range_stream(all.clone()).await.unwrap();
+    let (mut stream, mut keys) = (stream.into_inner(), 0);
+    while let Some(chunk) = stream.message().await.unwrap() {
+        keys += chunk.range_response.unwrap().kvs.len();
+    }
+    assert_eq!(keys, KEYS);
+    // The stream has eight large chunks. A thread may not have been idle yet before them.
+    let waits = need!(scan_thread_waits(&server)) - before;
+    assert!(waits < 5, "{waits} waits");
+    let list = clients.kv.range(all).await.unwrap().into_inner();
+    assert_eq!(list.kvs.len(), KEYS);
+    // The response has over 40 pieces. One job can also wait for a few locks.
+    let waits = need!(scan_thread_waits(&server)) - before;
+    assert!(waits < 20, "{waits} waits");
 }
