@@ -1,7 +1,7 @@
 //! The parser, which rejects whatever a cluster would reject halfway through a file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use api::authpb::{Permission, permission::Type};
@@ -9,7 +9,7 @@ use auth::MAX_PASSWORD_BYTES;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_saphyr::{Spanned, UserMessageFormatter};
+use yaml_file::{Field, Spanned, Text};
 
 use crate::{Accounts, Login, ROOT, SEEDING_USER, User, ZERO_KEY};
 
@@ -17,6 +17,7 @@ use crate::{Accounts, Login, ROOT, SEEDING_USER, User, ZERO_KEY};
 const MAX_FILE_BYTES: u64 = 4 << 20;
 /// Maximum length of a name, as in the auth store, and of a key.
 const MAX_NAME_BYTES: usize = 32768;
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// A problem with an auth file. The message has the path and the line, and never a password.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +28,11 @@ pub struct Error(String);
 pub struct AuthFile {
     /// The users and roles.
     pub accounts: Accounts,
+    /// What the file's author probably did not intend.
+    pub warnings: Vec<Error>,
     path: PathBuf,
+    /// Whether a starting member reads the file, and so must accept what earlier releases did.
+    is_start: bool,
     user_lines: BTreeMap<String, u64>,
 }
 
@@ -42,7 +47,8 @@ struct Document {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct UserEntry {
     name: Spanned<String>,
-    password_file: Option<Spanned<String>>,
+    #[serde(default)]
+    password_file: Field<Spanned<String>>,
     #[serde(default)]
     no_password: bool,
     #[serde(default)]
@@ -62,7 +68,8 @@ struct RoleEntry {
 struct PermissionEntry {
     access: Access,
     key: Option<String>,
-    range_end: Option<String>,
+    #[serde(default)]
+    range_end: Field<String>,
     prefix: Option<Spanned<String>>,
     from_key: Option<Spanned<String>>,
     #[serde(default)]
@@ -81,19 +88,32 @@ enum Access {
 impl AuthFile {
     /// Reads a file and its password files.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let content = read(path).map_err(|error| Error(format!("{}: {error}", path.display())))?;
+        Self::load(path, false)
+    }
+
+    /// Like [`AuthFile::read`], but only warns about a mistake with which a member used to start.
+    pub fn read_at_start(path: &Path) -> Result<Self, Error> {
+        Self::load(path, true)
+    }
+
+    fn load(path: &Path, is_start: bool) -> Result<Self, Error> {
+        let in_file = |error: &dyn std::error::Error| Error(format!("{}: {error}", path.display()));
+        let content = read(path).map_err(|error| in_file(&error))?;
+        let text = Text::decode(&content).map_err(|error| in_file(&error))?;
+        let Document { users, roles } = text.parse().map_err(|error| in_file(&error))?;
         let mut file = Self {
             accounts: Accounts::default(),
+            warnings: Vec::new(),
             path: path.to_owned(),
+            is_start,
             user_lines: BTreeMap::new(),
         };
-        let Document { users, roles } = file.parse(&content)?;
         // Pruning with a file that a failed command has left empty would delete everything.
         if users.is_none() && roles.is_none() {
             return Err(file.error(1, "expected users or roles"));
         }
         for role in roles.into_iter().flatten() {
-            file.add_role(role, &content)?;
+            file.add_role(role, &text)?;
         }
         for user in users.into_iter().flatten() {
             file.add_user(user)?;
@@ -122,32 +142,8 @@ impl AuthFile {
         self.error(value.referenced.line(), problem)
     }
 
-    fn parse(&self, content: &[u8]) -> Result<Document, Error> {
-        let text = str::from_utf8(content).map_err(|error| {
-            let lines = content[..error.valid_up_to()].split(|byte| *byte == b'\n');
-            self.error(lines.count() as u64, "invalid UTF-8")
-        })?;
-        // A snippet could show a password that was written into the file by mistake.
-        let options = serde_saphyr::options! {
-            with_snippet: false,
-            reject_unsupported_tags: true,
-            // Many users may share one list of roles. The absolute limits on aliases still apply.
-            budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
-        };
-        serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-            let message = error.render_with_formatter(&UserMessageFormatter);
-            let problem = message
-                .rsplit_once(" at line ")
-                .map_or(&*message, |it| it.0);
-            // Without a space after its colon, a password is part of the field's name.
-            let problem = match problem.split_once(':') {
-                Some((start, _)) if start.starts_with("unknown field") => {
-                    &format!("{start}:...`; a colon needs a space after it")
-                }
-                _ => problem,
-            };
-            self.error(error.location().map_or(1, |at| at.line()), problem)
-        })
+    fn warn_at<T>(&mut self, value: &Spanned<T>, problem: &str) {
+        self.warnings.push(self.error_at(value, problem));
     }
 
     fn check_name<T>(
@@ -166,12 +162,15 @@ impl AuthFile {
         Err(self.error_at(name, &problem))
     }
 
-    fn add_role(&mut self, role: RoleEntry, content: &[u8]) -> Result<(), Error> {
+    fn add_role(&mut self, role: RoleEntry, text: &Text) -> Result<(), Error> {
         self.check_name(&role.name, &self.accounts.roles)?;
         let (mut permissions, mut ranges) = (Vec::new(), BTreeSet::new());
         for entry in &role.permissions {
+            if entry.value.range_end.is_blank() && entry.value.key.is_some() {
+                self.warn_at(entry, "range-end has no value, so only one key is granted");
+            }
             let error = |problem| self.error_at(entry, problem);
-            let (key, range_end) = entry.value.range(content).map_err(error)?;
+            let (key, range_end) = entry.value.range(text).map_err(error)?;
             if !ranges.insert((key.clone(), range_end.clone())) {
                 return Err(error("the role lists this range twice"));
             }
@@ -192,7 +191,11 @@ impl AuthFile {
 
     fn add_user(&mut self, user: UserEntry) -> Result<(), Error> {
         self.check_name(&user.name, &self.accounts.users)?;
-        let login = match (&user.password_file, user.no_password) {
+        if user.password_file.is_blank() && !user.no_password {
+            let problem = "password-file has no value, so this user's password is not set";
+            self.warn_at(&user.name, problem);
+        }
+        let login = match (user.password_file.value(), user.no_password) {
             (None, false) => Login::Unknown,
             (None, true) => Login::NoPassword,
             (Some(file), false) => Login::Password(self.read_password(file)?),
@@ -214,31 +217,58 @@ impl AuthFile {
         Ok(())
     }
 
-    fn read_password(&self, name: &Spanned<String>) -> Result<String, Error> {
+    fn read_password(&mut self, name: &Spanned<String>) -> Result<String, Error> {
         let path = self.path.with_file_name("").join(&name.value);
-        let error = |problem: &str| self.error_at(name, &format!("{}: {problem}", path.display()));
+        let in_file = |problem: &str| format!("{}: {problem}", path.display());
+        let error = |problem: &str| self.error_at(name, &in_file(problem));
         let content = read(&path).map_err(|cause| error(&cause.to_string()))?;
-        let text = str::from_utf8(&content).map_err(|_| error("invalid UTF-8"))?;
-        let mut lines = text.lines();
-        match (lines.next().unwrap_or_default(), lines.next()) {
-            (_, Some(_)) => Err(error("the password has more than one line")),
-            ("", _) => Err(error("the password is empty")),
-            (password, _) if password.len() <= MAX_PASSWORD_BYTES => Ok(password.to_owned()),
-            _ => Err(error(&format!(
-                "the password exceeds {MAX_PASSWORD_BYTES} bytes"
-            ))),
+        let text = Text::decode(&content).map_err(|cause| error(&cause.problem))?;
+        let mut lines = text.as_str().lines();
+        let password = match (lines.next().unwrap_or_default(), lines.next()) {
+            (_, Some(_)) => return Err(error("the password has more than one line")),
+            ("", _) if self.is_start && content.starts_with(BYTE_ORDER_MARK.as_bytes()) => {
+                BYTE_ORDER_MARK
+            }
+            ("", _) => return Err(error("the password is empty")),
+            (password, _) => password,
+        };
+        if password.len() > MAX_PASSWORD_BYTES {
+            let problem = format!("the password exceeds {MAX_PASSWORD_BYTES} bytes");
+            return Err(error(&problem));
         }
+        if let Some(problem) = invisible_part(password) {
+            self.warn_at(name, &in_file(problem));
+        }
+        Ok(password.to_owned())
+    }
+}
+
+/// Describes the part of a password that its author cannot see in an editor, and would not type.
+fn invisible_part(password: &str) -> Option<&'static str> {
+    if password == BYTE_ORDER_MARK {
+        Some("the password is only a byte order mark, which anyone can guess; change it")
+    } else if password.contains(BYTE_ORDER_MARK) || password.contains(char::is_control) {
+        Some("the password contains invisible characters; save the file as UTF-8")
+    } else if password.trim() != password {
+        Some("the password begins or ends with white space, which is a part of it")
+    } else {
+        None
     }
 }
 
 impl PermissionEntry {
     /// Returns the key and range end that `etcdctl role grant-permission` would send.
-    fn range(&self, content: &[u8]) -> Result<(Bytes, Bytes), &'static str> {
-        match (&self.key, &self.range_end, &self.prefix, &self.from_key) {
+    fn range(&self, text: &Text) -> Result<(Bytes, Bytes), &'static str> {
+        match (
+            &self.key,
+            self.range_end.value(),
+            &self.prefix,
+            &self.from_key,
+        ) {
             (None, None, Some(all), None) | (None, None, None, Some(all))
                 if all.value.is_empty() =>
             {
-                if !is_empty_quotes(all, content) {
+                if !text.is_empty_quotes(all) {
                     return Err(
                         "YAML reads this key as empty; quote it, or write \"\" for all keys",
                     );
@@ -274,21 +304,6 @@ impl PermissionEntry {
     }
 }
 
-/// Returns whether a value is written as `""` or `''`. A bare `!`, `|` or `>` is an empty string
-/// too, but its author did not mean to grant all keys.
-fn is_empty_quotes(value: &Spanned<String>, content: &[u8]) -> bool {
-    let offset = value.defined.span().byte_offset();
-    let source = offset.and_then(|offset| content.get(usize::try_from(offset).ok()?..));
-    matches!(source, Some([b'"', b'"', ..] | [b'\'', b'\'', ..]))
-}
-
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let (mut file, mut content) = (
-        std::fs::File::open(path)?.take(MAX_FILE_BYTES + 1),
-        Vec::new(),
-    );
-    if file.read_to_end(&mut content)? as u64 > MAX_FILE_BYTES {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    Ok(content)
+    yaml_file::read(std::fs::File::open(path)?, MAX_FILE_BYTES)
 }

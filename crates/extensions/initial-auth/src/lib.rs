@@ -27,7 +27,10 @@ pub type Seed = Result<Vec<AuthOp>, auth_file::Error>;
 
 /// Reads the file and its passwords.
 pub fn read(path: &Path) -> Seed {
-    let file = AuthFile::read(path)?;
+    let file = AuthFile::read_at_start(path)?;
+    for error in &file.warnings {
+        tracing::warn!(%error, "possible mistake in --initial-auth-file");
+    }
     file.require_root()?;
     let root_role = AuthOp::RoleAdd(pb::AuthRoleAddRequest { name: ROOT.into() });
     let changes = file.plan(&Accounts::default())?.into_iter().map(|it| it.op);

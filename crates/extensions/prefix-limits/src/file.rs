@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use primitives::Mutex;
 use serde::Deserialize;
-use serde_saphyr::{Spanned, UserMessageFormatter};
+use yaml_file::{Field, Spanned, Text};
 
 use crate::PrefixLimits;
-use crate::rules::{Mode, Rule, Rules};
+use crate::rules::{Mode, Rule, Rules, Setting};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Bounds the work per write and the number of time series.
@@ -33,9 +33,12 @@ struct Entry {
     prefix: Spanned<String>,
     #[serde(default)]
     depth: u8,
-    max_keys: Option<u64>,
-    max_bytes: Option<String>,
-    mode: Option<Mode>,
+    #[serde(default)]
+    max_keys: Field<u64>,
+    #[serde(default)]
+    max_bytes: Field<String>,
+    #[serde(default)]
+    mode: Field<Mode>,
 }
 
 /// A valid `--prefix-limits-file`.
@@ -55,25 +58,23 @@ impl LimitsFile {
     }
 }
 
-fn read_text(path: &str) -> Result<String, String> {
+fn read_text(path: &str) -> Result<Text, String> {
     let read = || {
         // A pipe could block forever, and cannot be read twice.
         if !fs::metadata(path)?.is_file() {
             return Err(io::Error::other("not a regular file"));
         }
-        let text = io::read_to_string(File::open(path)?.take(MAX_FILE_BYTES + 1))?;
-        if text.len() as u64 > MAX_FILE_BYTES {
-            return Err(io::Error::other("the file is larger than 1 MiB"));
-        }
-        Ok(text)
+        yaml_file::read(File::open(path)?, MAX_FILE_BYTES)
     };
-    read().map_err(|error| error.to_string())
+    let content = read().map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => "the file is larger than 1 MiB".to_owned(),
+        _ => error.to_string(),
+    })?;
+    Text::decode(&content).map_err(|error| error.to_string())
 }
 
-fn parse(source: String) -> Result<Rules, String> {
-    let options = serde_saphyr::options! { with_snippet: false, reject_unsupported_tags: true };
-    let document: Option<Document> = serde_saphyr::from_str_with_options(&source, options)
-        .map_err(|error| error.render_with_formatter(&UserMessageFormatter))?;
+fn parse(source: Text) -> Result<Rules, String> {
+    let document: Option<Document> = source.parse().map_err(|error| error.to_string())?;
     // A file that was truncated by accident must not lift all limits.
     let Some(Document {
         mode,
@@ -88,7 +89,7 @@ fn parse(source: String) -> Result<Rules, String> {
     let (mut list, mut seen) = (Vec::new(), BTreeSet::new());
     for (number, entry) in (1..).zip(entries) {
         let name = format!("rule {number} ({:?})", entry.prefix.value);
-        if entry.prefix.value.is_empty() && !is_empty_quotes(&entry.prefix, &source) {
+        if entry.prefix.value.is_empty() && !source.is_empty_quotes(&entry.prefix) {
             return Err(format!(
                 "{name}: YAML reads this prefix as empty; quote it, or write \"\" for all keys"
             ));
@@ -103,37 +104,38 @@ fn parse(source: String) -> Result<Rules, String> {
     Ok(Rules { list, source })
 }
 
-/// Returns whether a value is written as `""` or `''`. A bare `!`, `|` or `>` is an empty string
-/// too, but its author did not mean to limit all keys.
-fn is_empty_quotes(value: &Spanned<String>, source: &str) -> bool {
-    let offset = value.defined.span().byte_offset();
-    let rest = offset.and_then(|offset| source.get(usize::try_from(offset).ok()?..));
-    rest.is_some_and(|rest| rest.starts_with("\"\"") || rest.starts_with("''"))
-}
-
 fn rule(entry: Entry, default_mode: Mode) -> Result<Rule, String> {
-    let mode = entry.mode.unwrap_or(default_mode);
-    let has_limit = entry.max_keys.is_some() || entry.max_bytes.is_some();
+    let mode = entry.mode.value().copied().unwrap_or(default_mode);
+    let max_keys = entry.max_keys.value().copied();
+    let has_limit = max_keys.is_some() || entry.max_bytes.value().is_some();
     if has_limit == (mode == Mode::Exempt) {
         return Err("set max-keys or max-bytes, or else 'mode: exempt'".to_owned());
     }
     if entry.depth > MAX_DEPTH {
         return Err(format!("depth must be at most {MAX_DEPTH}"));
     }
-    let size = |text: String| {
-        parse_size(&text).ok_or_else(|| {
+    let size = |text: &String| {
+        parse_size(text).ok_or_else(|| {
             format!("max-bytes must be a whole number such as 4096, 500MB or 2GiB, not {text:?}")
         })
     };
-    let max_bytes = entry.max_bytes.map(size).transpose()?;
+    let max_bytes = entry.max_bytes.value().map(size).transpose()?;
     // In etcd's flags, 0 often means unlimited. Here it would refuse every key.
-    if entry.max_keys == Some(0) || max_bytes == Some(0) {
+    if max_keys == Some(0) || max_bytes == Some(0) {
         return Err("a limit must be at least 1; leave it out for none".to_owned());
     }
+    let fields = [
+        (Setting::MaxKeys, entry.max_keys.is_blank()),
+        (Setting::MaxBytes, entry.max_bytes.is_blank()),
+        (Setting::Mode, entry.mode.is_blank()),
+    ];
+    // An exempt rule may clear the limits that it has merged from an anchor.
+    let blank = |(setting, is_blank): (_, bool)| (is_blank && has_limit).then_some(setting);
     Ok(Rule {
+        blanks: fields.into_iter().filter_map(blank).collect(),
         prefix: entry.prefix.value,
         depth: entry.depth,
-        max_keys: entry.max_keys,
+        max_keys,
         max_bytes,
         mode,
         last_excess: Mutex::default(),
@@ -165,7 +167,7 @@ pub(crate) async fn reload(limits: Arc<PrefixLimits>) {
         rules = limits.rules.load().list.len(),
         "loaded the prefix limits"
     );
-    limits.rules.load().warn_about_unused_exemptions();
+    limits.rules.load().warn_about_mistakes();
     let mut handled = Ok(limits.rules.load().source.clone());
     let mut previous = handled.clone();
     while !limits.member.is_stopping() {
@@ -192,11 +194,12 @@ pub(crate) async fn reload(limits: Arc<PrefixLimits>) {
 impl PrefixLimits {
     fn replace_rules(&self, rules: Result<Rules, String>) {
         let (path, metrics) = (&self.path, &self.member.metrics.own);
+        let rules = rules.and_then(|new| new.check_replaces(&self.rules.load()).map(|()| new));
         metrics.prefix_limits_invalid.set(rules.is_err().into());
         self.status.lock().file_error = rules.as_ref().err().cloned();
         match rules {
             Ok(rules) => {
-                rules.warn_about_unused_exemptions();
+                rules.warn_about_mistakes();
                 let count = rules.list.len();
                 self.rules.store(Arc::new(rules));
                 tracing::info!(path, rules = count, "reloaded the prefix limits");
@@ -214,13 +217,50 @@ impl PrefixLimits {
 
 #[cfg(test)]
 mod tests {
-    use super::parse;
+    use std::fmt::Write as _;
+
+    use super::{Rules, Text};
+
+    fn parse(source: &str) -> Result<Rules, String> {
+        super::parse(Text::decode(source.as_bytes()).unwrap())
+    }
 
     #[test]
     fn only_empty_quotes_limit_all_keys() {
         for (prefix, is_valid) in [("''", true), ("\"\"", true), ("!", false), ("|", false)] {
             let source = format!("\u{feff}limits:\n- prefix: {prefix}\n  max-keys: 1\n");
-            assert_eq!(parse(source).is_ok(), is_valid, "{prefix}");
+            assert_eq!(parse(&source).is_ok(), is_valid, "{prefix}");
         }
+    }
+
+    #[test]
+    fn all_rules_may_share_an_anchor() {
+        let mut source = "limits:\n- &tenant {prefix: /0/, max-keys: 1}\n".to_owned();
+        for number in 1..super::MAX_RULES {
+            writeln!(source, "- {{<<: *tenant, prefix: /{number}/}}").unwrap();
+        }
+        let rules = parse(&source).unwrap().list;
+        assert_eq!(rules.len(), super::MAX_RULES);
+        assert!(rules.iter().all(|rule| rule.max_keys == Some(1)));
+    }
+
+    #[test]
+    fn blank_field_does_not_replace_a_setting_in_force() {
+        let rules = |fields: &str| {
+            parse(&format!("mode: report\nlimits: [{{prefix: a, {fields}}}]")).unwrap()
+        };
+        let full = rules("max-keys: 1, max-bytes: 1, mode: enforce");
+        for fields in [
+            "max-keys: , max-bytes: 1, mode: enforce",
+            "max-keys: 1, max-bytes: null, mode: enforce",
+            "max-keys: 1, max-bytes: 1, mode: ",
+        ] {
+            let error = rules(fields).check_replaces(&full).unwrap_err();
+            assert!(error.contains("has no value"), "{error}");
+            // A member that has started with the blank still follows other changes.
+            let changed = rules(&fields.replace('1', "2"));
+            assert_eq!(changed.check_replaces(&rules(fields)), Ok(()));
+        }
+        assert_eq!(rules("max-bytes: 1").check_replaces(&full), Ok(()));
     }
 }

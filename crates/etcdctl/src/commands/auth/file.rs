@@ -57,6 +57,9 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [_] = exactly(ctl, "auth apply command requires a file as its argument")?;
     let path = OsStr::from_bytes(&ctl.call.args[0]);
     let file = AuthFile::read(path.as_ref()).map_err(Failure::error)?;
+    for warning in &file.warnings {
+        writeln!(ctl.call.err, "Warning: {warning}")?;
+    }
     let mut config = ctl.config().await?;
     let mut client = connect(config.clone(), ctl.timeout()).await?;
     let mut current = read_accounts(&client).await.map_err(Failure::error)?;

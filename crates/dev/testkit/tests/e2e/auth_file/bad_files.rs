@@ -2,7 +2,7 @@
 
 use testkit::{Server, own, wait};
 
-use super::{Files, assert_fails, run, status};
+use super::{FAST_HASHES, Files, ROOT, assert_fails, retry, run, status};
 
 const BAD_USERS: &[(&str, &str)] = &[
     ("{name: b, password: hunter2}", "unknown field `password`"),
@@ -20,6 +20,7 @@ const BAD_USERS: &[(&str, &str)] = &[
     ),
     ("{name: b, password-file: missing}", "os error 2"),
     ("{name: b, password-file: blank}", "is empty"),
+    ("{name: b, password-file: mark}", "is empty"),
     ("{name: b, password-file: long}", "exceeds 72 bytes"),
     ("{name: b, password-file: auth.yaml}", "more than one line"),
     ("{name: b, password-file: /dev/zero}", "too large"),
@@ -43,6 +44,7 @@ fn apply_names_the_line_and_changes_nothing() {
     let check = |content: &[u8], line: u32, problem: &str| {
         let files = Files::new(content);
         files.write("blank", "\n");
+        files.write("mark", "\u{feff}\r\n");
         files.write("long", "hunter2".repeat(11));
         let output = run(&server, &["auth", "apply", "--prune", &files.path()]);
         assert_fails(&output, &format!("auth.yaml: line {line}: "));
@@ -107,4 +109,49 @@ fn only_empty_quotes_grant_all_keys() {
         }
     }
     plan("<<: {prefix: ''}").ok();
+}
+
+#[test]
+fn a_byte_order_mark_is_no_part_of_a_password() {
+    let utf16 = |text: &str| -> Vec<u8> {
+        let marked = format!("\u{feff}{text}");
+        marked.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    };
+    let files = Files::new(utf16(
+        "users:\r\n- {name: root, password-file: secret, roles: [root]}\r\n\
+         - {name: b, password-file: other}\r\n",
+    ));
+    files.write("secret", "\u{feff}secret\r\n");
+    files.write("other", utf16("other\r\n"));
+    let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
+    let server = server.start().unwrap();
+    retry(&server, &["--user=b:other", "user", "get", "b"]);
+    let applied = retry(&server, &[ROOT, "auth", "apply", &files.path()]);
+    assert_eq!(applied, "No changes\n");
+}
+
+#[test]
+fn a_member_starts_with_a_likely_mistake_and_names_it() {
+    let files = Files::new(
+        "users:
+- {name: root, password-file: secret, roles: [root]}
+- {name: a, password-file: mark}
+- {name: b, password-file: spaced}
+roles:
+- {name: r, permissions: [{access: read, key: a, range-end: }]}",
+    );
+    files.write("mark", "\u{feff}");
+    files.write("spaced", "hunter2 \r\n");
+    let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
+    let server = server.start().unwrap();
+    for problem in ["byte order mark", "white space", "range-end has no value"] {
+        server.wait_for_log(problem);
+    }
+    assert!(!server.log().contains("hunter2"));
+    retry(&server, &["--user=b:hunter2 ", "user", "get", "b"]);
+
+    files.write("auth.yaml", "users:\n- name: b\n  password-file:\n");
+    let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
+    assert!(output.err().contains("line 2: password-file has no value"));
+    output.ok();
 }

@@ -241,6 +241,20 @@ fn limits_report_and_reload_and_outlast_a_bad_file() {
 }
 
 #[test]
+fn a_blank_limit_is_logged_at_the_start_and_lifts_nothing_later() {
+    let rules = |keys| format!("limits:\n- prefix: a\n  max-bytes: 1MB\n  max-keys: {keys}\n");
+    let limits = Limits::new(&rules(""));
+    let (server, ctl) = limits.start(&[]);
+    server.wait_for_log("a field of a prefix limit has no value");
+    put_all(&ctl, &["a1"]);
+    limits.write(&rules("1"));
+    server.wait_for_log("reloaded the prefix limits");
+    limits.write(&rules(""));
+    server.wait_for_log("max-keys has no value");
+    assert_refused(&ctl, "a2", "v", "limited to 1 key");
+}
+
+#[test]
 fn a_bad_file_stops_the_start() {
     for (content, reason) in [
         ("", "list of limits is missing"),
