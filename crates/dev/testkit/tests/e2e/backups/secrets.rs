@@ -286,6 +286,27 @@ fn malformed_s3_settings_are_errors() {
     assert_eq!(requests.try_iter().count(), 0);
 }
 
+#[test]
+fn container_credentials_never_fall_back_to_the_role_of_the_machine() {
+    // The first mock is both the endpoint and the machine's metadata service.
+    let ((port, machine), (container_port, container)) = (mock(true), mock(true));
+    let mut backup = Backup::bucket(s3::environment(port));
+    backup.url.push_str("?credentials=instance");
+    let uri = format!("http://127.0.0.1:{container_port}/key");
+    set(
+        &mut backup.env,
+        &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &uri)],
+    );
+    backup.fails("list", &[], "403");
+    assert!(container.try_recv().unwrap().starts_with("GET /key "));
+    set(
+        &mut backup.env,
+        &[("AWS_CONTAINER_AUTHORIZATION_TOKEN", "token")],
+    );
+    backup.fails("list", &[], "set AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+    assert_eq!(machine.try_iter().count(), 0);
+}
+
 /// The S3 library would put each of these into its next request, and panic.
 #[test]
 fn malformed_s3_responses_are_errors() {

@@ -41,6 +41,16 @@ const CONTAINER: [&str; 3] = [
     "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
 ];
 
+/// The domains of the AWS partitions that are not below `amazonaws.com`, by the start of a region.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
+
 /// Where requests go, and how they are signed.
 pub(super) struct Target {
     /// The URL of the bucket, without a trailing slash.
@@ -101,9 +111,18 @@ impl S3 {
                     builder = builder.with_token(token);
                 }
             }
-            Credentials::WebIdentity => passed.extend(WEB_IDENTITY),
+            Credentials::WebIdentity => {
+                passed.extend(WEB_IDENTITY);
+                let sts = format!("https://{}", aws_host("sts", &target.region));
+                builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, sts);
+            }
             Credentials::Instance => {
                 passed.extend(CONTAINER);
+                self.check_container_token()?;
+                // Without a token file, the library would ignore the container's URI and use the
+                // role of the machine. An empty file asks that URI without a token.
+                let token_file = AmazonS3ConfigKey::ContainerAuthorizationTokenFile;
+                builder = builder.with_config(token_file, "/dev/null");
                 let name = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
                 if let Some(endpoint) = self.variable(&[name]) {
                     check_url(name, endpoint)?;
@@ -121,6 +140,19 @@ impl S3 {
         Ok(builder)
     }
 
+    /// Fails if the container's token is only in a variable, which the library cannot send.
+    fn check_container_token(&self) -> Result<(), Error> {
+        let [has_relative_uri, has_full_uri, has_file] =
+            CONTAINER.map(|name| self.variable(&[name]).is_some());
+        let name = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
+        if has_full_uri && !has_relative_uri && !has_file && self.variable(&[name]).is_some() {
+            return Err(Error::Config(format!(
+                "{name} is not supported; write the token to a file, and set {name}_FILE"
+            )));
+        }
+        Ok(())
+    }
+
     pub(super) fn target(&self) -> Result<Target, Error> {
         let (endpoint, region) = (self.endpoint()?, self.region()?);
         let name = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
@@ -131,11 +163,11 @@ impl S3 {
         let url = match endpoint.map(|endpoint| endpoint.trim_end_matches('/')) {
             Some(endpoint) if is_virtual => virtual_hosted_url(endpoint, bucket),
             Some(endpoint) => format!("{endpoint}/{bucket}"),
-            None if is_virtual => format!("https://{bucket}.s3.{region}.amazonaws.com"),
-            None => format!("https://s3.{region}.amazonaws.com/{bucket}"),
+            None if is_virtual => format!("https://{bucket}.{}", aws_host("s3", region)),
+            None => format!("https://{}/{bucket}", aws_host("s3", region)),
         };
         check_url("the URL of the S3 bucket", &url)?;
-        let sts = format!("https://sts.{region}.amazonaws.com");
+        let sts = format!("https://{}", aws_host("sts", region));
         check_url("the URL of the region", &sts)?;
         let pays =
             |text: &str| text.eq_ignore_ascii_case("requester") || parse_switch(text) == Some(true);
@@ -208,6 +240,13 @@ impl S3 {
     }
 }
 
+/// Returns the host of an AWS service in a region.
+fn aws_host(service: &str, region: &str) -> String {
+    let partition = PARTITIONS.iter().find(|it| region.starts_with(it.0));
+    let domain = partition.map_or("amazonaws.com", |it| it.1);
+    format!("{service}.{region}.{domain}")
+}
+
 /// Parses a boolean as the library does.
 fn parse_switch(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
@@ -251,7 +290,19 @@ fn check_variable(name: &str, value: &str) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use super::virtual_hosted_url;
+    use super::{aws_host, virtual_hosted_url};
+
+    #[test]
+    fn host_is_in_the_domain_of_the_regions_partition() {
+        for (region, host) in [
+            ("eu-west-1", "s3.eu-west-1.amazonaws.com"),
+            ("us-gov-west-1", "s3.us-gov-west-1.amazonaws.com"),
+            ("cn-north-1", "s3.cn-north-1.amazonaws.com.cn"),
+            ("eusc-de-east-1", "s3.eusc-de-east-1.amazonaws.eu"),
+        ] {
+            assert_eq!(aws_host("s3", region), host);
+        }
+    }
 
     #[test]
     fn virtual_hosted_style_names_the_bucket_exactly_once() {

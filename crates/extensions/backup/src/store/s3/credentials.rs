@@ -56,8 +56,8 @@ impl Credentials {
         let chosen = variable("AWS_SHARED_CREDENTIALS_FILE");
         let default = || variable("HOME").map(|home| format!("{home}/.aws/credentials"));
         let path = chosen.clone().or_else(default).ok_or_else(none)?;
-        let text = match std::fs::read_to_string(&path) {
-            Ok(text) => text,
+        let text = match std::fs::read(&path) {
+            Ok(bytes) => String::from_utf8_lossy(&go_compat::decode_bom(&bytes)).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound && chosen.is_none() => {
                 return Err(none());
             }
