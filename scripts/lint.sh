@@ -15,3 +15,11 @@ bin=$(scripts/tool.sh linters)/bin
 sed -n 's/.*run: just \([a-z0-9-]*\).*/\1/p' .github/workflows/*.yml | sort -u |
   xargs -n 1 "$bin/just" --show >/dev/null
 "$bin/cargo-deny" --locked check --hide-inclusion-graph --allow duplicate licenses bans sources
+# A tag can be moved to other code, so no action may run where the token can write.
+awk 'FNR == 1 { in_jobs = all_write = 0 }
+  /^jobs:/ { in_jobs = 1 }
+  in_jobs && /^  [a-z0-9_-]+:/ { writes = all_write; uses = 0 }
+  /: write(-all)?$/ { writes = 1; if (!in_jobs) all_write = 1 }
+  /^ *(- )?uses:/ { uses = 1 }
+  in_jobs && writes && uses { print FILENAME ":" FNR ": a job that may write runs an action"; exit 1 }' \
+  .github/workflows/*.yml

@@ -30,19 +30,19 @@ jobs:
           name: dist
           path: dist
 
-  # The only job that may write. It builds nothing, so no dependency's build script gets the token.
+  # The only job that may write. It runs no action and builds nothing, because every action and build
+  # script of a job can read its token.
   draft:
     needs: [verify, package]
     runs-on: ubuntu-24.04
     permissions:
+      actions: read
       contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: ./.github/actions/setup
-      - uses: actions/download-artifact@v4
-        with:
-          name: dist
-          path: dist
-      - run: just release-draft
-        env:
-          GH_TOKEN: ${{ github.token }}
+      - run: gh repo clone "$GITHUB_REPOSITORY" . -- --depth=1 --branch="$GITHUB_REF_NAME"
+      - name: Check that the tag still names the commit that was built
+        run: test "$(git rev-parse HEAD)" = "$GITHUB_SHA"
+      - run: gh run download "$GITHUB_RUN_ID" --name dist --dir dist
+      - run: packaging/release.sh draft
