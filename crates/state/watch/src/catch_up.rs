@@ -19,7 +19,8 @@ use crate::watcher::Handle;
 /// Maximum number of unsynced watchers served together.
 pub(crate) const MAX_GROUP_WATCHERS: usize = 512;
 
-/// Maximum number of revisions in one response to an unsynced watcher.
+/// Maximum number of revisions in one batch. etcd has the same limit, but counts only the revisions
+/// that match a watcher.
 pub(crate) const MAX_BATCH_REVISIONS: usize = 1000;
 
 /// The position and selection of an unsynced watcher.
@@ -75,6 +76,8 @@ pub(crate) struct CatchUp {
 #[derive(Debug)]
 pub(crate) struct CatchUpResult {
     pub outcomes: Vec<(Handle, Outcome)>,
+    /// The job's [`CatchUp::upto`]. The dispatcher may have advanced during the read.
+    pub upto: i64,
     /// The number of history bytes read.
     pub bytes: usize,
     /// The read failed or made no progress, so the history thread backs off before the next one.
@@ -115,6 +118,7 @@ impl CatchUp {
         let Some(from) = self.cursors.iter().map(|cursor| cursor.next).min() else {
             return CatchUpResult {
                 outcomes,
+                upto: self.upto,
                 bytes: 0,
                 failed: false,
             };
@@ -160,6 +164,7 @@ impl CatchUp {
         }
         CatchUpResult {
             outcomes,
+            upto: self.upto,
             bytes,
             failed: failed || stuck || refused.contains(&from),
         }

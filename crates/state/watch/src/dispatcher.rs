@@ -16,7 +16,7 @@ use threads::roles::{MAX_INLINE_EVENTS, MAX_INLINE_MATCHES};
 use crate::command::{Command, StreamId};
 use crate::hub_state::HubState;
 use crate::index::Index;
-use crate::item::{Body, Selection, WatchItem};
+use crate::item::{Body, Filters, Selection, WatchItem};
 use crate::log::Read;
 use crate::queue::{Pushed, Queue};
 use crate::range::watched_range;
@@ -358,6 +358,8 @@ impl Dispatcher {
                 State::Synced
             },
             active: false,
+            // etcd counts the revisions of a batch before it applies the filters.
+            has_etcd_batches: is_unsynced && spec.filters == Filters::default(),
         };
         let handle = self.watchers.insert(watcher);
         debug_assert!(!stream.watchers.contains_key(&id));

@@ -52,7 +52,7 @@ impl Dispatcher {
             let served = position(start)..position(next);
             let now = &cursors[served.clone()];
             for (cursor, parts) in now.iter().zip(matching(now, &batch)) {
-                self.deliver_batch(cursor.watcher, parts, next);
+                self.deliver_batch(cursor.watcher, parts, next, self.position);
             }
             cursors.drain(served);
         }
@@ -76,7 +76,7 @@ impl Dispatcher {
                 continue;
             }
             if watcher.next > self.position {
-                watcher.state = State::Synced;
+                watcher.mark_synced();
                 Stats::sub(&self.shared.stats.unsynced, 1);
             } else if watcher.next >= first {
                 cursors.push(watcher.cursor(handle));
@@ -88,8 +88,8 @@ impl Dispatcher {
     }
 
     /// Queues the matching events of a batch for an unsynced watcher, and advances its cursor to
-    /// `next`.
-    fn deliver_batch(&mut self, handle: Handle, parts: Parts, next: i64) {
+    /// `next`. `upto` is the position at which the batch was read.
+    fn deliver_batch(&mut self, handle: Handle, parts: Parts, next: i64, upto: i64) {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
@@ -102,11 +102,13 @@ impl Dispatcher {
         if let Some(last) = parts.last().map(|part| part.entry.revision) {
             let count: usize = parts.iter().map(Part::len).sum();
             let bytes = parts.iter().map(|part| part.entry.bytes).sum();
-            let body = Body::Events(watcher.events(parts));
-            let item = WatchItem::new(watcher.id, self.position, body);
+            let header = watcher.catch_up_header(&parts, next, upto);
+            let is_etcd_batch = watcher.is_etcd_batch(&parts);
+            let item = WatchItem::new(watcher.id, header, Body::Events(watcher.events(parts)));
             match watcher.queue.push_events(item, bytes) {
                 Pushed::Queued(waker) => {
                     watcher.active = true;
+                    watcher.has_etcd_batches = is_etcd_batch;
                     watcher.resume = last + 1;
                     self.wake_later(waker);
                 }
@@ -119,7 +121,7 @@ impl Dispatcher {
         };
         watcher.next = next;
         if next > self.position {
-            watcher.state = State::Synced;
+            watcher.mark_synced();
             Stats::sub(&self.shared.stats.unsynced, 1);
         } else {
             watcher.state = State::Waiting;
@@ -167,17 +169,17 @@ impl Dispatcher {
     }
 
     /// Processes the result of a history read.
-    pub(crate) fn finish_catch_up(&mut self, finish_catch_up: CatchUpResult) {
+    pub(crate) fn finish_catch_up(&mut self, result: CatchUpResult) {
         debug_assert!(self.history_read_in_flight);
         self.history_read_in_flight = false;
-        for (handle, outcome) in finish_catch_up.outcomes {
+        for (handle, outcome) in result.outcomes {
             let Some(watcher) = self.watchers.get_mut(handle) else {
                 continue;
             };
             debug_assert_eq!(watcher.state, State::ReadingHistory);
             watcher.state = State::Waiting;
             match outcome {
-                Outcome::Parts(parts, next) => self.deliver_batch(handle, parts, next),
+                Outcome::Parts(parts, next) => self.deliver_batch(handle, parts, next, result.upto),
                 Outcome::Compacted(compact_revision) => {
                     self.terminate(handle, Body::Compacted { compact_revision });
                 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use api::KeyRange;
 
-use crate::catch_up::Cursor;
-use crate::catch_up::Parts;
+use crate::catch_up::{Cursor, MAX_BATCH_REVISIONS, Parts};
 use crate::command::StreamId;
 use crate::item::{Events, Filters};
 use crate::queue::Queue;
@@ -54,6 +53,9 @@ pub(crate) struct Watcher {
     pub state: State,
     /// Whether the watcher has received events since the last progress tick.
     pub active: bool,
+    /// Whether the watcher is replaying the history that it was created with, and all its responses
+    /// so far have ended where etcd's would. See [`Self::catch_up_header`].
+    pub has_etcd_batches: bool,
 }
 
 impl Watcher {
@@ -61,6 +63,30 @@ impl Watcher {
     /// and it is not below the watcher's start revision or a revision that it has already received.
     pub(crate) fn is_served_up_to(&self, position: i64) -> bool {
         self.state == State::Synced && self.start <= position && self.next <= position + 1
+    }
+
+    /// Returns whether etcd would also end a response after `parts` if more events follow.
+    pub(crate) fn is_etcd_batch(&self, parts: &Parts) -> bool {
+        self.has_etcd_batches && parts.len() == MAX_BATCH_REVISIONS
+    }
+
+    /// Returns the header revision of a catch-up response with `parts`. Its batch ends before
+    /// revision `next`, and was read when the dispatcher's position was `upto`.
+    ///
+    /// Some clients resume after the header revision. A response that ends earlier than etcd's must
+    /// therefore carry the revision of its last event, or they would skip the events that follow.
+    pub(crate) fn catch_up_header(&self, parts: &Parts, next: i64, upto: i64) -> i64 {
+        match parts.last() {
+            Some(last) if next <= upto && !self.is_etcd_batch(parts) => last.entry.revision,
+            _ => upto,
+        }
+    }
+
+    /// Ends a catch-up. If the watcher falls behind again, that is due to limits that differ from
+    /// etcd's, which might still send it each revision in a response of its own.
+    pub(crate) fn mark_synced(&mut self) {
+        self.state = State::Synced;
+        self.has_etcd_batches = false;
     }
 
     pub(crate) fn cursor(&self, watcher: Handle) -> Cursor {

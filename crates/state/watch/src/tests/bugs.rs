@@ -42,7 +42,7 @@ fn issue_15220_progress_never_overtakes_events() {
     sim.settle();
     assert_eq!(
         summarize(&drain(&mut receiver)),
-        ["0 events 2 3 4 @5", "0 events 5 @5", "-1 progress @5"]
+        ["0 events 2 3 4 @4", "0 events 5 @5", "-1 progress @5"]
     );
 }
 

@@ -205,6 +205,8 @@ impl Client {
         assert!(header >= last && header <= store.current_revision());
         assert_eq!(got, view.missing(store, last));
         view.next = last + 1;
+        // No history here is long enough for a full batch, so a client can resume after any header.
+        assert_eq!(view.missing(store, header), []);
         self.max_seen = self.max_seen.max(last);
         assert_eq!(view.prev_kv, events.prev_kv);
         let item = WatchItem {

@@ -472,7 +472,7 @@ fn corrupt_revision_terminates_only_watchers_that_need_it() {
         [
             "1 corrupt @0",
             "1 created @5",
-            "1 events 2 @5",
+            "1 events 2 @2",
             "2 created @5",
             "2 events 5 @5"
         ]
