@@ -80,7 +80,13 @@ impl Batch {
     }
 
     /// Returns the responses that carry the events at or after revision `from` to one watcher.
-    pub fn responses(&self, watch_id: i64, from: i64, fragment: bool) -> Vec<Output> {
+    pub fn responses(
+        &self,
+        header: pb::ResponseHeader,
+        watch_id: i64,
+        from: i64,
+        fragment: bool,
+    ) -> Vec<Output> {
         let limit = if fragment {
             MAX_FRAGMENT_BYTES
         } else {
@@ -96,7 +102,7 @@ impl Batch {
             rest = &rest[count..];
             let head = pb::WatchResponse {
                 fragment: !rest.is_empty(),
-                ..empty_response(self.header, watch_id)
+                ..empty_response(header, watch_id)
             };
             responses.push(Output {
                 events: self.encoded.slice(start..end),
@@ -146,7 +152,7 @@ mod tests {
                 )
             };
             batch
-                .responses(7, from, fragment)
+                .responses(batch.header, 7, from, fragment)
                 .into_iter()
                 .map(decode)
                 .collect()

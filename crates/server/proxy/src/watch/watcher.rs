@@ -2,6 +2,7 @@
 
 use api::etcdserverpb as pb;
 
+use super::batch::Batch;
 use super::feed::SubscriberId;
 use super::hub::{Interest, Topic};
 
@@ -26,6 +27,8 @@ pub(super) struct Watcher {
     pub fragment: bool,
     pub source: Source,
     pub interest: Option<Interest>,
+    /// Whether the watcher has left the source on which it was created.
+    pub has_moved: bool,
     /// The first revision that the client may still need.
     pub next: i64,
     /// The revision up to which the current source has reported all events.
@@ -49,6 +52,7 @@ impl Watcher {
             fragment: create.fragment,
             source: Source::Creating,
             interest: None,
+            has_moved: false,
             next: create.start_revision.max(0),
             confirmed: 0,
             created_at: None,
@@ -66,6 +70,19 @@ impl Watcher {
         } else {
             self.start_revision
         }
+    }
+
+    /// Returns the header with which the client gets the events of `batch`.
+    ///
+    /// The header of a full catch-up batch is ahead of events that are still to come, and some clients
+    /// resume after the header. A move can cause a catch-up that the client would not have had at a
+    /// member, so from then on a response carries the revision of its last event.
+    pub fn header_for(&self, batch: &Batch) -> pb::ResponseHeader {
+        let mut header = batch.header;
+        if self.has_moved {
+            header.revision = batch.last_revision;
+        }
+        header
     }
 
     /// Records that the member has created the watcher at this revision.

@@ -17,9 +17,10 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 
 impl Session {
     /// Stores a watcher under a new route.
-    fn insert(&mut self, watcher: Watcher) {
+    fn insert(&mut self, mut watcher: Watcher) {
         self.last_route += 1;
         if let Some(id) = watcher.id {
+            watcher.has_moved = true;
             self.routes.insert(id, self.last_route);
         }
         self.watchers.insert(self.last_route, watcher);
@@ -227,7 +228,7 @@ impl Session {
         let from = watcher.next;
         watcher.advance(batch.last_revision);
         if let Some(id) = watcher.id.filter(|_| batch.last_revision >= from) {
-            let responses = batch.responses(id, from, watcher.fragment);
+            let responses = batch.responses(watcher.header_for(batch), id, from, watcher.fragment);
             self.send_events(batch, responses);
         }
     }
