@@ -64,6 +64,11 @@ struct Entry {
     server_id: Option<i64>,
     /// Events of an incomplete fragmented response.
     fragments: Vec<api::mvccpb::Event>,
+    /// Whether the watch has been taken off the stream because its reader was slow.
+    was_parked: bool,
+    /// The highest revision of a progress response for the whole stream that may be older than the
+    /// watch. In etcd, `created` can overtake such a response, which says nothing about this watch.
+    stale_progress: i64,
 }
 
 type Stream = Duplex<WatchRequest, WatchResponse>;
@@ -87,6 +92,8 @@ pub(crate) struct WatchTask {
     /// can be matched only by order.
     waiting: VecDeque<u64>,
     creating: Option<u64>,
+    /// Whether progress has been requested on the current stream.
+    has_requested_progress: bool,
     outbox: VecDeque<WatchRequest>,
 }
 
@@ -101,6 +108,7 @@ impl WatchTask {
             by_server_id: HashMap::new(),
             waiting: VecDeque::new(),
             creating: None,
+            has_requested_progress: false,
             outbox: VecDeque::new(),
         }
     }
@@ -156,6 +164,7 @@ impl WatchTask {
         self.by_server_id.clear();
         self.outbox.clear();
         self.creating = None;
+        self.has_requested_progress = false;
         self.waiting.clear();
         for (id, entry) in &mut self.entries {
             entry.server_id = None;
@@ -225,6 +234,7 @@ impl WatchTask {
             }
             Command::Cancel(id) => self.remove(id),
             Command::Progress => {
+                self.has_requested_progress = true;
                 for entry in self.entries.values_mut() {
                     entry.progress_requested = true;
                 }
@@ -251,6 +261,8 @@ impl WatchTask {
             created: Some((new.created, responses)),
             server_id: None,
             fragments: Vec::new(),
+            was_parked: false,
+            stale_progress: 0,
         };
         self.entries.insert(self.next_id, entry);
         self.waiting.push_back(self.next_id);
@@ -309,6 +321,9 @@ impl WatchTask {
         if entry.request.start_revision == 0 {
             entry.request.start_revision = revision.saturating_add(1);
         }
+        if self.has_requested_progress {
+            entry.stale_progress = revision;
+        }
         entry.server_id = Some(response.watch_id);
         self.by_server_id.insert(response.watch_id, id);
         if let Some((created, responses)) = entry.created.take() {
@@ -352,11 +367,16 @@ impl WatchTask {
             return;
         }
         response.events = std::mem::take(&mut entry.fragments);
-        let resume_revision = match response.events.last() {
+        let reached = match response.events.last() {
             Some(event) => event.kv.as_ref().map_or(0, api::RawKv::mod_revision),
             None => response.header.as_ref().map_or(0, |header| header.revision),
+        };
+        // The header of a full catch-up batch is ahead of events that are still to come. Parking
+        // causes such batches, and must not make a caller skip events if it resumes from a header.
+        if let Some(header) = response.header.as_mut().filter(|_| entry.was_parked) {
+            header.revision = reached;
         }
-        .saturating_add(1);
+        let may_be_stale = response.watch_id == -1 && reached <= entry.stale_progress;
         let next = entry.request.start_revision;
         response
             .events
@@ -371,7 +391,9 @@ impl WatchTask {
                 Err(TrySendError::Full(_)) => return self.park(id),
             }
         }
-        entry.request.start_revision = next.max(resume_revision);
+        if !may_be_stale {
+            entry.request.start_revision = next.max(reached.saturating_add(1));
+        }
     }
 
     /// Takes a slow watch off the stream. It receives the missed events when it resumes.
@@ -380,6 +402,7 @@ impl WatchTask {
             return;
         };
         let server_id = entry.server_id.take();
+        entry.was_parked = true;
         entry.state.parked.store(true, Ordering::SeqCst);
         // The reader may have drained the queue before the flag was set, and would then never send
         // `Resume`.
@@ -407,5 +430,56 @@ impl Entry {
 fn union(request: RequestUnion) -> WatchRequest {
     WatchRequest {
         request_union: Some(request),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::etcdserverpb::ResponseHeader;
+    use api::mvccpb::Event;
+
+    use super::*;
+
+    fn response(watch_id: i64) -> WatchResponse {
+        WatchResponse {
+            header: Some(ResponseHeader {
+                revision: 9,
+                ..ResponseHeader::default()
+            }),
+            watch_id,
+            ..WatchResponse::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn progress_response_that_created_has_overtaken_drops_no_events() {
+        // The task is driven by hand, so nothing needs to accept the client's connection.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        let client = Client::builder([endpoint]).build().await.unwrap();
+        let mut task = WatchTask::new(&client, mpsc::unbounded_channel().1);
+        task.handle_command(Command::Progress);
+        let (created, watch) = oneshot::channel();
+        let request = WatchCreateRequest {
+            start_revision: 2,
+            ..WatchCreateRequest::default()
+        };
+        task.handle_command(Command::Create(NewWatch { request, created }));
+        task.create_next();
+        task.handle_response(WatchResponse {
+            created: true,
+            ..response(1)
+        });
+        task.handle_response(response(-1));
+        let events = vec![Event {
+            kv: Some(api::RawKv::encode(b"k", 2, 2, 1, b"v", 0)),
+            ..Event::default()
+        }];
+        task.handle_response(WatchResponse {
+            events: events.clone(),
+            ..response(1)
+        });
+        let mut watch = watch.await.unwrap().unwrap();
+        assert_eq!(watch.responses.try_recv().unwrap().events, events);
     }
 }

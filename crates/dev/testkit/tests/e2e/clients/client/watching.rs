@@ -117,7 +117,8 @@ async fn watches_have_no_gaps_or_duplicates_while_members_are_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_watch_blocks_no_other_and_misses_nothing() {
-    const PUTS: i64 = 500;
+    // The slow watch misses more than the 1,000 revisions of one catch-up batch.
+    const PUTS: i64 = 1100;
     let server = start(&[]);
     let client = client_of(&server).await;
     let watcher = client.watcher();
@@ -135,16 +136,14 @@ async fn slow_watch_blocks_no_other_and_misses_nothing() {
     }
     let mut revision = slow.revision();
     while revision < quick.revision() + PUTS {
-        for event in timeout(TIMEOUT, slow.next())
-            .await
-            .unwrap()
-            .unwrap()
-            .unwrap()
-            .events
-        {
+        let response = timeout(TIMEOUT, slow.next()).await.unwrap();
+        let response = response.unwrap().unwrap();
+        for event in response.events {
             revision += 1;
             assert_eq!(event.kv.unwrap().mod_revision(), revision);
         }
+        let header = response.header.unwrap().revision;
+        assert_eq!(header, revision, "the header is ahead of the events");
     }
 }
 
