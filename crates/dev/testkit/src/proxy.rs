@@ -4,12 +4,14 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::etcdctl::Etcdctl;
 use crate::grpc::Clients;
 use crate::guard;
 use crate::ports::Port;
+use crate::server::is_stopped;
 use crate::wait;
 
 /// The kind of proxy.
@@ -99,6 +101,24 @@ impl Proxy {
     /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Sends SIGSTOP and waits until all threads have stopped.
+    ///
+    /// # Panics
+    /// If the process has exited, or does not stop in time.
+    pub fn pause(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::STOP).expect("the proxy is running");
+        let stopped = || is_stopped(self.pid()).then_some(());
+        wait::until(wait::TIMEOUT, stopped).expect("the proxy stops after SIGSTOP");
+    }
+
+    /// Sends SIGCONT.
+    ///
+    /// # Panics
+    /// If the process has exited.
+    pub fn resume(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::CONT).expect("the proxy is running");
     }
 
     /// Returns the listen address as `host:port`.

@@ -606,7 +606,7 @@ impl Drop for Server {
 }
 
 /// Returns whether every thread of a process is stopped, or the process has exited.
-fn is_stopped(pid: u32) -> bool {
+pub(crate) fn is_stopped(pid: u32) -> bool {
     let Ok(threads) = std::fs::read_dir(format!("/proc/{pid}/task")) else {
         return true;
     };

@@ -32,8 +32,8 @@ use history::{History, KeyState, Request, ResponseBody};
 use watchers::WatchResult;
 use worker::{LoadState, Record, Worker};
 
-/// Number of watchers that run for the whole load.
-const LONG_LIVED_WATCHERS: usize = 3;
+/// Number of watchers that keep a stream open for the whole load.
+const STREAMING_WATCHERS: usize = 3;
 
 /// Intensity and composition of the load.
 #[derive(Clone, Debug)]
@@ -54,6 +54,9 @@ pub struct Config {
     /// Whether watchers request progress notifications. Releases before 3.4 ignore the request, and
     /// 3.4.16 responds before the watcher has caught up.
     pub progress_requests: bool,
+    /// Whether a further watcher takes one response at a time, and resumes after its header
+    /// revision. Earlier releases of Stele make it skip events.
+    pub resumes_from_headers: bool,
     /// Seed of all random choices.
     pub seed: u64,
 }
@@ -68,6 +71,7 @@ impl Default for Config {
             leases: true,
             old_leaders_renew: false,
             progress_requests: true,
+            resumes_from_headers: true,
             seed: u64::from(std::process::id()),
         }
     }
@@ -236,7 +240,7 @@ impl CheckedLoad {
             base,
             old_leaders_renew: config.old_leaders_renew,
             progress_requests: config.progress_requests,
-            watched: (0..LONG_LIVED_WATCHERS)
+            watched: (0..STREAMING_WATCHERS + usize::from(config.resumes_from_headers))
                 .map(|_| AtomicI64::new(base))
                 .collect(),
             end: AtomicI64::new(0),
@@ -260,19 +264,20 @@ impl CheckedLoad {
     }
 
     fn spawn(&mut self, config: &Config) {
-        for number in 0..LONG_LIVED_WATCHERS {
+        for number in 0..STREAMING_WATCHERS {
             let shared = Arc::clone(&self.shared);
             let first = self.base + 1;
             let watch = async move { (number, watchers::long_lived(shared, number, first).await) };
             self.watchers.spawn(watch);
         }
+        if config.resumes_from_headers {
+            let (shared, number) = (Arc::clone(&self.shared), STREAMING_WATCHERS);
+            let poll = watchers::long_polling(shared, number, self.base + 1);
+            self.watchers.spawn(async move { (number, poll.await) });
+        }
         let (shared, seed, base) = (Arc::clone(&self.shared), config.seed, self.base);
-        let hop = async move {
-            (
-                LONG_LIVED_WATCHERS,
-                watchers::short_lived(shared, seed, base).await,
-            )
-        };
+        let number = shared.watched.len();
+        let hop = async move { (number, watchers::short_lived(shared, seed, base).await) };
         if config.progress_requests {
             self.watchers.spawn(hop);
         }
@@ -374,7 +379,7 @@ impl CheckedLoad {
         // The reference watcher must come first.
         results.sort_by_key(|(number, _)| *number);
         let mut results: Vec<WatchResult> = results.into_iter().map(|(_, result)| result).collect();
-        for result in results.iter_mut().take(LONG_LIVED_WATCHERS) {
+        for result in results.iter_mut().take(self.shared.watched.len()) {
             let late: Vec<String> = result
                 .logs
                 .iter()

@@ -1,5 +1,5 @@
 //! Watchers of a checked load. After a lost connection, they resume from their last revision on any
-//! member.
+//! member. One of them instead resumes after the header revision of each response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tonic::Status;
 use super::clients::prefix_end;
 use super::history::{Change, KeyState, Observation, WatchLog};
 use super::worker::{LoadState, error_kind};
-use crate::grpc::{Clients, WatchStream};
+use crate::grpc::{Clients, WatchStream, is_full_batch};
 use primitives::Rng;
 
 /// A stream is abandoned if it stays silent for this long despite progress requests.
@@ -279,6 +279,63 @@ async fn read_stream(
         }
     }
     Ok(())
+}
+
+/// Watches all keys up to the last revision of the load, with a new stream for each response. Like
+/// many clients of the JSON gateway, it resumes after the response's header revision.
+pub(super) async fn long_polling(shared: Arc<LoadState>, number: usize, first: i64) -> WatchResult {
+    let mut watcher = Watcher::new(&shared, "watcher that resumes from headers", 0, first);
+    loop {
+        let end = shared.end.load(Ordering::SeqCst);
+        if end < 0 {
+            break;
+        }
+        if end > 0 && watcher.delivered >= end {
+            // The reference watcher stops there.
+            watcher.delivered = end;
+            break;
+        }
+        let result = poll_once(&mut watcher).await;
+        if let Err(status) = &result {
+            watcher.failed(status);
+        } else if watcher.rng.chance(5) {
+            watcher.endpoint = watcher.rng.below(watcher.clients.len());
+        }
+        shared.watched[number].store(watcher.delivered, Ordering::SeqCst);
+        // Fall behind, so that the next response is a catch-up.
+        if result.is_err() || !shared.stopped() {
+            let pause = watcher.rng.between(50, 200) as u64;
+            tokio::time::sleep(Duration::from_millis(pause)).await;
+        }
+    }
+    watcher.finish()
+}
+
+/// Opens a stream, and records its first response with events.
+async fn poll_once(watcher: &mut Watcher) -> Result<(), Status> {
+    let mut stream = watcher.open().await?;
+    let deadline = watcher.shared.now() + SILENCE_TIMEOUT;
+    while watcher.shared.now() < deadline {
+        let end = watcher.shared.end.load(Ordering::SeqCst);
+        // The watcher may have received the last revision before the load announced it.
+        if end != 0 && watcher.delivered >= end {
+            return Ok(());
+        }
+        let response = watcher.next(&mut stream, Duration::from_millis(100));
+        let Some(response) = response.await? else {
+            continue;
+        };
+        watcher.record_response(&response)?;
+        if !response.events.is_empty() {
+            // After a full batch, resuming from the header skips events with etcd too.
+            if !is_full_batch(&response) {
+                let header = response.header.map_or(0, |header| header.revision);
+                watcher.delivered = watcher.delivered.max(header);
+            }
+            return Ok(());
+        }
+    }
+    Err(Status::deadline_exceeded("silence"))
 }
 
 /// Runs a series of short-lived watchers, on one key or all, from random recent revisions.

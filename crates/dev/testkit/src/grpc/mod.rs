@@ -31,5 +31,5 @@ pub use normalize::RenderedResponse;
 pub use request::Request;
 pub use run::{Mismatch, run, run_list};
 pub use shortcuts::KvHash;
-pub use stream::{WatchStream, watch_key, watch_prefix};
+pub use stream::{WatchStream, event_revisions, is_full_batch, watch_key, watch_prefix};
 pub use watcher::WatchLog;

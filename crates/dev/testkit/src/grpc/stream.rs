@@ -87,6 +87,20 @@ impl WatchStream {
     }
 }
 
+/// Returns the revisions of a response's events, each once.
+pub fn event_revisions(response: &WatchResponse) -> Vec<i64> {
+    let kvs = response.events.iter().filter_map(|event| event.kv.as_ref());
+    let mut revisions: Vec<i64> = kvs.map(api::RawKv::mod_revision).collect();
+    revisions.dedup();
+    revisions
+}
+
+/// Returns whether a response has as many revisions as etcd sends at once to an unsynced watcher.
+/// Its header has the store's revision even if further events follow.
+pub fn is_full_batch(response: &WatchResponse) -> bool {
+    event_revisions(response).len() == 1000
+}
+
 /// Builds a request to watch all keys with `prefix` from `start_revision` (0 for future changes
 /// only).
 pub fn watch_prefix(prefix: &str, start_revision: i64) -> WatchCreateRequest {

@@ -12,6 +12,7 @@ mod differential_grpc;
 mod differential_kubernetes;
 mod differential_lock;
 mod differential_quota;
+mod differential_watch;
 mod discovery;
 mod extreme_values;
 mod golden_etcdctl;

@@ -122,6 +122,24 @@ async fn mixed_cluster_survives_kills() {
     kill_members(&[real.clone(), own::etcd(), real], &[], 20).await;
 }
 
+/// Large writes to other keys split the catch-ups of the watcher that resumes from headers.
+#[tokio::test(flavor = "multi_thread")]
+async fn watchers_skip_nothing_between_large_writes_to_other_keys() {
+    let server = Server::fresh(own::etcd());
+    let config = Config {
+        leases: false,
+        seed: 1,
+        ..Config::default()
+    };
+    let load = CheckedLoad::start_on(vec![server.url()], config).await;
+    let (mut clients, value) = (Clients::new(&server.url()), "v".repeat(600_000));
+    for _ in 0..10 {
+        load.wait_for_responses(30).await;
+        clients.put("other", &value).await.unwrap();
+    }
+    load.stop().await.assert_valid();
+}
+
 /// Returns the load configuration for runs that pause or partition members, including the leader.
 fn fault_config(binaries: &[PathBuf]) -> Config {
     Config {

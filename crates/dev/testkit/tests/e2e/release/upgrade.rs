@@ -31,6 +31,7 @@ async fn keeps_writes_replacements_and_backups() {
     back_up(&cluster.servers[0], &[]);
     let config = Config {
         pause: Duration::from_millis(100),
+        resumes_from_headers: false,
         ..Config::default()
     };
     let load = CheckedLoad::start(&cluster, config.clone()).await;
