@@ -35,6 +35,11 @@ const FILES: &[(&str, &str)] = embed![
     "views/top.js",
 ];
 
+/// Returns the names of all files.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    FILES.iter().map(|(name, _)| *name)
+}
+
 /// Responds with the file at `path`, which is relative to `/console`.
 pub(crate) fn serve(path: &str) -> Result<Reply, Failure> {
     let name = match path.strip_prefix('/') {

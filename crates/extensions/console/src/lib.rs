@@ -31,7 +31,7 @@ use member_api::{Auditor, Backup, Caller, Frontend};
 use net::Incoming;
 use tokio::sync::Semaphore;
 
-use crate::api::{Audit, Survey};
+use crate::api::{Audit, Route, Survey};
 use crate::graphs::Graphs;
 pub use crate::reporter::{CertificateFiles, Reporter};
 use crate::wire::Failure;
@@ -58,6 +58,16 @@ const RESPONSE_HEADERS: [(&str, &str); 7] = [
     ("cross-origin-opener-policy", "same-origin"),
     ("cache-control", "no-store"),
 ];
+
+/// Returns the paths of all API routes, which take a `POST`.
+pub fn api_paths() -> impl Iterator<Item = String> {
+    Route::names().map(|name| format!("{ROOT}/api/{name}"))
+}
+
+/// Returns the paths of all embedded files.
+pub fn file_paths() -> impl Iterator<Item = String> {
+    files::names().map(|name| format!("{ROOT}/{name}"))
+}
 
 /// The console's settings.
 #[derive(Clone, Debug, Default)]
@@ -123,14 +133,14 @@ impl<F: Frontend> Console<F> {
     async fn respond(&self, request: &mut Request<Incoming>) -> Result<Reply, Failure> {
         origin::check_host(request, &self.options.hosts)?;
         let path = request.uri().path().strip_prefix(ROOT).unwrap_or_default();
-        let Some(route) = path.strip_prefix("/api/").map(str::to_owned) else {
+        let Some(route) = path.strip_prefix("/api/").map(Route::of) else {
             if ![Method::GET, Method::HEAD].contains(request.method()) {
                 return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "use GET"));
             }
             return files::serve(path);
         };
         origin::check_api_request(request, &self.options.hosts)?;
-        let limit = if route == "login" {
+        let limit = if route == Route::Login {
             &self.logins
         } else {
             &self.requests
@@ -143,9 +153,9 @@ impl<F: Frontend> Console<F> {
         let certificate = net::secured(request)
             .filter(|_| self.options.requires_certificates)
             .map(|secured| secured.common_name.clone().unwrap_or_default());
-        let audit = Audit::begin(&self.sources, &route, &caller, request);
+        let audit = Audit::begin(&self.sources, route, &caller, request);
         let body = request.body_mut();
-        let call = self.call(&route, &caller, certificate.as_deref(), body, &audit);
+        let call = self.call(route, &caller, certificate.as_deref(), body, &audit);
         let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
         let response = response.unwrap_or_else(|_| Err(::api::Error::Timeout.into()));
         audit.finish(&response);

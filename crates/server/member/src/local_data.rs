@@ -2,6 +2,9 @@
 //!
 //! etcd serves nothing until then. This member serves serializable reads and snapshots, which helps in an outage, but
 //! only if its data is a state that clients may see.
+//!
+//! The same rule guards the permission checks. An auth store that is empty, or is being replayed, says that
+//! authentication is disabled, and would treat every caller as root.
 
 use api::raftpb::{Entry, EntryType};
 use apply::Request;
@@ -49,6 +52,12 @@ impl Member {
     /// whose permissions may have been replaced. Clients retry all of these on another member.
     pub(crate) fn check_local_data(&self, caller: &Caller) -> Result<(), api::Error> {
         self.check_quarantine(caller)?;
+        self.check_knows_users(caller)
+    }
+
+    /// Rejects a client while the local auth store cannot decide on its permissions, because the store has never
+    /// been the cluster's or may have been replaced. Clients retry the error on another member.
+    pub(crate) fn check_knows_users(&self, caller: &Caller) -> Result<(), api::Error> {
         if self.serving.is_published() || matches!(caller, Caller::Root) {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
-use member_api::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
+use member_api::{Caller, Cluster as _, Maintenance as _, Requirement};
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use peer_transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
 
@@ -56,7 +56,7 @@ impl peer_transport::PeerApi for PeerService {
                 .as_deref()
                 .map(|t| t.strip_prefix("Bearer ").unwrap_or(t));
             let caller = token.map_or(Caller::Anonymous, |token| Caller::Token(token.into()));
-            if let Err(error) = self.0.authorize(&caller, Requirement::Root).await {
+            if let Err(error) = self.0.check_requirement(&caller, Requirement::Root).await {
                 return Err(PromoteError::Other(error.text().to_owned()));
             }
             let promoted = self.0.member_promote(&caller, id).await;

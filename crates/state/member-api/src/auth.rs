@@ -13,6 +13,9 @@ use super::{Caller, Requirement};
 pub trait Auth {
     /// Checks a caller's permission for a request that the member does not check itself, that is,
     /// any method without a [`Caller`] parameter.
+    ///
+    /// A member that does not know the cluster's users yet fails with [`Error::NoLeader`], which is
+    /// not a denial. Only [`Requirement::Overview`] is exempt.
     fn authorize(
         &self,
         caller: &Caller,

@@ -10,6 +10,7 @@ use member_api::{AuditEntry, AuditedCall, Caller};
 use net::Incoming;
 use serde::de::DeserializeOwned;
 
+use super::Route;
 use crate::Sources;
 use crate::wire::{self, Binary, Failure, Response};
 
@@ -19,20 +20,20 @@ pub(crate) struct Audit(Option<Box<dyn AuditEntry>>);
 impl Audit {
     pub fn begin(
         sources: &Sources,
-        route: &str,
+        route: Route,
         caller: &Caller,
         request: &Request<Incoming>,
     ) -> Self {
         let method = match route {
-            "login" => Method::Authenticate,
-            "put" => Method::Put,
-            "delete" => Method::DeleteRange,
-            "value" | "history" => Method::Range,
-            "children" | "search" => Method::Usage,
-            "changes" => Method::Watch,
-            "leases" => Method::LeaseLeases,
-            "top" | "watchers" => Method::Top,
-            "access" => Method::UserList,
+            Route::Login => Method::Authenticate,
+            Route::Put => Method::Put,
+            Route::Delete => Method::DeleteRange,
+            Route::Value | Route::History => Method::Range,
+            Route::Children | Route::Search => Method::Usage,
+            Route::Changes => Method::Watch,
+            Route::Leases => Method::LeaseLeases,
+            Route::Top | Route::Watchers => Method::Top,
+            Route::Access => Method::UserList,
             _ => Method::Status,
         };
         Self(sources.audit.clone().map(|log| {

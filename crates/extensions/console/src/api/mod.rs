@@ -6,6 +6,7 @@ mod keys;
 mod largest;
 mod lists;
 mod overview;
+mod route;
 mod session;
 mod top;
 mod value;
@@ -16,6 +17,7 @@ use serde_json::json;
 
 pub(crate) use audit::Audit;
 pub(crate) use overview::Survey;
+pub(crate) use route::Route;
 
 use self::audit::{key, prefix, user};
 use self::edit::{Delete, Put};
@@ -35,57 +37,57 @@ impl<F: Frontend> Console<F> {
     /// only the routes that it lists.
     pub(crate) async fn call(
         &self,
-        route: &str,
+        route: Route,
         caller: &Caller,
         certificate: Option<&str>,
         body: &mut Incoming,
         audit: &Audit,
     ) -> Response {
         match route {
-            "session" => return Ok(self.session(caller, certificate).await),
+            Route::Session => return self.session(caller, certificate).await,
             // Anyone can learn this from `/health`, and the sign-in page needs it.
-            "quorum" => return Ok(json!({ "has_leader": self.leader().await != 0 })),
-            "login" => {
+            Route::Quorum => return Ok(json!({ "has_leader": self.leader().await != 0 })),
+            Route::Login => {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &Login| user(&r.name));
                 return self.login(request.await?).await;
             }
-            "top" | "access" => self.member.authorize(caller, Requirement::Root).await?,
+            Route::Top | Route::Access => self.member.authorize(caller, Requirement::Root).await?,
             _ => self.member.authorize(caller, Requirement::User).await?,
         }
         match route {
-            "overview" => self.overview(caller).await,
-            "children" => {
+            Route::Overview => self.overview(caller).await,
+            Route::Children => {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &Listing| prefix(&r.prefix));
                 self.children(caller, request.await?).await
             }
-            "search" => {
+            Route::Search => {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &Listing| prefix(&r.prefix));
                 self.search(caller, request.await?).await
             }
-            "value" => {
+            Route::Value => {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &Lookup| key(&r.key));
                 self.value(caller, request.await?).await
             }
-            "history" => {
+            Route::History => {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &History| key(&r.key));
                 self.history(caller, request.await?).await
             }
-            "changes" => {
+            Route::Changes => {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &Changes| prefix(&r.prefix));
                 self.changes(caller, request.await?).await
             }
-            "put" => {
+            Route::Put => {
                 let request = audit.read(body, MAX_EDIT_BYTES, |r: &Put| key(&r.key));
                 self.put(caller, request.await?).await
             }
-            "delete" => {
+            Route::Delete => {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &Delete| key(&r.key));
                 self.delete(caller, request.await?).await
             }
-            "leases" => self.leases(caller, read(body, MAX_BODY_BYTES).await?).await,
-            "watchers" => self.watchers(caller).await,
-            "top" => self.top(read(body, MAX_BODY_BYTES).await?).await,
-            "access" => self.access(caller).await,
+            Route::Leases => self.leases(caller, read(body, MAX_BODY_BYTES).await?).await,
+            Route::Watchers => self.watchers(caller).await,
+            Route::Top => self.top(read(body, MAX_BODY_BYTES).await?).await,
+            Route::Access => self.access(caller).await,
             _ => Err(Failure::not_found()),
         }
     }

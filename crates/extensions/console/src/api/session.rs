@@ -6,7 +6,7 @@ use api::etcdserverpb::AuthenticateRequest;
 use backend::{Bucket, View};
 use member_api::{Caller, Frontend, Requirement};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::Console;
 use crate::wire::Response;
@@ -20,22 +20,26 @@ pub(super) struct Login {
 impl<F: Frontend> Console<F> {
     /// Describes the caller. `certificate` is the common name of its client certificate, which may
     /// be empty.
-    pub(super) async fn session(&self, caller: &Caller, certificate: Option<&str>) -> Value {
+    pub(super) async fn session(&self, caller: &Caller, certificate: Option<&str>) -> Response {
         let identified = self.member.authorize(caller, Requirement::User).await;
+        // The member cannot tell yet whether anyone has to sign in.
+        if identified == Err(api::Error::NoLeader) {
+            return Err(api::Error::NoLeader.into());
+        }
         let is_signed_in = identified.is_ok();
         let user = self.member.user_name(caller).filter(|_| is_signed_in);
         let is_root = is_signed_in && self.is_root(caller).await;
         let allows_edits = self.options.allows_edits
             && !self.member.is_learner()
             && (is_root || self.may_write_any_key(user.as_deref()).await);
-        json!({
+        Ok(json!({
             "auth_enabled": self.sources.inspector.is_auth_enabled(),
             "is_signed_in": is_signed_in,
             "user": user.as_deref(),
             "certificate": certificate,
             "is_root": is_root,
             "allows_edits": allows_edits,
-        })
+        }))
     }
 
     async fn may_write_any_key(&self, user: Option<&str>) -> bool {

@@ -32,6 +32,8 @@ pub enum Check {
 }
 
 impl Kind {
+    const ALL: [Self; 2] = [Self::Live, Self::Ready];
+
     const fn path(self) -> &'static str {
         match self {
             Self::Live => "/livez",
@@ -63,9 +65,18 @@ impl Check {
     }
 }
 
+/// Returns all paths that [`parse_path`] accepts.
+pub fn paths() -> impl Iterator<Item = String> {
+    Kind::ALL.into_iter().flat_map(|kind| {
+        let checks = kind.checks().iter();
+        let single = checks.map(move |check| format!("{}/{}", kind.path(), check.name()));
+        single.chain([kind.path().to_owned()])
+    })
+}
+
 /// Parses a path into the probe kind and, if it names one, a single check.
 pub fn parse_path(path: &str) -> Option<(Kind, Option<Check>)> {
-    for kind in [Kind::Live, Kind::Ready] {
+    for kind in Kind::ALL {
         match path.strip_prefix(kind.path()) {
             Some("") => return Some((kind, None)),
             Some(rest) => {

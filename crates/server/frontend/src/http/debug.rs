@@ -7,6 +7,7 @@ use http::{HeaderValue, Request, StatusCode, header};
 use member_api::Frontend;
 
 use super::reply::{self, Reply};
+use super::table::Endpoint;
 use super::{Endpoints, json, query};
 
 /// The optional `/debug` endpoints. `/debug/vars` is always served.
@@ -39,20 +40,27 @@ const PROFILES: [(&str, &str); 5] = [
     ("threadcreate", "Threads by name."),
 ];
 
+/// Returns the paths of the profiles and of their index.
+pub(super) fn paths() -> impl Iterator<Item = String> {
+    let names = PROFILES.iter().map(|(name, _)| *name).chain([""]);
+    names.map(|name| format!("{PPROF}/{name}"))
+}
+
 impl<F: Frontend> Endpoints<F> {
-    /// Serves a path under `/debug`. Returns `None` for an unknown path.
-    pub(super) async fn debug<B: Sync>(&self, request: &Request<B>) -> Option<Reply> {
-        let path = request.uri().path();
-        if path == "/debug/vars" {
-            return Some(reply::unless_get(request).unwrap_or_else(|| self.vars()));
+    /// Serves an endpoint under `/debug`. Returns `None` if it is disabled, or is not one of those.
+    pub(super) async fn debug<B: Sync>(
+        &self,
+        endpoint: Endpoint,
+        request: &Request<B>,
+    ) -> Option<Reply> {
+        match endpoint {
+            Endpoint::Vars => Some(reply::unless_get(request).unwrap_or_else(|| self.vars())),
+            Endpoint::Requests if self.debug.requests => Some(html(self.requests())),
+            Endpoint::Profiles if self.debug.pprof => {
+                serve_profile(request, self.member.gauges().cached_bytes).await
+            }
+            _ => None,
         }
-        if path == "/debug/requests" && self.debug.requests {
-            return Some(html(self.requests()));
-        }
-        if !self.debug.pprof {
-            return None;
-        }
-        serve_profile(request, self.member.gauges().cached_bytes).await
     }
 
     /// Renders the subset of Go's `expvar` output that applies to Stele.
@@ -129,6 +137,7 @@ pub async fn serve_profile<B: Sync>(request: &Request<B>, cached: u64) -> Option
     Some(match name {
         "" => moved(),
         "/" => html(index()),
+        _ if !paths().any(|known| known == request.uri().path()) => unknown(),
         "/cmdline" => reply::no_sniff(reply::text(command_line().join("\0"))),
         "/symbol" => reply::no_sniff(reply::text("num_symbols: 1\n")),
         "/profile" => cpu(request.uri().query()).await,

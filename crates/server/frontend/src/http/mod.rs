@@ -18,6 +18,7 @@ pub mod path;
 mod query;
 pub mod reply;
 mod routes;
+mod table;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,7 @@ pub use filter::Filter;
 pub use gateway::{Dialect, Gateway};
 pub use mount::Mount;
 pub use routes::metrics;
+pub use table::paths;
 
 use member_api::Frontend;
 use metrics::Metrics;

@@ -10,7 +10,8 @@ use net::Incoming;
 use super::drain::drain;
 use super::gateway::{self, Gateway};
 use super::reply::{self, Reply};
-use super::{Endpoints, Filter, checks, json, path};
+use super::table::Endpoint;
+use super::{Endpoints, Filter, json, path};
 
 impl<F: Frontend> Endpoints<F> {
     /// Handles a request on a client port, including the CORS and host checks.
@@ -85,12 +86,14 @@ impl<F: Frontend> Endpoints<F> {
         if let Some(reply) = self.health_or_metrics(request).await {
             return reply;
         }
-        match request.uri().path() {
-            "/version" => self.version(request),
-            path if path.starts_with("/debug/") => {
-                self.debug(request).await.unwrap_or_else(reply::not_found)
+        let path = request.uri().path();
+        match Endpoint::of(path) {
+            Some(Endpoint::Version) => self.version(request),
+            Some(endpoint) => {
+                let reply = self.debug(endpoint, request).await;
+                reply.unwrap_or_else(reply::not_found)
             }
-            path if path.starts_with("/v2/") => {
+            None if path.starts_with("/v2/") => {
                 // The client sees only a 404, which some clients report as a missing key.
                 self.v2_hint.call_once(|| {
                     tracing::warn!(
@@ -101,7 +104,7 @@ impl<F: Frontend> Endpoints<F> {
                 });
                 reply::not_found()
             }
-            _ => reply::not_found(),
+            None => reply::not_found(),
         }
     }
 
@@ -116,20 +119,17 @@ impl<F: Frontend> Endpoints<F> {
 
     /// Serves the endpoints that client and metrics ports share.
     async fn health_or_metrics<B: Sync>(&self, request: &Request<B>) -> Option<Reply> {
-        let path = request.uri().path();
-        if path == "/metrics" {
-            return Some(self.metrics(request));
-        }
-        if path == "/health" {
-            return Some(match reply::unless_get(request) {
+        Some(match Endpoint::of(request.uri().path())? {
+            Endpoint::Metrics => self.metrics(request),
+            Endpoint::Health => match reply::unless_get(request) {
                 Some(rejection) => rejection,
                 None => self.health(request.uri().query()).await,
-            });
-        }
-        let (kind, check) = checks::parse_path(path)?;
-        Some(match reply::unless_get(request) {
-            Some(rejection) => rejection,
-            None => self.run_checks(kind, check, request.uri()).await,
+            },
+            Endpoint::Probe(kind, check) => match reply::unless_get(request) {
+                Some(rejection) => rejection,
+                None => self.run_checks(kind, check, request.uri()).await,
+            },
+            _ => return None,
         })
     }
 

@@ -63,17 +63,11 @@ impl auth::Clock for Member {
 
 impl Auth for Member {
     async fn authorize(&self, caller: &Caller, requirement: Requirement<'_>) -> Result<(), Error> {
-        if !self.auth.enabled() || requirement == Requirement::Overview && self.has_open_overview()
-        {
-            return Ok(());
+        // Operators need the status and the member list most when a member cannot catch up.
+        if requirement != Requirement::Overview {
+            self.check_knows_users(caller)?;
         }
-        let info = self.identify(caller).await?;
-        let permissions = self.auth.permissions();
-        match requirement {
-            Requirement::User | Requirement::Overview => permissions.is_identified(info.is_some()),
-            Requirement::Root => permissions.is_admin((&info).into()),
-            Requirement::Watch(key, end) => permissions.check_watch((&info).into(), key, end),
-        }
+        self.check_requirement(caller, requirement).await
     }
 
     async fn pin_identity(&self, caller: &Caller) -> Caller {
@@ -117,6 +111,26 @@ impl Auth for Member {
 }
 
 impl Member {
+    /// Checks a requirement against the local auth store, even if that is not the cluster's yet. Requests of
+    /// clients must use [`Auth::authorize`] instead.
+    pub(crate) async fn check_requirement(
+        &self,
+        caller: &Caller,
+        requirement: Requirement<'_>,
+    ) -> Result<(), Error> {
+        if !self.auth.enabled() || requirement == Requirement::Overview && self.has_open_overview()
+        {
+            return Ok(());
+        }
+        let info = self.identify(caller).await?;
+        let permissions = self.auth.permissions();
+        match requirement {
+            Requirement::User | Requirement::Overview => permissions.is_identified(info.is_some()),
+            Requirement::Root => permissions.is_admin((&info).into()),
+            Requirement::Watch(key, end) => permissions.check_watch((&info).into(), key, end),
+        }
+    }
+
     /// Identifies the caller. Waits if the token comes from an entry that only other members have
     /// applied so far.
     pub(crate) async fn identify(&self, caller: &Caller) -> Result<Option<AuthInfo>, Error> {

@@ -1,5 +1,6 @@
 //! Tests of what Stele adds for operators: automatic maintenance, inspection and auditing.
 
+mod anonymous;
 mod audit;
 mod auto_defrag;
 mod cold_reads;

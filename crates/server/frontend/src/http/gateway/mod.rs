@@ -82,10 +82,12 @@ impl<F: Frontend> Gateway<F> {
             return None;
         }
         let (member, anonymous) = (self.services.member(), Caller::Anonymous);
-        member
-            .authorize(&anonymous, Requirement::User)
-            .await
-            .err()?;
+        // This rejection is final, so it is not for a member that cannot tell yet.
+        if let Ok(()) | Err(api::Error::NoLeader) =
+            member.authorize(&anonymous, Requirement::User).await
+        {
+            return None;
+        }
         let route = path.splitn(3, '/').nth(2).and_then(::json_gateway::route);
         if let Some(method) = route.and_then(|route| Rpc::of(route.method))
             && let Some(entry) = self.services.audit(|| AuditedCall {
