@@ -25,7 +25,8 @@ pub(crate) fn request(m: &dyn Any, out: &mut Fields) {
             out.range(&m.key, &m.range_end),
         pb::PutRequest => out.text("key", &m.key).lease(m.lease),
         pb::LeaseGrantRequest => out.lease(m.id).number("ttl", m.ttl),
-        pb::LeaseRevokeRequest | pb::LeaseTimeToLiveRequest => out.lease(m.id),
+        pb::LeaseRevokeRequest | pb::LeaseTimeToLiveRequest | pb::LeaseKeepAliveRequest =>
+            out.lease(m.id),
         lock::LockRequest | election::CampaignRequest => out.text("name", &m.name).lease(m.lease),
         lock::UnlockRequest => out.text("key", &m.key),
         election::LeaderRequest => out.text("name", &m.name),
@@ -110,11 +111,18 @@ fn peer_urls(urls: &[String], out: &mut Fields) {
 pub(crate) fn txn(txn: &pb::TxnRequest, response: Option<&pb::TxnResponse>, out: &mut Fields) {
     let mut operations = Operations::default();
     operations.add_txn(txn, response);
-    // Here the compared keys may be all that the call has touched.
-    if !response.is_some_and(|response| response.succeeded) || member_api::is_read_only(txn) {
-        for compare in &txn.compare {
-            operations.add("Compare", compare, None);
-        }
+    // A write whose comparisons held is the common case. Otherwise, the compared keys may be all that
+    // the call has touched.
+    let is_plain_write = operations.has_write && response.is_some_and(|it| it.succeeded);
+    let own = if is_plain_write {
+        &[][..]
+    } else {
+        &txn.compare
+    };
+    // Comparisons come last, so that they do not push writes out of the record.
+    let nested = std::mem::take(&mut operations.nested_compares);
+    for compare in own.iter().chain(nested) {
+        operations.add("Compare", compare, None);
     }
     out.list("operations", &operations.listed);
     if operations.omitted > 0 {
@@ -124,13 +132,16 @@ pub(crate) fn txn(txn: &pb::TxnRequest, response: Option<&pb::TxnResponse>, out:
 
 /// The operations of a transaction and of those nested in it.
 #[derive(Default)]
-struct Operations {
+struct Operations<'a> {
     listed: Vec<Fields>,
     omitted: i64,
+    has_write: bool,
+    /// The comparisons of the nested transactions, which are not in `listed` yet.
+    nested_compares: Vec<&'a pb::Compare>,
 }
 
-impl Operations {
-    fn add_txn(&mut self, txn: &pb::TxnRequest, response: Option<&pb::TxnResponse>) {
+impl<'a> Operations<'a> {
+    fn add_txn(&mut self, txn: &'a pb::TxnRequest, response: Option<&pb::TxnResponse>) {
         let branches: [&[_]; 2] = match response {
             Some(response) if response.succeeded => [&txn.success, &[]],
             Some(_) => [&[], &txn.failure],
@@ -138,6 +149,13 @@ impl Operations {
         };
         for (index, op) in branches.into_iter().flatten().enumerate() {
             let result = response.and_then(|txn| txn.responses.get(index)?.response.as_ref());
+            match &op.request {
+                Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => {
+                    self.has_write = true
+                }
+                Some(Request::RequestTxn(m)) => self.nested_compares.extend(&m.compare),
+                Some(Request::RequestRange(_)) | None => {}
+            }
             match (&op.request, result) {
                 (Some(Request::RequestPut(m)), _) => self.add("Put", m, result),
                 (Some(Request::RequestRange(m)), _) => self.add("Range", m, result),

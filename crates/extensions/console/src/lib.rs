@@ -145,17 +145,20 @@ impl<F: Frontend> Console<F> {
         } else {
             &self.requests
         };
-        let Ok(_permit) = limit.try_acquire() else {
-            let message = "the console has too many requests in progress";
-            return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
-        };
         let caller = self.caller(request);
         let certificate = net::secured(request)
             .filter(|_| self.options.requires_certificates)
             .map(|secured| secured.common_name.clone().unwrap_or_default());
         let audit = Audit::begin(&self.sources, route, &caller, request);
         let body = request.body_mut();
-        let call = self.call(route, &caller, certificate.as_deref(), body, &audit);
+        let call = async {
+            let Ok(_permit) = limit.try_acquire() else {
+                let message = "the console has too many requests in progress";
+                return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
+            };
+            self.call(route, &caller, certificate.as_deref(), body, &audit)
+                .await
+        };
         let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
         let response = response.unwrap_or_else(|_| Err(::api::Error::Timeout.into()));
         audit.finish(&response);

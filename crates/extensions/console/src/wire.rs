@@ -19,13 +19,31 @@ pub(crate) type Response = Result<serde_json::Value, Failure>;
 pub(crate) struct Failure {
     status: StatusCode,
     message: String,
+    /// The reason in the audit log, which must not quote the request.
+    reason: api::Error,
 }
 
 impl Failure {
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        let code = match status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Code::PermissionDenied,
+            status if status.is_client_error() => Code::FailedPrecondition,
+            _ => Code::Unknown,
+        };
+        let message = message.into();
         Self {
             status,
-            message: message.into(),
+            reason: api::Error::other(code, message.clone()),
+            message,
+        }
+    }
+
+    /// Only the client gets the parser's message, which may quote a password or a value.
+    fn malformed(error: &serde_json::Error) -> Self {
+        const REASON: &str = "invalid request";
+        Self {
+            message: format!("{REASON}: {error}"),
+            ..Self::new(StatusCode::BAD_REQUEST, REASON)
         }
     }
 
@@ -37,18 +55,9 @@ impl Failure {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
     }
 
-    /// Returns the failure for the audit log. Only etcd's own messages are kept: that of a malformed
-    /// request may quote a password or a value.
+    /// Returns the failure for the audit log.
     pub fn redacted(&self) -> api::Status {
-        let code = match self.status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Code::PermissionDenied,
-            status if status.is_client_error() => Code::FailedPrecondition,
-            _ => Code::Unknown,
-        };
-        let other = || api::Error::other(code, self.status.to_string());
-        api::Error::from_text(&self.message)
-            .unwrap_or_else(other)
-            .into()
+        self.reason.clone().into()
     }
 
     pub fn into_reply(self) -> Reply {
@@ -71,7 +80,11 @@ impl From<api::Error> for Failure {
             }
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self::new(status, error.text())
+        Self {
+            status,
+            message: error.text().to_owned(),
+            reason: error,
+        }
     }
 }
 
@@ -109,5 +122,5 @@ pub(crate) async fn read<T: DeserializeOwned>(
         return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, message));
     };
     serde_json::from_slice(if text.is_empty() { b"{}" } else { &text })
-        .map_err(|error| Failure::new(StatusCode::BAD_REQUEST, format!("invalid request: {error}")))
+        .map_err(|error| Failure::malformed(&error))
 }

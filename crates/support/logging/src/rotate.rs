@@ -21,6 +21,7 @@ pub struct RotatingFile {
     path: PathBuf,
     rotation: Rotation,
     file: File,
+    /// An upper bound of the file's size, which saves a system call for each write.
     size: u64,
     has_partial_line: bool,
     cleaning: Arc<AtomicBool>,
@@ -75,7 +76,15 @@ impl RotatingFile {
     }
 
     fn make_room(&mut self, length: usize) {
-        if self.size > 0 && self.size + length as u64 > self.rotation.max_size {
+        let max_size = self.rotation.max_size;
+        let is_full = |size: u64| size > 0 && size + length as u64 > max_size;
+        if !is_full(self.size) {
+            return;
+        }
+        // Another program may have truncated the file, as logrotate's `copytruncate` does. Rotating
+        // it early would delete the oldest file while the others hold less than they should.
+        self.size = self.file.metadata().map_or(self.size, |found| found.len());
+        if is_full(self.size) {
             // If rotation fails, keep writing to the current file: an oversized log is better than
             // none.
             let _ = self.rotate(Timestamp::now());
@@ -96,17 +105,17 @@ impl RotatingFile {
         while backups.name(at).exists() {
             at += SignedDuration::from_millis(1);
         }
-        match fs::rename(&self.path, backups.name(at)) {
-            // A file that was deleted or moved would otherwise grow without a limit.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => result?,
+        // If another program has deleted or moved the file, the path leads to nothing or to its
+        // empty replacement, which must not take the place of a rotated file.
+        if self.is_at_its_path() {
+            fs::rename(&self.path, backups.name(at))?;
         }
         if disk::may_change_owners() {
             // Otherwise a member that ran as root for a while could not start as its own user.
             let _ = create_like(&self.path, &self.file);
         }
         self.file = open_append(&self.path)?;
-        self.size = 0;
+        self.size = self.file.metadata().map_or(0, |found| found.len());
         if self.cleaning.swap(true, Ordering::AcqRel) {
             return Ok(());
         }
@@ -315,6 +324,34 @@ mod tests {
         let mut log = RotatingFile::open(path.clone(), PLAIN).unwrap();
         log.write_line(b"d").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"d");
+    }
+
+    #[test]
+    fn truncated_file_is_rotated_by_its_real_size() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.log");
+        let mut log = RotatingFile::open(path.clone(), PLAIN).unwrap();
+        log.write_line(&[b'a'; 90]).unwrap();
+        File::create(&path).unwrap();
+        log.write_line(&[b'b'; 5]).unwrap();
+        log.write_line(&[b'c'; 90]).unwrap();
+        assert_eq!(names(dir.path()), ["etcd.log"]);
+        log.write_line(&[b'd'; 10]).unwrap();
+        assert_eq!(names(dir.path()).len(), 2);
+        assert_eq!(fs::read(&path).unwrap(), [b'd'; 10]);
+    }
+
+    #[test]
+    fn replacement_of_a_moved_file_is_used_and_not_rotated() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.log");
+        let mut log = RotatingFile::open(path.clone(), PLAIN).unwrap();
+        log.write_line(&[b'a'; 90]).unwrap();
+        fs::rename(&path, dir.path().join("etcd.log.1")).unwrap();
+        File::create(&path).unwrap();
+        log.write_line(&[b'b'; 20]).unwrap();
+        assert_eq!(names(dir.path()), ["etcd.log", "etcd.log.1"]);
+        assert_eq!(fs::read(&path).unwrap(), [b'b'; 20]);
     }
 
     #[test]

@@ -229,6 +229,11 @@ impl<F: Frontend> Responder<'_, F> {
     ) -> Result<(), Status> {
         let Request { id, length } = request;
         self.out.tally.received(length);
+        if ttl.is_err() {
+            // The error ends the stream, whose audit record names this lease.
+            let request = pb::LeaseKeepAliveRequest { id };
+            self.out.tally.audit(|entry| entry.request(&request));
+        }
         let (header, ttl) = (Some(header), ttl?);
         if ttl > 0 {
             self.services.metrics.lease.renewed();

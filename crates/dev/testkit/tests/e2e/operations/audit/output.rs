@@ -226,3 +226,16 @@ fn bad_flags_fail_before_the_member_is_created() {
         assert!(!data_dir.exists());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_another_program_truncates_is_rotated_by_its_real_size() {
+    let log = Log::new();
+    let server = log.server(&["--audit-log-maxsize=1"]).start().unwrap();
+    for _ in 0..5 {
+        let revision = write_large_record(&server).await;
+        log.expect(&json!({ "revision": revision }));
+        // As logrotate's `copytruncate` does.
+        File::create(&log.path).unwrap();
+    }
+    assert_eq!(fs::read_dir(log.dir.path()).unwrap().count(), 1);
+}

@@ -115,7 +115,8 @@ async fn transactions_list_the_operations_that_ran() {
         &json!({ "succeeded": false, "operations": [op("Put", "else"), op("Compare", "if")] }),
     );
     kv.txn(txn([put("a"), nested(failing)])).await.unwrap();
-    log.expect(&json!({ "succeeded": true, "operations": [op("Put", "a"), op("Put", "else")] }));
+    let operations = [op("Put", "a"), op("Put", "else"), op("Compare", "if")];
+    log.expect(&json!({ "succeeded": true, "operations": operations }));
     kv.txn(txn((0..300).map(|n| put(format!("k{n}")))))
         .await
         .unwrap();
@@ -314,4 +315,84 @@ async fn a_cancelled_write_has_an_unknown_result() {
     write.abort();
     log.expect(&json!({ "method": "Put", "key": "k", "result": "unknown", "revision": null }));
     server.syncs().clear();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_nested_transactions_compare_are_recorded() {
+    let log = Log::new();
+    let server = log.server(&[]).start().unwrap();
+    let mut kv = Clients::new(&server.url()).kv;
+    // The comparison holds, because the key does not exist.
+    let comparing = |key: &'static str, success| pb::TxnRequest {
+        compare: vec![pb::Compare {
+            key: key.into(),
+            ..Default::default()
+        }],
+        ..txn(success)
+    };
+    let innermost = nested(comparing("c", vec![]));
+    let probe = comparing("a", vec![nested(comparing("b", vec![innermost]))]);
+    let operations = ["a", "b", "c"].map(|key| json!({ "method": "Compare", "key": key }));
+    kv.txn(probe.clone()).await.unwrap();
+    log.expect(&json!({ "result": "ok", "succeeded": true, "operations": operations }));
+    enable_auth(&server.etcdctl(own::etcdctl()));
+    kv.txn(probe).await.unwrap_err();
+    log.expect(&json!({ "result": "denied", "operations": operations }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_renewal_names_its_lease() {
+    let log = Log::new();
+    let server = log.server(&[]).start().unwrap();
+    let (mut clients, etcdctl) = (Clients::new(&server.url()), server.etcdctl(own::etcdctl()));
+    for lease in [7, 8] {
+        clients.grant(lease, 3600).await.unwrap();
+    }
+    etcdctl.ok(&["put", "not-for-ann", "v", "--lease=8"]);
+    enable_auth(&etcdctl);
+    let (mut ann, _) = log_in(&clients, "ann").await;
+    let requests = tokio_stream::iter([7, 8, 7].map(|id| pb::LeaseKeepAliveRequest { id }));
+    let mut responses = ann.lease.lease_keep_alive(requests).await.unwrap();
+    assert_eq!(responses.get_mut().message().await.unwrap().unwrap().id, 7);
+    responses.get_mut().message().await.unwrap_err();
+    log.expect(&json!({
+        "method": "LeaseKeepAlive", "user": "ann", "lease": "0000000000000008", "result": "denied",
+    }));
+}
+
+#[test]
+fn a_refusal_by_the_console_is_recorded_with_its_reason() {
+    let log = Log::new();
+    let limits = log.dir.path().join("limits.yaml");
+    std::fs::write(&limits, "limits:\n  - prefix: full/\n    max-keys: 1\n").unwrap();
+    let limits = format!("--prefix-limits-file={}", limits.display());
+    let mut server = log.server(&["--enable-console", &limits]).start().unwrap();
+    let api = Api::new(&server);
+    let put = |key: &str| {
+        api.status(
+            "put",
+            json!({ "key": key, "value": "secret", "mod_revision": 0 }),
+        )
+    };
+    let expect = |key: &str, result: &str, reason: &str| {
+        let record = log.expect(&json!({ "via": "console", "key": key, "result": result }));
+        assert!(
+            record["error"].as_str().unwrap().contains(reason),
+            "{record}"
+        );
+    };
+    put("a");
+    expect("a", "denied", "read-only without --enable-console-edit");
+
+    server.add_arg("--enable-console-edit");
+    server.restart().unwrap();
+    for key in ["a", "a", "full/1", "full/2"] {
+        put(key);
+    }
+    expect("a", "failed", "the key has changed");
+    expect("full/2", "failed", member_api::PREFIX_LIMIT_EXCEEDED);
+    // The parser's error quotes this body.
+    api.status("put", json!("secret"));
+    log.expect(&json!({ "method": "Put", "result": "failed", "error": "invalid request" }));
+    assert!(!log.text().contains("secret"));
 }
