@@ -77,7 +77,7 @@ fn main() {
             // Flush first, so that earlier log lines precede the printed output.
             logging::flush();
             print!("{}", exit.stdout);
-            eprint!("{}", exit.stderr);
+            eprint!("{}", logging::redact_userinfo(&exit.stderr));
             exit.records.iter().for_each(logging::emit);
             exit.code
         }

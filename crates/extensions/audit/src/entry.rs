@@ -126,7 +126,8 @@ impl Entry {
             subject::txn(txn, None, &mut record);
         }
         record.text("result", result);
-        record.text("error", error.map_or("", Error::text));
+        let reason = logging::redact_userinfo(error.map_or("", Error::text));
+        record.text("error", &*reason);
         let current = || error.is_none().then(|| self.log.view.header().revision);
         if let Some(revision) = progress.revision.or_else(current) {
             record.number("revision", revision);

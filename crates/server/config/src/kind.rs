@@ -163,7 +163,8 @@ fn short_error(error: &NumberError) -> String {
 }
 
 fn parse_urls(text: &str) -> Result<Vec<Url>, String> {
-    let mut urls = parse_url_list(text.split(',')).map_err(|e| e.to_string())?;
+    let parse = |text: &str| parse_url_list(text.split(',')).map_err(|e| e.to_string());
+    let mut urls = logging::parse_hiding_userinfo(text, parse, std::convert::identity)?;
     urls.dedup_by_key(|url| url.to_string());
     Ok(urls)
 }

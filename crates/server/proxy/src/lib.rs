@@ -65,7 +65,7 @@ fn fatal(call: &mut cli::Invocation, text: &str) -> cli::Failure {
     use std::io::Write as _;
     // Flush the log first, so that the fatal message comes last.
     logging::flush();
-    match writeln!(call.err, "{text}") {
+    match writeln!(call.err, "{}", logging::redact_userinfo(text)) {
         Ok(()) => cli::Failure::silent(cli::exit::ERROR),
         Err(error) => error.into(),
     }

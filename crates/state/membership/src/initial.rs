@@ -44,6 +44,10 @@ impl InitialCluster {
     /// Parses `name=url,name=url2,…`. A name may appear more than once. Empty items are skipped, as
     /// in etcd.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
+        logging::parse_hiding_userinfo(text, Self::parse_items, UrlError::Rule)
+    }
+
+    fn parse_items(text: &str) -> Result<Self, UrlError> {
         let mut urls_by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let (name, url) = item.split_once('=').unwrap_or((item, ""));

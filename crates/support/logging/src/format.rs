@@ -1,4 +1,4 @@
-//! Rendering of records as JSON or console lines.
+//! Rendering of records as JSON or console lines, without the userinfo of URLs.
 
 use std::fmt::Write as _;
 
@@ -6,6 +6,7 @@ use go_compat::{Escape, push_json_string};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::userinfo::{redact_userinfo, redact_userinfo_in_json};
 use crate::{Format, Record, Value, timestamp};
 
 /// Renders a record as one line, including the newline.
@@ -43,7 +44,7 @@ fn json(out: &mut String, record: &Record, at: Timestamp, zone: &TimeZone) {
     out.push_str(",\"caller\":\"");
     record.caller.push(out);
     out.push_str("\",\"msg\":");
-    push_json_string(out, &record.message, Escape::Log);
+    push_json_string(out, &redact_userinfo(&record.message), Escape::Log);
     for (name, value) in &record.fields {
         out.push(',');
         push_field(out, name, value);
@@ -63,8 +64,7 @@ fn console(out: &mut String, record: &Record) {
     out.push('\t');
     // Replace newlines, so that each record stays on one line.
     out.extend(
-        record
-            .message
+        redact_userinfo(&record.message)
             .chars()
             .map(|c| if c == '\n' { ' ' } else { c }),
     );
@@ -92,7 +92,7 @@ pub(crate) fn push_field(out: &mut String, name: &str, value: &Value) {
 fn push_value(out: &mut String, value: &Value) {
     let _ = match value {
         Value::Text(text) => {
-            push_json_string(out, text, Escape::Log);
+            push_json_string(out, &redact_userinfo(text), Escape::Log);
             Ok(())
         }
         Value::Unsigned(number) => write!(out, "{number}"),
@@ -100,7 +100,7 @@ fn push_value(out: &mut String, value: &Value) {
         Value::Float(number) if number.is_finite() => write!(out, "{number}"),
         Value::Float(number) => write!(out, "\"{number}\""),
         Value::Bool(flag) => write!(out, "{flag}"),
-        Value::Json(json) => out.write_str(json),
+        Value::Json(json) => out.write_str(&redact_userinfo_in_json(json)),
     };
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use tracing::level_filters::LevelFilter;
 
-use crate::{Level, Record, format};
+use crate::{Level, Record, format, redact_userinfo};
 
 /// Returns the lowest level that any subscriber wants.
 pub(crate) fn level() -> Level {
@@ -19,7 +19,7 @@ pub(crate) fn level() -> Level {
 pub(crate) fn emit(record: &Record) {
     macro_rules! event {
         ($level:ident) => {
-            tracing::$level!(target: "stele", fields = %Fields(record), "{}", record.message)
+            tracing::$level!(target: "stele", fields = %Fields(record), "{}", redact_userinfo(&record.message))
         };
     }
     match record.level {

@@ -14,7 +14,9 @@ use primitives::RwLock;
 use crate::output::Output;
 use crate::sampler::Sampler;
 use crate::subscriber::LogSubscriber;
-use crate::{Config, Error, Format, Level, Record, Target, Value, format, forward};
+use crate::{
+    Config, Error, Format, Level, Record, Target, Value, format, forward, redact_userinfo,
+};
 
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
@@ -189,17 +191,17 @@ static PRINT_OUTPUT: OnceLock<Option<Output>> = OnceLock::new();
 pub fn print(text: &str) {
     let output = PRINT_OUTPUT.get_or_init(|| Output::open(&Target::Stderr, Format::Json).ok());
     if let Some(output) = output {
-        output.write(&Record::new(Level::Debug, ""), text);
+        output.write(&Record::new(Level::Debug, ""), &redact_userinfo(text));
     }
 }
 
-/// Flushes the log, then writes a final message verbatim to standard error. Waits only a few
+/// Flushes the log, then writes a final message as plain text to standard error. Waits only a few
 /// seconds if nothing reads it.
 pub fn print_last(text: String) {
     flush();
     let deadline = Instant::now() + FLUSH_TIMEOUT;
     // Print from a thread that can be abandoned, because the write may block forever.
-    let print = std::thread::Builder::new().spawn(move || eprint!("{text}"));
+    let print = std::thread::Builder::new().spawn(move || eprint!("{}", redact_userinfo(&text)));
     while print.as_ref().is_ok_and(|print| !print.is_finished()) && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(1));
     }

@@ -26,6 +26,7 @@ mod rotate;
 mod sampler;
 mod subscriber;
 mod timestamp;
+mod userinfo;
 mod value;
 
 pub use clients::{check_client_level, client_level};
@@ -39,4 +40,5 @@ pub use level::Level;
 pub use record::Record;
 pub use redact::{REDACTED, redact_login, redact_variable};
 pub use rotate::RotatingFile;
+pub use userinfo::{parse_hiding_userinfo, redact_userinfo};
 pub use value::{Hex, Json, Value};

@@ -9,6 +9,7 @@ mod du;
 mod footprint;
 mod prefix_limits;
 mod top;
+mod url_passwords;
 
 use serde_json::Value;
 use testkit::{Etcdctl, wait};
