@@ -10,20 +10,21 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
-use x509_parser::public_key::PublicKey;
 
 use crate::client::{NO_SNI_ADDRESS, to_handshake_error};
 use crate::files::read;
 use crate::formats::certificate::{Certificate, Usage};
-use crate::formats::{der, pem};
+use crate::formats::loadable::Loadable;
+use crate::formats::pem;
+use crate::formats::public_key::{KeyKind, MAX_RSA_BITS, PublicKey};
 use crate::trust_file::now;
 use crate::verify::allowlist::Allowlist;
+use crate::verify::presented::Presented;
 use crate::verify::trust::TrustStore;
 use crate::verify::verify_error::VerifyError;
 use crate::{Error, Protocol, TlsFiles};
 
-const SUPPORTED_RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
-const P224_OID: &str = "1.3.132.0.33";
+const SUPPORTED_RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=MAX_RSA_BITS;
 /// The longest ECDSA signature by a P-224 key. One by a P-256 key is as short once in 2^48 times.
 const MAX_P224_SIGNATURE_BYTES: usize = 64;
 
@@ -97,23 +98,15 @@ impl Chain {
     /// those flags do not verify each other.
     pub fn is_automatic(&self) -> bool {
         self.leaf()
-            .is_ok_and(|leaf| leaf.is_self_issued() && leaf.x509.subject().to_string() == "O=etcd")
+            .is_ok_and(|leaf| leaf.is_self_issued() && leaf.subject.is_organization("etcd"))
     }
 
     /// Checks that a member can load the certificate's private key.
     pub fn check_key(&self) -> Result<(), String> {
-        let leaf = self.leaf()?;
-        let key = leaf.x509.public_key();
-        if let Ok(PublicKey::RSA(rsa)) = key.parsed() {
-            let modulus = der::serial(rsa.modulus);
-            let unused = modulus.first().map_or(0, |byte| byte.leading_zeros());
-            return check_rsa_bits("it", modulus.len() * 8 - unused as usize);
-        }
-        let curve = key.algorithm.parameters.as_ref();
-        match curve.and_then(|curve| curve.as_oid().ok()) {
-            Some(curve) if curve.to_id_string() == P224_OID => {
-                Err("it has a P-224 key, which is not supported".to_owned())
-            }
+        let leaf = Loadable::parse(self.leaf_der()).map_err(|error| error.to_string())?;
+        match PublicKey::parse(leaf.key_info)?.kind {
+            KeyKind::Rsa { bits } => check_rsa_bits("it", bits),
+            KeyKind::P224 => Err("it has a P-224 key, which is not supported".to_owned()),
             _ => Ok(()),
         }
     }
@@ -135,12 +128,13 @@ impl Chain {
     }
 
     fn verify(&self, authorities: &Authorities, usage: Usage) -> Result<(), Unverified> {
-        match (authorities.0).verify(&self.0, UnixTime::now(), usage, &algorithms()) {
+        let chain = Presented::parse(&self.0, usage)
+            .map_err(|error| Unverified::Rejected(error.to_string()))?;
+        match (authorities.0).verify(&chain, UnixTime::now(), &algorithms()) {
             Ok(()) => Ok(()),
             // Verification reports an unsupported signature as an unknown authority.
             Err(VerifyError::UnknownAuthority) => {
-                let mut chain = self.0.iter().filter_map(|der| Certificate::parse(der).ok());
-                let checked = chain.try_for_each(|one| check_signature(&one));
+                let checked = chain.certificates().try_for_each(check_signature);
                 Err(checked.map_or_else(Unverified::Rejected, |()| Unverified::UnknownAuthority))
             }
             Err(VerifyError::IncompatibleUsage) => Err(Unverified::Rejected(match usage {
@@ -153,15 +147,18 @@ impl Chain {
 
     fn check_allowed(&self, files: &TlsFiles) -> Result<(), String> {
         let leaf = self.leaf()?;
-        if Allowlist::new(files).permits(&leaf.common_name(), &leaf.names()) {
+        if Allowlist::new(files).permits(leaf.common_name(), &leaf.names()) {
             return Ok(());
         }
         Err("it has none of the allowed common names or host names".to_owned())
     }
 
     fn leaf(&self) -> Result<Certificate<'_>, String> {
-        let der = self.0.first().map_or(&[][..], AsRef::as_ref);
-        Certificate::parse(der).map_err(|error| error.to_string())
+        Certificate::parse(self.leaf_der())
+    }
+
+    fn leaf_der(&self) -> &[u8] {
+        self.0.first().map_or(&[][..], AsRef::as_ref)
     }
 }
 
@@ -216,25 +213,18 @@ fn check_signature(certificate: &Certificate<'_>) -> Result<(), String> {
     if certificate.is_self_issued() {
         return Ok(());
     }
-    let x509 = &certificate.x509;
-    let issuer = format!("the CA \"{}\"", x509.issuer());
-    let oid = x509.signature_algorithm.algorithm.to_id_string();
-    let named = der::signature(certificate.der).map(|(algorithm, _)| algorithm);
-    let mut supported = algorithms().all.iter();
-    if !supported.any(|algorithm| Some(algorithm.signature_alg_id().as_ref()) == named) {
-        let name = match &*oid {
-            "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" | "1.3.14.3.2.29" => "SHA-1",
-            "1.2.840.113549.1.1.4" => "MD5",
-            other => other,
-        };
+    let algorithm = &certificate.algorithm;
+    let issuer = format!("the CA \"{}\"", certificate.issuer);
+    if algorithm.signature_id().is_none() {
+        let name = algorithm.describe();
         return Err(format!(
             "{issuer} has signed with {name}, which is not supported"
         ));
     }
-    let bytes = x509.signature_value.data.len();
-    if oid.starts_with("1.2.840.113549.1.1.") {
+    let bytes = certificate.signature.len();
+    if algorithm.is_rsa() {
         check_rsa_bits(&issuer, bytes * 8)
-    } else if oid.starts_with("1.2.840.10045.4.") && bytes <= MAX_P224_SIGNATURE_BYTES {
+    } else if algorithm.is_ecdsa() && bytes <= MAX_P224_SIGNATURE_BYTES {
         Err(format!("{issuer} has a P-224 key, which is not supported"))
     } else {
         Ok(())

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 
-use crate::formats::certificate::{self, Certificate};
+use crate::formats::certificate::Certificate;
+use crate::formats::loadable::{Loadable, earliest_expiry};
 use crate::observer::{Material, Observer};
 use crate::watched::{Parsed, Watched};
-use crate::{Error, formats::malformed, formats::pem};
+use crate::{Error, formats::pem};
 
 /// A certificate and key whose files are checked for changes at every handshake.
 pub(crate) type WatchedPair = Watched<Arc<CertifiedKey>>;
@@ -23,8 +24,9 @@ pub(crate) fn watch(
     observer: &Arc<dyn Observer>,
 ) -> Result<WatchedPair, Error> {
     let provider = Arc::clone(provider);
+    let path = cert.to_owned();
     let watched = Watched::new(material, &[cert, key], observer, move |bytes| {
-        let (pair, expiry) = parse(&bytes[0], &bytes[1], &provider)?;
+        let (pair, expiry) = parse(&path, &bytes[0], &bytes[1], &provider)?;
         Ok((Arc::new(pair), expiry))
     });
     watched.get()?;
@@ -32,23 +34,30 @@ pub(crate) fn watch(
 }
 
 fn parse(
+    path: &str,
     cert: &[u8],
     key: &[u8],
     provider: &CryptoProvider,
 ) -> Result<Parsed<CertifiedKey>, Error> {
-    let malformed_error = |text: &str| Error::Malformed(text.to_owned());
     let chain = pem::chain(cert)?;
     let key = pem::key(key)?;
-    let leaf = Certificate::parse(&chain[0])
-        .map_err(|_| malformed_error(malformed::go_parse_error(&chain[0])))?;
-    leaf.check_curve().map_err(malformed_error)?;
+    let leaf = Loadable::parse(&chain[0])?;
+    // Go reports a fault of the certificate before any of the key.
+    let error = |text: &str| Error::Malformed(leaf.fault.as_deref().unwrap_or(text).to_owned());
     let key = provider
         .key_provider
         .load_private_key(key)
-        .map_err(|_| malformed_error("tls: failed to parse private key"))?;
+        .map_err(|_| error("tls: failed to parse private key"))?;
     if let Some(public) = key.public_key() {
-        leaf.check_key(&public).map_err(malformed_error)?;
+        leaf.check_key(&public).map_err(error)?;
     }
-    let expiry = certificate::earliest_expiry(&chain);
+    if let Some(fault) = chain.iter().find_map(|der| Certificate::parse(der).err()) {
+        tracing::warn!(
+            path = %path,
+            error = %fault,
+            "the certificate file has an invalid certificate; members and Go clients will reject it"
+        );
+    }
+    let expiry = earliest_expiry(&chain);
     Ok((CertifiedKey::new(chain, key), expiry))
 }

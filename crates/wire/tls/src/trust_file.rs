@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use rustls::pki_types::CertificateDer;
 
 use crate::Error;
-use crate::formats::certificate::earliest_expiry;
+use crate::formats::loadable::earliest_expiry;
 use crate::observer::{Material, Observer};
 use crate::verify::trust::TrustStore;
 use crate::watched::Watched;
@@ -29,6 +29,13 @@ pub(crate) fn watch_trust(
             return Err(Error::Malformed("it ends inside a PEM block".to_owned()));
         }
         let trust = TrustStore::new(read(&bytes[0])?, now())?;
+        for fault in trust.faults() {
+            tracing::warn!(
+                path = %file,
+                error = %fault,
+                "the trusted CA file has an invalid certificate, which is not trusted"
+            );
+        }
         if trust.has_no_anchors() {
             let text = "no authority in it can sign certificates, or all have expired";
             if !first.load(Ordering::Relaxed) {

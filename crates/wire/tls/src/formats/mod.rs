@@ -1,7 +1,19 @@
-//! Parsers for PEM files, DER, certificates and the ClientHello.
+//! Parsers for PEM files, certificates, revocation lists and the ClientHello.
+//!
+//! Certificates and revocation lists are read with [`der::Reader`], by the rules of Go's
+//! `crypto/x509`. An input either parses completely or is rejected, so no later check can mistake
+//! a part that was not understood for one that is absent. Errors are Go's messages.
 
+pub(crate) mod algorithm;
+pub(crate) mod alt_names;
 pub(crate) mod certificate;
+pub(crate) mod constraints;
 pub(crate) mod der;
-pub(crate) mod malformed;
+pub(crate) mod extensions;
+pub(crate) mod loadable;
+pub(crate) mod name;
 pub(crate) mod pem;
+pub(crate) mod public_key;
 pub(crate) mod raw_hello;
+pub(crate) mod revocation_list;
+mod time;

@@ -1,12 +1,13 @@
 //! Certificates, keys and revocation lists from PEM files, with Go's error messages.
 
-use go_compat::pem::{blocks, lenient_blocks, to_ascii};
+use go_compat::pem::{blocks, lenient_blocks};
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
 
-use crate::formats::certificate::Certificate;
-use crate::{Error, formats::malformed};
+use crate::Error;
+use crate::formats::loadable::Loadable;
+use crate::formats::public_key::UNSUPPORTED_CURVE;
 
 /// Returns the content of every block with this label.
 fn labelled(file: &[u8], label: &str) -> impl Iterator<Item = Vec<u8>> {
@@ -14,12 +15,6 @@ fn labelled(file: &[u8], label: &str) -> impl Iterator<Item = Vec<u8>> {
         .into_iter()
         .filter(move |block| block.name == label)
         .map(|block| block.der)
-}
-
-fn has_marker(file: &[u8], marker: &str) -> bool {
-    let text = to_ascii(file);
-    text.windows(marker.len())
-        .any(|window| window == marker.as_bytes())
 }
 
 /// Returns the certificates of a file, in order.
@@ -59,10 +54,10 @@ fn names(text: &[u8]) -> Vec<String> {
 /// its type.
 pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let check = |der: Vec<u8>| {
-        let malformed_error = |text: &str| Error::Malformed(text.to_owned());
-        let parsed = Certificate::parse(&der)
-            .map_err(|_| malformed_error(malformed::go_parse_error(&der)))?;
-        parsed.check_curve().map_err(malformed_error)?;
+        let fault = Loadable::parse(&der)?.fault;
+        if let Some(fault) = fault.filter(|fault| fault == UNSUPPORTED_CURVE) {
+            return Err(Error::Malformed(fault));
+        }
         Ok(CertificateDer::from(der))
     };
     blocks(text)
@@ -98,12 +93,9 @@ pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     Err(Error::Malformed(text))
 }
 
-/// Returns the revocation lists of a file: its PEM sections, or else the whole file as DER.
-pub(crate) fn revocation_lists(bytes: &[u8]) -> Vec<Vec<u8>> {
-    if !has_marker(bytes, "-----BEGIN X509 CRL-----") {
-        return vec![bytes.to_vec()];
-    }
-    labelled(bytes, "X509 CRL").collect()
+/// Returns the revocation lists of a PEM file.
+pub(crate) fn revocation_lists(text: &[u8]) -> Vec<Vec<u8>> {
+    labelled(text, "X509 CRL").collect()
 }
 
 #[cfg(test)]

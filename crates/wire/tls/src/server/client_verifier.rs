@@ -10,10 +10,12 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::formats::certificate::{Certificate, SubjectAltNames, Usage};
+use crate::formats::certificate::Usage;
 use crate::server::identity::Identity;
 use crate::server::server_name;
 use crate::verify::allowlist::Allowlist;
+use crate::verify::hosts::SubjectAltNames;
+use crate::verify::presented::Presented;
 use crate::verify::server_verifier::{check_tls12_signature, check_tls13_signature};
 use crate::verify::trust::TrustStore;
 use crate::verify::verify_error::VerifyError;
@@ -63,11 +65,7 @@ impl ConnectionVerifier {
         let mut verification = Verification::default();
         let result = self.verify_chain(chain, now, &mut verification);
         if let Err(error) = &result {
-            // A valid certificate that is not on the allowlist is reported without Go's prefix.
-            verification.error = Some(match verification.names {
-                None => format!("tls: failed to verify certificate: {error}"),
-                Some(_) => error.to_string(),
-            });
+            verification.error.get_or_insert_with(|| error.to_string());
         }
         (verification, result)
     }
@@ -78,11 +76,13 @@ impl ConnectionVerifier {
         now: UnixTime,
         verification: &mut Verification,
     ) -> Result<(), VerifyError> {
-        self.trust
-            .verify(chain, now, Usage::Client, &self.algorithms)?;
-        let leaf = Certificate::parse(&chain[0])?;
-        let names = leaf.names();
-        let common_name = leaf.common_name();
+        let presented = Presented::parse(chain, Usage::Client)?;
+        if let Err(error) = self.trust.verify(&presented, now, &self.algorithms) {
+            verification.error = Some(format!("tls: failed to verify certificate: {error}"));
+            return Err(error);
+        }
+        let names = presented.leaf.names();
+        let common_name = presented.leaf.common_name().to_owned();
         let permitted = self.allowlist.permits(&common_name, &names);
         verification.identity = Identity {
             chain: chain.iter().map(|der| der.clone().into_owned()).collect(),

@@ -3,56 +3,62 @@
 use std::collections::HashSet;
 
 use rustls::pki_types::CertificateDer;
-use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 use crate::formats::certificate::Certificate;
+use crate::formats::der::Reader;
+use crate::formats::revocation_list::RevocationList;
 use crate::watched::Parsed;
-use crate::{Error, formats::der, formats::pem};
+use crate::{Error, formats::pem};
 
 /// The serial numbers in a CRL file. As in etcd, the list's issuer and expiry are ignored.
 #[derive(Debug, Default)]
-pub(crate) struct Revoked(HashSet<Box<[u8]>>);
+pub(crate) struct Revoked(HashSet<Vec<u8>>);
 
 impl Revoked {
-    /// Parses a file in DER format, or in PEM format with any number of lists.
+    /// Parses a file with any number of lists, in DER or PEM format.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Parsed<Self>, Error> {
-        let malformed = || Error::Malformed("x509: malformed crl".to_owned());
-        let mut serials = HashSet::new();
-        let mut next_update = None;
-        let lists = pem::revocation_lists(bytes);
-        if lists.is_empty() {
-            return Err(malformed());
-        }
-        for list in lists {
-            let Ok(([], list)) = CertificateRevocationList::from_der(&list) else {
-                return Err(malformed());
-            };
-            for revoked in list.iter_revoked_certificates() {
-                serials.insert(der::serial(revoked.raw_serial()).into());
+        // DER comes first, because a name inside it could look like a PEM block.
+        let lists = match der_lists(bytes) {
+            Ok(lists) => lists,
+            Err(error) => {
+                let blocks = pem::revocation_lists(bytes);
+                if blocks.is_empty() {
+                    return Err(error);
+                }
+                let mut lists = Vec::new();
+                for block in blocks {
+                    lists.extend(der_lists(&block)?);
+                }
+                lists
             }
-            if let Some(next) = list.next_update() {
-                let next = next.timestamp();
-                next_update =
-                    Some(next_update.map_or(next, |next_update: i64| next_update.min(next)));
-            }
-        }
-        Ok((Self(serials), next_update))
+        };
+        let next_update = lists.iter().filter_map(|list| list.next_update).min();
+        let serials = lists.into_iter().flat_map(|list| list.serials);
+        Ok((Self(serials.collect()), next_update))
     }
 
     /// Checks that no certificate of the chain is revoked. Returns etcd's error message otherwise.
     pub(crate) fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         for der in chain {
-            let Ok(certificate) = Certificate::parse(der) else {
-                return Err("x509: malformed certificate".to_owned());
-            };
-            let serial = der::serial(certificate.x509.raw_serial());
-            if self.0.contains(serial) {
+            let serial = Certificate::parse(der)?.serial.magnitude();
+            if self.0.contains(&serial) {
                 return Err(format!(
                     "transport: certificate serial {} revoked",
-                    go_compat::hex_bytes(serial)
+                    go_compat::hex_bytes(&serial)
                 ));
             }
         }
         Ok(())
     }
+}
+
+/// Reads one list or more. Go ignores whatever follows the first, but ignoring a valid list would
+/// admit the certificates that it revokes.
+fn der_lists(bytes: &[u8]) -> Result<Vec<RevocationList>, Error> {
+    let mut input = Reader(bytes);
+    let mut lists = vec![RevocationList::read(&mut input).map_err(Error::Malformed)?];
+    while let Ok(list) = RevocationList::read(&mut input) {
+        lists.push(list);
+    }
+    Ok(lists)
 }

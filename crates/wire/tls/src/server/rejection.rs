@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::formats::certificate::SubjectAltNames;
 use crate::server::acceptor::Endpoint;
+use crate::verify::hosts::SubjectAltNames;
 
 /// Why a connection was rejected. The rejection has already been logged.
 #[derive(Debug)]

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::formats::certificate::SubjectAltNames;
 use crate::go;
 use crate::server::resolver::Resolver;
+use crate::verify::hosts::SubjectAltNames;
 
 /// Maximum number of DNS names that are resolved for one certificate.
 const MAX_LOOKUPS: usize = 64;

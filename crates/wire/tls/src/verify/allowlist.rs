@@ -1,7 +1,7 @@
 //! Allowlist of common names or host names for verified clients and servers.
 
 use crate::files::TlsFiles;
-use crate::formats::certificate::SubjectAltNames;
+use crate::verify::hosts::SubjectAltNames;
 
 /// The restriction from `--*-cert-allowed-cn` or `--*-cert-allowed-hostname`.
 #[derive(Clone, Debug)]

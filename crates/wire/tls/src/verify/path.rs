@@ -1,13 +1,11 @@
 //! Certification path building and validation, by the rules of Go's `crypto/x509`.
-//! `docs/internals/decisions/0011-certificate-paths.md` says why webpki only checks the signatures.
+//! `docs/internals/decisions/0011-certificate-paths.md` says why no library does this.
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::pki_types::SubjectPublicKeyInfoDer;
 
 use crate::formats::certificate::{Certificate, Usage};
-use crate::formats::der;
 use crate::verify::verify_error::VerifyError;
-use crate::verify::{extensions, name_constraints, policies};
+use crate::verify::{name_constraints, policies};
 
 /// Signature checks for one chain, as in Go. Each step of the search needs one, so this also bounds
 /// its depth and the number of paths.
@@ -36,7 +34,9 @@ pub(crate) fn check_certificate(
     now: i64,
     usage: Usage,
 ) -> Result<(), VerifyError> {
-    extensions::check(certificate)?;
+    if certificate.extensions.has_unhandled_critical {
+        return Err(VerifyError::critical_extension());
+    }
     certificate.check_time(now)?;
     certificate.check_usage(usage)
 }
@@ -56,14 +56,12 @@ impl<'a> Search<'a> {
     /// first error that is more specific than an unknown authority.
     fn extend(&self, path: &[&'a Certificate<'a>], budget: &mut Budget) -> Result<(), VerifyError> {
         let subject = path.last().ok_or_else(VerifyError::malformed)?;
-        let roots = self.roots.iter().map(|root| (root, true));
-        // Older versions cannot state that they are CAs, so only the CA file can make them one.
-        let intermediates = self.intermediates.iter().filter(|one| one.is_v3());
+        let roots = candidates(self.roots, subject).map(|root| (root, true));
+        // Versions 1 and 2 cannot state that they are CAs, so only the CA file can make them one.
+        let intermediates =
+            candidates(self.intermediates, subject).filter(|one| one.extensions.is_ca);
         let mut reason = VerifyError::UnknownAuthority;
         for (issuer, is_root) in roots.chain(intermediates.map(|one| (one, false))) {
-            if issuer.subject() != subject.issuer() {
-                continue;
-            }
             if budget.signatures == 0 {
                 break;
             }
@@ -92,8 +90,8 @@ impl<'a> Search<'a> {
         budget: &mut Budget,
     ) -> Result<(), VerifyError> {
         check_certificate(issuer, self.now, self.usage)?;
-        if let Some((_, Some(limit))) = issuer.basic_constraints()
-            && path.len() - 1 > limit as usize
+        if let Some(limit) = issuer.extensions.path_length
+            && path.len() as u64 - 1 > limit
         {
             return Err(VerifyError::path_length());
         }
@@ -107,11 +105,29 @@ impl<'a> Search<'a> {
     }
 }
 
+/// Returns the certificates of `pool` that have the name of the subject's issuer. Those with the
+/// right key identifier come first, and those with a wrong one last, so that the search finds the
+/// issuer among more namesakes than it may check signatures.
+fn candidates<'a>(
+    pool: &'a [Certificate<'a>],
+    subject: &Certificate<'_>,
+) -> std::vec::IntoIter<&'a Certificate<'a>> {
+    let wanted = subject.extensions.authority_key_id;
+    let mut found: Vec<_> = (pool.iter())
+        .filter(|one| one.subject.raw == subject.issuer.raw)
+        .collect();
+    found.sort_by_key(|one| {
+        let id = one.extensions.subject_key_id;
+        (id != wanted, !id.is_empty() && !wanted.is_empty())
+    });
+    found.into_iter()
+}
+
 /// Returns whether a path with both certificates would have a loop.
 fn is_same_entity(a: &Certificate<'_>, b: &Certificate<'_>) -> bool {
-    a.subject() == b.subject()
-        && a.x509.public_key().raw == b.x509.public_key().raw
-        && a.alternative_names() == b.alternative_names()
+    a.subject.raw == b.subject.raw
+        && a.key_info == b.key_info
+        && a.extensions.alt_names == b.extensions.alt_names
 }
 
 /// Verifies the signature of `subject` with the issuer's key, using the algorithm that the
@@ -121,15 +137,8 @@ fn is_signed_by(
     issuer: &Certificate<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> bool {
-    let key = SubjectPublicKeyInfoDer::from(issuer.x509.public_key().raw);
-    let key = webpki::RawPublicKeyEntity::try_from(&key);
-    let (Ok(key), Some((named, signature))) = (key, der::signature(subject.der)) else {
-        return false;
-    };
-    let signed = &subject.x509.tbs_certificate;
-    let message = signed.as_ref();
-    subject.x509.signature_algorithm == signed.signature
-        && (algorithms.all.iter())
-            .filter(|algorithm| algorithm.signature_alg_id().as_ref() == named)
-            .any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
+    let named = subject.algorithm.signature_id();
+    (algorithms.all.iter())
+        .filter(|algorithm| Some(algorithm.signature_alg_id()) == named)
+        .any(|algorithm| (issuer.key).verifies(*algorithm, subject.signed, &subject.signature))
 }

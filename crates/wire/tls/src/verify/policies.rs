@@ -5,9 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use x509_parser::prelude::{ParsedExtension, PolicyMapping};
-
 use crate::formats::certificate::Certificate;
+use crate::formats::extensions::Policies;
 use crate::verify::verify_error::VerifyError;
 
 /// The encoded OID 2.5.29.32.0.
@@ -15,28 +14,17 @@ const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
 type PolicySet<'a> = BTreeSet<&'a [u8]>;
 
-/// The policy extensions of one certificate. Each number counts the certificates that may follow
-/// before the restriction applies.
-#[derive(Default)]
-struct Policies<'a> {
-    asserted: PolicySet<'a>,
-    mappings: &'a [PolicyMapping<'a>],
-    require_explicit: Option<u32>,
-    inhibit_mapping: Option<u32>,
-    inhibit_any: Option<u32>,
-}
-
 /// Validates a path that starts with the leaf. It excludes the root, whose policy extensions have
 /// no effect.
 pub(crate) fn check(path: &[&Certificate<'_>]) -> Result<(), VerifyError> {
     let (leaf, intermediates) = path.split_first().ok_or_else(VerifyError::malformed)?;
     let mut expected = PolicySet::from([ANY_POLICY]);
     let (mut until_explicit, mut until_no_mapping, mut until_no_any) =
-        (u32::MAX, u32::MAX, u32::MAX);
+        (u64::MAX, u64::MAX, u64::MAX);
     // Go disregards mappings, even invalid ones, from the first certificate without policies on.
     let mut all_have_policies = true;
     for certificate in intermediates.iter().rev() {
-        let policies = Policies::of(certificate);
+        let policies = &certificate.extensions.policies;
         let is_self_issued = certificate.is_self_issued();
         expected = policies.valid(&expected, until_no_any > 0 || is_self_issued);
         all_have_policies &= !policies.asserted.is_empty();
@@ -48,11 +36,11 @@ pub(crate) fn check(path: &[&Certificate<'_>]) -> Result<(), VerifyError> {
             (&mut until_no_mapping, policies.inhibit_mapping),
             (&mut until_no_any, policies.inhibit_any),
         ] {
-            let remaining = counter.saturating_sub(u32::from(!is_self_issued));
-            *counter = remaining.min(limit.unwrap_or(u32::MAX));
+            let remaining = counter.saturating_sub(u64::from(!is_self_issued));
+            *counter = remaining.min(limit.unwrap_or(u64::MAX));
         }
     }
-    let policies = Policies::of(leaf);
+    let policies = &leaf.extensions.policies;
     // The leaf itself uses up one step.
     let is_required = until_explicit <= 1 || policies.require_explicit == Some(0);
     if is_required && policies.valid(&expected, until_no_any > 0).is_empty() {
@@ -62,27 +50,6 @@ pub(crate) fn check(path: &[&Certificate<'_>]) -> Result<(), VerifyError> {
 }
 
 impl<'a> Policies<'a> {
-    fn of(certificate: &'a Certificate<'_>) -> Self {
-        let mut found = Self::default();
-        for extension in certificate.x509.extensions() {
-            match extension.parsed_extension() {
-                ParsedExtension::CertificatePolicies(list) => {
-                    found.asserted = list.iter().map(|one| one.policy_id.as_bytes()).collect();
-                }
-                ParsedExtension::PolicyMappings(list) => found.mappings = &list.mappings,
-                ParsedExtension::PolicyConstraints(limits) => {
-                    found.require_explicit = limits.require_explicit_policy;
-                    found.inhibit_mapping = limits.inhibit_policy_mapping;
-                }
-                ParsedExtension::InhibitAnyPolicy(limit) => {
-                    found.inhibit_any = Some(limit.skip_certs);
-                }
-                _ => {}
-            }
-        }
-        found
-    }
-
     /// Returns the policies that are valid for this certificate, given those its issuer expects.
     fn valid(&self, expected: &PolicySet<'a>, may_assert_any: bool) -> PolicySet<'a> {
         let mut valid = self.asserted.clone();
@@ -100,15 +67,13 @@ impl<'a> Policies<'a> {
     /// drops its policy.
     fn map(&self, valid: &PolicySet<'a>, may_map: bool) -> Result<PolicySet<'a>, VerifyError> {
         let mut expected = valid.clone();
-        for mapping in self.mappings {
-            expected.remove(mapping.issuer_domain_policy.as_bytes());
+        for &(from, _) in &self.mappings {
+            expected.remove(from);
         }
         if !may_map {
             return Ok(expected);
         }
-        for mapping in self.mappings {
-            let from = mapping.issuer_domain_policy.as_bytes();
-            let to = mapping.subject_domain_policy.as_bytes();
+        for &(from, to) in &self.mappings {
             if from == ANY_POLICY || to == ANY_POLICY {
                 return Err(VerifyError::invalid_policies());
             }

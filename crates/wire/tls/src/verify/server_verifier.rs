@@ -6,13 +6,13 @@ use std::sync::Arc;
 use primitives::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
-use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
 
 use crate::formats::certificate::{Certificate, Usage};
 use crate::verify::allowlist::Allowlist;
+use crate::verify::presented::Presented;
 use crate::verify::trust::TrustStore;
-use crate::verify::verify_error::VerifyError;
 
 /// Verifies the server certificate of one connection.
 pub(crate) struct ConnectionVerifier {
@@ -49,15 +49,19 @@ impl ConnectionVerifier {
         self.error.lock().take()
     }
 
-    /// Verifies the chain and the host name, and returns whether the server is on the allowlist.
-    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<bool, VerifyError> {
-        let Some(trust) = &self.trust else {
-            return Ok(true);
+    /// Verifies the chain, the host name and the allowlist. Returns Go's error message otherwise.
+    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), String> {
+        let chain = Presented::parse(chain, Usage::Server).map_err(|error| error.to_string())?;
+        let (Some(trust), leaf) = (&self.trust, &chain.leaf) else {
+            return Ok(());
         };
-        trust.verify(chain, now, Usage::Server, &self.algorithms)?;
-        let leaf = Certificate::parse(&chain[0])?;
-        leaf.check_host(&self.host)?;
-        Ok(self.allowlist.permits(&leaf.common_name(), &leaf.names()))
+        (trust.verify(&chain, now, &self.algorithms))
+            .and_then(|()| leaf.check_host(&self.host))
+            .map_err(|error| format!("tls: failed to verify certificate: {error}"))?;
+        if self.allowlist.permits(leaf.common_name(), &leaf.names()) {
+            return Ok(());
+        }
+        Err(NOT_ALLOWED.to_owned())
     }
 }
 
@@ -79,14 +83,12 @@ impl ServerCertVerifier for ConnectionVerifier {
         let mut chain = Vec::with_capacity(1 + intermediates.len());
         chain.push(end_entity.clone());
         chain.extend_from_slice(intermediates);
-        let error = match self.check(&chain, now) {
-            Ok(true) => return Ok(ServerCertVerified::assertion()),
-            Ok(false) => NOT_ALLOWED.to_owned(),
-            Err(error) => format!("tls: failed to verify certificate: {error}"),
+        let Err(error) = self.check(&chain, now) else {
+            return Ok(ServerCertVerified::assertion());
         };
         *self.error.lock() = Some(error);
         // Go clients send the alert `bad_certificate` for any verification error.
-        Err(rustls::CertificateError::BadEncoding.into())
+        Err(CertificateError::BadEncoding.into())
     }
 
     fn verify_tls12_signature(
@@ -119,8 +121,8 @@ pub(crate) fn check_tls13_signature(
     dss: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let leaf = Certificate::parse(cert).map_err(|error| error.alert())?;
-    let key = SubjectPublicKeyInfoDer::from(leaf.x509.public_key().raw);
+    let leaf = Certificate::parse(cert).map_err(|_| CertificateError::BadEncoding)?;
+    let key = leaf.key.to_info().ok_or(CertificateError::BadSignature)?;
     verify_tls13_signature_with_raw_key(message, &key, dss, algorithms)
 }
 
@@ -138,15 +140,11 @@ pub(crate) fn check_tls12_signature(
         .iter()
         .find(|(scheme, _)| *scheme == dss.scheme)
         .ok_or_else(unadvertised)?;
-    let leaf = Certificate::parse(cert).map_err(|error| error.alert())?;
-    let key = SubjectPublicKeyInfoDer::from(leaf.x509.public_key().raw);
-    let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| Error::DecryptError)?;
-    let valid = candidates.iter().any(|algorithm| {
-        key.verify_signature(*algorithm, message, dss.signature())
-            .is_ok()
-    });
+    let leaf = Certificate::parse(cert).map_err(|_| CertificateError::BadEncoding)?;
+    let valid = (candidates.iter())
+        .any(|algorithm| leaf.key.verifies(*algorithm, message, dss.signature()));
     if !valid {
-        return Err(rustls::CertificateError::BadSignature.into());
+        return Err(CertificateError::BadSignature.into());
     }
     Ok(HandshakeSignatureValid::assertion())
 }

@@ -1,12 +1,16 @@
 //! Trust store and certificate chain verification.
 
+use std::collections::HashSet;
+
 use rustls::DistinguishedName;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::Error;
-use crate::formats::certificate::{Certificate, Usage};
+use crate::formats::certificate::Certificate;
+use crate::formats::loadable::Loadable;
 use crate::verify::path::{self, Search};
+use crate::verify::presented::Presented;
 use crate::verify::verify_error::VerifyError;
 
 /// Maximum total size of the CA names sent to clients as hints.
@@ -19,9 +23,18 @@ pub(crate) struct TrustStore {
     all: Vec<CertificateDer<'static>>,
     /// The subject of each certificate in `all`, so that a handshake parses only those it needs.
     subjects: Vec<DistinguishedName>,
+    /// The certificates of the file that Go cannot parse. They only explain errors.
+    invalid: Vec<Invalid>,
     /// Whether a CA can sign and had not expired when it was loaded.
     has_anchors: bool,
     sends_hints: bool,
+}
+
+/// A certificate that is not trusted.
+#[derive(Debug)]
+struct Invalid {
+    subject: Vec<u8>,
+    fault: String,
 }
 
 impl TrustStore {
@@ -29,10 +42,11 @@ impl TrustStore {
     /// and trusts nothing.
     pub(crate) fn new(certificates: Vec<CertificateDer<'static>>, now: i64) -> Result<Self, Error> {
         let mut trust = Self::default();
-        for der in certificates {
-            trust
-                .add(der, now)
-                .map_err(|error| Error::Malformed(error.to_string()))?;
+        for der in distinct(certificates) {
+            if let Err(fault) = trust.add(&der, now) {
+                let subject = Loadable::parse(&der)?.subject;
+                trust.invalid.push(Invalid { subject, fault });
+            }
         }
         // The hints must fit into one handshake message. An empty list means any CA.
         let length: usize = trust.subjects.iter().map(|a| a.as_ref().len() + 4).sum();
@@ -47,21 +61,26 @@ impl TrustStore {
             tracing::warn!(error = %error, "a certificate of the system cannot be used");
         }
         let mut trust = Self::default();
-        for der in found.certs {
-            let _ = trust.add(der, now);
+        for der in distinct(found.certs) {
+            let _ = trust.add(&der, now);
         }
         trust
     }
 
-    fn add(&mut self, der: CertificateDer<'static>, now: i64) -> Result<(), VerifyError> {
-        let certificate = Certificate::parse(&der)?;
-        self.has_anchors |= certificate.may_sign() && now <= certificate.not_after();
-        self.subjects.push(certificate.subject().to_vec().into());
-        self.all.push(der);
+    fn add(&mut self, der: &CertificateDer<'static>, now: i64) -> Result<(), String> {
+        let certificate = Certificate::parse(der)?;
+        self.has_anchors |= certificate.may_sign() && now <= certificate.not_after;
+        self.subjects.push(certificate.subject.raw.to_vec().into());
+        self.all.push(der.clone());
         Ok(())
     }
 
-    /// Returns all certificates.
+    /// Returns what is wrong with each certificate that was left out.
+    pub(crate) fn faults(&self) -> impl Iterator<Item = &str> {
+        self.invalid.iter().map(|invalid| invalid.fault.as_str())
+    }
+
+    /// Returns all trusted certificates.
     pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.all
     }
@@ -81,40 +100,45 @@ impl TrustStore {
         }
     }
 
-    /// Verifies the first certificate of `chain` against this trust store.
+    /// Verifies the leaf of `chain` against this trust store.
     pub(crate) fn verify(
         &self,
-        chain: &[CertificateDer<'_>],
+        chain: &Presented<'_>,
         now: UnixTime,
-        usage: Usage,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), VerifyError> {
-        let (leaf, intermediates) = chain.split_first().ok_or_else(VerifyError::malformed)?;
-        let leaf = Certificate::parse(leaf)?;
-        let now = now.as_secs() as i64;
+        let (leaf, usage, now) = (&chain.leaf, chain.usage, now.as_secs() as i64);
         if self.all.iter().any(|trusted| trusted.as_ref() == leaf.der) {
-            return path::check_certificate(&leaf, now, usage);
+            return path::check_certificate(leaf, now, usage);
         }
-        let intermediates: Vec<_> = intermediates
-            .iter()
-            .filter_map(|der| Certificate::parse(der).ok())
-            .collect();
-        let is_named = |subject: &[u8]| {
-            leaf.issuer() == subject || intermediates.iter().any(|one| one.issuer() == subject)
-        };
+        let is_named = |subject: &[u8]| chain.certificates().any(|one| one.issuer.raw == subject);
         let roots: Vec<_> = (self.all.iter().zip(&self.subjects))
             .filter(|(_, subject)| is_named(subject.as_ref()))
             .filter_map(|(der, _)| Certificate::parse(der).ok())
             .collect();
         let search = Search {
             roots: &roots,
-            intermediates: &intermediates,
+            intermediates: &chain.intermediates,
             now,
             usage,
             algorithms,
         };
-        search.verify(&leaf)
+        search.verify(leaf).map_err(|error| {
+            match self.invalid.iter().find(|one| is_named(&one.subject)) {
+                Some(ca) if error == VerifyError::UnknownAuthority => {
+                    VerifyError::invalid_authority(&ca.fault)
+                }
+                _ => error,
+            }
+        })
     }
+}
+
+/// Removes repeated certificates, which would use up the signature checks of a search.
+fn distinct(mut certificates: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
+    let mut seen = HashSet::new();
+    certificates.retain(|der| seen.insert(der.to_vec()));
+    certificates
 }
 
 #[cfg(test)]
@@ -122,6 +146,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
     use super::*;
+    use crate::formats::certificate::Usage;
     use crate::server::crl::Revoked;
 
     #[test]
@@ -161,8 +186,11 @@ mod tests {
                 .wrapping_add(1);
             (state >> 33) as usize % limit
         };
+        let verify = |chain: &[CertificateDer<'_>]| {
+            trust.verify(&Presented::parse(chain, Usage::Client)?, now, &algorithms)
+        };
         for chain in &chains {
-            assert_eq!(trust.verify(chain, now, Usage::Client, &algorithms), Ok(()));
+            assert_eq!(verify(chain), Ok(()));
             for _ in 0..1500 {
                 let mut bytes = chain[0].to_vec();
                 for _ in 0..=random(3) {
@@ -176,8 +204,7 @@ mod tests {
                     continue;
                 }
                 let corrupt = [CertificateDer::from(bytes), chain[1].clone()];
-                let result = trust.verify(&corrupt, now, Usage::Client, &algorithms);
-                assert!(result.is_err());
+                assert!(verify(&corrupt).is_err());
                 if let Ok(certificate) = Certificate::parse(&corrupt[0]) {
                     let _ = (certificate.names(), certificate.common_name());
                 }

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use rustls::CertificateError;
-use x509_parser::prelude::X509Extension;
 
 use crate::go;
 
@@ -75,15 +74,10 @@ impl VerifyError {
         )
     }
 
-    pub(crate) fn invalid_extension(extension: &X509Extension<'_>) -> Self {
-        // Any client can send an OID that fills the whole certificate.
-        let oid = match extension.oid.as_bytes().len() {
-            1..=32 => extension.oid.to_id_string(),
-            _ => "identifier".to_owned(),
-        };
-        Self::Other(format!(
-            "x509: malformed certificate: invalid or repeated extension {oid}"
-        ))
+    /// The CA that the chain names is in the CA file, but Go cannot parse it.
+    pub(crate) fn invalid_authority(fault: &str) -> Self {
+        let unknown = Self::UnknownAuthority;
+        Self::Other(format!("{unknown} (its CA is not trusted: {fault})"))
     }
 
     pub(crate) fn path_length() -> Self {

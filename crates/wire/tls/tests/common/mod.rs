@@ -71,6 +71,14 @@ impl Ca {
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
     }
 
+    /// Issues an intermediate CA, and a second certificate with its name and key in PEM format.
+    pub fn intermediate_and_twin(&self, name: &str) -> (Self, String) {
+        let ca = self.intermediate(name);
+        let params = ca_params(name, BasicConstraints::Constrained(99));
+        let twin = params.signed_by(ca.0.key(), &self.0).unwrap();
+        (ca, twin.pem())
+    }
+
     pub fn pem(&self) -> String {
         self.0.pem()
     }
@@ -166,14 +174,14 @@ pub fn ip(address: &str) -> SanType {
     SanType::IpAddress(address.parse().unwrap())
 }
 
-fn from_pem(text: &str) -> Vec<u8> {
+pub fn from_pem(text: &str) -> Vec<u8> {
     use rustls::pki_types::pem::PemObject as _;
     rustls::pki_types::CertificateDer::from_pem_slice(text.as_bytes())
         .unwrap()
         .to_vec()
 }
 
-fn to_pem(label: &str, der: &[u8]) -> String {
+pub fn to_pem(label: &str, der: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
     for (index, three) in der.chunks(3).enumerate() {

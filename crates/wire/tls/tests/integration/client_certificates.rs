@@ -218,14 +218,14 @@ async fn another_spelling_does_not_escape_an_excluded_subtree() {
         });
     });
     let mail = |text: &str| SanType::Rfc822Name(text.try_into().unwrap());
-    for name in [
-        ip("::ffff:10.0.0.1"),
-        mail(r#""ops"@corp.test"#),
-        mail(r"o\ps@corp.test"),
+    for (name, reason) in [
+        (ip("::ffff:10.0.0.1"), "cannot be matched"),
+        (mail(r#""ops"@corp.test"#), "is excluded"),
+        (mail(r"o\ps@corp.test"), "is excluded"),
     ] {
         let mut leaf = ca.issue("alice", |params| params.subject_alt_names = vec![name]);
         leaf.cert.push_str(&ca.pem());
-        assert!(fixture.rejection(&leaf).await.contains("cannot be matched"));
+        assert!(fixture.rejection(&leaf).await.contains(reason));
     }
     // A version 1 certificate has no names that could violate a constraint.
     let mut leaf = ca.issue_v1("alice");
@@ -233,14 +233,15 @@ async fn another_spelling_does_not_escape_an_excluded_subtree() {
     fixture.accepts(&leaf).await;
 }
 
-/// Two copies of each of 30 intermediates make a billion paths.
+/// Two certificates for each of 30 intermediates make a billion paths.
 #[tokio::test]
 async fn the_search_for_a_path_is_bounded() {
     let mut ca = Ca::new("untrusted");
     let mut intermediates = String::new();
     for level in 0..30 {
-        ca = ca.intermediate(&level.to_string());
-        intermediates.push_str(&ca.pem().repeat(2));
+        let (next, twin) = ca.intermediate_and_twin(&level.to_string());
+        intermediates.extend([next.pem(), twin]);
+        ca = next;
     }
     let mut leaf = ca.issue("alice", |_| {});
     leaf.cert.push_str(&intermediates);

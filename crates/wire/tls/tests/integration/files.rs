@@ -255,3 +255,68 @@ async fn observer_receives_reloads_and_rejections() {
         ]
     );
 }
+
+#[tokio::test]
+async fn every_list_in_a_der_file_revokes() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let leaves = ["alice", "bob", "carol"].map(|name| ca.issue(name, |_| {}));
+    let lists = [ca.revoke(&[&leaves[0]]).0, ca.revoke(&[&leaves[1]]).0];
+    let mut files = dir.trusting("server", &ca.server(), &ca);
+    files.crl = dir.put("crl", lists.concat());
+    let server = server(&files);
+    for (leaf, is_revoked) in leaves.iter().zip([true, true, false]) {
+        let outcome = handshake(&server, &client(&dir.trusting("client", leaf, &ca))).await;
+        assert_eq!(outcome.server.is_err(), is_revoked, "{outcome:?}");
+    }
+}
+
+/// Adds an authority information access that is not a sequence, so that Go cannot parse the result.
+fn make_invalid(params: &mut rcgen::CertificateParams) {
+    let oid = [1, 3, 6, 1, 5, 5, 7, 1, 1];
+    let extension = rcgen::CustomExtension::from_oid_content(&oid, vec![5, 0]);
+    params.custom_extensions.push(extension);
+}
+
+#[tokio::test]
+async fn a_ca_that_go_rejects_is_not_trusted_but_does_not_prevent_the_start() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let invalid = Ca::new("other").intermediate_with("invalid", make_invalid);
+    let mut files = dir.trusting("server", &ca.server(), &ca);
+    files.trusted_ca = dir.put("bundle.crt", invalid.pem() + &ca.pem());
+    let server = server(&files);
+    let connect = async |issuer: &Ca| {
+        let files = dir.trusting("client", &issuer.issue("alice", |_| {}), &ca);
+        handshake(&server, &client(&files)).await
+    };
+    assert_eq!(connect(&ca).await.identity().common_name, "alice");
+    assert_eq!(
+        connect(&invalid).await.rejection(),
+        "tls: failed to verify certificate: x509: certificate signed by unknown authority \
+         (its CA is not trusted: x509: invalid authority info access)"
+    );
+}
+
+#[tokio::test]
+async fn a_certificate_that_go_rejects_is_loaded_but_accepted_by_neither_side() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let valid = dir.trusting("valid", &ca.server(), &ca);
+    let invalid = dir.trusting("invalid", &ca.issue("root", make_invalid), &ca);
+    let fault = "x509: invalid authority info access";
+    assert_eq!(
+        handshake(&server(&valid), &client(&invalid))
+            .await
+            .rejection(),
+        format!("tls: failed to parse client certificate: {fault}")
+    );
+    assert_eq!(
+        handshake(&server(&invalid), &client(&valid)).await.client,
+        Err(format!(
+            "tls: failed to parse certificate from server: {fault}"
+        ))
+    );
+    let name = tls::common_name(&invalid.cert);
+    assert_eq!(name.unwrap_err().to_string(), fault);
+}
