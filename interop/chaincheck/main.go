@@ -4,6 +4,13 @@
 //
 // For each seed N below COUNT, it writes DIR/N.roots and DIR/N.chain, and prints a line with the
 // verdicts for a server and for a client, separated by a tab. A verdict is "ok" or the error.
+//
+// Usage: chaincheck encodings
+//
+//	chaincheck mutations COUNT
+//
+// These print chains and revocation lists that no CA library would write, one case per line, with
+// the verdicts and the client's identity. See report in judge.go for the fields.
 package main
 
 import (
@@ -220,6 +227,14 @@ func write(path string, certificates []*x509.Certificate) {
 }
 
 func main() {
+	switch os.Args[1] {
+	case "encodings":
+		reportEncodings()
+		return
+	case "mutations":
+		reportMutations(must(strconv.Atoi(os.Args[2])))
+		return
+	}
 	for seed := range must(strconv.Atoi(os.Args[2])) {
 		random = rand.New(rand.NewSource(int64(seed)))
 		roots, chain := generate()

@@ -7,6 +7,7 @@ mod common;
 
 mod auto;
 mod client_certificates;
+mod encodings;
 mod files;
 mod handshake;
 mod random_chains;
