@@ -2,6 +2,9 @@ module stele/interop/boltcheck
 
 go 1.26
 
-require go.etcd.io/bbolt v1.5.0
+require (
+	github.com/coreos/bbolt v1.3.1-coreos.6
+	go.etcd.io/bbolt v1.5.0
+)
 
 require golang.org/x/sys v0.45.0 // indirect

@@ -1,5 +1,5 @@
 // Command boltcheck lets the tests of the bbolt crate work on files with Go's bbolt: write random
-// content, check a file, and print a file's content in a form that can be compared.
+// content, delete keys, check a file, and print a file's content in a form that can be compared.
 package main
 
 import (
@@ -22,6 +22,8 @@ const usage = `usage: boltcheck [flags] COMMAND FILE [ARGS]
   write FILE SEED N   N random changes in several transactions, nested buckets included
   append FILE SEED N  N ascending keys in batches, as etcd writes revisions
   etcd FILE SEED N    a file like etcd's: ten buckets, revisions, deletes of old ones
+  delete FILE SEED P  delete P percent of the bucket "key", in random order
+  compact FILE SEED P the same in ascending batches, as etcd compacts
   check FILE          bbolt's consistency check; exit code 1 if it finds something
   dump FILE           the content, one line per element
   bench FILE N        time N ascending puts of 256 bytes in batches of 5000`
@@ -31,6 +33,7 @@ var (
 	freelistSync = flag.Bool("freelist-sync", false, "persist the freelist")
 	freelistType = flag.String("freelist-type", "hashmap", "array or hashmap")
 	noSync       = flag.Bool("no-sync", false, "leave out syncs")
+	oldVersion   = flag.Bool("old", false, "delete or compact with the bbolt of etcd 3.2 and 3.3")
 )
 
 func main() {
@@ -77,6 +80,9 @@ func run(args []string) error {
 	n, err := number(3)
 	if err != nil {
 		return err
+	}
+	if command == "delete" || command == "compact" {
+		return shrink(command, path, rand.New(rand.NewSource(seed)), int(n))
 	}
 	writers := map[string]func(*bolt.DB, *rand.Rand, int) error{
 		"write": writeRandom, "append": writeAscending, "etcd": writeLikeEtcd,

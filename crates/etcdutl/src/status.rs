@@ -10,7 +10,8 @@ use mvcc::Revision;
 
 use crate::files::{self, Database};
 use crate::live_keys::LiveKeys;
-use crate::{Error, Interrupt, Progress, restrictions, snapshot_file};
+use crate::pages::check_pages;
+use crate::{Error, Interrupt, restrictions, snapshot_file};
 
 /// Interval, in bytes read, at which mapped memory is released.
 const RELEASE_INTERVAL_BYTES: u64 = 16 << 20;
@@ -35,15 +36,15 @@ pub struct Status {
 pub fn status(path: &Path, interrupt: &Interrupt) -> Result<Status, Error> {
     files::must_exist(path)?;
     let database = Database::open_until(files::real(), path, None, interrupt)?;
-    let (errors, summary, verified) = thread::scope(|scope| {
+    let (pages, summary, verified) = thread::scope(|scope| {
         let reading = scope.spawn(|| summary(&database, interrupt));
         let hashing = scope.spawn(|| snapshot_file::verify(&RealFs, path, interrupt));
-        let errors = check_pages(&database, false, interrupt);
-        (errors, join(reading), join(hashing))
+        let pages = check_pages(&database, false, interrupt);
+        (pages, join(reading), join(hashing))
     });
-    let errors = errors?;
-    if !errors.is_empty() {
-        return Err(Error::Integrity(errors));
+    let pages = pages?;
+    if !pages.errors.is_empty() {
+        return Err(Error::Integrity(pages.errors));
     }
     let (summary, has_checksum) = (summary?, verified?);
     // A member's own database never has one.
@@ -51,6 +52,9 @@ pub fn status(path: &Path, interrupt: &Interrupt) -> Result<Status, Error> {
         tracing::warn!(
             "the file has no checksum, so only its structure was checked; a restore needs --skip-hash-check"
         );
+    }
+    if let Some(warning) = pages.warning(path) {
+        tracing::warn!("{warning}");
     }
     restrictions::warn_of_alarms(&database);
     Ok(summary)
@@ -60,22 +64,6 @@ fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     thread
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-/// Runs bbolt's page consistency check and returns its findings. `strict` also reports
-/// inconsistencies that affect only writers.
-pub(crate) fn check_pages(
-    database: &Database,
-    strict: bool,
-    interrupt: &Interrupt,
-) -> Result<Vec<String>, Error> {
-    let progress = Progress::new(interrupt, "checking", database.tx.size());
-    let found = database.tx.check_with_progress(strict, &mut |done| {
-        database.tx.release_memory();
-        progress.reached(done).is_ok()
-    });
-    interrupt.check()?;
-    Ok(found.iter().map(ToString::to_string).collect())
 }
 
 fn summary(database: &Database, interrupt: &Interrupt) -> Result<Status, Error> {

@@ -21,7 +21,7 @@ use membership::{Membership, Review, StoredMembers, Version};
 use v2store::Cluster;
 
 use crate::files::{self, Database};
-use crate::{Error, Interrupt, status};
+use crate::{Error, Interrupt, pages};
 use content::Content;
 use log::Log;
 use outlook::{Effect, Replayed};
@@ -33,6 +33,8 @@ use v2::V2Summary;
 pub struct Report {
     /// A heading and a one-line description for each part of the directory.
     pub facts: Vec<(&'static str, String)>,
+    /// What would stop etcd, but not Stele, from working on the directory.
+    pub warnings: Vec<String>,
     /// The problems that were found.
     pub problems: Vec<Problem>,
     /// What a member would do if it were started on this directory.
@@ -268,11 +270,12 @@ impl Report {
                 return Ok(None);
             }
         };
-        let corruption = status::check_pages(&database, true, interrupt)?;
-        if !corruption.is_empty() {
-            self.add_page_errors(&corruption);
+        let pages = pages::check_pages(&database, true, interrupt)?;
+        if !pages.errors.is_empty() {
+            self.add_page_errors(&pages.errors);
             return Ok(None);
         }
+        self.warnings.extend(pages.warning(&dirs.db()));
         let content = match Content::read(&database, interrupt) {
             Ok(content) => content,
             Err(Error::Interrupted) => return Err(Error::Interrupted),

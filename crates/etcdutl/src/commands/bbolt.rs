@@ -139,13 +139,17 @@ fn open(path: &str) -> Result<Database, Failure> {
 }
 
 fn check(call: &mut Invocation) -> Result<(), Failure> {
-    let database = open(&call.string_args()[0])?;
-    let errors =
-        interruptible(|interrupt| crate::status::check_pages(&database, false, interrupt))?;
-    for error in &errors {
+    let path = call.string_args().swap_remove(0);
+    let database = open(&path)?;
+    let pages = interruptible(|interrupt| crate::pages::check_pages(&database, false, interrupt))?;
+    let errors = &pages.errors;
+    for error in errors {
         writeln!(call.out, "{error}")?;
     }
     if errors.is_empty() {
+        if let Some(warning) = pages.warning(Path::new(&path)) {
+            writeln!(call.err, "Warning: {warning}")?;
+        }
         writeln!(call.out, "OK")?;
         return Ok(());
     }

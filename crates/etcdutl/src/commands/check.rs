@@ -51,6 +51,9 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     for (heading, text) in &report.facts {
         writeln!(call.out, "{heading:<12}{text}")?;
     }
+    for warning in &report.warnings {
+        writeln!(call.out, "{:<12}{warning}", "Warning")?;
+    }
     for problem in &report.problems {
         writeln!(call.out, "{:<12}{}", "PROBLEM", problem.description)?;
     }

@@ -11,7 +11,7 @@ use mvcc::{Revision, SCHEDULED_COMPACTION};
 use wal::WalSnapshot;
 
 use crate::files::Database;
-use crate::{Error, Interrupt, status};
+use crate::{Error, Interrupt, pages};
 
 /// The changes to make to a snapshot's database.
 pub(super) struct Change<'c> {
@@ -35,7 +35,7 @@ pub(super) fn rewrite(
 ) -> Result<Membership, Error> {
     if !change.is_verified {
         let database = Database::open(fs.clone(), path, None)?;
-        let errors = status::check_pages(&database, false, interrupt)?;
+        let errors = pages::check_pages(&database, false, interrupt)?.errors;
         if !errors.is_empty() {
             return Err(Error::Integrity(errors));
         }

@@ -31,6 +31,16 @@ impl fmt::Display for CheckError {
 
 impl std::error::Error for CheckError {}
 
+/// The result of a check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// The inconsistencies that make the file corrupt.
+    pub errors: Vec<CheckError>,
+    /// The branch pages that have a single child. This crate works on such a file and Go's bbolt
+    /// reads it, but Go panics when it deletes a key below one of these pages.
+    pub single_child_branches: Vec<CheckError>,
+}
+
 /// Strictness of the check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rules {
@@ -63,7 +73,9 @@ struct Checker<'a, 's> {
     reached: PageSet,
     /// Root pages of buckets still to visit.
     roots: Vec<PageId>,
-    findings: Vec<CheckError>,
+    /// Depth of the first leaf in the current bucket.
+    leaf_depth: Option<usize>,
+    findings: Findings,
 }
 
 pub(crate) fn check(
@@ -71,7 +83,7 @@ pub(crate) fn check(
     meta: &Meta,
     rules: Rules,
     on_progress: ProgressCallback<'_>,
-) -> Vec<CheckError> {
+) -> Findings {
     let mut checker = Checker {
         space,
         on_progress,
@@ -81,10 +93,12 @@ pub(crate) fn check(
         rules,
         reached: PageSet::new(space.high_water()),
         roots: vec![meta.root],
-        findings: Vec::new(),
+        leaf_depth: None,
+        findings: Findings::default(),
     };
     let freed = checker.freelist(meta.freelist);
     while let Some(root) = checker.roots.pop() {
+        checker.leaf_depth = None;
         checker.subtree(root, Bounds::default(), 0);
     }
     if let Some(freed) = freed.filter(|_| !checker.stopped) {
@@ -95,8 +109,8 @@ pub(crate) fn check(
 
 impl<'a> Checker<'a, '_> {
     fn report(&mut self, page: PageId, message: String) {
-        if self.findings.len() < MAX_FINDINGS {
-            self.findings.push(CheckError { page, message });
+        if self.findings.errors.len() < MAX_FINDINGS {
+            self.findings.errors.push(CheckError { page, message });
         }
     }
 
@@ -183,7 +197,7 @@ impl<'a> Checker<'a, '_> {
                 (false, false) => self.report(id, format!("page {id}: unreachable unfreed")),
                 _ => {}
             }
-            if self.findings.len() >= MAX_FINDINGS {
+            if self.findings.errors.len() >= MAX_FINDINGS {
                 return;
             }
         }
@@ -206,9 +220,7 @@ impl<'a> Checker<'a, '_> {
         if !self.mark_reachable(id, (page.len() / self.space.page_size()) as u64) {
             return;
         }
-        if page.count() == 0 && (!page.is_leaf() || (depth > 0 && self.rules == Rules::Writers)) {
-            self.report(id, format!("page {id}: empty page"));
-        }
+        self.shape(&page, depth);
         self.keys(&page, bounds);
         if page.is_leaf() {
             self.elements(&page);
@@ -231,6 +243,24 @@ impl<'a> Checker<'a, '_> {
                 },
                 depth + 1,
             );
+        }
+    }
+
+    /// Checks that a page has enough elements, and that all leaves of a bucket have the same depth.
+    fn shape(&mut self, page: &Page<'a>, depth: usize) {
+        let (id, is_strict) = (page.id(), self.rules == Rules::Writers);
+        if page.count() == 0 && (!page.is_leaf() || (depth > 0 && is_strict)) {
+            self.report(id, format!("page {id}: empty page"));
+        } else if page.is_leaf() {
+            // Go's bbolt merges siblings without comparing their types.
+            if *self.leaf_depth.get_or_insert(depth) != depth && is_strict {
+                self.report(id, format!("page {id}: leaves at different depths"));
+            }
+        } else if page.count() == 1 && self.findings.single_child_branches.len() < MAX_FINDINGS {
+            self.findings.single_child_branches.push(CheckError {
+                page: id,
+                message: format!("page {id}: branch with a single child"),
+            });
         }
     }
 

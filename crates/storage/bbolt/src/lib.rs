@@ -44,7 +44,7 @@ mod write;
 
 pub use bucket::{Bucket, BucketNames};
 pub use bulk::BulkLoader;
-pub use check::CheckError;
+pub use check::{CheckError, Findings};
 pub use commit::CommitStats;
 pub use cursor::{Cursor, Item};
 pub use db::{Db, Stats};

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use disk::Map;
 
 use crate::bucket::{Bucket, BucketNames};
-use crate::check::{self, CheckError};
+use crate::check::{self, CheckError, Findings};
 use crate::db::DbInner;
 use crate::error::Error;
 use crate::format::{ELEMENT_BUCKET, Meta};
@@ -168,22 +168,25 @@ impl ReadTx {
     /// Finds the same faults as Go bbolt's check: pages that are referenced twice, out of bounds,
     /// of the wrong type, or both reachable and free, and keys that are out of order.
     pub fn check(&self) -> Vec<CheckError> {
-        self.check_with_progress(false, &mut |_| true)
+        self.check_with_progress(false, &mut |_| true).errors
     }
 
     /// Like [`ReadTx::check`], but also checks the invariants that Go bbolt's writer relies on:
-    /// each branch key equals the first key of its child, and only root pages are empty.
+    /// each branch key equals the first key of its child, only root pages are empty, all leaves of
+    /// a bucket have the same depth, and every branch has at least two children.
     pub fn check_strictly(&self) -> Vec<CheckError> {
-        self.check_with_progress(true, &mut |_| true)
+        let found = self.check_with_progress(true, &mut |_| true);
+        [found.errors, found.single_child_branches].concat()
     }
 
     /// Runs [`ReadTx::check`] or [`ReadTx::check_strictly`] with progress reports. Every few MiB,
-    /// `on_progress` receives the number of bytes checked, and can return false to abort.
+    /// `on_progress` receives the number of bytes checked, and can return false to abort. Branches
+    /// with a single child are listed apart from the errors, with or without `strictly`.
     pub fn check_with_progress(
         &self,
         strictly: bool,
         on_progress: &mut dyn FnMut(u64) -> bool,
-    ) -> Vec<CheckError> {
+    ) -> Findings {
         let rules = if strictly {
             check::Rules::Writers
         } else {

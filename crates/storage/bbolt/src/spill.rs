@@ -80,40 +80,25 @@ struct Merger<'t> {
 
 impl Merger<'_> {
     /// Removes the empty nodes below `node` and merges underfull ones with a sibling.
+    ///
+    /// Afterwards, a node below `node` is underfull only if it has no sibling, and neither has any
+    /// node between the two. Such a chain ends when `node` is merged or collapsed in its turn.
     fn rebalance(&mut self, node: NodeId, depth: usize) -> Result<(), Error> {
         if self.changes.nodes.get(node).is_leaf() {
             return Ok(());
         }
-        if depth >= MAX_DEPTH {
-            return Err(corrupt(0, "tree too deep"));
-        }
+        check_depth(depth)?;
         let entries = std::mem::take(self.changes.nodes.branch_mut(node)?);
         let before = entries.len();
         let mut kept: Vec<BranchEntry> = Vec::with_capacity(before);
-        // Whether the last kept child is underfull. The next one is then merged into it regardless
-        // of its size.
-        let mut merge_next = false;
         for entry in entries {
-            let Child::Node(child) = entry.child else {
-                if merge_next {
-                    self.merge(&mut kept, entry)?;
-                    merge_next = self.last_is_underfull(&kept);
-                } else {
-                    kept.push(entry);
+            if let Child::Node(child) = entry.child {
+                self.rebalance(child, depth + 1)?;
+                if self.changes.nodes.get(child).len() == 0 {
+                    continue;
                 }
-                continue;
-            };
-            self.rebalance(child, depth + 1)?;
-            if self.changes.nodes.get(child).len() == 0 {
-                continue;
             }
-            let underfull = self.is_underfull(child);
-            if !kept.is_empty() && (underfull || merge_next) {
-                self.merge(&mut kept, entry)?;
-            } else {
-                kept.push(entry);
-            }
-            merge_next = self.last_is_underfull(&kept);
+            self.append(&mut kept, entry, depth)?;
         }
         let shrunk = kept.len() < before;
         let node = self.changes.nodes.get_mut(node);
@@ -122,42 +107,67 @@ impl Merger<'_> {
         Ok(())
     }
 
-    /// Returns whether a node has lost elements and should be merged with a sibling.
-    fn is_underfull(&self, node: NodeId) -> bool {
+    /// Returns whether a child should be merged with a sibling.
+    fn is_underfull(&self, child: Child) -> bool {
+        let Child::Node(node) = child else {
+            return false;
+        };
         let node = self.changes.nodes.get(node);
         let limit = match (node.len(), node.is_leaf()) {
             (2.., _) => self.page_size / 4,
             // A larger element would only be split off again.
             (_, true) => SINGLE_ELEMENT_MIN_PAGES * self.page_size - 1,
-            (_, false) => usize::MAX,
+            // Go's bbolt panics on a branch with one child, so it is merged even if the file had it.
+            (_, false) => return true,
         };
         node.shrunk && size_of(&node.entries, limit) <= limit
     }
 
-    fn last_is_underfull(&self, kept: &[BranchEntry]) -> bool {
-        matches!(kept.last(), Some(BranchEntry { child: Child::Node(node), .. }) if self.is_underfull(*node))
-    }
-
-    /// Appends a child's elements to the last kept child.
-    fn merge(&mut self, kept: &mut [BranchEntry], entry: BranchEntry) -> Result<(), Error> {
-        let Some(last) = kept.last_mut() else {
-            return Ok(());
-        };
-        let left = self.materialize(last.child)?;
-        last.child = Child::Node(left);
-        let right = self.materialize(entry.child)?;
-        let moved = std::mem::replace(
-            &mut self.changes.nodes.get_mut(right).entries,
-            Entries::Leaf(Vec::new()),
-        );
-        let left = self.changes.nodes.get_mut(left);
-        left.shrunk = true;
-        match (&mut left.entries, moved) {
-            (Entries::Leaf(left), Entries::Leaf(right)) => left.extend(right),
-            (Entries::Branch(left), Entries::Branch(right)) => left.extend(right),
-            _ => return Err(corrupt(0, "children of different kinds")),
+    /// Appends a child to the `children` of a branch at `depth`, and merges the last two for as long
+    /// as one of them is underfull.
+    fn append(
+        &mut self,
+        children: &mut Vec<BranchEntry>,
+        entry: BranchEntry,
+        depth: usize,
+    ) -> Result<(), Error> {
+        children.push(entry);
+        while let [.., left, right] = children.as_mut_slice()
+            && (self.is_underfull(left.child) || self.is_underfull(right.child))
+        {
+            left.child = Child::Node(self.merge(left.child, right.child, depth + 1)?);
+            children.pop();
         }
         Ok(())
+    }
+
+    /// Moves the elements of `right` to the end of its sibling `left`, and returns the merged node.
+    fn merge(&mut self, left: Child, right: Child, depth: usize) -> Result<NodeId, Error> {
+        check_depth(depth)?;
+        let (left, right) = (self.materialize(left)?, self.materialize(right)?);
+        let merged = match (self.take_entries(left), self.take_entries(right)) {
+            (Entries::Leaf(mut entries), Entries::Leaf(moved)) => {
+                entries.extend(moved);
+                Entries::Leaf(entries)
+            }
+            (Entries::Branch(mut children), Entries::Branch(moved)) => {
+                // An underfull child that had no sibling has one now.
+                for entry in moved {
+                    self.append(&mut children, entry, depth)?;
+                }
+                Entries::Branch(children)
+            }
+            _ => return Err(corrupt(0, "children of different kinds")),
+        };
+        *self.changes.nodes.get_mut(left) = Node {
+            entries: merged,
+            shrunk: true,
+        };
+        Ok(left)
+    }
+
+    fn take_entries(&mut self, node: NodeId) -> Entries {
+        std::mem::replace(self.changes.nodes.get_mut(node), Node::leaf()).entries
     }
 
     fn materialize(&mut self, child: Child) -> Result<NodeId, Error> {
@@ -166,6 +176,13 @@ impl Merger<'_> {
             Child::Page(page) => self.changes.materialize_page(page),
         }
     }
+}
+
+fn check_depth(depth: usize) -> Result<(), Error> {
+    if depth >= MAX_DEPTH {
+        return Err(corrupt(0, "tree too deep"));
+    }
+    Ok(())
 }
 
 /// Returns the size of a page with these elements. Stops counting once `limit` is exceeded.

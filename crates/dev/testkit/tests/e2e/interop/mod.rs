@@ -15,3 +15,4 @@ mod old_log;
 mod renewals;
 mod snapshot_exchange;
 mod swap;
+mod tree_shapes;

@@ -3,6 +3,8 @@
 //! Requires a Go toolchain and, on the first run, the Go module proxy. Without them the tests are
 //! skipped, unless `CI=true`.
 
+mod deep_trees;
+#[path = "../support/mod.rs"]
 mod support;
 
 use std::fmt::Write;
