@@ -139,19 +139,43 @@ impl Residency {
         }
         let (mut byte, offset) = ([0], page << self.page_shift);
         let buffers = &mut [IoSliceMut::new(&mut byte)];
-        match preadv2(&**map.file, buffers, offset, ReadWriteFlags::NOWAIT) {
-            Ok(_) => Some(true),
-            Err(errno) if crate::real::is_unavailable(errno) => {
-                self.may_read.store(false, Ordering::Relaxed);
-                None
-            }
-            Err(_) => Some(false),
+        let result = preadv2(&**map.file, buffers, offset, ReadWriteFlags::NOWAIT);
+        let is_cached = was_cached(result);
+        if is_cached.is_none() {
+            self.may_read.store(false, Ordering::Relaxed);
         }
+        is_cached
+    }
+}
+
+/// Returns whether a read with `RWF_NOWAIT` found its page cached, or `None` if the file system does
+/// not support that flag.
+fn was_cached(result: rustix::io::Result<usize>) -> Option<bool> {
+    match result {
+        // Linux 5.9 and 5.10 can return 0 instead of `EAGAIN` for a page that is not cached.
+        Ok(len) => Some(len > 0),
+        Err(errno) if crate::real::is_unavailable(errno) => None,
+        Err(_) => Some(false),
     }
 }
 
 impl std::fmt::Debug for Residency {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Residency").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::was_cached;
+
+    #[test]
+    fn only_a_read_that_returns_data_proves_that_a_page_is_cached() {
+        assert_eq!(was_cached(Ok(1)), Some(true));
+        assert_eq!(was_cached(Ok(0)), Some(false));
+        assert_eq!(was_cached(Err(Errno::AGAIN)), Some(false));
+        assert_eq!(was_cached(Err(Errno::OPNOTSUPP)), None);
     }
 }
