@@ -365,10 +365,3 @@ fn a_member_on_an_old_copy_of_its_volume_stops_voting() {
         ) > 0
     );
 }
-
-/// A follower has a read index, but does not get the entries up to it.
-#[test]
-fn read_ends_although_its_member_applies_nothing() {
-    let report = simulate_catching_panics(&generate::script(47_600_023));
-    assert!(report.violations.is_empty(), "{:#?}", report.violations);
-}

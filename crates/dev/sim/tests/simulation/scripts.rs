@@ -1,12 +1,13 @@
 //! Regression tests: shrunk scripts of runs that once failed.
 
 use sim::shrink::simulate_catching_panics;
-use sim::{Action, Script};
+use sim::{Report, Script};
 
-fn assert_passes(script: &str) {
+fn assert_passes(script: &str) -> Report {
     let script: Script = script.parse().unwrap();
-    let violations = simulate_catching_panics(&script).violations;
-    assert!(violations.is_empty(), "{violations:#?}");
+    let report = simulate_catching_panics(&script);
+    assert!(report.violations.is_empty(), "{:#?}", report.violations);
+    report
 }
 
 /// A leader resumes after its machine was suspended. By its own clock, its leadership was confirmed
@@ -160,15 +161,52 @@ fn leader_sends_a_snapshot_before_it_has_replayed_its_log() {
     );
 }
 
-/// Two databases arrive while apply is stalled. The purge must not delete the older one, which apply
-/// installs first.
+/// More databases than `--max-snapshots` arrive while apply is stalled. The purge must not delete the
+/// oldest one, which apply installs first.
 #[test]
 fn purge_keeps_a_database_that_waits_for_a_stalled_apply() {
-    let mut script = sim::generate::degraded(8_001_735);
-    script
-        .steps
-        .retain(|step| !matches!(step.action, Action::GoClients | Action::LeaseBurst));
-    assert_passes(&script.to_string());
+    let mut steps = Vec::new();
+    for start in [1000, 2500, 4000, 5500] {
+        // The member misses more entries than the leader keeps.
+        steps.push(format!("{start} isolate 2 600 0"));
+        let put = |number| {
+            format!(
+                "{} large-put 0 {} 1500",
+                start + 50 + 8 * number,
+                number % 5
+            )
+        };
+        steps.extend((0..60).map(put));
+    }
+    let steps = steps.join("\n");
+    for seed in 1..=3 {
+        let report = assert_passes(&format!(
+            "seed {seed} founders 3 broken nothing
+            700 transfer 1 0 0
+            700 transfer 2 0 0
+            1000 slow-apply 2 7000 0
+            {steps}
+            8500 read 2 0 0"
+        ));
+        assert!(report.transfers >= 3, "seed {seed}: {report:?}");
+    }
+}
+
+/// A follower has a read index, but does not apply the entries up to it for longer than a call may
+/// last. The put is too large to be applied inline.
+#[test]
+fn read_ends_although_its_member_applies_nothing() {
+    for seed in 1..=3 {
+        assert_passes(&format!(
+            "seed {seed} founders 3 broken nothing
+            700 transfer 1 0 0
+            700 transfer 2 0 0
+            1000 slow-apply 2 8000 0
+            1100 large-put 0 0 70000
+            1500 read 2 0 0
+            9500 read 2 0 0"
+        ));
+    }
 }
 
 /// The follower has no pre-vote and forces an election while its snapshot fills the link.

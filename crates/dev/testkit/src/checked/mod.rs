@@ -210,7 +210,8 @@ fn is_expected(error: &str) -> bool {
         "outrun by a compaction",
     ];
     let error = error.strip_prefix("watch: ").unwrap_or(error);
-    CODES.iter().any(|code| error.starts_with(code))
+    error == worker::ALLOWED_LEARNER
+        || CODES.iter().any(|code| error.starts_with(code))
         || MESSAGES.iter().any(|text| error.contains(text))
 }
 
@@ -244,6 +245,7 @@ impl CheckedLoad {
                 .map(|_| AtomicI64::new(base))
                 .collect(),
             end: AtomicI64::new(0),
+            allowed_learner: usize::MAX.into(),
         });
         let mut first = Worker::new(&shared, "first", config.seed);
         assert!(
@@ -308,6 +310,13 @@ impl CheckedLoad {
     fn worker(&mut self, name: &str) -> Worker {
         self.seed += 1;
         Worker::new(&self.shared, name, self.seed)
+    }
+
+    /// Lets the member with this index reject requests because it is a learner, until the next call.
+    /// From any other member, that error is unexpected.
+    pub fn allow_learner(&self, member: Option<usize>) {
+        let member = member.unwrap_or(usize::MAX);
+        self.shared.allowed_learner.store(member, Ordering::SeqCst);
     }
 
     /// Returns the number of requests completed so far.

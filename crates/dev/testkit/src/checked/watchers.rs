@@ -181,10 +181,8 @@ impl Watcher {
     }
 
     fn failed(&mut self, status: &Status) {
-        *self
-            .errors
-            .entry(format!("watch: {}", error_kind(status)))
-            .or_default() += 1;
+        let name = error_kind(&self.shared, self.endpoint, status);
+        *self.errors.entry(format!("watch: {name}")).or_default() += 1;
         self.endpoint = (self.endpoint + 1) % self.clients.len();
     }
 
@@ -366,9 +364,8 @@ pub(super) async fn short_lived(shared: Arc<LoadState>, seed: u64, base: i64) ->
             }
             Ok(_) => all.violations.extend(watcher.violations),
             Err(status) => {
-                *all.errors
-                    .entry(format!("watch: {}", error_kind(&status)))
-                    .or_default() += 1;
+                let name = error_kind(&shared, watcher.endpoint, &status);
+                *all.errors.entry(format!("watch: {name}")).or_default() += 1;
                 all.violations.extend(watcher.violations);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -22,6 +22,9 @@ const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(9);
 /// The timeout of some requests, short enough that the client moves to another member while a
 /// server is paused.
 const SHORT_REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// The name of the errors that [`super::CheckedLoad::allow_learner`] excuses.
+pub(super) const ALLOWED_LEARNER: &str = "rejected by the member that may be a learner";
 
 /// State shared by all clients of a load.
 #[derive(Debug)]
@@ -51,6 +54,8 @@ pub(super) struct LoadState {
     pub(super) watched: Vec<AtomicI64>,
     /// The last revision of the load; 0 while it runs, and -1 if the watchers must stop.
     pub(super) end: AtomicI64,
+    /// The member that [`super::CheckedLoad::allow_learner`] has named, or `usize::MAX`.
+    pub(super) allowed_learner: AtomicUsize,
 }
 
 impl LoadState {
@@ -181,7 +186,8 @@ impl Worker {
 
     /// Counts an error and switches to the next member.
     pub(super) async fn failed(&mut self, status: &Status) {
-        *self.record.errors.entry(error_kind(status)).or_default() += 1;
+        let name = error_kind(&self.shared, self.endpoint, status);
+        *self.record.errors.entry(name).or_default() += 1;
         self.endpoint = (self.endpoint + 1) % self.clients.len();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -201,9 +207,14 @@ impl Worker {
     }
 }
 
-/// Returns the code and message of an error, without details that vary between occurrences.
-pub(super) fn error_kind(status: &Status) -> String {
+/// Returns the code and message of an error from the member `endpoint`, without details that vary
+/// between occurrences.
+pub(super) fn error_kind(shared: &LoadState, endpoint: usize, status: &Status) -> String {
     let message = status.message();
+    let may_be_learner = shared.allowed_learner.load(Ordering::SeqCst) == endpoint;
+    if may_be_learner && message.ends_with("rpc not supported for learner") {
+        return ALLOWED_LEARNER.to_owned();
+    }
     let message = if message.contains("error trying to connect") || message.contains("tcp connect")
     {
         "cannot connect"

@@ -56,15 +56,15 @@ async fn keeps_writes_replacements_and_backups() {
         cluster.move_leader(leader).await;
         let id = cluster.member_id(wiped).await;
         logs.stop(&mut cluster.servers[wiped], Signal::KILL);
+        // Only a joiner of the earlier release accepts clients while it is a learner.
+        let is_earlier = cluster.servers[wiped].binary() == earlier;
+        load.allow_learner(is_earlier.then_some(wiped));
         replace(&mut cluster, wiped).await;
         assert_ne!(cluster.member_id(wiped).await, id);
         checkpoint(&cluster, &format!("replaced member {wiped}")).await;
+        load.allow_learner(None);
     }
-    let mut report = load.stop().await;
-    // A joiner of an earlier release accepts clients while it is a learner. The soak allows no such error.
-    report
-        .errors
-        .retain(|error, _| !error.ends_with("rpc not supported for learner"));
+    let report = load.stop().await;
     logs.finish(cluster);
     report.assert_valid();
 

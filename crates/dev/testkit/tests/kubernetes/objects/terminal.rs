@@ -1,7 +1,8 @@
 //! Runner for the manual's commands.
 //!
 //! Each output line of the manual must appear in the actual output, in order. A word with a digit
-//! matches any such word, and `...` stands for omitted lines.
+//! matches any such word, and `...` stands for omitted lines. A command is repeated after a timeout,
+//! and must then still account for each line.
 
 use std::fs;
 use std::path::Path;
@@ -63,7 +64,7 @@ impl Terminal {
         let script = revisions.fold(printed.to_owned(), |script, (from, to)| {
             script.replace(&format!(" {from} "), &format!(" {to} "))
         });
-        let mut is_retry = false;
+        let mut failed_attempts = String::new();
         eventually(printed, || {
             let mut bash = Command::new("bash");
             bash.args(["-o", "pipefail", "-c", &format!("exec 2>&1; {script}")]);
@@ -88,18 +89,13 @@ impl Terminal {
             .iter()
             .any(|word| text.contains(word));
             if output.code != 0 && is_transient {
-                is_retry = true;
+                failed_attempts.push_str(&text);
                 return Err(text);
             }
-            // A repeated command finds what its first attempt has done.
-            let is_done = is_retry && (text.contains("already") || text.contains("(NotFound)"));
+            let is_done = !failed_attempts.is_empty() && has_only_repetition_errors(&text);
             assert!(output.code == 0 || is_done, "{script}\n{text}");
-            let mut actual = text.lines().map(masked);
-            for line in expected.lines().filter(|line| *line != "..." && !is_retry) {
-                assert!(
-                    actual.any(|found| found == masked(line)),
-                    "{script}\nlacks {line}\n{text}"
-                );
+            if let Some(line) = missing_line(expected, &text, &failed_attempts) {
+                panic!("{script}\nlacks {line}\n{text}\nEarlier attempts:\n{failed_attempts}");
             }
             Ok(text)
         })
@@ -133,6 +129,67 @@ pub fn latest_deletion(history: &str) -> [i64; 2] {
     ]
 }
 
+/// Returns the first line of `expected` that `output` lacks.
+///
+/// A command that makes changes cannot repeat those of its `failed_attempts`. A line of such a
+/// command may therefore come from one of these attempts, or `output` may report that the line's
+/// object has been changed already.
+fn missing_line<'a>(expected: &'a str, output: &str, failed_attempts: &str) -> Option<&'a str> {
+    let is_change = |line: &str| {
+        [" created", " deleted", " SUCCESS"]
+            .iter()
+            .any(|word| line.ends_with(word))
+    };
+    let is_resumed = !failed_attempts.is_empty() && expected.lines().any(is_change);
+    let mut rest = output.lines();
+    expected.lines().filter(|line| *line != "...").find(|line| {
+        let is_same = |found: &str| masked(found) == masked(line);
+        let mut ahead = rest.clone();
+        if ahead.any(is_same) {
+            rest = ahead;
+            return false;
+        }
+        let is_repeated = |found: &str| is_repetition_of(found, line);
+        !(is_resumed && (failed_attempts.lines().any(is_same) || output.lines().any(is_repeated)))
+    })
+}
+
+/// Returns whether `error` is what `kubectl` prints when it repeats the change that `line` reports,
+/// such as `service/web created` or `namespace "shop" deleted`.
+fn is_repetition_of(error: &str, line: &str) -> bool {
+    let words: Vec<&str> = line
+        .split(['/', ' ', '"'])
+        .filter(|it| !it.is_empty())
+        .collect();
+    let (kind, name, reason) = match words[..] {
+        [kind, name, "created"] => (kind, name, "already"),
+        [kind, name, "deleted"] => (kind, name, "(NotFound)"),
+        _ => return false,
+    };
+    // An error names the object as `services "web"`, `jobs.batch "import"` or `Service "web"`.
+    let Some((before, _)) = error.split_once(&format!(" \"{name}\"")) else {
+        return false;
+    };
+    let first_word = |text: &str| text.split('.').next().unwrap().to_lowercase();
+    let (found, kind) = (
+        first_word(before.rsplit(' ').next().unwrap()),
+        first_word(kind),
+    );
+    error.contains(reason) && [format!("{kind}s"), kind].contains(&found)
+}
+
+/// Returns whether `kubectl` has failed only because an earlier attempt had made its changes.
+fn has_only_repetition_errors(output: &str) -> bool {
+    let is_error = |line: &&str| {
+        ["Error", "error", "The "]
+            .iter()
+            .any(|word| line.starts_with(word))
+    };
+    let mut errors = output.lines().filter(is_error).peekable();
+    errors.peek().is_some()
+        && errors.all(|line| line.contains("already") || line.contains("(NotFound)"))
+}
+
 fn masked(line: &str) -> Vec<&str> {
     // The backup qualifies a time that it does not know exactly.
     let words = line
@@ -156,4 +213,30 @@ fn search_path(tools: &Tools) -> String {
         .filter_map(|program| program.parent().map(Path::display));
     let ours: Vec<_> = directories.map(|directory| directory.to_string()).collect();
     format!("{}:{}", ours.join(":"), std::env::var("PATH").unwrap())
+}
+
+#[test]
+fn repeated_command_must_account_for_each_line() {
+    let timeout = "error: timeout\n";
+    // A command that only reads must print everything again.
+    assert_eq!(missing_line("a\n...\nb", "a\nx\nb", timeout), None);
+    assert_eq!(missing_line("a\nb", "a", "b\nerror: timeout"), Some("b"));
+    assert_eq!(missing_line("a\nb", "b\na", timeout), Some("b"));
+
+    let expected = "serviceaccount/web created\nservice/web created\njob.batch/import created";
+    let account = "Error from server (AlreadyExists): serviceaccounts \"web\" already exists";
+    let service = "The Service \"web\" is invalid: provided IP is already allocated";
+    let output = format!("job.batch/import created\n{account}");
+    let lacks = |output: &str, earlier| missing_line(expected, output, earlier);
+    assert_eq!(lacks(&output, ""), Some("serviceaccount/web created"));
+    assert_eq!(lacks(&output, timeout), Some("service/web created"));
+    assert_eq!(lacks(&output, "service/web created\nerror: timeout"), None);
+    assert_eq!(lacks(&format!("{output}\n{service}"), timeout), None);
+    let gone = "Error from server (NotFound): namespaces \"shop\" not found";
+    assert!(is_repetition_of(gone, "namespace \"shop\" deleted"));
+
+    assert!(has_only_repetition_errors(&output));
+    let forbidden = format!("{output}\nError from server (Forbidden): no");
+    assert!(!has_only_repetition_errors(&forbidden));
+    assert!(!has_only_repetition_errors("bash: kubectl: not found"));
 }

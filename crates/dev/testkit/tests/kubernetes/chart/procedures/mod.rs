@@ -128,10 +128,7 @@ impl Load {
 
     fn stop(self) -> Report {
         self.advance();
-        let mut report = self.runtime.block_on(self.load.stop());
-        // Unlike clients of the service, the load also uses pods that are not ready.
-        (report.errors).retain(|error, _| !error.contains("not supported for learner"));
-        report
+        self.runtime.block_on(self.load.stop())
     }
 }
 
