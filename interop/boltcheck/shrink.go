@@ -88,7 +88,6 @@ func shrink(command, path string, r *rand.Rand, percent int) error {
 	if err != nil {
 		return err
 	}
-	defer s.close()
 	expected, err := content(s)
 	if err != nil {
 		return err
@@ -126,7 +125,8 @@ func shrink(command, path string, r *rand.Rand, percent int) error {
 	if !maps.EqualFunc(found, expected, bytes.Equal) {
 		return fmt.Errorf("the content is wrong: found %d keys, expected %d", len(found), len(expected))
 	}
-	return s.check()
+	// A deferred close would hide a panic of the old bbolt, which leaves the database locked.
+	return errors.Join(s.check(), s.close())
 }
 
 func content(s store) (map[string][]byte, error) {
