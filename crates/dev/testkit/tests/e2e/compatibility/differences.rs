@@ -1,4 +1,4 @@
-//! Small, deliberate differences from etcd, as listed in `docs/migrating/from-etcd.md`.
+//! Small, deliberate differences from etcd, as listed in `docs/reference/differences.md`.
 
 use std::time::Duration;
 

@@ -7,7 +7,11 @@ use super::hosts::Hosts;
 use super::page::{self, scripts};
 
 pub const FROM_ETCD: &str = "docs/migrating/from-etcd.md";
-const KUBERNETES: &str = "docs/operating/kubernetes.md";
+const KUBEADM: &str = "docs/migrating/kubeadm.md";
+
+/// The setting that the procedures add exactly once, as a variable and as a flag.
+const SILENT_VARIABLE: &str = "ETCD_SERVE_WITHOUT_LEADER=false";
+const SILENT_FLAG: &str = "--serve-without-leader=false";
 
 /// Runs a block that restarts a member on each host in turn, twice on the first.
 fn roll(hosts: &mut Hosts, block: &str) {
@@ -27,6 +31,10 @@ fn start(version: Version, etcd: &std::path::Path) -> Hosts {
 fn replace(hosts: &mut Hosts, version: Version) {
     let [_, replace, check] = scripts(FROM_ETCD, "replace-the-members");
     roll(hosts, &replace);
+    for host in hosts.all() {
+        let settings = hosts.read(host, "etc/default/etcd");
+        assert_eq!(settings.matches(SILENT_VARIABLE).count(), 1, "{settings}");
+    }
     hosts.eventually(1, &check, "All members already run Stele.");
     hosts.wait_for_cluster_version(version.minor());
     hosts.eventually(1, "stele/etcdctl put written-by-2 stele", "OK");
@@ -38,7 +46,8 @@ fn roll_back(hosts: &mut Hosts, version: Version) {
     for host in hosts.all() {
         let server = format!("\"etcdserver\":\"{}\"", version.release());
         hosts.wait_for_http(host, "/version", &server);
-        assert!(!hosts.read(host, "etc/default/etcd").contains("ACT_AS"));
+        let settings = hosts.read(host, "etc/default/etcd");
+        assert!(!settings.contains("ACT_AS") && !settings.contains(SILENT_VARIABLE));
         let endpoint = hosts.endpoint(host);
         let get = format!("ETCDCTL_ENDPOINTS={endpoint} stele/etcdctl get --prefix written-by");
         hosts.eventually(host, &get, "written-by\netcd\nwritten-by-2\nstele\n");
@@ -126,18 +135,19 @@ fn a_kubeadm_manifest_is_replaced_and_rolled_back() {
     const MANIFEST: &str = "etc/kubernetes/manifests/etcd.yaml";
     let version = Version::V35;
     let mut hosts = Hosts::install(1, &need!(interop::etcd(version)), &[]);
-    let [_build, replace, _check] = scripts(KUBERNETES, "replace-etcd-in-a-kubeadm-cluster");
-    let [roll_back] = scripts(KUBERNETES, "roll-back-a-kubeadm-cluster");
+    let [_build, replace, _check] = scripts(KUBEADM, "replace-etcd-in-a-kubeadm-cluster");
+    let [roll_back] = scripts(KUBEADM, "roll-back-a-kubeadm-cluster");
     let original = manifest(&hosts, version);
     hosts.write(1, MANIFEST, &original);
     hosts.ok(1, "kubelet");
     hosts.wait_for_cluster_version("3.5");
 
-    for (block, server) in [(&replace, "Stele as 3.5"), (&roll_back, "etcd 3.5")] {
+    for (block, server, flags) in [(&replace, "Stele as 3.5", 1), (&roll_back, "etcd 3.5", 0)] {
         for _ in 0..2 {
             hosts.ok(1, block);
             hosts.ok(1, "kubelet");
             hosts.eventually(1, "stele/etcdctl check migration", server);
+            assert_eq!(hosts.read(1, MANIFEST).matches(SILENT_FLAG).count(), flags);
             assert_eq!(
                 hosts.ok(1, "ls -A /etc/kubernetes/manifests"),
                 "etcd.yaml\n"

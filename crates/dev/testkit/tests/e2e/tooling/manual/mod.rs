@@ -5,7 +5,7 @@
 //! Each page in the list below runs in one `bash`, in a temporary directory, against the built
 //! binaries. To add a page, add a line to the list. Only `console` blocks run; use `sh` for
 //! commands that need systemd or several hosts. `migration` and `patroni` run those of the
-//! migration on simulated hosts.
+//! migration on simulated hosts, and `trial` runs its page's `console` blocks beside real etcd.
 //!
 //! * A command starts with `$ `. It continues after a trailing `\` or `|`, up to the end of a
 //!   `<<'END'` here-document, or from a trailing `{` up to a line that holds only `}`.
@@ -33,6 +33,7 @@
 //! waits until all endpoints have applied them. If an election or a timeout leaves the outcome of a
 //! write unknown, the whole page starts again. `run.rs` lists these commands and errors.
 
+mod checklist;
 mod hosts;
 mod links;
 mod markdown;
@@ -42,6 +43,7 @@ mod page;
 mod patroni;
 mod run;
 mod shell;
+mod trial;
 
 macro_rules! pages {
     ($($name:ident: $path:literal $(needs $tool:literal)?,)*) => {$(
@@ -55,11 +57,19 @@ macro_rules! pages {
 
 pages! {
     getting_started: "docs/getting-started.md",
+    tour: "docs/tour.md",
     audit: "docs/operating/audit.md",
     auth_file: "docs/operating/auth-file.md",
     backup_restore: "docs/operating/backup-restore.md",
     clustering: "docs/operating/clustering.md",
     corruption: "docs/operating/corruption.md",
+    recover_deleted_keys: "docs/recovering/deleted-keys.md",
+    recover_member: "docs/recovering/member.md",
+    recover_quorum: "docs/recovering/quorum.md",
+    recover_quorum_with_silent_members: "crates/dev/testkit/tests/e2e/tooling/manual/silent-quorum.md",
+    recover_point_in_time: "docs/recovering/point-in-time.md",
+    recover_snapshot: "docs/recovering/snapshot.md",
+    recover_nospace: "docs/recovering/nospace.md",
     maintenance: "docs/operating/maintenance.md",
     prefix_limits: "docs/operating/prefix-limits.md",
     membership: "docs/operating/membership.md",

@@ -9,7 +9,9 @@ use super::page::{self, Step};
 use super::shell::Shell;
 
 /// Parts of commands that change nothing. Such a command is repeated until its output matches.
-const READ_ONLY_COMMANDS: [&str; 5] = [
+const READ_ONLY_COMMANDS: [&str; 7] = [
+    "etcdctl du ",
+    " check migration",
     " endpoint ",
     " member list",
     " alarm list",
@@ -45,7 +47,7 @@ const MAX_PAGE_ATTEMPTS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A step whose output did not match.
-struct Mismatch {
+pub struct Mismatch {
     indeterminate: bool,
     report: String,
 }
@@ -53,8 +55,13 @@ struct Mismatch {
 /// Runs a page, given by its path in the repository, and panics at the first mismatch.
 pub fn page(path: &str) {
     let steps = page::steps(&cache::workspace().join(path), None);
+    attempts(|| run_steps(&steps));
+}
+
+/// Runs `steps`, again if the outcome of a write is unknown, and panics at any other mismatch.
+pub fn attempts(mut steps: impl FnMut() -> Result<(), Mismatch>) {
     for attempt in 1..=MAX_PAGE_ATTEMPTS {
-        let Err(mismatch) = run_steps(&steps) else {
+        let Err(mismatch) = steps() else {
             return;
         };
         let retry = mismatch.indeterminate && attempt < MAX_PAGE_ATTEMPTS;
@@ -63,13 +70,24 @@ pub fn page(path: &str) {
     }
 }
 
-fn run_steps(steps: &[Step]) -> Result<(), Mismatch> {
-    let mut shell = Shell::start();
+/// Binds the default ports, which the pages use, to those of `shell`.
+pub fn port_bindings(shell: &Shell) -> Bindings {
     let mut bindings = Bindings::default();
     bindings.bind("2379", &shell.client_port.number().to_string());
     bindings.bind("2380", &shell.peer_port.number().to_string());
+    bindings
+}
+
+fn run_steps(steps: &[Step]) -> Result<(), Mismatch> {
+    let mut shell = Shell::start();
+    let mut bindings = port_bindings(&shell);
+    run_in(&mut shell, &mut bindings, steps)
+}
+
+/// Runs steps in a shell that the caller has prepared.
+pub fn run_in(shell: &mut Shell, bindings: &mut Bindings, steps: &[Step]) -> Result<(), Mismatch> {
     for step in steps {
-        if let Err(actual) = run_step(&mut shell, &mut bindings, step) {
+        if let Err(actual) = run_step(shell, bindings, step) {
             let indeterminate = actual.lines().any(|line| {
                 !output::is_log_line(line) && contains_any(line, &INDETERMINATE_ERRORS)
             });
