@@ -1,5 +1,6 @@
-//! Tests of the manual, the packages, the profiles and the test harness itself.
+//! Tests of the manual, the demo, the packages, the profiles and the test harness itself.
 
+mod demo;
 mod guard;
 mod layers;
 mod manual;
