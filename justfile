@@ -43,6 +43,10 @@ profile:
 manual dir:
     cargo run --quiet -p manual -- {{dir}}
 
+# Builds the manual into a searchable site in target/site, and checks its links.
+site:
+    scripts/site.sh
+
 # The long modes of the tests (hours).
 long:
     STELE_LONG=1 cargo test --workspace

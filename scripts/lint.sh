@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Only this set's programs are wanted, so they are not put on the PATH.
 bin=$(scripts/tool.sh linters)/bin
 
-"$bin/shellcheck" --external-sources .ci/{install,run} scripts/{install,lint,tool}.sh packaging/{,pgo/}*.sh
+"$bin/shellcheck" --external-sources .ci/{install,run} scripts/{demo,install,lint,site,tool}.sh packaging/{,pgo/}*.sh
 "$bin/ruff" format --no-cache --check packaging
 "$bin/ruff" check --no-cache packaging
 "$bin/mypy" --strict --cache-dir target/mypy packaging/*.py

@@ -51,6 +51,23 @@ fn pages_named_in_source_files_exist() {
     assert!(missing.is_empty(), "missing pages:\n{}", missing.join("\n"));
 }
 
+/// The site has only the pages that its table of contents lists.
+#[test]
+fn the_table_of_contents_lists_every_page() {
+    let summary = fs::read_to_string(cache::workspace().join("docs/SUMMARY.md")).unwrap();
+    let lines = markdown::lines(&summary);
+    let listed: Vec<String> = lines.iter().flat_map(markdown::Line::links).collect();
+    let files = need!(tracked_text_files());
+    let pages = files
+        .iter()
+        .filter_map(|(name, _)| name.strip_prefix("docs/"));
+    let missing: Vec<&str> = pages
+        .filter(|page| is_markdown(page) && *page != "SUMMARY.md")
+        .filter(|page| !listed.iter().any(|link| link == page))
+        .collect();
+    assert!(missing.is_empty(), "docs/SUMMARY.md lacks {missing:#?}");
+}
+
 /// The paths of manual pages in a line of source code, each with its anchor if it has one.
 fn named_pages(line: &str) -> impl Iterator<Item = &str> {
     line.split(|c: char| !c.is_alphanumeric() && !"/.-_#:".contains(c))
