@@ -1,8 +1,9 @@
 //! Generator for manual pages, shell completions and the reference tables in `docs/reference`.
 //!
 //! The inputs are the tables that the binaries parse their command lines with: `config::flags` for
-//! `etcd`, and the command trees of `etcdctl` and `etcdutl`. `just manual DIR` writes the files, and
-//! a test checks that the committed pages are current.
+//! `etcd`, and the command trees of `etcdctl` and `etcdutl`. The metrics come from a member's
+//! registry. `just manual DIR` writes the files, and a test checks that the committed pages are
+//! current.
 //!
 //! Architecture invariant: descriptions and defaults come from those tables and are not repeated here.
 
@@ -10,6 +11,7 @@ mod command;
 mod completion;
 mod document;
 mod markdown;
+mod metric_reference;
 mod tool_reference;
 mod tools;
 

@@ -40,6 +40,19 @@ fn configuration_reference_lists_every_flag() {
     }
 }
 
+#[test]
+fn metrics_reference_lists_families_that_have_no_series_at_first() {
+    let document = read_page("docs/reference/metrics.md");
+    for start in [
+        "| `etcd_debugging_server_alarms` | gauge | `alarm_type`, `server_id` |",
+        "| `grpc_server_handling_seconds` | histogram |",
+        "| `stele_prefix_limit_exceeded_total` | counter | `depth`, `mode`, `prefix` |",
+        "| `stele_tls_expiry_timestamp_seconds` | gauge | `material`, `port` |",
+    ] {
+        assert!(document.contains(start), "{start}");
+    }
+}
+
 /// The roff pages walk the command trees directly, so they are an independent list of commands and flags.
 #[test]
 fn tool_references_list_every_command_and_flag() {

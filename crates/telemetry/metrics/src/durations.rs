@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_duration_counts_in_the_bucket_of_its_bound_and_all_above() {
-        let registry = prometheus::Registry::new();
+        let registry = crate::registry::Registry::default();
         let durations = DurationHistogram::new(
             &MetricFactory(&registry),
             "took".into(),

@@ -4,8 +4,10 @@ use prometheus::core::Desc;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use prometheus::{
     Counter, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
-    IntGauge, IntGaugeVec, Opts, Registry,
+    IntGauge, IntGaugeVec, Opts,
 };
+
+use super::registry::Registry;
 
 /// Creates and registers metrics. The names are constants, so a registration failure is a bug that
 /// any test finds.
@@ -19,9 +21,7 @@ impl MetricFactory<'_> {
         metric: prometheus::Result<C>,
     ) -> C {
         let metric = metric.expect(VALID_NAMES);
-        self.0
-            .register(Box::new(metric.clone()))
-            .expect(VALID_NAMES);
+        self.0.register(&metric).expect(VALID_NAMES);
         metric
     }
 

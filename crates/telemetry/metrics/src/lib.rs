@@ -22,6 +22,7 @@ mod own;
 mod peers;
 mod process;
 mod proxy;
+mod registry;
 mod scraped;
 mod server;
 mod sharded;
@@ -36,7 +37,8 @@ use go::GoMetrics;
 use member_api::Frontend;
 use membership::Version;
 use memory::MemoryMetrics;
-use prometheus::{IntCounter, IntGauge, IntGaugeVec, Registry};
+use prometheus::{IntCounter, IntGauge, IntGaugeVec};
+use registry::Registry;
 use scraped::ScrapedGauges;
 
 pub use apply::{ApplyMetrics, op_name};
@@ -46,6 +48,7 @@ pub use legacy::LegacyMetrics;
 pub use own::OwnMetrics;
 pub use peers::{Peer, PeerMetrics};
 pub use proxy::ProxyMetrics;
+pub use registry::Description;
 pub use server::ServerMetrics;
 pub use storage::{CompactionMetrics, DiskMetrics, LeaseMetrics, MvccMetrics};
 pub use tls::{PortMetrics, TlsMetrics};
@@ -100,7 +103,7 @@ impl Metrics {
 
     /// Like [`Self::new`], but `extensive` adds call duration histograms (`--metrics=extensive`).
     pub fn with(server_version: &str, member_id: u64, extensive: bool) -> Self {
-        let registry = Registry::new();
+        let registry = Registry::default();
         let factory = MetricFactory(&registry);
         let id = format!("{member_id:x}");
         constants(&factory, server_version, &id);
@@ -132,10 +135,18 @@ impl Metrics {
                 "promhttp_metric_handler_requests_in_flight",
                 "Requests for this page that are in progress.",
             ),
-            scraped: ScrapedGauges::new(&factory, id),
+            scraped: ScrapedGauges::new(&factory),
             tls: std::sync::OnceLock::new(),
             registry,
         }
+    }
+
+    /// Describes every family that a member of the current release can export, sorted by name.
+    pub fn describe_all() -> Vec<Description> {
+        let metrics = Self::with(api::RELEASE, 0, true);
+        metrics.register_build("", "");
+        metrics.register_tls(&TlsMetrics::default());
+        metrics.registry.describe()
     }
 
     /// Registers the TLS metrics. Must be called only once.

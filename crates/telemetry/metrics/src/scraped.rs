@@ -11,7 +11,6 @@ use super::process::ProcessMetrics;
 /// Gauges that are read from the member on demand.
 #[derive(Debug)]
 pub(super) struct ScrapedGauges {
-    member_id: String,
     has_leader: IntGauge,
     is_leader: IntGauge,
     is_learner: IntGauge,
@@ -27,10 +26,9 @@ pub(super) struct ScrapedGauges {
 }
 
 impl ScrapedGauges {
-    pub(super) fn new(factory: &MetricFactory<'_>, member_id: String) -> Self {
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let server = |name: &str, help| factory.gauge(&format!("etcd_server_{name}"), help);
         Self {
-            member_id,
             has_leader: server("has_leader", "1 while this member knows a leader, otherwise 0."),
             is_leader: server("is_leader", "1 on the Raft leader, 0 on all other members."),
             is_learner: server("is_learner", "1 on a learner, 0 on a voting member."),
@@ -51,7 +49,7 @@ impl ScrapedGauges {
             last_version: Mutex::default(),
             alarms: factory.gauge_vec(
                 "etcd_debugging_server_alarms",
-                "1 while the alarm is raised.",
+                "1 for each active alarm of the cluster. server_id is the member that it was raised for.",
                 &["server_id", "alarm_type"],
             ),
             shutdown_notices: factory.gauge_vec(
@@ -90,13 +88,12 @@ impl ScrapedGauges {
             self.cluster_version.with_label_values(&[minor]).set(1);
         }
         self.alarms.reset();
+        // An alarm stops the whole cluster, even if the member that it names is down or removed.
         for alarm in member.alarms() {
             let id = format!("{:x}", alarm.member_id);
-            if id == self.member_id {
-                self.alarms
-                    .with_label_values(&[&*id, alarm.alarm().as_str_name()])
-                    .set(1);
-            }
+            self.alarms
+                .with_label_values(&[&*id, alarm.alarm().as_str_name()])
+                .set(1);
         }
         self.shutdown_notices.reset();
         for notice in member.peer_shutdown_notices() {

@@ -1,8 +1,10 @@
 //! TLS metrics, with the prefix `stele_` because etcd has none.
 
 use prometheus::core::Collector as _;
-use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounterVec, IntGaugeVec, Opts};
 use tls::{Material, Observer};
+
+use super::registry::Registry;
 
 /// `stele_tls_*`. Created before the other metrics, because TLS files are read before the member ID
 /// is known.
@@ -51,10 +53,10 @@ impl Default for TlsMetrics {
 impl TlsMetrics {
     /// Adds these metrics to `registry`.
     pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
-        registry.register(Box::new(self.expiry.clone()))?;
-        registry.register(Box::new(self.loads.clone()))?;
-        registry.register(Box::new(self.failures.clone()))?;
-        registry.register(Box::new(self.rejected.clone()))
+        registry.register(&self.expiry)?;
+        registry.register(&self.loads)?;
+        registry.register(&self.failures)?;
+        registry.register(&self.rejected)
     }
 
     /// Returns the port, the material and the Unix time of each expiry.

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use api::etcdserverpb as pb;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::scrape::{self, Family, scrape};
@@ -286,6 +287,39 @@ fn grpc_latency_histogram_is_off_by_default() {
     let families = scrape(&Server::fresh(own::etcd()).endpoint());
     assert!(!families.contains_key("grpc_server_handling_seconds"));
     assert!(families.contains_key("grpc_server_handled_total"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_reports_an_alarm_until_it_is_disarmed() {
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    cluster.move_leader(0).await;
+    let alarm = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: cluster.member_id(1).await,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    let wait_for_alarms = |cluster: &Cluster, expected: usize| {
+        for server in &cluster.servers {
+            wait::until(wait::TIMEOUT, || {
+                let families = scrape(&server.endpoint());
+                let family = families.get("etcd_debugging_server_alarms");
+                let samples = family.into_iter().flat_map(|it| it.samples.values());
+                (samples.filter(|value| **value > 0.0).count() == expected).then_some(())
+            })
+            .unwrap_or_else(|| panic!("{} lacks {expected} alarms", server.endpoint()));
+        }
+    };
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    clients.maintenance.alarm(alarm).await.unwrap();
+    wait_for_alarms(&cluster, 1);
+
+    cluster.servers[2].stop();
+    cluster.servers[2].restart().unwrap();
+    wait_for_alarms(&cluster, 1);
+
+    let etcdctl = cluster.servers[0].etcdctl(own::etcdctl());
+    etcdctl.ok(&["alarm", "disarm"]);
+    wait_for_alarms(&cluster, 0);
 }
 
 /// Runs a cluster in which one member lags enough to receive a snapshot. Returns the metrics of the

@@ -1,0 +1,38 @@
+//! The tables of the metrics reference.
+
+use metrics::{Description, Metrics};
+
+use crate::markdown::{code, row};
+
+/// The title of each table, with the prefixes of its families. A family belongs to the first table
+/// that matches, and the last one takes the rest.
+const TABLES: [(&str, &[&str]); 8] = [
+    ("Added by Stele", &["stele_"]),
+    ("Server and Raft", &["etcd_server_", "etcd_cluster_"]),
+    ("Storage", &["etcd_mvcc_", "etcd_disk_", "etcd_snap_"]),
+    ("Network", &["etcd_network_"]),
+    ("gRPC calls", &["grpc_"]),
+    ("The gRPC proxy", &["etcd_grpc_proxy_"]),
+    ("Debugging", &["etcd_debugging_"]),
+    ("Process and runtime", &[""]),
+];
+
+/// Renders every metric family of a member as Markdown tables.
+pub(crate) fn metric_reference() -> String {
+    let mut remaining = Metrics::describe_all();
+    let mut out = String::new();
+    for (title, prefixes) in TABLES {
+        out.extend(["\n## ", title, "\n\n"]);
+        out.push_str("| Metric | Type | Labels | Description |\n|---|---|---|---|\n");
+        let belongs = |it: &mut Description| prefixes.iter().any(|p| it.name.starts_with(p));
+        out.extend(remaining.extract_if(.., belongs).map(|it| metric_row(&it)));
+    }
+    out.push('\n');
+    out
+}
+
+fn metric_row(metric: &Description) -> String {
+    let labels: Vec<String> = metric.labels.iter().map(|label| code(label)).collect();
+    let (name, labels) = (code(&metric.name), labels.join(", "));
+    row(&[&name, &metric.kind, &labels, &metric.help])
+}
