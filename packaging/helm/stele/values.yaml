@@ -108,6 +108,8 @@ monitoring:
   # These two need the Prometheus Operator.
   podMonitor: false
   prometheusRule: false
+  # Where your team reads docs/recovering/alerts.md. Each alert links to its entry on that page.
+  runbookUrl: ""
   # A ConfigMap with the label grafana_dashboard.
   dashboard: false
   # Labels for all three, by which Prometheus and Grafana select them.

@@ -29,7 +29,7 @@ const VITALS_ROUTE: Route = Route {
 /// Length to which the keys of a slow watcher are truncated, so that a response fits its route.
 const MAX_WATCHED_KEY_BYTES: usize = 1024;
 /// A sync that takes longer counts as slow. This is a bound of the histogram.
-pub(crate) const SLOW_SYNC: Duration = Duration::from_millis(128);
+pub(crate) const SLOW_SYNC: Duration = Duration::from_millis(256);
 /// The period that the sync counts of [`Vitals`] cover.
 pub(crate) const SYNC_PERIOD: Duration = Duration::from_mins(5);
 /// Number of readings of the histogram per period.

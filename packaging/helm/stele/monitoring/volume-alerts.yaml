@@ -11,6 +11,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of {{ $labels.persistentvolumeclaim }} is free. Grow it."
+          runbook_url: docs/recovering/alerts.md#etcddiskfilling
       - alert: EtcdDiskAlmostFull
         expr: >-
           kubelet_volume_stats_available_bytes{persistentvolumeclaim=~".+"}
@@ -19,3 +20,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.persistentvolumeclaim }} is almost full. A member stops when it cannot write."
+          runbook_url: docs/recovering/alerts.md#etcddiskalmostfull

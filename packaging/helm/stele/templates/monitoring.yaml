@@ -38,6 +38,10 @@ metadata:
 {{- range $groups }}
 {{- range .rules }}
 {{- $_ := set .labels "namespace" $.Release.Namespace }}
+{{- if $.Values.monitoring.runbookUrl }}
+{{- $anchor := .annotations.runbook_url | splitList "#" | last }}
+{{- $_ := set .annotations "runbook_url" (printf "%s#%s" $.Values.monitoring.runbookUrl $anchor) }}
+{{- end }}
 {{- end }}
 {{- end }}
 spec:

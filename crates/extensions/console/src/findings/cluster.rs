@@ -12,8 +12,9 @@ use super::{ELECTION_PERIOD, Facts, Finding, Severity};
 const MAX_UNCOMPACTED_REVISIONS: i64 = 1_000_000;
 /// The number of revisions that its first compaction keeps, for watchers that are behind.
 const KEPT_REVISIONS: i64 = 10_000;
-/// The number of leader changes in [`ELECTION_PERIOD`] that is reported.
-const MIN_LEADER_CHANGES: u64 = 3;
+/// The number of leader changes in [`ELECTION_PERIOD`] that is reported. A rolling restart of
+/// seven members can cause seven.
+pub(super) const MIN_LEADER_CHANGES: u64 = 8;
 
 impl Facts {
     pub(super) fn outages(&self) -> Vec<Finding> {
@@ -21,7 +22,7 @@ impl Facts {
         if self.leader == 0 {
             all.push(Severity::Critical.finding(
                 "This member has no leader",
-                "It cannot write, and its data may be out of date. A majority of the voters must be running and able to reach each other. Start those that are down. If they are lost, recover from the member with the highest Raft index.",
+                "It cannot write, and its data may be out of date. A majority of the voters must be running and able to reach each other. Start those that are down. If they are lost for good, stop the survivors, and let etcdutl recover choose the member to recover from. See docs/recovering/quorum.md.",
                 self.on_each(self.reachable(), "endpoint status -w table"),
             ));
         }

@@ -15,9 +15,9 @@ pub(super) const FULL_SHARE: f64 = 0.8;
 const MIN_FREE_BYTES: u64 = 256 << 20;
 /// Slow syncs are reported from this number on, if they are also a hundredth of all.
 const MIN_SLOW_SYNCS: u64 = 3;
-const SECONDS_PER_DAY: i64 = 86_400;
+pub(super) const SECONDS_PER_DAY: i64 = 86_400;
 /// A certificate is reported this many seconds before it expires.
-const EXPIRY_WARNING_SECONDS: i64 = 30 * SECONDS_PER_DAY;
+pub(super) const EXPIRY_WARNING_SECONDS: i64 = 14 * SECONDS_PER_DAY;
 
 impl Facts {
     pub(super) fn member_health(&self, status: &MemberStatus) -> Option<Finding> {

@@ -114,7 +114,7 @@ mod tests {
     use auto_defrag::SpaceReport;
 
     use super::*;
-    use crate::reporter::Certificate;
+    use crate::reporter::{Certificate, SLOW_SYNC, SYNC_PERIOD};
 
     fn healthy() -> Facts {
         let status = |id| {
@@ -149,6 +149,36 @@ mod tests {
                     .replace("http://", "")
             })
             .collect()
+    }
+
+    #[test]
+    fn thresholds_and_recovery_advice_are_those_of_the_alert_rules() {
+        let rules = include_str!("../../../../../packaging/helm/stele/monitoring/alerts.yaml");
+        let assert_has = |alert: &str, expected: &str| {
+            let mut rules = rules.split("- alert: ");
+            let rule = rules.find(|rule| rule.lines().next() == Some(alert));
+            assert!(rule.unwrap().contains(expected), "{alert}: {expected}");
+        };
+        let days = members::EXPIRY_WARNING_SECONDS / members::SECONDS_PER_DAY;
+        assert_has("EtcdCertificateExpiring", &format!("< {days} * 86400\n"));
+        let (minutes, tolerated) = (
+            ELECTION_PERIOD.as_secs() / 60,
+            cluster::MIN_LEADER_CHANGES - 1,
+        );
+        assert_has(
+            "EtcdFrequentLeaderChanges",
+            &format!("[{minutes}m])) > {tolerated}\n"),
+        );
+        let (minutes, seconds) = (SYNC_PERIOD.as_secs() / 60, SLOW_SYNC.as_secs_f64());
+        assert_has("EtcdSlowDisk", &format!("[{minutes}m])) > {seconds}\n"));
+
+        let advice = "let etcdutl recover choose the member";
+        assert_has("EtcdNoLeader", advice);
+        let leaderless = Facts {
+            leader: 0,
+            ..healthy()
+        };
+        assert!(leaderless.findings()[0].detail.contains(advice));
     }
 
     #[test]

@@ -69,3 +69,27 @@ tests:
           - {labels: '{alertname="EtcdPrefixNearLimit"}', value: 1}
           - {labels: '{alertname="EtcdPrefixLimitExceeded"}', value: 1}
           - {labels: '{alertname="EtcdPrefixLimitsFileInvalid"}', value: 1}
+
+  - name: an alarm outlasts the member that it names, and is then disarmed, on Stele and on etcd
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x30}
+      - series: etcd_debugging_server_alarms{job="a",instance="0",server_id="2",alarm_type="NOSPACE"}
+        values: _x5 1+0x9 stale
+      - series: etcd_debugging_server_alarms{job="a",instance="1",server_id="2",alarm_type="NOSPACE"}
+        values: _x5 1+0x9 0+0x15
+      - series: etcd_debugging_server_alarms{job="a",instance="2",server_id="2",alarm_type="NOSPACE"}
+        values: _x5 1 stale
+      - series: etcd_debugging_server_alarms{job="a",instance="0",server_id="0",alarm_type="CORRUPT"}
+        values: _x20 1+0x10
+    promql_expr_test:
+      - expr: &alarms count by (alertname, alarm_type) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: *alarms
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="EtcdAlarmActive",alarm_type="NOSPACE"}', value: 1}]
+      - {expr: *alarms, eval_time: 16m, exp_samples: []}
+      - expr: *alarms
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="EtcdAlarmActive",alarm_type="CORRUPT"}', value: 1}]

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use testkit::{Etcdctl, Skip, need, own, scrape};
+use testkit::{Etcdctl, Skip, cache, need, own, scrape};
 
 use super::{IMAGE, chart, items, rendering, text};
 use crate::control_plane::Tools;
@@ -63,6 +63,34 @@ fn alerts_of_a_release_have_its_namespace_and_cover_its_pods_and_volumes() {
 }
 
 #[test]
+fn every_alert_links_to_its_own_entry() {
+    const PAGE: &str = "docs/recovering/alerts.md";
+    let page = fs::read_to_string(cache::workspace().join(PAGE)).unwrap();
+    let entries = page.lines().filter_map(|line| line.strip_prefix("### "));
+    let rules = read("alerts.yaml") + &read("volume-alerts.yaml");
+    let mut alerts = BTreeSet::new();
+    for rule in rules.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        let link = format!("runbook_url: {PAGE}#{}\n", name.to_lowercase());
+        assert!(rule.contains(&link), "{name} lacks {link}");
+        alerts.insert(name);
+    }
+    assert_eq!(alerts, entries.collect());
+}
+
+#[test]
+fn alerts_of_a_release_link_to_its_runbook_url() {
+    let tools = need!(Tools::install());
+    let url = "https://manual.example.com/alerts.html";
+    let monitoring = json!({"podMonitor": true, "prometheusRule": true, "runbookUrl": url});
+    let args = [IMAGE, "--show-only=templates/monitoring.yaml"];
+    let manifest = rendering::render(&tools, &args, &json!({"monitoring": monitoring}));
+    assert!(manifest.contains(&format!("runbook_url: {url}#etcdnoleader\n")));
+    let links = manifest.matches(url).count();
+    assert_eq!(links, manifest.matches("- alert: ").count());
+}
+
+#[test]
 fn dashboard_queries_are_valid() {
     let dir = tempfile::tempdir().unwrap();
     let promtool = need!(promtool(dir.path()));
@@ -83,8 +111,9 @@ pub fn assert_metrics_exist(exposition: &str) {
     let samples = scrape::parse(exposition).into_values();
     let samples = samples.flat_map(|family| family.samples.into_keys());
     let mut exported: BTreeSet<String> = samples.map(|(name, _)| name).collect();
-    // These have no sample until a peer has stopped on corruption, or without prefix limits.
+    // These have no sample without an alarm, a peer that has stopped on corruption, or prefix limits.
     for rare in [
+        "etcd_debugging_server_alarms",
         "stele_member_given_up_timestamp_seconds",
         "stele_prefix_limit_usage_ratio",
         "stele_prefix_limit_exceeded_total",

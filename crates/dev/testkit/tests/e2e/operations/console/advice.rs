@@ -207,7 +207,7 @@ async fn slow_syncs_elections_and_lag() {
     let cluster = start_cluster(3, &[], Builder::syncs);
     let (slow, operator) = (&cluster.servers[0], Operator::at(&cluster.servers[1]));
     let etcdctl = slow.etcdctl(own::etcdctl());
-    slow.syncs().delay("wal", Duration::from_millis(200));
+    slow.syncs().delay("wal", Duration::from_millis(300));
     cluster.move_leader(0).await;
     for _ in 0..5 {
         retry(&etcdctl, &["put", "key", "value"]);
@@ -218,7 +218,7 @@ async fn slow_syncs_elections_and_lag() {
     assert!(has_moved || output.contains("PREFIX"), "{output}");
 
     slow.syncs().clear();
-    for leader in [1, 2, 1] {
+    for leader in [1, 2, 1, 2, 1, 2, 1, 2, 1] {
         cluster.move_leader(leader).await;
     }
     assert_eq!(operator.advice("Frequent elections"), "");
