@@ -35,7 +35,7 @@ impl BackupConfig {
         let recipients = s.texts(table::BACKUP_ENCRYPTION_RECIPIENT);
         let recipients = recipients.iter().map(|value| value.trim().to_owned());
         Self {
-            url: s.text(table::BACKUP_URL),
+            url: url_of(s.text(table::BACKUP_URL)),
             interval: duration(s.nanos(table::BACKUP_INTERVAL)),
             full_interval: duration(s.nanos(table::BACKUP_FULL_INTERVAL)),
             retention: duration(s.nanos(table::BACKUP_RETENTION)),
@@ -43,6 +43,16 @@ impl BackupConfig {
             is_recipient_set: s.is_set(RECIPIENT),
         }
     }
+}
+
+/// Turns an absolute path into its URL, so that both spellings name the same store. A relative
+/// path stays an error: it may be a bucket without its scheme.
+fn url_of(text: String) -> String {
+    if !text.starts_with('/') {
+        return text;
+    }
+    let path = text.replace('%', "%25");
+    format!("file://{}", path.replace('#', "%23").replace('?', "%3F"))
 }
 
 /// Checks the durations.

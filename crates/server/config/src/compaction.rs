@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use go_compat::parse_duration;
+use logging::{Level, Record};
 
-use crate::{CompactionMode, Config};
+use crate::{CompactionMode, Config, Settings, table};
 
 /// How much history automatic compaction retains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +30,18 @@ impl Config {
             CompactionMode::Revision => AutoCompaction::Revision(nanos),
         }))
     }
+}
+
+/// Returns the warning for a duration in revision mode. Its nanoseconds are so many revisions that
+/// nothing is ever compacted.
+pub(crate) fn duration_warning(s: &Settings) -> Option<Record> {
+    let text = s.text(table::AUTO_COMPACTION_RETENTION);
+    let revisions = parse_duration(&text).ok().filter(|nanos| *nanos > 0)?;
+    let message = "--auto-compaction-retention is a duration, but --auto-compaction-mode=revision \
+                   reads it as a number of revisions; set --auto-compaction-mode=periodic, or give \
+                   a number";
+    let record = Record::new(Level::Warn, message).field("auto-compaction-retention", text);
+    Some(record.field("revisions", revisions))
 }
 
 pub(crate) fn retention(mode: CompactionMode, text: &str) -> Result<i64, String> {

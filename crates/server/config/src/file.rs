@@ -1,6 +1,6 @@
 //! Options from a configuration file.
 
-use go_compat::{os_error, parse_duration};
+use go_compat::{os_error, parse_long_duration};
 use logging::{Level, Record};
 use serde_json::{Map, Number, Value as Json};
 
@@ -120,10 +120,15 @@ fn normalize_own_options(
         let Some(flag) = flag.filter(|flag| flag.section == Section::Own) else {
             continue;
         };
+        let invalid = |cause| FileError::Invalid(format!("invalid value for {key}: {cause}"));
         *value = match (flag.kind, &*value) {
-            (Kind::Duration, Json::String(text)) => parse_duration(text)
-                .map_err(|cause| FileError::Invalid(format!("invalid value for {key}: {cause}")))?
-                .into(),
+            (Kind::Duration, Json::String(text)) => {
+                parse_long_duration(text).map_err(invalid)?.into()
+            }
+            (Kind::Unsigned, Json::String(text)) => match crate::units::size(flag, text) {
+                Some(size) => size.map_err(invalid)?.into(),
+                None => continue,
+            },
             (Kind::Duration, Json::Number(number)) if signed(value) != Some(0) => {
                 // Read as nanoseconds, this one would discard all history. The others have been
                 // released with that meaning.

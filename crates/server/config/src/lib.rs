@@ -27,6 +27,7 @@ mod secrets;
 mod settings;
 mod startup;
 mod table;
+mod units;
 mod unknown_keys;
 mod validate;
 

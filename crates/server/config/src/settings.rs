@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::kind::Type;
 use crate::table::{find, flags};
-use crate::{FeatureGates, Flag, Value};
+use crate::{FeatureGates, Flag, Value, units};
 
 /// The name of an option in the table. `TYPE` is the [`Type`] of its value, so that reading it as
 /// another type does not compile.
@@ -67,7 +67,10 @@ impl Settings {
 
     /// Parses and stores a value in command-line syntax. The error is the cause only.
     pub(crate) fn parse(&mut self, flag: &Flag, text: &str, origin: Origin) -> Result<(), String> {
-        let value = flag.kind.parse(text, self.value(flag.name))?;
+        let value = match units::parse(flag, text) {
+            Some(value) => value?,
+            None => flag.kind.parse(text, self.value(flag.name))?,
+        };
         self.put(flag.name, value, origin);
         Ok(())
     }

@@ -39,7 +39,8 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
         return Err(ADVERTISE_MISSING.to_owned());
     }
     match s.text(table::AUTO_COMPACTION_MODE).as_str() {
-        "periodic" | "revision" => {}
+        "periodic" => {}
+        "revision" => records.extend(crate::compaction::duration_warning(s)),
         "" => return Err("undefined auto-compaction-mode".to_owned()),
         other => return Err(format!("unknown auto-compaction-mode {}", quote(other))),
     }

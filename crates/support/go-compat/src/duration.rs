@@ -36,6 +36,11 @@ const UNITS: [(&str, u64); 8] = [
 
 /// Parses Go's duration form (`300ms`, `-1.5h`, `2h45m`, `0`) into nanoseconds.
 pub fn parse_duration(text: &str) -> Result<i64, DurationError> {
+    parse_with_units(text, &[])
+}
+
+/// Like [`parse_duration`], with `more` units and their nanoseconds.
+pub(crate) fn parse_with_units(text: &str, more: &[(&str, u64)]) -> Result<i64, DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
     let (negative, body) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -51,7 +56,7 @@ pub fn parse_duration(text: &str) -> Result<i64, DurationError> {
     let mut rest = body;
     let mut total: u64 = 0;
     while !rest.is_empty() {
-        let (nanos, after) = parse_part(rest, text)?;
+        let (nanos, after) = parse_part(rest, text, more)?;
         total = total
             .checked_add(nanos)
             .filter(|t| *t <= 1 << 63)
@@ -67,7 +72,11 @@ pub fn parse_duration(text: &str) -> Result<i64, DurationError> {
 
 /// Parses one `<number><unit>` at the start of `rest`. Returns its nanoseconds and the remaining
 /// input.
-fn parse_part<'a>(rest: &'a str, whole: &str) -> Result<(u64, &'a str), DurationError> {
+fn parse_part<'a>(
+    rest: &'a str,
+    whole: &str,
+    more: &[(&str, u64)],
+) -> Result<(u64, &'a str), DurationError> {
     let invalid = || DurationError::Invalid(whole.to_owned());
     let int_len = digits(rest);
     let (int_text, rest) = rest.split_at(int_len);
@@ -85,7 +94,8 @@ fn parse_part<'a>(rest: &'a str, whole: &str) -> Result<(u64, &'a str), Duration
     if unit_text.is_empty() {
         return Err(DurationError::MissingUnit(whole.to_owned()));
     }
-    let Some(&(_, unit)) = UNITS.iter().find(|(name, _)| *name == unit_text) else {
+    let mut units = UNITS.iter().chain(more);
+    let Some(&(_, unit)) = units.find(|(name, _)| *name == unit_text) else {
         return Err(DurationError::UnknownUnit(
             unit_text.to_owned(),
             whole.to_owned(),

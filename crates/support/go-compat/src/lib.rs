@@ -16,6 +16,7 @@ mod quote;
 mod size;
 #[cfg(feature = "timestamp")]
 mod timestamp;
+mod units;
 mod unquote;
 mod url;
 
@@ -29,5 +30,6 @@ pub use quote::{quote, quote_bytes, shell_word};
 pub use size::human_bytes;
 #[cfg(feature = "timestamp")]
 pub use timestamp::{format_rfc3339, parse_rfc3339, unix_nanos};
+pub use units::{parse_long_duration, parse_size};
 pub use unquote::unquote;
 pub use url::{Url, UrlError, join_host_port, parse_host_port, parse_url_list, split_host_port};

@@ -32,7 +32,7 @@ flags![
         "audit-log-maxsize",
         Kind::Unsigned,
         "100",
-        "Size in MiB at which the audit log file is rotated.",
+        "Size at which the audit log file is rotated: a number of MiB, or a size such as 1GiB.",
     ),
     AUDIT_LOG_READS = extension(
         "audit-log-reads",
@@ -94,13 +94,13 @@ flags![
         "backup-retention",
         Kind::Duration,
         "168h",
-        "How far back every moment stays restorable. 0, or less than the interval, keeps all backups.",
+        "How far back every moment stays restorable, such as 36h or 7d. 0, or less than the interval, keeps all backups.",
     ),
     BACKUP_URL = extension(
         "backup-url",
         Kind::Text,
         "",
-        "Where to write continuous backups: file:///path or s3://bucket/prefix. Empty disables them.",
+        "Where to write continuous backups: /path, file:///path or s3://bucket/prefix. Empty disables them.",
     ),
     ENABLE_CONSOLE = extension(
         "enable-console",
@@ -148,7 +148,7 @@ flags![
         "memory-budget-bytes",
         Kind::Unsigned,
         "0",
-        "Memory for the value cache, the in-memory Raft log and other buffers, at least 64 MiB. The key index comes on top.\n\
+        "Memory for the value cache, the in-memory Raft log and other buffers: bytes, or a size such as 1GiB; at least 64 MiB. The key index comes on top.\n\
          0 means a quarter of the cgroup's limit or of the machine's memory, up to 1 GiB.",
     ),
     PREFIX_LIMITS_FILE = extension(

@@ -108,8 +108,8 @@ fn own_durations_take_a_unit_or_nanoseconds() {
             ["30s", "30000000000"].map(|text| load(&format!("{name}: {text}")).unwrap().0);
         assert_eq!(format!("{unit:?}"), format!("{nanos:?}"));
         assert_eq!(unit.origin(name), config::Origin::File);
-        let error = load(&format!("{name}: 7d")).unwrap_err();
-        assert!(error.contains(name) && error.contains("7d"), "{error}");
+        let error = load(&format!("{name}: 1w")).unwrap_err();
+        assert!(error.contains(name) && error.contains("1w"), "{error}");
     }
 }
 

@@ -8,3 +8,4 @@ mod file_keys;
 mod real_etcd;
 mod removed_options;
 mod seeds;
+mod units;
