@@ -1,6 +1,7 @@
 //! The `etcd` server binary.
 
 mod allocator;
+mod hints;
 mod server;
 
 use config::{Input, Outcome, Version};
@@ -79,6 +80,7 @@ fn main() {
             print!("{}", exit.stdout);
             eprint!("{}", logging::redact_userinfo(&exit.stderr));
             exit.records.iter().for_each(logging::emit);
+            hints::explain_exit(&args, &exit);
             exit.code
         }
         Outcome::Run(start) => serve(*start),

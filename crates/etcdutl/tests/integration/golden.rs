@@ -133,7 +133,6 @@ fn commands_and_formats_match_etcd() {
         "snapshot status a b",
         "snapshot status m1",
         "snapshot stat s.db",
-        "snapshot foo",
         "snapshot restore",
         "snapshot restore a b",
         "snapshot restore s.db",

@@ -29,9 +29,12 @@ const MAX_CORES: Flag<u64> = Flag::uint(
     "start threads for at most this many cores; 0 means all",
 );
 
+/// The names of the commands.
+pub const COMMANDS: [&str; 2] = ["gateway", "grpc-proxy"];
+
 /// Returns whether the binary's first argument names a command of this crate.
 pub fn is_command(first: &str) -> bool {
-    matches!(first, "gateway" | "grpc-proxy")
+    COMMANDS.contains(&first)
 }
 
 /// Runs the command given by the process's arguments and returns its exit code.
@@ -65,8 +68,12 @@ fn fatal(call: &mut cli::Invocation, text: &str) -> cli::Failure {
     use std::io::Write as _;
     // Flush the log first, so that the fatal message comes last.
     logging::flush();
+    let hint = cli::hint_for(text).filter(|_| call.err.is_terminal());
     match writeln!(call.err, "{}", logging::redact_userinfo(text)) {
-        Ok(()) => cli::Failure::silent(cli::exit::ERROR),
+        Ok(()) => cli::Failure {
+            advice: hint.into_iter().map(str::to_owned).collect(),
+            ..cli::Failure::silent(cli::exit::ERROR)
+        },
         Err(error) => error.into(),
     }
 }

@@ -110,14 +110,14 @@ impl Command {
         self
     }
 
-    /// Registers a subcommand that older releases had. It is treated as unknown, but also prints
-    /// `advice` to standard error.
+    /// Registers a subcommand that older releases or another tool have. It is treated as unknown,
+    /// but also prints `advice` to standard error.
     pub fn retired(mut self, name: &'static str, advice: &'static str) -> Self {
         self.retired.push((name, advice));
         self
     }
 
-    /// Sets the handler. A command without one prints its help.
+    /// Sets the handler. A command without one prints its help, and rejects any argument.
     pub fn run(
         mut self,
         handler: impl Fn(&mut Invocation) -> Result<(), Failure> + 'static,
@@ -173,6 +173,12 @@ impl Command {
             .iter()
             .filter(|command| !command.needs_full_name && command.name().starts_with(word));
         matches.next().filter(|_| matches.next().is_none())
+    }
+
+    /// Returns the names of all subcommands, in the order of addition.
+    pub fn subcommand_names(&self) -> impl Iterator<Item = &'static str> {
+        let all = self.commands.iter().chain(&self.forwarders);
+        all.map(Command::name)
     }
 
     /// Returns the subcommands sorted by name.

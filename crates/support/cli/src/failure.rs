@@ -30,6 +30,8 @@ pub struct Failure {
     pub message: Option<String>,
     /// Whether the command's usage is printed after the message.
     pub with_usage: bool,
+    /// Lines that follow the message on standard error: the cause, and what to do next.
+    pub advice: Vec<String>,
 }
 
 impl Failure {
@@ -39,6 +41,7 @@ impl Failure {
             code,
             message: Some(message.to_string()),
             with_usage: false,
+            advice: Vec::new(),
         }
     }
 
@@ -58,6 +61,7 @@ impl Failure {
             code,
             message: None,
             with_usage: false,
+            advice: Vec::new(),
         }
     }
 

@@ -38,6 +38,8 @@ pub struct Spec {
     pub hint: Hint,
     /// Whether the command fails without this flag.
     pub required: bool,
+    /// Whether a duration may count days, which Go's syntax lacks.
+    pub accepts_days: bool,
 }
 
 /// A flag's default value, in a form that can be a `const`.
@@ -79,6 +81,7 @@ impl<T> Flag<T> {
             help,
             hint: Hint::Any,
             required: false,
+            accepts_days: false,
         };
         Self {
             spec,
@@ -179,6 +182,13 @@ impl Flag<Duration> {
     /// Defines a duration flag. Negative values are read as zero.
     pub const fn duration(name: &'static str, default: Duration, help: &'static str) -> Self {
         Self::new(name, DefaultValue::Duration(default), help)
+    }
+
+    /// Like [`Flag::duration`], but also accepts days, as in `7d`. For flags that etcd lacks.
+    pub const fn long_duration(name: &'static str, default: Duration, help: &'static str) -> Self {
+        let mut flag = Self::duration(name, default, help);
+        flag.spec.accepts_days = true;
+        flag
     }
 }
 

@@ -65,7 +65,7 @@ impl Flags {
             .iter_mut()
             .find(|entry| entry.spec.name == name)
             .ok_or("no such flag")?;
-        entry.value.assign(entry.spec.default, text, entry.given)?;
+        entry.value.assign(&entry.spec, text, entry.given)?;
         entry.given = true;
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Standard output and standard error of a command.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::sync::Arc;
 
 use primitives::Mutex;
@@ -65,6 +65,15 @@ impl Output {
             flush_first: None,
         };
         (out, err)
+    }
+
+    /// Returns whether a person reads this output on a terminal.
+    pub fn is_terminal(&self) -> bool {
+        match self.sink.lock().target {
+            Target::Stdout => io::stdout().is_terminal(),
+            Target::Stderr => io::stderr().is_terminal(),
+            Target::Memory(_) => false,
+        }
     }
 
     /// Returns what was written to an in-memory output since the last call.

@@ -42,37 +42,36 @@ impl Command {
     /// Parses a command line, without the program name, against this command tree.
     pub fn parse<'a>(&'a self, args: &[Vec<u8>]) -> Result<Parsed<'a>, UsageError<'a>> {
         let (path, rest) = self.locate(args);
-        if path.len() == 1
-            && !self.commands.is_empty()
-            && let Some(at) = command_word(&rest, &specs(&path))
-        {
-            let word = text(&rest[at]);
-            let message = suggest::unknown(self, &word);
-            let unknown = Some(word);
-            return Err(UsageError {
-                path,
-                message,
-                unknown,
-            });
-        }
+        let command = path[path.len() - 1];
         let mut parser = Parser {
             flags: Flags::new(specs(&path)),
             args: Vec::new(),
             dash: None,
-            keeps_unknown_flags: path[path.len() - 1].keeps_unknown_flags,
+            keeps_unknown_flags: command.keeps_unknown_flags,
         };
-        match parser.run(&rest).and_then(|()| parser.check(&path)) {
-            Ok(()) => {
-                let Parser {
-                    flags, args, dash, ..
-                } = parser;
-                Ok(Parsed {
-                    path,
-                    flags,
-                    args,
-                    dash,
-                })
-            }
+        let result = parser.run(&rest).and_then(|()| parser.check(&path));
+        // A group with flags of its own is also a command, which ignores its arguments.
+        let runs_itself = command.handler.is_some() && !command.flags.is_empty() && result.is_ok();
+        // An empty word, or one after `--`, is no command word, but must not pass for success.
+        let word = command_word(&rest, &specs(&path)).map(|at| &rest[at]);
+        if !command.commands.is_empty()
+            && !runs_itself
+            && let Some(word) = word.or(parser.args.first())
+        {
+            let word = text(word);
+            return Err(UsageError {
+                message: suggest::unknown(&path, &word),
+                path,
+                unknown: Some(word),
+            });
+        }
+        match result {
+            Ok(()) => Ok(Parsed {
+                path,
+                flags: parser.flags,
+                args: parser.args,
+                dash: parser.dash,
+            }),
             Err(message) => Err(UsageError {
                 path,
                 message,

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use crate::failure::exit;
 use crate::help::names;
 use crate::parse::{Parsed, UsageError};
-use crate::{Command, Failure, Flags, Layout, Output, text};
+use crate::{Command, Failure, Flags, Layout, Output, hint_for, text};
 
 /// A command tree with its help and error settings.
 pub struct Program {
@@ -121,9 +121,6 @@ impl Program {
         }
         let Some(handler) = command.handler.as_ref().filter(|_| !wants_help) else {
             out.write_all(self.layout.help(&path).as_bytes())?;
-            if let Some(advice) = args.first().and_then(|word| command.advice(&text(word))) {
-                writeln!(err, "{advice}")?;
-            }
             return Ok(0);
         };
         let mut call = Invocation {
@@ -142,6 +139,12 @@ impl Program {
             } else {
                 writeln!(err, "Error: {message}")?;
             }
+            if let Some(hint) = hint_for(message).filter(|_| err.is_terminal()) {
+                writeln!(err, "{hint}")?;
+            }
+        }
+        for line in &failure.advice {
+            writeln!(err, "{line}")?;
         }
         Ok(failure.code)
     }
@@ -154,8 +157,10 @@ impl Program {
     ) -> Result<(), Failure> {
         match self.root.parse(words) {
             Err(UsageError {
-                unknown: Some(_), ..
-            }) => {
+                unknown: Some(_),
+                path,
+                ..
+            }) if path.len() == 1 => {
                 let words: Vec<String> = words.iter().map(|w| format!("`{}`", text(w))).collect();
                 let usage = self.layout.usage(&[&self.root], false);
                 write!(err, "Unknown help topic [{}]\n{usage}", words.join(" "))?;
@@ -178,22 +183,18 @@ impl Program {
             message,
             unknown,
         } = usage_error;
-        let Some(word) = unknown else {
+        if unknown.is_some() {
+            let name = names(path);
+            writeln!(err, "Error: {message}\nRun '{name} --help' for usage.")?;
+            self.echo(message, err)?;
+        } else {
             self.print_with_usage(message, path, err)?;
-            // The unknown flag may belong to a retired subcommand.
-            let command = path[path.len() - 1];
-            if let Some(advice) = args.iter().find_map(|word| command.advice(&text(word))) {
-                writeln!(err, "{advice}")?;
-            }
-            return Ok(());
-        };
-        writeln!(
-            err,
-            "Error: {message}\nRun '{} --help' for usage.",
-            names(path)
-        )?;
-        self.echo(message, err)?;
-        if let Some(advice) = self.root.advice(word) {
+        }
+        // An unknown flag may belong to a retired subcommand, and take its name for a value.
+        let others = args.iter().map(|word| text(word));
+        let others = others.filter(|_| unknown.is_none() || path.len() > 1);
+        let mut words = unknown.iter().cloned().chain(others);
+        if let Some(advice) = words.find_map(|word| path[path.len() - 1].advice(&word)) {
             writeln!(err, "{advice}")?;
         }
         Ok(())

@@ -5,24 +5,38 @@ use std::fmt::Write as _;
 use go_compat::quote;
 
 use crate::Command;
+use crate::help::names;
 
-/// Returns the error message for an unknown subcommand of `parent`, with suggestions.
-pub(crate) fn unknown(parent: &Command, word: &str) -> String {
+/// Returns whether `word` may be a mistyped or abbreviated `name`.
+pub fn is_similar(word: &str, name: &str) -> bool {
+    let (word, name) = (word.to_lowercase(), name.to_lowercase());
+    name.starts_with(&word) || strsim::levenshtein(&word, &name) <= 2
+}
+
+/// Returns the error message for an unknown subcommand of the last command in `path`, with
+/// suggestions.
+pub(crate) fn unknown(path: &[&Command], word: &str) -> String {
     let mut message = format!(
         "unknown command {} for {}",
         quote(word),
-        quote(parent.name())
+        quote(&names(path))
     );
-    let lower = word.to_lowercase();
-    let similar = parent.commands.iter().map(Command::name).filter(|name| {
-        name.to_lowercase().starts_with(&lower)
-            || strsim::levenshtein(&lower, &name.to_lowercase()) <= 2
-    });
-    for (at, name) in similar.enumerate() {
-        if at == 0 {
-            message.push_str("\n\nDid you mean this?\n");
+    let all: Vec<&str> = path[path.len() - 1].subcommand_names().collect();
+    let mut listed = all.clone();
+    listed.retain(|name| !word.is_empty() && is_similar(word, name));
+    let mut heading = "Did you mean this?";
+    // At the top level, the text is etcd's.
+    if path.len() > 1 {
+        listed.sort_by_key(|name| strsim::osa_distance(word, name));
+        if listed.is_empty() {
+            (heading, listed) = ("Its commands are:", all);
         }
-        // Writing to a string does not fail.
+    }
+    // Writing to a string does not fail.
+    if !listed.is_empty() {
+        let _ = writeln!(message, "\n\n{heading}");
+    }
+    for name in listed {
         let _ = writeln!(message, "\t{name}");
     }
     message

@@ -117,7 +117,26 @@ fn suggests_similar_commands_and_explains_retired_ones() {
         )
     );
     let (code, out, err) = run(&program, &["group", "gone"]);
-    assert_eq!((code, err.as_str()), (0, "`gone` is gone: use `clean`\n"));
+    assert_eq!((code, out.as_str()), (1, ""));
+    assert!(err.ends_with("`gone` is gone: use `clean`\n"), "{err}");
+}
+
+#[test]
+fn unknown_subcommands_fail_but_a_bare_group_prints_its_help() {
+    for (line, heading) in [
+        (&["group", "claen"][..], "Did you mean this?"),
+        (&["group", "claen", "--dir=x"], "Did you mean this?"),
+        (&["group", "--", "claen"], "Did you mean this?"),
+        (&["group", "other"], "Its commands are:"),
+        (&["group", ""], "Its commands are:"),
+    ] {
+        let (code, out, err) = run(&program(), line);
+        assert_eq!((code, out.as_str()), (exit::ERROR, ""), "{line:?}");
+        let expected = format!("for \"tool group\"\n\n{heading}\n\tclean\n");
+        assert!(err.contains(&expected), "{err}");
+    }
+    let (code, out, err) = run(&program(), &["group"]);
+    assert_eq!((code, err.as_str()), (0, ""));
     assert!(
         out.starts_with("Has others\n\nUsage:\n  tool group [command]\n"),
         "{out}"

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use go_compat::{format_nanos, parse_bool, parse_duration, parse_int, parse_uint, quote};
+use go_compat::{
+    format_nanos, parse_bool, parse_duration, parse_int, parse_long_duration, parse_uint, quote,
+};
 
 use crate::csv;
-use crate::flag::DefaultValue;
+use crate::flag::{DefaultValue, Spec};
 
 /// A parsed flag value. `Display` matches Go's formatting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,14 +30,9 @@ pub enum Value {
 impl Value {
     /// Parses `text` into this value. A list is appended to if the flag was `given` before. The
     /// error is the bare cause.
-    pub(crate) fn assign(
-        &mut self,
-        default: DefaultValue,
-        text: &[u8],
-        given: bool,
-    ) -> Result<(), String> {
+    pub(crate) fn assign(&mut self, spec: &Spec, text: &[u8], given: bool) -> Result<(), String> {
         let string = String::from_utf8_lossy(text);
-        let new = match default {
+        let new = match spec.default {
             DefaultValue::Bool(_) => Self::Bool(parse_bool(&string).ok_or_else(|| {
                 format!(
                     "strconv.ParseBool: parsing {}: invalid syntax",
@@ -51,6 +48,9 @@ impl Value {
             }
             DefaultValue::Text(_) => Self::Text(text.to_vec()),
             DefaultValue::List(_) => Self::List(csv::list(&string)?),
+            DefaultValue::Duration(_) if spec.accepts_days => {
+                Self::Duration(parse_long_duration(&string)?)
+            }
             DefaultValue::Duration(_) => {
                 Self::Duration(parse_duration(&string).map_err(|e| e.to_string())?)
             }

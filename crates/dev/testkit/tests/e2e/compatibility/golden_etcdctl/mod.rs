@@ -443,7 +443,6 @@ lease list x
 lease list -w table
 lease grant 10 -w foo
 member
-member foo
 member --help
 member add --help
 member list --help
@@ -486,7 +485,6 @@ snapshot --help
 snapshot save
 snapshot save a b
 snapshot save /nonexistent/a
-snapshot foo
 auth
 auth enable x
 auth disable x
