@@ -89,8 +89,8 @@ impl<'i> Backups<'i> {
         history.branch(branch).ok_or_else(unknown)
     }
 
-    /// Returns the position of the only history that `targets` can refer to. It never guesses: the
-    /// newest history may be that of a drill.
+    /// Returns the position of the only history that `targets` can refer to, or else of the only
+    /// one that spans their time. It never just takes the newest, which may be that of a drill.
     pub fn select(&self, targets: &[Target]) -> Result<usize, Error> {
         if self.histories.len() == 1 {
             return Ok(0);
@@ -110,17 +110,21 @@ impl<'i> Backups<'i> {
                 }
             })
         };
-        let mut candidates = (0..self.histories.len()).filter(|at| may_have(&self.histories[*at]));
+        let candidates = (0..self.histories.len()).filter(|at| may_have(&self.histories[*at]));
+        let candidates: Vec<usize> = candidates.collect();
         // Another history can have the same time or revision, but with other data.
         let has_pruned = |history: &&Outline| targets.iter().any(|at| history.has_pruned(*at));
         let pruned = lineage.0.iter().find(has_pruned);
-        let problem = match (pruned, candidates.next(), candidates.next()) {
-            (Some(Outline { id, .. }), ..) => {
+        let problem = match (pruned, &candidates[..]) {
+            (Some(Outline { id, .. }), _) => {
                 format!("retention has deleted that moment from history {id}; there are")
             }
-            (None, Some(only), None) => return Ok(only),
-            (None, Some(_), Some(_)) => "several histories match; choose one".to_owned(),
-            (None, None, _) => "no history has that moment; there are".to_owned(),
+            (None, []) => "no history has that moment; there are".to_owned(),
+            (None, [only]) => return Ok(*only),
+            (None, several) => match self.only_spanning(several, targets) {
+                Some(only) => return Ok(only),
+                None => "several histories match; choose one".to_owned(),
+            },
         };
         let choices = self.histories.iter().map(|history| {
             let (first, last) = ends(history);
@@ -134,6 +138,29 @@ impl<'i> Backups<'i> {
             "{problem}:{}",
             choices.collect::<String>()
         )))
+    }
+
+    /// Returns the one among `candidates` that has not ended before the earliest time in `targets`.
+    /// It warns, because a history that seems to have ended may belong to an idle cluster.
+    fn only_spanning(&self, candidates: &[usize], targets: &[Target]) -> Option<usize> {
+        let times = targets.iter().filter_map(|target| match *target {
+            Target::Time(time) => Some(time),
+            Target::Latest | Target::Revision(_) => None,
+        });
+        let time = times.min()?;
+        let spans = |at: &usize| time <= ends(&self.histories[*at]).1.time;
+        let (spanning, ended): (Vec<usize>, Vec<usize>) =
+            candidates.iter().copied().partition(spans);
+        let [only] = spanning[..] else {
+            return None;
+        };
+        let ended = ended.iter().map(|at| self.histories[*at].id.to_string());
+        tracing::warn!(
+            history = %self.histories[only].id,
+            "ended-earlier" = ended.collect::<Vec<_>>().join(","),
+            "using the only history that spans the requested time; if it is a drill's, select your cluster's with --history"
+        );
+        Some(only)
     }
 
     /// Returns the moment of the history at position `at` that `target` selects, and warns if it

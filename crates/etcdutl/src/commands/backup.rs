@@ -44,6 +44,8 @@ pub(super) fn command() -> Command {
     .flag(&WAL_DIR)
     .flag(&BACKUP_WAL_DIR)
     .flag(&WITH_V3)
+    .retired("now", "`backup now` needs a running member: use `etcdctl backup now`")
+    .retired("status", "`backup status` needs a running member: use `etcdctl backup status`")
     .run(run)
 }
 

@@ -19,6 +19,10 @@ const REPAIR: Flag<bool> = Flag::switch(
     "Apply the repairs that cannot lose data; replaced files are kept",
 );
 
+/// What the verdict "sound" covers. The database has no checksums for its values.
+const SCOPE: &str = "the structure of the files and the WAL's checksums; a changed value is not \
+                     detected, so compare members with 'etcdctl endpoint hashkv --cluster'";
+
 pub(super) fn command() -> Command {
     Command::new(
         "check <data-dir> [options]",
@@ -59,6 +63,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     }
     writeln!(call.out, "{:<12}{}", "A start", report.start)?;
     if report.problems.is_empty() {
+        writeln!(call.out, "{:<12}{SCOPE}", "Scope")?;
         writeln!(call.out, "{:<12}sound", "Verdict")?;
         return Ok(());
     }

@@ -35,7 +35,11 @@ pub fn program() -> Program {
         "Inspects and restores snapshot files",
     )
     .command(restore::command())
-    .command(status::command());
+    .command(status::command())
+    .retired(
+        "save",
+        "`snapshot save` needs a running member: use `etcdctl snapshot save FILE`",
+    );
     let root = Command::new(
         "etcdutl",
         "Works offline on the data directories, snapshots and backups of Stele and etcd.",

@@ -18,7 +18,7 @@ use crate::recover::{BackupEnd, Identity, Method, Recovery};
 const BACKUP: Flag<String> = Flag::text(
     "backup",
     "",
-    "URL of the cluster's continuous backups, to compare them too",
+    "URL or directory of the cluster's continuous backups, to compare them too",
 );
 const WAL_DIR: Flag<Vec<String>> = Flag::list(
     "wal-dir",
@@ -40,11 +40,19 @@ const APPLY: Flag<bool> = Flag::switch(
     "Turn the best copy into a single-member cluster, and keep the old data as member.before-recovery",
 );
 
+const EXAMPLES: &str =
+    "  # Compare a stopped member with the backups, and print the steps. This changes nothing.
+  etcdutl recover /var/lib/etcd/default --backup /var/backups/etcd
+
+  # Turn that member into a single-member cluster, and print the remaining steps.
+  etcdutl recover /var/lib/etcd/default --backup /var/backups/etcd --apply";
+
 pub(super) fn command() -> Command {
     Command::new(
         "recover [data-dir]... [options]",
         "Finds the copy that holds the most after a lost quorum, and prints the commands to a working cluster",
     )
+    .examples(EXAMPLES)
     .flag(&BACKUP)
     .flag(&HISTORY)
     .flag(&IDENTITY)

@@ -71,6 +71,7 @@ impl Recovery {
             };
             steps.extend(self.first_steps(&placeholder, is_applied));
         }
+        steps.extend(self.client_restart());
         if self.method != Method::Restart {
             steps.push(step(
                 "Set --data-dir in each member's service or manifest to the absolute path of the directory used above. \
@@ -79,6 +80,24 @@ impl Recovery {
             ));
         }
         steps
+    }
+
+    /// Returns the step for clients that remember a revision, unless no write is lost. Forcing
+    /// replays the log, so it cannot bump the revision as a restore does.
+    fn client_restart(&self) -> Option<Step> {
+        let reason = match self.method {
+            Method::Restart if self.lost_in_directories().is_empty() => return None,
+            Method::Restart | Method::Force(_) => {
+                "The revision may go back, and a client that has seen a later one would miss new writes without an error."
+            }
+            Method::Database(_) | Method::Backup => {
+                "The restore bumps the revision, but a repeated restore needs a larger --bump-revision than the one before, \
+                 or the revision may go back."
+            }
+        };
+        let action =
+            "Restart all clients that watch or cache keys, such as Kubernetes API servers.";
+        Some(step(format!("{action} {reason}"), []))
     }
 
     fn identification(&self) -> Step {

@@ -87,7 +87,7 @@ impl Recovery {
         parts
     }
 
-    fn lost_in_directories(&self) -> Vec<String> {
+    pub(super) fn lost_in_directories(&self) -> Vec<String> {
         let (index, _) = self.kept_by(self.method);
         let mut parts = Vec::new();
         if self.is_superseded() {

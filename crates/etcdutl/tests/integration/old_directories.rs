@@ -139,6 +139,7 @@ Database    25 kB, revision 31, compacted at 20, 20 keys in 31 records, 2 leases
 Log         entries 1 to 55, committed up to 55 in term 2; latest snapshot at entry 55
 v2 store    13 keys of the v2 API
 A start     is refused, since 3.6 and later do not serve the 13 keys of the v2 API: 'etcdutl migrate-v2 {dir}' converts them to v3, --v2-deprecation=write-only-drop-data drops them
+Scope       the structure of the files and the WAL's checksums; a changed value is not detected, so compare members with 'etcdctl endpoint hashkv --cluster'
 Verdict     sound
 ",
         dir = dir.display()

@@ -79,11 +79,11 @@ fn parse_time(flag: &str, text: &str) -> Result<Target, Failure> {
     let invalid = || {
         let text = go_compat::quote(text);
         Failure::arguments(format!(
-            "--{flag}: {text} is not a time such as 2026-01-31T12:00:00Z or -15m"
+            "--{flag}: {text} is not a time such as 2026-01-31T12:00:00Z, -15m or -2d"
         ))
     };
     let nanos = if text.starts_with('-') {
-        let offset = go_compat::parse_duration(text).ok();
+        let offset = go_compat::parse_long_duration(text).ok();
         offset.map(|offset| crate::clock::now().saturating_add(offset))
     } else {
         go_compat::parse_rfc3339(text)

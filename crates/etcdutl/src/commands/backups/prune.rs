@@ -12,10 +12,10 @@ use super::super::interruptible;
 use super::{first_source, is_json, print_json};
 use crate::prune::{Decision, Prune};
 
-const OLDER_THAN: Flag<Duration> = Flag::duration(
+const OLDER_THAN: Flag<Duration> = Flag::long_duration(
     "older-than",
     Duration::from_hours(168),
-    "Keep histories whose last backup is more recent than this; an idle cluster writes once a day",
+    "Keep histories whose last backup is more recent than this, such as 30d; an idle cluster writes once a day",
 );
 const DRY_RUN: Flag<bool> =
     Flag::switch("dry-run", "Print what would be deleted, and delete nothing");

@@ -36,6 +36,13 @@ const ALLOW_OTHER_FILES: Flag<bool> = Flag::switch(
     "Accept a data directory that holds no member's data, but other files such as backups or logs",
 );
 
+const EXAMPLES: &str = "  # Write the state of 15 minutes ago to a snapshot file.
+  etcdutl backup restore /var/backups/etcd --to-time -15m --output before.db
+
+  # Write the latest state as the data directory of a new single-member cluster.
+  etcdutl backup restore /var/backups/etcd --data-dir restored --name m1 \\
+    --initial-cluster m1=http://10.0.0.1:2380 --initial-advertise-peer-urls http://10.0.0.1:2380";
+
 pub(super) fn command() -> Command {
     let command = Command::new(
         "restore <url> (--output {file} | --data-dir {output dir}) [options]",
@@ -45,7 +52,8 @@ pub(super) fn command() -> Command {
         "Restores any moment of a continuous backup, by default the latest. --output writes a snapshot file. --data-dir \
          writes a data directory, with the flags of 'snapshot restore'; unless --bump-revision is given, its revision is \
          bumped past any that clients may have seen, and marked as compacted.",
-    );
+    )
+    .examples(EXAMPLES);
     snapshot::add_flags(command)
         .flag(&TO_REVISION)
         .flag(&TO_TIME)
@@ -238,6 +246,12 @@ impl Report {
                 ),
             ));
         }
+        let risk = match bump {
+            0 => "the revision may go back",
+            _ => "a repeated restore needs a larger bump than this one",
+        };
+        let advice = format!("restart those that watch or cache keys; {risk}");
+        lines.push(("Clients", advice));
         if self.has_peers {
             lines.push((
                 "Note",

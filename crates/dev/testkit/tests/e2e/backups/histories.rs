@@ -197,3 +197,25 @@ fn revisions_between_a_forgotten_history_and_the_next_count_as_a_gap() {
     server.restart().unwrap();
     assert_eq!(back_up(&server, &[])["gaps"], 1);
 }
+
+#[test]
+fn a_time_that_only_one_history_spans_selects_it() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    server.add_arg("--force-new-cluster");
+    server.restart().unwrap();
+    let [from, _] = ["1", "2"].map(|value| {
+        ctl(&server).ok(&["put", "k", value]);
+        back_up(&server, &[])
+    });
+    let [history, time] = ["history", "time"].map(|field| from[field].as_str().unwrap());
+    let diff = backup.run("diff", &["--from", time]);
+    assert!(diff.err().contains(history), "{}", diff.err());
+    assert!(diff.ok().contains("\"k\""));
+    let restored = backup.json("restore", &["--to-time", time, "--output=out.db"]);
+    assert_eq!(restored["history"], history);
+    // Either history may be that of a cluster that has been idle since its last backup.
+    server.stop();
+    backup.fails("diff", &["--from=-0d"], "several histories match");
+}

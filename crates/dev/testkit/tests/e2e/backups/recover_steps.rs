@@ -95,6 +95,8 @@ fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
 
     let plan = plan(&backup, &[text(cluster.servers[0].data_dir())]);
     assert_eq!(plan["method"], "force-new-cluster");
+    let steps = plan["steps"].to_string();
+    assert!(steps.contains("Restart all clients") && steps.contains("revision may go back"));
     let _started = follow_with(&backup, &plan, ("ETCDCTL_USER", "admin:other"));
     for server in &cluster.servers {
         let members = eventually(server, &["--user=root:secret", "member", "list"]);
@@ -311,4 +313,35 @@ async fn emitted_puts_keep_a_negative_lease() {
         [&keys["kvs"][0]["lease"], &keys["kvs"][1]["lease"]],
         [-255, i64::MIN]
     );
+}
+
+#[test]
+fn the_examples_of_the_help_work_and_tell_clients_to_restart() {
+    let backup = Backup::directory();
+    // A member takes a plain path too.
+    let store = backup.path("backups");
+    let member = Server::builder(own::etcd()).arg(format!("--backup-url={}", text(&store)));
+    let mut server = member.start().unwrap();
+    eventually(&server, &["put", "k", "v"]);
+    back_up(&server, &[]);
+    server.stop();
+    let run_examples = |command: &[&str]| {
+        let help = backup.etcdutl().ok(&[command, &["--help"]].concat());
+        let help = help.replace("\\\n", "").replace("-15m", "-0d");
+        let help = help.replace("/var/backups/etcd", text(&store));
+        let help = help.replace("/var/lib/etcd/default", text(server.data_dir()));
+        let examples = help.split_once("Examples:").unwrap().1.lines();
+        let lines = examples.filter_map(|line| line.strip_prefix("  etcdutl "));
+        let outputs = lines.map(|line| backup.etcdutl().run(line.split_whitespace()).ok());
+        outputs.collect::<Vec<_>>()
+    };
+    let restored = run_examples(&["backup", "restore"]);
+    let advice = "restart those that watch or cache keys; a repeated restore needs a larger bump";
+    assert!(restored[1].contains(advice), "{restored:?}");
+    assert_eq!(run_examples(&["recover"]).len(), 2);
+    let older = backup.json("prune", &["--older-than=7d", "--dry-run"]);
+    assert_eq!(older["histories"][0]["action"], "keep");
+
+    let steps = plan(&backup, &["--backup", &backup.url])["steps"].to_string();
+    assert!(steps.contains("Restart all clients") && steps.contains("larger --bump-revision"));
 }
