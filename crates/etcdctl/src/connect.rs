@@ -1,5 +1,6 @@
 //! Client construction from the global flags.
 
+use std::collections::HashSet;
 use std::io::Write as _;
 use std::sync::Arc;
 
@@ -8,11 +9,16 @@ use client::{Client, Config, ConfigError, Error, Event, Observer, Tls};
 use discovery::Dns;
 use discovery::clients::DiscoveredEndpoint;
 use logging::{Format, Level, Record};
+use primitives::Mutex;
 
+use crate::diagnosis::Symptoms;
 use crate::{environment, globals, prompt};
 
+/// How many distinct warnings a log remembers in order to omit their repetitions.
+const MAX_REMEMBERED_WARNINGS: usize = 64;
+
 /// Builds the client configuration from the flags.
-pub async fn config(call: &mut Invocation) -> Result<Config, Failure> {
+pub async fn config(call: &mut Invocation, symptoms: &Arc<Symptoms>) -> Result<Config, Failure> {
     if call.flags.get(&globals::DEBUG) {
         dump_flags(call)?;
     }
@@ -26,7 +32,7 @@ pub async fn config(call: &mut Invocation) -> Result<Config, Failure> {
     config.tls = tls(call)?;
     config.token = flags.get(&globals::AUTH_JWT_TOKEN);
     discover(call, &mut config).await?;
-    config.observer = Arc::new(Log::new(call));
+    config.observer = Arc::new(Log::new(call, symptoms));
     if config.token.is_empty() {
         (config.user, config.password) =
             prompt::login(call, &globals::USER, &globals::PASSWORD, "Password: ")?;
@@ -141,27 +147,53 @@ pub struct Log {
     is_verbose: bool,
     /// Minimum level that is logged without `--debug`.
     min_level: Level,
+    /// The target, method and error of each failed attempt that has been logged.
+    warned: Mutex<HashSet<String>>,
+    symptoms: Arc<Symptoms>,
 }
 
 impl Log {
     /// Creates the default log, whose level comes from `ETCD_CLIENT_DEBUG`.
-    pub fn new(call: &Invocation) -> Self {
+    pub fn new(call: &Invocation, symptoms: &Arc<Symptoms>) -> Self {
         Self {
             err: call.err.clone(),
             logger: "etcd-client",
             is_verbose: call.flags.get(&globals::DEBUG),
             min_level: logging::client_level(),
+            warned: Mutex::default(),
+            symptoms: Arc::clone(symptoms),
         }
     }
 
     /// Creates the log for the single-member clients of `endpoint health` and `snapshot save`,
     /// which ignores `ETCD_CLIENT_DEBUG`.
-    pub fn for_member(call: &Invocation) -> Self {
+    pub fn for_member(call: &Invocation, symptoms: &Arc<Symptoms>) -> Self {
         Self {
             logger: "client",
             min_level: Level::Info,
-            ..Self::new(call)
+            ..Self::new(call, symptoms)
         }
+    }
+
+    /// Returns whether `event` is a retry that failed like an earlier attempt. A member without a
+    /// leader refuses at once, so a call's retries would otherwise fill the screen.
+    fn is_repetition(&self, event: &Event<'_>) -> bool {
+        let Event::AttemptFailed {
+            target,
+            method,
+            attempt,
+            error,
+            ..
+        } = event
+        else {
+            return false;
+        };
+        let mut warned = self.warned.lock();
+        if warned.len() >= MAX_REMEMBERED_WARNINGS {
+            warned.clear();
+        }
+        let is_new = warned.insert(format!("{target} {method} {error}"));
+        !is_new && *attempt > 0 && !self.is_verbose && self.min_level > Level::Debug
     }
 
     /// Writes one line.
@@ -177,6 +209,10 @@ impl Log {
 
 impl Observer for Log {
     fn observe(&self, event: &Event<'_>) {
+        self.symptoms.observe(event);
+        if self.is_repetition(event) {
+            return;
+        }
         let record = match event {
             Event::Attempt {
                 target,

@@ -2,11 +2,13 @@
 
 use std::io::Write as _;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cli::{Failure, FlagType, Invocation, exit};
+use cli::{Failure, FlagType, Invocation, Output, exit};
 use client::{Client, Config};
 
+use crate::diagnosis::{self, Symptoms};
 use crate::globals::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
 use crate::print::{Format, Printable, Style};
 use crate::{connect, environment};
@@ -20,6 +22,8 @@ pub struct Ctl<'a> {
     pub call: &'a mut Invocation,
     style: Style,
     config: Option<Config>,
+    /// What the command's clients have run into.
+    pub(crate) symptoms: Arc<Symptoms>,
     /// Additional `ETCDCTL_*` variables that must not be reported as unrecognized.
     pub known_variables: &'static [&'static str],
 }
@@ -28,23 +32,31 @@ pub struct Ctl<'a> {
 pub fn online(
     work: impl AsyncFn(&mut Ctl<'_>) -> Result<(), Failure> + 'static,
 ) -> impl Fn(&mut Invocation) -> Result<(), Failure> + 'static {
-    move |call| block_on(pin!(work(&mut Ctl::new(call))))
+    move |call| {
+        let (err, symptoms) = (call.err.clone(), Arc::default());
+        let mut ctl = Ctl::new(call, Arc::clone(&symptoms));
+        block_on(pin!(work(&mut ctl)), &symptoms, err)
+    }
 }
 
-/// Runs a command's future on a new runtime. The future is a trait object so that the runtime is
-/// compiled once instead of once per command.
-fn block_on(work: Pin<&mut dyn Future<Output = Result<(), Failure>>>) -> Result<(), Failure> {
+/// Runs a command's future on a new runtime, and explains its failure. The future is a trait object
+/// so that the runtime is compiled once instead of once per command.
+fn block_on(
+    work: Pin<&mut dyn Future<Output = Result<(), Failure>>>,
+    symptoms: &Symptoms,
+    err: Output,
+) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let result = runtime.block_on(work);
+    let result = runtime.block_on(diagnosis::accompany(work, symptoms, err));
     // A blocking task may still be waiting for standard input.
     runtime.shutdown_background();
     result
 }
 
 impl<'a> Ctl<'a> {
-    fn new(call: &'a mut Invocation) -> Self {
+    fn new(call: &'a mut Invocation, symptoms: Arc<Symptoms>) -> Self {
         Self {
             call,
             style: Style {
@@ -52,6 +64,7 @@ impl<'a> Ctl<'a> {
                 hex: false,
             },
             config: None,
+            symptoms,
             known_variables: &[],
         }
     }
@@ -80,7 +93,8 @@ impl<'a> Ctl<'a> {
             format: Format::from_name(&format).ok_or_else(unknown)?,
             hex: self.flag(&HEX),
         };
-        let config = connect::config(self.call).await?;
+        let config = connect::config(self.call, &self.symptoms).await?;
+        self.symptoms.set_settings(config.clone(), self.timeout());
         self.config = Some(config.clone());
         Ok(config)
     }

@@ -13,7 +13,9 @@
 mod child;
 mod commands;
 mod connect;
+mod connect_failures;
 mod ctl;
+mod diagnosis;
 mod environment;
 mod globals;
 mod input;

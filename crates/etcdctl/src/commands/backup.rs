@@ -16,6 +16,16 @@ const FULL: Flag<bool> = Flag::switch("full", "make a full copy, not only an inc
 const HINT: &str = "`backup` takes `status` or `now`. For a file use `etcdctl snapshot save FILE`, or `etcdutl backup` for a \
                     member with v2 keys";
 
+/// Pairs each name with the advice to run it with `etcdutl`.
+macro_rules! offline {
+    ($($name:literal),*) => {
+        [$(($name, concat!("`backup ", $name, "` works offline: use `etcdutl backup ", $name, "`"))),*]
+    };
+}
+/// The subcommands that read the backups themselves.
+const OFFLINE: [(&str, &str); 6] =
+    offline!("restore", "list", "verify", "history", "diff", "prune");
+
 pub(super) fn command() -> Command {
     let status = Command::new("status", "Shows the state of the continuous backups");
     let now = Command::new("now [options]", "Backs up all writes so far, and waits until they are restorable")
@@ -23,7 +33,7 @@ pub(super) fn command() -> Command {
             "Backs up all writes so far, and waits until they are restorable. There is no timeout unless --command-timeout \
              is given.",
         );
-    Command::new("backup <subcommand>", "Manages the continuous backups of members that run with --backup-url")
+    let group = Command::new("backup <subcommand>", "Manages the continuous backups of members that run with --backup-url")
         .long(
             "Manages the continuous backups of members that run with --backup-url. For a single file use `etcdctl snapshot \
              save FILE`, and for a stopped member with v2 keys `etcdutl backup`.",
@@ -33,7 +43,9 @@ pub(super) fn command() -> Command {
         // The command's own name is on every command line, so any unknown flag prints the hint.
         .retired("backup", HINT)
         .command(status.exactly(0).run(online(show_status)))
-        .command(now.flag(&FULL).exactly(0).run(online(back_up)))
+        .command(now.flag(&FULL).exactly(0).run(online(back_up)));
+    let retire = |group: Command, (name, advice)| group.retired(name, advice);
+    OFFLINE.into_iter().fold(group, retire)
 }
 
 async fn show_status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

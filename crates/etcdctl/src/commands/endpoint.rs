@@ -58,7 +58,7 @@ pub(super) fn command() -> Command {
 
 async fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut config = ctl.config().await?;
-    config.observer = Arc::new(Log::for_member(ctl.call));
+    config.observer = Arc::new(Log::for_member(ctl.call, &ctl.symptoms));
     let mut checks = JoinSet::new();
     for endpoint in endpoints(ctl).await? {
         let mut config = config.clone();

@@ -109,6 +109,7 @@ async fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     };
     let mut lease = client.lease_keeper().renewals(id, FAILOVER_GRACE);
     let first = timeout(first_timeout, lease.renewed()).await;
+    let was_unanswered = first.is_err();
     let mut renewal = first.unwrap_or_else(|_| Err(api::Error::LeaseNotFound.into()));
     loop {
         match renewal {
@@ -120,6 +121,10 @@ async fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     }
     if ctl.style().format == Format::Simple {
         ctl.print_line(format_args!("lease {} expired or revoked.", LeaseId(id)))?;
+    }
+    // etcd's line and exit code are the same if no member could renew the lease.
+    if was_unanswered {
+        ctl.symptoms.report_outage(&mut ctl.call.err).await;
     }
     Ok(())
 }

@@ -150,7 +150,7 @@ fn ttl(ctl: &Ctl<'_>) -> i64 {
     }
     let message = "WithTTL(): TTL should be > 0, preserving current TTL";
     let record = Record::new(Level::Warn, message).field("current-session-ttl", SESSION_TTL_SECS);
-    Log::new(ctl.call).write(record);
+    Log::new(ctl.call, &ctl.symptoms).write(record);
     SESSION_TTL_SECS
 }
 

@@ -83,6 +83,10 @@ pub fn program() -> Program {
         .retired(
             "migrate",
             "`migrate` works offline: use `etcdutl migrate-v2 DATA_DIR`",
+        )
+        .retired(
+            "recover",
+            "`recover` works offline: use `etcdutl recover DATA_DIR`",
         );
     let layout = Layout {
         groups: &[KEYS, CLUSTER, CONCURRENCY, USERS, UTILITY],

@@ -12,7 +12,7 @@ use crate::print::{EndpointTop, Format, TopOrder};
 use crate::signals::StopSignal;
 use crate::{Ctl, online};
 
-const WINDOW: Flag<Duration> = Flag::duration(
+const WINDOW: Flag<Duration> = Flag::long_duration(
     "window",
     Duration::from_mins(5),
     "how far back to look, at most 5m; rounded up to 30s",
@@ -31,7 +31,7 @@ const SORT_BY: Flag<String> = Flag::text(
     "order of the lists: time, bytes, or load, which is the larger of the two shares",
 )
 .values(&["load", "time", "bytes"]);
-const INTERVAL: Flag<Duration> = Flag::duration(
+const INTERVAL: Flag<Duration> = Flag::long_duration(
     "interval",
     Duration::from_secs(2),
     "time between refreshes on a terminal; 0 prints once",

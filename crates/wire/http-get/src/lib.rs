@@ -31,10 +31,21 @@ pub async fn get(
     path: &str,
     max_bytes: usize,
 ) -> Result<Response, String> {
-    let request = Request::get(path)
+    send(stream, host, Request::get(path), String::new(), max_bytes).await
+}
+
+/// Like [`get`], for a request with further headers or a body.
+pub async fn send(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    host: &str,
+    request: http::request::Builder,
+    body: String,
+    max_bytes: usize,
+) -> Result<Response, String> {
+    let request = request
         .header(header::HOST, host)
         .header(header::CONNECTION, "close")
-        .body(String::new())
+        .body(body)
         .map_err(|error| error.to_string())?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(|error| error.to_string())?;

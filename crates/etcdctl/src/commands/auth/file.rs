@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use auth::AuthOp;
@@ -41,7 +40,7 @@ pub(super) fn export_command() -> Command {
 
 async fn export(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "auth export command does not accept any arguments")?;
-    let client = connect(ctl.config().await?, ctl.timeout()).await?;
+    let client = connect(ctl.config().await?, ctl).await?;
     let mut accounts = read_accounts(&client).await.map_err(Failure::error)?;
     accounts.users.remove(SEEDING_USER);
     for (name, user) in &mut accounts.users {
@@ -61,7 +60,7 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         writeln!(ctl.call.err, "Warning: {warning}")?;
     }
     let mut config = ctl.config().await?;
-    let mut client = connect(config.clone(), ctl.timeout()).await?;
+    let mut client = connect(config.clone(), ctl).await?;
     let mut current = read_accounts(&client).await.map_err(Failure::error)?;
     for (name, user) in &mut current.users {
         user.login = match file.accounts.users.get(name).map(|user| &user.login) {
@@ -94,7 +93,7 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     for change in changes {
         if !is_dry_run && let Some(password) = own_new_password.take() {
             config.password = password;
-            client = connect(config.clone(), ctl.timeout()).await?;
+            client = connect(config.clone(), ctl).await?;
         }
         if let AuthOp::UserChangePassword(it) = &change.op
             && it.name == config.user
@@ -119,9 +118,9 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 }
 
 /// Returns a client with a timeout for each call. It logs nothing, because logins are expected to fail.
-async fn connect(mut config: Config, timeout: Duration) -> Result<Client, Failure> {
-    config.observer = Config::new(&config.endpoints).observer;
-    Ok(connect::client(config).await?.with_timeout(timeout))
+async fn connect(mut config: Config, ctl: &Ctl<'_>) -> Result<Client, Failure> {
+    config.observer = ctl.symptoms.clone();
+    Ok(connect::client(config).await?.with_timeout(ctl.timeout()))
 }
 
 async fn read_accounts(client: &Client) -> Result<Accounts, Error> {

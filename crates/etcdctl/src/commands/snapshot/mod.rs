@@ -73,7 +73,7 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     };
     let endpoint = endpoint.clone();
     let dial_timeout = config.dial_timeout;
-    let dial_log = DialLog::new(Log::for_member(ctl.call));
+    let dial_log = DialLog::new(Log::for_member(ctl.call, &ctl.symptoms));
     config.observer = dial_log.clone();
     let mut client = connect::quiet_client(config).await?;
     if ctl.call.flags.is_given(&COMMAND_TIMEOUT) {

@@ -5,6 +5,7 @@ mod audit;
 mod auto_defrag;
 mod cold_reads;
 mod console;
+mod diagnosis;
 mod du;
 mod footprint;
 mod prefix_limits;

@@ -55,6 +55,8 @@ pub struct Cluster {
     /// The target version of a downgrade in progress.
     pub downgrade: Result<Option<String>, String>,
     pub history: Result<History, String>,
+    /// For each running learner, its name and how its data compares with a voting member's.
+    pub learners: Vec<(String, Result<History, String>)>,
     pub certificates: Vec<Certificate>,
 }
 
@@ -183,7 +185,7 @@ pub enum V2 {
     },
 }
 
-/// The outcome of comparing the data of the voting members.
+/// The outcome of comparing the data of several members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum History {
     /// There is only one voting member.

@@ -20,6 +20,8 @@ const FIRST_MATCHING_PATCHES: [(Release, u32); 3] =
 const REISSUE: &str = "Reissue the certificates and restart etcd with them first, as \
                        docs/migrating/check.md#certificates describes.";
 const RUN_AGAIN: &str = "Run the check again in a few seconds.";
+const REGAIN_QUORUM: &str = "Without a quorum, no member can be removed. Start or reconnect the missing \
+                             members, or see docs/recovering/quorum.md if they are lost.";
 const FREE_SPACE: &str = "Compact and defragment, or raise --quota-backend-bytes.";
 
 /// The outcome of a check, in order of severity.
@@ -123,7 +125,7 @@ fn members(cluster: &Cluster) -> Finding {
                 Err(error) => problems.push(format!("{name} cannot serve reads: {error}")),
                 Ok(()) if member.is_learner => {
                     remarks.push(format!(
-                        "{name} is a learner, whose data cannot be compared"
+                        "{name} is a learner, which does not count for the quorum"
                     ));
                 }
                 Ok(()) => {}
@@ -152,8 +154,16 @@ fn quorum(cluster: &Cluster) -> Finding {
     let needed = voters / 2 + 1;
     let counts = format!("{healthy} of {voters} voting members healthy, {needed} needed");
     let Some(leader) = cluster.leader() else {
-        let message = format!("the members do not agree on a leader; {counts}");
-        return Status::Failed.because(message);
+        let message = match cluster.names(|server| server.leader != 0) {
+            Some(_) => format!("the members do not agree on a leader; {counts}"),
+            None => format!("no member that responds has a leader; {counts}"),
+        };
+        let advice = if healthy == 0 {
+            REGAIN_QUORUM
+        } else {
+            RUN_AGAIN
+        };
+        return Status::Failed.because(message).advise(advice);
     };
     let message = format!("{} leads; {counts}", leader.name);
     if healthy > needed {
@@ -163,6 +173,8 @@ fn quorum(cluster: &Cluster) -> Finding {
             "The cluster is unavailable while a member restarts. A replacement without downtime \
              needs three voting members.",
         )
+    } else if healthy == 0 {
+        Status::Failed.because(message).advise(REGAIN_QUORUM)
     } else {
         let finding = Status::Failed.because(message);
         finding.advise("Stopping a healthy member would leave the cluster without a quorum.")
@@ -261,7 +273,41 @@ fn alarms(cluster: &Cluster) -> Finding {
     }
 }
 
+/// Adds the results of the learners to that of the voting members.
 fn hashes(cluster: &Cluster) -> Finding {
+    let mut finding = voter_hashes(cluster);
+    for (name, history) in &cluster.learners {
+        let message = &finding.message;
+        finding = match history {
+            Ok(History::Diverged(evidence)) => {
+                let message = format!("learner {name} differs from the voting members in its {evidence}");
+                return Status::Failed.because(message).advise(
+                    "Remove the learner, and do not promote it. Keep its data directory to find the \
+                     cause.",
+                );
+            }
+            Ok(History::Equal { revision, hashed: 2, .. }) => match finding.status {
+                Status::Passed => Status::Passed.because(format!("{message}, including learner {name}")),
+                Status::Skipped if cluster.voters() == 1 => Status::Passed
+                    .because(format!("equal at revision {revision}, including learner {name}")),
+                _ => Finding { message: format!("{message}; learner {name} has an equal hash"), ..finding },
+            },
+            Ok(_) => Status::Warning.because(format!(
+                "{message}; learner {name} was not compared: no voting member has HashKV"
+            )),
+            Err(obstacle) => Status::Warning
+                .because(format!("{message}; learner {name} was not compared: {obstacle}"))
+                .advise(
+                    "A learner reports its hash only on its peer URL. Once it has caught up, run the \
+                     check on a host that reaches that URL. With peer TLS, pass --peer-cacert, and a \
+                     --cert that the peers accept too.",
+                ),
+        };
+    }
+    finding
+}
+
+fn voter_hashes(cluster: &Cluster) -> Finding {
     match &cluster.history {
         Ok(History::Single) => Status::Skipped.because("only one voting member"),
         Ok(History::Equal {
@@ -276,7 +322,8 @@ fn hashes(cluster: &Cluster) -> Finding {
             .because(format!("the members have different {evidence}"))
             .advise(
                 "Save a snapshot of each member. Then remove the members that differ from the \
-                 majority, and add them again with empty data directories.",
+                 majority, and add them again with empty data directories. If no majority agrees, \
+                 find out from the snapshots whose data is right.",
             ),
         Err(error) => Status::Unknown.because(error),
     }

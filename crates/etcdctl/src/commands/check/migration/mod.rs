@@ -8,6 +8,7 @@ mod certificates;
 mod facts;
 mod findings;
 mod history;
+mod peer_hash;
 mod plan;
 mod report;
 mod survey;
@@ -23,15 +24,17 @@ use client::Error;
 
 use self::access::{Access, with_scheme};
 use self::certificates::Inspector;
+use self::peer_hash::PeerHasher;
 use self::report::{Report, Verdict};
 use crate::connect::{self, Log};
+use crate::connect_failures::ConnectFailures;
 use crate::print::{Format, UnsupportedFormat};
 use crate::{Ctl, globals, online};
 
 /// Exit code if a check failed. No other error of `etcdctl` uses it.
 const EXIT_NOT_SAFE: u8 = 6;
 
-const HASH_TIMEOUT: Flag<Duration> = Flag::duration(
+const HASH_TIMEOUT: Flag<Duration> = Flag::long_duration(
     "hash-timeout",
     Duration::from_mins(1),
     "timeout for comparing the data of the members, which reads their whole databases",
@@ -65,16 +68,19 @@ async fn check(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         return Err(Failure::new(exit::BAD_FEATURE, UnsupportedFormat(format)));
     }
     // The report names every error, so the client's warnings would only repeat them.
-    let log = ctl.flag(&globals::DEBUG).then(|| Log::new(ctl.call));
-    let failures = Arc::new(access::ConnectFailures::new(log));
+    let log = ctl
+        .flag(&globals::DEBUG)
+        .then(|| Log::new(ctl.call, &ctl.symptoms));
+    let failures = Arc::new(ConnectFailures::new(log));
     let tls = config.tls.clone().unwrap_or_default();
     let inspector = Inspector::new(&tls, &ctl.flag(&PEER_CACERT), ctl.timeout())
         .map_err(|error| Failure::new(exit::BAD_ARGUMENTS, format!("--peer-cacert: {error}")))?;
+    let hasher = PeerHasher::new(&tls, &ctl.flag(&PEER_CACERT), ctl.timeout());
     let given = config.endpoints.iter();
     let given = given.map(|endpoint| with_scheme(endpoint, config.tls.is_some()));
     let given: Vec<String> = given.collect();
     let surveyed = match Access::log_in(config, failures, ctl.timeout()).await {
-        Ok(access) => survey::cluster(&access, &inspector, ctl.flag(&HASH_TIMEOUT)).await,
+        Ok(access) => survey::cluster(&access, &inspector, &hasher, ctl.flag(&HASH_TIMEOUT)).await,
         Err(error @ Error::Config(_)) => return Err(connect::failure(error)),
         Err(error) => Err(format!("cannot log in: {}", access::describe(&error))),
     };

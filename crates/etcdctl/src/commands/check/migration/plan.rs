@@ -2,6 +2,15 @@
 
 use super::facts::{Acceptance, Certificate, Cluster, Member, Release, Server, V2};
 
+/// Makes a member that starts without a leader as silent as the etcd that it replaces.
+const SILENT_START: &str = "--serve-without-leader=false";
+const SETTINGS: &str = "Set each new flag in one place only. A variable such as \
+    ETCD_SERVE_WITHOUT_LEADER beside the same flag is fatal, and a member with a configuration file \
+    ignores flags and variables, so write \"serve-without-leader: false\" into that file. With this \
+    setting, a member that starts without a leader is silent, as etcd is, so that clients and kubeadm \
+    do not take it for a working one. The cost is that it serves no status, snapshot or serializable \
+    read until it has a leader.";
+
 /// The procedure for a cluster.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -10,6 +19,8 @@ pub struct Plan {
     /// The names of the members that still run etcd, in the order of their replacement.
     pub order: Vec<String>,
     pub steps: Vec<Step>,
+    /// Where to set `flags`, and what they cost. Empty if no member remains to be replaced.
+    pub settings: String,
     /// How to return to the old binary.
     pub rollback: String,
     /// How to complete the migration.
@@ -52,16 +63,19 @@ impl Plan {
             )
         };
         let reads_log = cluster.members.len() > 1 && cluster.certificates.iter().any(is_unverified);
-        let replace = |(member, server): &Running<'_>| {
-            replacement(member, server, flag.as_deref(), reads_log)
-        };
+        let replaces = !pending.is_empty();
+        let silent_start = replaces.then(|| SILENT_START.to_owned());
+        let flags: Vec<String> = flag.iter().cloned().chain(silent_start).collect();
+        let replace =
+            |(member, server): &Running<'_>| replacement(member, server, &flags, reads_log);
         steps.extend(pending.iter().map(replace));
         Self {
             order: pending.iter().map(|(m, _)| m.name.clone()).collect(),
             steps,
-            rollback: rollback(version, flag.as_deref()),
-            finish: finish(version, flag.as_deref()),
-            flags: flag.into_iter().collect(),
+            settings: if replaces { SETTINGS } else { "" }.to_owned(),
+            rollback: rollback(version),
+            finish: finish(version, flag.as_deref()) + &unstarted(cluster, version),
+            flags,
         }
     }
 }
@@ -70,8 +84,11 @@ fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
     let Some((member, last)) = pending.last() else {
         return Vec::new();
     };
-    // A new snapshot would overwrite the one that only etcd has written.
-    let has_begun = cluster.servers().any(|(_, server)| server.is_stele);
+    // A new snapshot would overwrite the one that only etcd has written. A learner is only a trial,
+    // before which nobody had to save one.
+    let has_begun = cluster
+        .servers()
+        .any(|(member, server)| server.is_stele && !member.is_learner);
     let text = if has_begun {
         "Keep the old binaries, and the snapshot from before the first replacement."
     } else {
@@ -81,7 +98,7 @@ fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
     let saves = !has_begun && !member.is_learner;
     let save = saves.then(|| etcdctl(last, "snapshot save before-stele.db"));
     let mut steps = vec![Step {
-        text: text.to_owned(),
+        text: format!("{text} Give the etcdctl commands the TLS and login options of this check."),
         commands: save.into_iter().collect(),
     }];
     let serves_v2 = |(_, server): &&Running<'_>| matches!(server.v2, Ok(V2::Served { .. }));
@@ -108,7 +125,7 @@ fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
     steps
 }
 
-fn replacement(member: &Member, server: &Server, flag: Option<&str>, reads_log: bool) -> Step {
+fn replacement(member: &Member, server: &Server, flags: &[String], reads_log: bool) -> Step {
     let mut commands = Vec::new();
     // Even a served v2 API omits hidden keys from its listings.
     let inspect = if server.v2 == Ok(V2::Absent) {
@@ -118,13 +135,13 @@ fn replacement(member: &Member, server: &Server, flag: Option<&str>, reads_log: 
         ", check that it has no v2 keys,"
     };
     // A learner rejects the linearizable read of `endpoint health`.
-    let probe = if member.is_learner {
-        "status"
+    let (probe, goal) = if member.is_learner {
+        ("status", "responds")
     } else {
-        "health"
+        ("health", "is healthy")
     };
     commands.push(etcdctl(server, &format!("endpoint {probe}")));
-    let flag = flag.map(|flag| format!(" plus {flag}")).unwrap_or_default();
+    let flags = flags.join(" ");
     let log = if reads_log {
         " Do not continue if it logs \"other Stele members will reject this member's peer certificate\"."
     } else {
@@ -132,26 +149,49 @@ fn replacement(member: &Member, server: &Server, flag: Option<&str>, reads_log: 
     };
     Step {
         text: format!(
-            "Stop {}{inspect} and start Stele with the same flags{flag}. Wait until it is healthy.{log}",
+            "Stop {}{inspect} and start Stele with the same flags plus {flags}. Wait until it {goal}.{log}",
             member.name
         ),
         commands,
     }
 }
 
-fn rollback(version: Release, flag: Option<&str>) -> String {
-    match flag {
-        Some(flag) => format!(
-            "Stop a member, restore its old binary, remove {flag} and start it. This works while \
-             the cluster version is {version}."
-        ),
-        None if version == Release::OWN => {
-            "Stop a member, restore its old binary and start it. This works at any time.".to_owned()
-        }
-        None => format!(
+/// The cluster version does not show which release the members ran before, so the text names the
+/// only one that starts on their data.
+fn rollback(version: Release) -> String {
+    if version < Release::ROLLBACK {
+        return format!(
             "A replaced member cannot return to {version}. Only a restore of the snapshot goes \
              back, and it loses all later writes."
+        );
+    }
+    let limit = if version == Release::OWN {
+        format!(
+            "Older releases do not start on this data, because the cluster version is {version}. To \
+             return to one, see docs/migrating/from-etcd.md#roll-back."
+        )
+    } else {
+        format!("This works while the cluster version is {version}.")
+    };
+    format!(
+        "Stop one member at a time, remove --act-as-release, --serve-without-leader and all other \
+         flags that only Stele has, because etcd rejects them, and start it with etcd {version}. {limit}"
+    )
+}
+
+/// The cluster version rises only once every member has reported its release.
+fn unstarted(cluster: &Cluster, version: Release) -> String {
+    let waiting = cluster
+        .members
+        .iter()
+        .find(|member| member.server().is_none());
+    match waiting.filter(|_| version < Release::OWN) {
+        Some(member) => format!(
+            " Learner {} has not started, and holds the cluster version until you start it with \
+             Stele or remove it.",
+            member.name
         ),
+        None => String::new(),
     }
 }
 

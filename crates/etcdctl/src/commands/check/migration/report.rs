@@ -3,6 +3,7 @@
 use super::facts::{Build, Certificate, Cluster, Member, Quota, State};
 use super::findings::{self, Check, Status};
 use super::plan::{Plan, Step};
+use crate::diagnosis::printable;
 use crate::print::{Json as _, JsonFields, Lines, Object, Printable};
 
 /// The column at which prose is wrapped.
@@ -110,8 +111,8 @@ impl Printable for Report {
         }
         lines.line("");
         paragraph(lines, "Verdict: ", &self.summary());
-        if let Some(plan) = &self.plan {
-            print_plan(lines, plan);
+        if let (Some(plan), Some(cluster)) = (&self.plan, &self.cluster) {
+            print_plan(lines, plan, cluster);
         }
     }
 
@@ -121,10 +122,14 @@ impl Printable for Report {
     }
 }
 
-fn print_plan(lines: &mut Lines, plan: &Plan) {
+fn print_plan(lines: &mut Lines, plan: &Plan, cluster: &Cluster) {
     lines.line("");
     if plan.steps.is_empty() {
-        lines.line("All members already run Stele.");
+        lines.line(if cluster.servers().count() == cluster.members.len() {
+            "All members already run Stele."
+        } else {
+            "All members that have started already run Stele."
+        });
     }
     for (index, step) in plan.steps.iter().enumerate() {
         paragraph(lines, &format!("{}. ", index + 1), &step.text);
@@ -133,6 +138,7 @@ fn print_plan(lines: &mut Lines, plan: &Plan) {
         }
     }
     lines.line("");
+    paragraph(lines, "Settings:   ", &plan.settings);
     paragraph(lines, "To go back: ", &plan.rollback);
     paragraph(lines, "To finish:  ", &plan.finish);
 }
@@ -161,11 +167,6 @@ fn role(cluster: &Cluster, member: &Member) -> &'static str {
         _ if member.is_learner => "learner",
         _ => "voter",
     }
-}
-
-/// Replaces control characters, which a server could use to manipulate the terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }
 
 /// Prints `text` after `label`, wrapped and with a hanging indent. Prints nothing for empty text.
@@ -260,6 +261,7 @@ impl JsonFields for Plan {
         object.always("flags", &self.flags);
         object.always("order", &self.order);
         object.always("steps", &self.steps);
+        object.field("settings", &self.settings);
         object.always("rollback", &self.rollback);
         object.always("finish", &self.finish);
     }

@@ -10,8 +10,9 @@ use futures_util::future::join_all;
 use super::access::{Access, Connection, describe, is_denied};
 use super::certificates::Inspector;
 use super::facts::{
-    Acceptance, Build, Certificate, Cluster, Member, Quota, Release, Server, State, V2,
+    Acceptance, Build, Certificate, Cluster, History, Member, Quota, Release, Server, State, V2,
 };
+use super::peer_hash::PeerHasher;
 use super::{history, v2};
 use crate::commands::check::http;
 
@@ -25,12 +26,14 @@ pub struct Target<'a> {
     pub member: &'a Member,
     pub server: &'a Server,
     pub connection: &'a Connection,
+    pub peer_urls: &'a [String],
 }
 
 /// Surveys the cluster behind the given endpoints. Fails if its members cannot be listed.
 pub async fn cluster(
     access: &Access,
     inspector: &Inspector,
+    hasher: &PeerHasher,
     hash_timeout: Duration,
 ) -> Result<Cluster, String> {
     let (given, dead_endpoints) = connect_all(access, &access.endpoints()).await;
@@ -44,13 +47,14 @@ pub async fn cluster(
     let listed = list_members(&given).await?;
     let surveys = listed.iter().map(|one| member(access, id, one, &given));
     let (members, connections): (Vec<_>, Vec<_>) = join_all(surveys).await.into_iter().unzip();
-    let targets = members.iter().zip(&connections);
+    let targets = members.iter().zip(&connections).zip(&listed);
     let targets: Vec<Target<'_>> = targets
-        .filter_map(|(member, connection)| {
+        .filter_map(|((member, connection), listed)| {
             Some(Target {
                 member,
                 server: member.server()?,
                 connection: connection.as_ref()?,
+                peer_urls: &listed.peer_urls,
             })
         })
         .collect();
@@ -59,7 +63,13 @@ pub async fn cluster(
     let inspections = inspections.map(|(listed, one)| certificates(access, inspector, listed, one));
     let mut certificates = join_all(inspections).await.concat();
     certificates.extend(inspector.own_certificate());
-    let history = history::compare(&members, &targets, hash_timeout).await;
+    let history = history::compare(&members, &targets, hasher, hash_timeout).await;
+    let learners = match history {
+        Ok(History::Single | History::Equal { .. }) => {
+            history::compare_learners(&targets, hasher, hash_timeout).await
+        }
+        _ => Vec::new(),
+    };
     Ok(Cluster {
         id,
         members,
@@ -67,6 +77,7 @@ pub async fn cluster(
         alarms,
         downgrade,
         history,
+        learners,
         certificates,
     })
 }

@@ -7,6 +7,10 @@ use crate::print::{Format, Style};
 
 /// Judges three healthy members of `release`, after `change` has adjusted each.
 fn judge(release: Release, change: impl Fn(&mut Server)) -> Report {
+    Report::of(cluster(release, change))
+}
+
+fn cluster(release: Release, change: impl Fn(&mut Server)) -> Cluster {
     let member = |id: u64| {
         let mut server = Server {
             endpoint: format!("http://m{id}:2379"),
@@ -29,7 +33,7 @@ fn judge(release: Release, change: impl Fn(&mut Server)) -> Report {
             state: State::Running(Box::new(server)),
         }
     };
-    Report::of(Cluster {
+    Cluster {
         id: 9,
         members: (1..=3).map(member).collect(),
         dead_endpoints: Vec::new(),
@@ -40,8 +44,9 @@ fn judge(release: Release, change: impl Fn(&mut Server)) -> Report {
             hashed: 3,
             compared: 3,
         }),
+        learners: Vec::new(),
         certificates: Vec::new(),
-    })
+    }
 }
 
 fn finding<'a>(report: &'a Report, name: &str) -> &'a Finding {
@@ -132,4 +137,41 @@ fn strings_from_servers_are_harmless_in_a_terminal_and_a_shell() {
     let text = String::from_utf8(style.print(&report).unwrap()).unwrap();
     assert!(!text.contains('\x1b'), "{text}");
     assert!(text.contains(r"='http://h:1/'\'';ls' etcdctl"), "{text}");
+}
+
+#[test]
+fn an_unstarted_learner_holds_the_cluster_version() {
+    let mut cluster = cluster(Release(3, 5), |server| server.is_stele = true);
+    cluster.members.push(Member {
+        id: 4,
+        name: "4".to_owned(),
+        is_learner: true,
+        state: State::Unstarted,
+    });
+    let report = Report::of(cluster);
+    let style = Style {
+        format: Format::Simple,
+        hex: false,
+    };
+    let text = String::from_utf8(style.print(&report).unwrap()).unwrap();
+    assert!(text.contains("All members that have started"), "{text}");
+    let finish = report.plan.unwrap().finish;
+    assert!(finish.contains("Learner 4 has not started"), "{finish}");
+}
+
+#[test]
+fn a_missing_leader_and_a_missing_majority_are_named() {
+    let mut cluster = cluster(Release::OWN, |server| server.leader = 0);
+    cluster.history = Ok(History::Diverged("hashes".to_owned()));
+    let report = Report::of(cluster);
+    assert!(
+        finding(&report, "quorum")
+            .message
+            .starts_with("no member that responds")
+    );
+    assert!(
+        finding(&report, "hashes")
+            .advice
+            .contains("If no majority agrees")
+    );
 }

@@ -1,6 +1,7 @@
 //! `etcdctl check migration` against clusters of every release, healthy and not.
 
 mod certificates;
+mod learners;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use testkit::{Builder, Cluster, Server, Version, interop, need, own, wait};
 const SAFE: i32 = 0;
 const UNKNOWN: i32 = 2;
 const NOT_SAFE: i32 = 6;
+
+const SILENT_START: &str = "--serve-without-leader=false";
 
 /// The JSON output of one run.
 struct Report(Value);
@@ -162,7 +165,9 @@ macro_rules! healthy_releases {
         #[tokio::test(flavor = "multi_thread")]
         async fn $test() {
             let binary = need!(interop::etcd(Version::$version));
-            let report = healthy(&binary, &$findings, json!($flags)).await;
+            let held: &[&str] = &$flags;
+            let flags = json!([held, &[SILENT_START]].concat());
+            let report = healthy(&binary, &$findings, flags).await;
             assert_eq!(report.0["cluster_version"], Version::$version.minor());
             assert_eq!(report.0["plan"]["order"].as_array().unwrap().len(), 3);
         }
@@ -208,7 +213,9 @@ fn the_text_report_has_the_verdict_and_the_steps() {
         "Verdict: safe to replace (warning: quorum, v2; skipped: hashes)",
         "2. Restart m1 with the old binary and --enable-v2=false",
         "3. Stop m1, check that it has no v2 keys, and start Stele with the same flags plus \
-         --act-as-release=3.3",
+         --act-as-release=3.3 --serve-without-leader=false.",
+        "Set each new flag in one place only",
+        "The cost is that it serves no status",
         &health,
         "To go back:",
         "To finish:",
@@ -216,6 +223,37 @@ fn the_text_report_has_the_verdict_and_the_steps() {
         assert!(text.contains(expected), "{expected}: {text}");
     }
     assert_eq!(etcdctl.run(["check", "migration", "-w=table"]).code, 4);
+}
+
+#[test]
+fn the_way_back_names_the_release_that_starts_on_the_data() {
+    let old = need!(interop::etcd(Version::V34));
+    let current = need!(interop::etcd(Version::V37));
+    let mut server = Server::fresh(&old);
+    let plan = |server: &Server, version: &str| {
+        let settled = ["versions", "passed", version];
+        await_report(server, &[], SAFE, &[settled]).0["plan"].take()
+    };
+    let before = plan(&server, "cluster version 3.4");
+    let flags = before["flags"].as_array().unwrap().iter();
+    let flags: Vec<&str> = flags.map(|flag| flag.as_str().unwrap()).collect();
+    server.set_args(&flags);
+    server.restart_as(own::etcd()).unwrap();
+    let during = plan(&server, "cluster version 3.4")["rollback"].to_string();
+    assert!(during.contains("start it with etcd 3.4."), "{during}");
+    for flag in flags {
+        assert!(during.contains(flag.split('=').next().unwrap()), "{during}");
+    }
+    server.set_args(&[]);
+    server.restart_as(&old).unwrap();
+
+    server.restart_as(own::etcd()).unwrap();
+    let after = plan(&server, "cluster version 3.7")["rollback"].to_string();
+    assert!(
+        after.contains("etcd 3.7. Older releases do not start"),
+        "{after}"
+    );
+    server.restart_as(current).unwrap();
 }
 
 #[test]
@@ -265,7 +303,7 @@ async fn under_load(old: &Path, newer: &Path, flag: &str, pending: usize) {
     cluster.servers[2].restart_as(newer).unwrap();
     let server = &cluster.servers[0];
     let report = await_report(server, &["--command-timeout=20s"], SAFE, &[]);
-    assert_eq!(report.0["plan"]["flags"], json!([flag]));
+    assert_eq!(report.0["plan"]["flags"], json!([flag, SILENT_START]));
     assert_eq!(report.0["plan"]["order"].as_array().unwrap().len(), pending);
 
     let is_done = Arc::new(AtomicBool::new(false));
@@ -312,6 +350,7 @@ fn members_that_are_down_or_frozen_are_not_safe() {
     let findings = [
         ["members", "failed", "m1 cannot serve reads"],
         ["members", "failed", "deadline exceeded; m3"],
+        ["quorum", "failed", "no member can be removed"],
         ["alarms", "unknown", ""],
     ];
     let flags = ["--command-timeout=1s"];
