@@ -1,6 +1,6 @@
 //! Fuzz body for the marker files of a data directory.
 
-use data_dir::{DataDir, Marker, Vote};
+use data_dir::{DataDir, Marker};
 use disk::RealFs;
 
 /// Returns whether the input is valid as any marker. No content may lift the ban on voting.
@@ -16,14 +16,11 @@ pub fn run(input: &[u8]) -> bool {
     ] {
         std::fs::write(dirs.marker(marker), input).unwrap();
     }
-    assert_eq!(dirs.vote(&RealFs, false).unwrap(), Vote::AfterCatchUp);
-    assert!(dirs.read_reason(&RealFs, Marker::Diverged).is_some());
-    let _ = (dirs.marked_removed(&RealFs), dirs.is_force_spent(&RealFs));
-    let index = dirs.read_index_marker(&RealFs, Marker::FailedEntry);
-    let record = serde_json::from_slice::<auto_join::Record>(input);
+    let state = dirs.local_state(&RealFs);
+    assert!(state.gap.is_some() && state.diverged.is_some());
     let history = backup::write::Marker::decode(input);
     if let Some(marker) = history {
         assert_eq!(backup::write::Marker::decode(&marker.encode()), history);
     }
-    index.is_some() || record.is_ok() || history.is_some()
+    state.failed_entry.is_some() || state.join.is_some() || history.is_some()
 }

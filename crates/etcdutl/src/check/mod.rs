@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_dir::{DataDir, ShortLog, SnapshotFile, snapshot_members};
+use data_dir::{DataDir, Intent, LogSurvey, Refusal, SnapshotFile, plan, snapshot_members};
 use disk::{Fs, RealFs};
 use go_compat::Hex;
 use membership::{Membership, Review, StoredMembers, Version};
@@ -204,7 +204,6 @@ fn inspect(
         (false, false) => return Ok(found),
     };
     let report = &mut found.report;
-    report.problems = outlook::marked_corruption(dirs);
     let file = SnapshotFile::read(&RealFs, dirs, &log.snapshot());
     if has_db {
         let database = Database::open_until(files::real(), &dirs.db(), timeout, interrupt);
@@ -219,8 +218,12 @@ fn inspect(
         report.without_database(dirs, &log, v2.as_ref());
         found.replayed = Some(replay_from_snapshot(dirs, &log, file.as_ref()));
     }
+    let state = dirs.local_state(&RealFs);
+    let applied = (found.findings.as_ref()).map_or(0, |it| it.content.position.index);
+    let marked = outlook::marked_corruption(&state, applied);
+    report.problems.splice(..0, marked);
     if let Some(replayed) = found.replayed.as_ref().filter(|_| has_log) {
-        report.check_vote(dirs, replayed);
+        report.check_vote(&state, replayed);
     }
     report.predict_start(found.replayed.as_ref(), has_db);
     Ok(found)
@@ -439,23 +442,22 @@ impl Report {
 
     fn check_short_log(&mut self, findings: &Findings) {
         let (applied, last) = (findings.content.position.index, findings.log.last_index());
-        let (effect, repair, advice) = match findings.dirs.judge_short_log(
-            &RealFs,
-            &findings.stored.members,
-            applied,
-        ) {
-            ShortLog::Expected => return,
+        let state = findings.dirs.local_state(&RealFs);
+        let log = LogSurvey::ends_early(&findings.stored.members, applied);
+        let gap = plan(&state, log, Intent::default()).map(|plan| plan.found);
+        let (effect, repair, advice) = match gap {
+            Ok(None) | Err(Refusal::Diverged) => return,
             _ if findings.is_single_member() => (
                 Effect::Fails,
                 Some(Repair::NewWal),
                 "This member is the only voter, so --repair can start a new WAL where the database ends.",
             ),
-            ShortLog::Fatal => (
+            Err(Refusal::ShortLog) => (
                 Effect::Fails,
                 None,
                 "No other voter has the missing entries. Restore the newest WAL, or see etcdutl recover.",
             ),
-            ShortLog::Incomplete => (
+            Ok(Some(_)) => (
                 Effect::CatchesUp,
                 None,
                 "The member starts, but does not vote until a leader has sent it the missing entries. If the other members \

@@ -3,7 +3,7 @@
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::raftpb::{Entry, EntryType};
-use data_dir::{DataDir, Marker, Vote, members_after};
+use data_dir::{DataDir, Intent, LocalState, LogSurvey, Vote, members_after, plan};
 use disk::RealFs;
 use membership::Membership;
 use prost::Message as _;
@@ -95,18 +95,18 @@ fn enables_auth(entry: &Entry) -> bool {
             .is_ok_and(|request| request.auth_enable.is_some())
 }
 
-/// Returns the corruption that the member has recorded in marker files.
-pub(super) fn marked_corruption(dirs: &DataDir) -> Vec<Problem> {
-    let read = |marker| dirs.read_reason(&RealFs, marker);
-    let stopped = read(Marker::Diverged).map(|reason| {
+/// Returns the corruption that the member has recorded in marker files, for a database that has
+/// `applied` entries.
+pub(super) fn marked_corruption(state: &LocalState, applied: u64) -> Vec<Problem> {
+    let stopped = state.diverged.as_ref().map(|reason| {
         let text = format!("This member shut down because its data is corrupt, and refuses to restart: {reason}. Remove it and re-add it.");
         Problem::new(Effect::Fails, text)
     });
-    let quarantined = read(Marker::Quarantined).map(|reason| {
+    let quarantined = state.quarantined.as_ref().map(|reason| {
         let text = format!("This member is quarantined, so it votes but serves no data: {reason}. Remove it and re-add it.");
         Problem::new(Effect::Withholds, text)
     });
-    let corrupt = read(Marker::CorruptRecords).map(|_| {
+    let corrupt = state.is_corrupt(applied).then(|| {
         let text = "The database has corrupt records. Start the member so that a peer can repair them, or overwrite their keys \
                     and compact. etcd, and a restore from this database, would accept the corrupt bytes.";
         Problem::new(Effect::Withholds, text)
@@ -116,24 +116,28 @@ pub(super) fn marked_corruption(dirs: &DataDir) -> Vec<Problem> {
 
 impl Report {
     /// Adds what keeps the member out of elections.
-    pub(super) fn check_vote(&mut self, dirs: &DataDir, replayed: &Replayed) {
+    pub(super) fn check_vote(&mut self, state: &LocalState, replayed: &Replayed) {
         let own = replayed.members.local_id();
         if replayed.members.is_removed(own) {
             self.add(
                 Effect::Unknown,
                 "This member was removed from its cluster. Its data can no longer be used.",
             );
-        } else if dirs.marked_removed(&RealFs) == Some(own) {
+        } else if state.removed_id() == Some(own) {
             self.add(Effect::Excluded, "This member was removed from its cluster. A start with --auto-join sets its data aside.");
         }
-        match dirs.vote(&RealFs, replayed.is_sole_voter()) {
-            Ok(Vote::Allowed) => {}
-            Ok(Vote::AfterCatchUp) => self.add(
+        let log = LogSurvey::Open {
+            is_sole_voter: replayed.is_sole_voter(),
+            logged: replayed.pending.as_ref().unwrap_or(&replayed.members),
+            peers: &[],
+        };
+        // The cause of a refusal is a problem of its own.
+        if plan(state, log, Intent::default()).is_ok_and(|plan| plan.vote == Vote::AfterCatchUp) {
+            self.add(
                 Effect::CatchesUp,
                 "This member may have lost acknowledged entries, so it does not vote until it has caught up. Start it with the \
                  other members; if they cannot elect a leader, see etcdutl recover.",
-            ),
-            Err(error) => self.add(Effect::Fails, format!("A marker is unreadable: {error}.")),
+            );
         }
     }
 

@@ -220,7 +220,7 @@ impl Data {
             revision: findings.content.revision(),
             applied,
             committed: applied.max(log.commit.min(log.last_index())),
-            is_suspect: !marked_corruption(&findings.dirs).is_empty(),
+            is_suspect: !marked_corruption(&findings.dirs.local_state(&RealFs), applied).is_empty(),
             can_force: applied <= log.last_index()
                 && found.report.worst_effect() < Some(Effect::Unknown),
         }

@@ -300,7 +300,8 @@ impl Recovery {
 fn rearm_force(dirs: &DataDir) -> Option<Step> {
     let text = "Delete the record that makes --auto-join ignore a repeated --force-new-cluster.";
     let command = format!("rm -f {}", path_word(&dirs.marker(Marker::AutoJoin)));
-    dirs.is_force_spent(&disk::RealFs)
+    dirs.local_state(&disk::RealFs)
+        .is_force_spent()
         .then(|| step(text, [command]))
 }
 

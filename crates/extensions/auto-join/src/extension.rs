@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use data_dir::JoinRecord;
 use http::StatusCode;
 use member::extension::{Condition, Extension, MemberView, Peers, Reconfigure};
 use peer_transport::BoxFuture;
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 
 use crate::admission::{Admission, status_at};
+use crate::arrival::{Origin, Started};
 use crate::gather::gather;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, Status, View, encode, rejection};
-use crate::record::{Origin, Record};
 use crate::role::Role;
 
 /// Number of failed requests for promotion per warning.
@@ -20,27 +21,33 @@ const CHECKS_PER_ATTEMPT: u32 = 20;
 
 /// Reports the cluster to empty members, admits them, and gets this member promoted.
 pub struct AutoJoin {
-    record: Record,
+    record: JoinRecord,
+    origin: Origin,
     admission: Admission,
 }
 
 impl AutoJoin {
     /// Creates the extension, with the result of [`crate::Arrival::confirm`].
-    pub fn new(record: Record, view: MemberView, peers: Peers, reconfigure: Reconfigure) -> Self {
+    pub fn new(started: Started, view: MemberView, peers: Peers, reconfigure: Reconfigure) -> Self {
         let admission = Admission {
             view,
             peers,
             reconfigure,
             turn: tokio::sync::Mutex::default(),
         };
-        Self { record, admission }
+        let Started { record, origin } = started;
+        Self {
+            record,
+            origin,
+            admission,
+        }
     }
 
     /// Returns whether a member that learns of its removal now must start over and join, instead of
     /// idling. That holds if it has not been part of the cluster since its restart: the start would
     /// have done the same, had a peer responded in time.
     pub fn rejoins_after_removal(&self) -> bool {
-        self.record.origin == Origin::Restart && !self.admission.view.is_published()
+        self.origin == Origin::Restart && !self.admission.view.is_published()
     }
 
     /// Returns whether this member has joined a running cluster by itself, and is no voter yet.
@@ -74,7 +81,7 @@ impl AutoJoin {
         let view = &self.admission.view;
         // Until the forced removals are applied, the view would pass for that of a mere survivor.
         // `etcdutl recover` logs such removals too, and leaves no record of that.
-        let may_be_forced = self.record.origin == Origin::Forced || view.is_replaying_alone();
+        let may_be_forced = self.origin == Origin::Forced || view.is_replaying_alone();
         if may_be_forced && !view.is_published() {
             let cluster_id = Some(view.cluster_id);
             return Status::Starting { cluster_id };

@@ -14,15 +14,13 @@ mod forcing;
 mod gather;
 mod objection;
 mod protocol;
-mod record;
 mod role;
 mod startup;
 mod wait_log;
 
-pub use arrival::Arrival;
+pub use arrival::{Arrival, Started};
 pub use extension::AutoJoin;
 pub use objection::BackupStore;
 pub use protocol::Announcement;
-pub use record::{Record, mark_removed};
 pub use startup::{Environment, PeerQueries, arrive};
 pub use wait_log::log_idle;

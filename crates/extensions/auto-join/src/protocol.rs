@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use data_dir::{PeerView, member_list};
 use http::StatusCode;
 use membership::Member;
 use peer_transport::ClientError;
@@ -138,6 +139,21 @@ impl View {
         known.any(|it| it.name == listed.name && shares_url(it, &listed.peer_urls))
     }
 
+    /// Returns the part of the view that the plan of a start takes as evidence.
+    pub fn evidence(&self) -> PeerView {
+        let ids = |are_learners| {
+            let members = self.members.iter();
+            let chosen = members.filter(|it| it.is_learner == are_learners);
+            chosen.map(|it| it.id).collect()
+        };
+        PeerView {
+            id: self.id,
+            leader: self.leader,
+            voters: ids(false),
+            learners: ids(true),
+        }
+    }
+
     /// Returns whether it is worth sending a [`JoinRequest`] to this member.
     pub fn can_admit(&self) -> bool {
         let is_voter = self.member(self.id).is_some_and(|own| !own.is_learner);
@@ -218,22 +234,5 @@ impl Announcement {
             return routes::json(encode(&*self.0.lock()));
         }
         routes::respond(StatusCode::SERVICE_UNAVAILABLE, "no member is running\n")
-    }
-}
-
-/// Members in etcd's JSON form.
-pub(crate) mod member_list {
-    use membership::Member;
-    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de, ser};
-    use serde_json::Value;
-
-    pub fn serialize<S: Serializer>(members: &[Member], out: S) -> Result<S::Ok, S::Error> {
-        let list = serde_json::from_str::<Value>(&Member::list_to_json(members));
-        list.map_err(ser::Error::custom)?.serialize(out)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Member>, D::Error> {
-        let list = Value::deserialize(from)?.to_string();
-        Member::list_from_json(list.as_bytes()).map_err(de::Error::custom)
     }
 }

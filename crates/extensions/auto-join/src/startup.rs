@@ -8,6 +8,7 @@ use std::{io, slice};
 
 use bootstrap::{DataDir, Placement, StartError};
 use config::Config;
+use data_dir::{JoinRecord, JoinStage};
 use disk::Fs;
 use go_compat::Hex;
 use member::{PeerFuture, Runtime};
@@ -26,7 +27,6 @@ use crate::protocol::{
     Announcement, JOIN_ROUTE, JoinRequest, Objection, STATUS_ROUTE, Status, Vacancy, View, encode,
     parse_status, rejection, shares_url,
 };
-use crate::record::{Record, Stage, mark_removed};
 use crate::role::Role;
 use crate::wait_log::{WaitLog, log_idle};
 
@@ -105,7 +105,7 @@ pub async fn arrive(
         force: startup.force,
         name: startup.config.name,
         record: startup.record,
-        views: startup.views,
+        evidence: startup.views.iter().map(View::evidence).collect(),
     })
 }
 
@@ -115,7 +115,7 @@ struct Startup {
     env: Environment,
     rng: Rng,
     force: Force,
-    record: Option<Record>,
+    record: Option<JoinRecord>,
     /// Whether this process has asked to join. A removal is then meant for it, not for an earlier one.
     has_applied: bool,
     /// What running peers of the same cluster have reported to a restart.
@@ -130,7 +130,7 @@ fn failed(action: &str, error: &io::Error) -> StartError {
 impl Startup {
     /// Reads the marker, and fails if it is that of another member.
     fn read_record(&mut self) -> Result<(), StartError> {
-        let record = Record::read(self.env.fs.as_ref(), &self.dirs);
+        let record = JoinRecord::read(self.env.fs.as_ref(), &self.dirs);
         self.record = record.map_err(|error| failed("read the auto-join marker", &error))?;
         // A directory in which no member has run belongs to none, so a wrong `--name` can be corrected.
         if !self.dirs.has_log(self.env.fs.as_ref()) {
@@ -148,7 +148,7 @@ impl Startup {
         check_owner(&self.dirs, owner, &self.config.name)
     }
 
-    fn write_record(&mut self, mut record: Record) -> Result<(), StartError> {
+    fn write_record(&mut self, mut record: JoinRecord) -> Result<(), StartError> {
         record.is_force_spent = self.force == Force::Ignored;
         let written = record.write(self.env.fs.as_ref(), &self.dirs);
         self.record = Some(record);
@@ -171,7 +171,7 @@ impl Startup {
         let marked = self
             .record
             .as_ref()
-            .filter(|record| record.stage == Stage::Removed);
+            .filter(|record| record.stage == JoinStage::Removed);
         let removed = match (marked.map(|record| record.id), ids) {
             // The WAL is gone if an earlier start was interrupted here.
             (Some(marked), _) if ids.is_none_or(|(id, _)| id == marked) => marked,
@@ -184,9 +184,11 @@ impl Startup {
             _ => return Ok(!self.is_empty()),
         };
         self.check_stored_owner(removed)?;
-        let moved = mark_removed(fs.as_ref(), &self.dirs, &self.config.name, removed)
-            .and_then(|()| self.dirs.set_aside(fs.as_ref(), removed))
-            .map_err(|error| failed("set aside the data of a removed member", &error))?;
+        let moved = (self
+            .dirs
+            .mark_removed(fs.as_ref(), &self.config.name, removed))
+        .and_then(|()| self.dirs.set_aside(fs.as_ref(), removed))
+        .map_err(|error| failed("set aside the data of a removed member", &error))?;
         tracing::warn!(
             "removed-member-id" = %Hex(removed),
             path = %moved.display(),
@@ -212,7 +214,7 @@ impl Startup {
         // An interrupted start may have left a database file that cannot even be opened.
 
         !self.dirs.has_log(fs.as_ref())
-            && (self.record.as_ref().is_some_and(Record::is_unused)
+            && (self.record.as_ref().is_some_and(JoinRecord::is_unused)
                 || !self.dirs.has_applied_entries(fs))
     }
 
@@ -354,7 +356,7 @@ impl Startup {
 
     fn reserved_id(&self) -> Option<u64> {
         let record = self.record.as_ref()?;
-        (record.stage == Stage::Reserved).then_some(record.id)
+        (record.stage == JoinStage::Reserved).then_some(record.id)
     }
 
     /// Reserves a new ID, and waits for the next round.
@@ -363,7 +365,7 @@ impl Startup {
         let id = ids
             .find(|id| membership::is_valid_member_id(*id))
             .unwrap_or_default();
-        self.write_record(Record::new(&self.config.name, id, Stage::Reserved))?;
+        self.write_record(JoinRecord::new(&self.config.name, id, JoinStage::Reserved))?;
         self.env.runtime.sleep(self.pause()).await;
         Ok(())
     }
@@ -510,11 +512,11 @@ impl Startup {
             cluster_id: Some(cluster_id),
         });
         let stage = if self.reserved_id() == Some(id) {
-            Stage::Reserved
+            JoinStage::Reserved
         } else {
-            Stage::Inherited
+            JoinStage::Inherited
         };
-        let mut record = Record::new(&self.config.name, id, stage);
+        let mut record = JoinRecord::new(&self.config.name, id, stage);
         if let Placement::Initial(members) = &placement {
             record.initial.clone_from(members);
         }

@@ -22,7 +22,7 @@ pub struct Settings {
     /// Where backups go, if the member has a backup URL.
     pub backup: Option<BackupEnvironment>,
     /// What the start has recorded, if the member has `--auto-join`.
-    pub auto_join: Option<auto_join::Record>,
+    pub auto_join: Option<auto_join::Started>,
     /// The content of `--initial-auth-file`, if the member has that flag.
     pub seed: Option<Seed>,
     /// The content of `--prefix-limits-file`, if the member has that flag.

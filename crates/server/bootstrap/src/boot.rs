@@ -6,6 +6,7 @@ use std::sync::Arc;
 use backend::Backend;
 use config::{ClusterState, Config};
 use consensus::Start;
+use data_dir::{LogSurvey, PeerView};
 use disk::Fs;
 use membership::{Membership, Version};
 use peer_transport::Dialer;
@@ -136,24 +137,29 @@ pub(super) enum Origin {
 impl Bootstrap<'_> {
     /// Opens the data directory or creates it for a new cluster.
     pub fn run(&self) -> Result<Boot, StartError> {
-        self.run_with(None)
+        self.run_with(None, &[])
     }
 
-    /// Like [`Bootstrap::run`], but a `placement` overrides the flags of a member without a WAL.
-    pub fn run_with(&self, placement: Option<Placement>) -> Result<Boot, StartError> {
+    /// Like [`Bootstrap::run`], but a `placement` overrides the flags of a member without a WAL,
+    /// and the views of `peers` can reveal that the directory is an old copy.
+    pub fn run_with(
+        &self,
+        placement: Option<Placement>,
+        peers: &[PeerView],
+    ) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
         self.reclaim_if_full(&dirs);
         let timeout = self.config.backend.lock_timeout;
         let lock = DatabaseLock::acquire(self.fs.as_ref(), &dirs, timeout)?;
         dirs.prepare(self.fs.as_ref())?;
-        super::checks::not_diverged(self.fs.as_ref(), &dirs, self.config.integrity_report_only)?;
+        self.plan(&dirs, LogSurvey::Unread, None)?;
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
         let origin = self.origin(initialized, placement)?;
         let files = Files::inspect(self, dirs, initialized)?;
         drop(lock);
         let (backend, db) = files.open_database(&origin)?;
         tracing::info!("bootstrapping raft");
-        let mut identity = files.identity(&origin, &backend)?;
+        let mut identity = files.identity(&origin, &backend, peers)?;
         if initialized {
             self.remove_unrecorded_databases(&files.dirs, files.snapshot.index);
         }

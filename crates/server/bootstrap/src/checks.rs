@@ -11,27 +11,15 @@ use crate::StartError;
 /// that data directory.
 pub const DATA_DIVERGED: &str = "the data of this member are not those of its cluster";
 
-/// Rejects a directory whose member shut down because its data is corrupt. With `report_only`, only
-/// logs a warning.
-pub(super) fn not_diverged(
-    fs: &dyn Fs,
-    dirs: &DataDir,
-    report_only: bool,
-) -> Result<(), StartError> {
-    let Some(reason) = dirs.read_reason(fs, Marker::Diverged) else {
-        return Ok(());
-    };
-    if report_only {
-        tracing::warn!(reason, "starting on data that was found corrupt");
-        return Ok(());
-    }
-    Err(StartError::Fatal {
+/// Returns the error for a directory whose member shut down because its data is corrupt.
+pub(super) fn diverged_error(dirs: &DataDir, reason: &str) -> StartError {
+    StartError::Fatal {
         message: DATA_DIVERGED,
         error: format!(
             "{reason}; remove the member and add it again with an empty data directory. To start it anyway, delete {}",
             dirs.marker(Marker::Diverged).display()
         ),
-    })
+    }
 }
 
 /// Fails if the WAL starts at a snapshot and the database is missing, because only the database has
@@ -105,13 +93,13 @@ pub(super) fn database_without_log(config: &config::Config) -> StartError {
 }
 
 /// Returns the error for a WAL that ends before the database when no other member can send the
-/// missing entries. A leader with this WAL would reuse their indexes for new entries, which the
-/// database would skip as applied.
-pub(super) fn short_log_error(dirs: &DataDir, error: &wal::Error) -> StartError {
+/// missing entries.
+pub(super) fn short_log_error(dirs: &DataDir, cause: Option<&wal::Error>) -> StartError {
+    let cause = cause.map(|cause| format!("{cause}: ")).unwrap_or_default();
     let (log, database) = (dirs.wal.display(), dirs.db());
     let database = database.display();
     failed(format!(
-        "{error}: the write-ahead log in {log} is older than the database {database}, or corrupt; nothing was changed. \
+        "{cause}the write-ahead log in {log} is older than the database {database}, or corrupt; nothing was changed. \
          Restore the newest log. If there is none, remove this member from its cluster and re-add it with empty \
          directories, or, if it is the only member, create a new data directory with 'etcdutl snapshot restore \
          --skip-hash-check {database}'"
@@ -134,12 +122,11 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let dir = DataDir::new(&home.path().join("data"), None);
         dir.prepare(&RealFs).unwrap();
-        not_diverged(&RealFs, &dir, false).unwrap();
         dir.mark_diverged(&RealFs, "it is wrong").unwrap();
-        let error = not_diverged(&RealFs, &dir, false).unwrap_err().to_string();
+        let reason = dir.local_state(&RealFs).diverged.unwrap();
+        let error = diverged_error(&dir, &reason).to_string();
         assert!(error.contains("cluster: it is wrong; remove"), "{error}");
-        not_diverged(&RealFs, &dir, true).unwrap();
-        std::fs::remove_file(dir.member.join("differs")).unwrap();
-        not_diverged(&RealFs, &dir, false).unwrap();
+        std::fs::remove_file(error.rsplit_once("delete ").unwrap().1).unwrap();
+        assert_eq!(dir.local_state(&RealFs).diverged, None);
     }
 }

@@ -62,7 +62,7 @@ impl<'a> Files<'a> {
             memory: MemoryBudget::new(bootstrap.config.memory_budget_bytes),
             snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
             file: SnapshotFile::read(fs, &dirs, &snapshot),
-            had_incomplete_log: fs.exists(&dirs.marker(Marker::IncompleteLog)),
+            had_incomplete_log: dirs.local_state(fs).gap.is_some(),
             dirs,
             snapshot,
             initialized,
@@ -256,6 +256,11 @@ impl<'a> Files<'a> {
             .and_then(|()| fs.sync_dir(&self.dirs.snap))
             .map_err(|e| panic(e.to_string()))?;
         self.open_backend(false)
+    }
+
+    pub fn marker_failed(&self, marker: Marker, error: &std::io::Error) -> StartError {
+        let path = self.dirs.marker(marker);
+        StartError::Failed(format!("cannot update {}: {error}", path.display()))
     }
 }
 

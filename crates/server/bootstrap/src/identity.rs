@@ -8,6 +8,7 @@ use api::etcdserverpb::Metadata;
 use backend::Backend;
 use config::ClusterState;
 use consensus::Start;
+use data_dir::{LogSurvey, PeerView, Plan, members_after};
 use go_compat::Hex;
 use membership::{Membership, Settings, Version};
 use prost::Message;
@@ -42,17 +43,23 @@ pub(super) struct Identity {
 
 impl Files<'_> {
     /// Opens the WAL, or creates it for a new member.
-    pub fn identity(&self, origin: &Origin, backend: &Backend) -> Result<Identity, StartError> {
+    pub fn identity(
+        &self,
+        origin: &Origin,
+        backend: &Backend,
+        peers: &[PeerView],
+    ) -> Result<Identity, StartError> {
         match origin {
-            Origin::Restart => self.restart(backend),
+            Origin::Restart => self.restart(backend, peers),
             Origin::NewCluster {
                 members,
                 oldest_release,
             } => {
                 let ids: Vec<u64> = members.iter().map(|m| m.id).collect();
+                let (cluster_id, plan) = (membership::cluster_id(&ids), self.plan_new_log(false)?);
                 Ok(Identity {
                     oldest_release: *oldest_release,
-                    ..self.create_wal(membership::cluster_id(&ids), members, true, backend)?
+                    ..self.create_wal(cluster_id, members, true, backend, plan)?
                 })
             }
             Origin::Existing {
@@ -62,15 +69,18 @@ impl Files<'_> {
                 lost_volume,
             } => {
                 // The marker precedes the WAL, which makes the next start an ordinary restart.
-                if lost_volume.is_some() {
-                    self.mark_lost_volume()?;
-                }
-                let mut identity = self.create_wal(*cluster_id, members, false, backend)?;
+                let plan = self.plan_new_log(lost_volume.is_some())?;
+                let mut identity = self.create_wal(*cluster_id, members, false, backend, plan)?;
                 identity.oldest_release = *oldest_release;
                 identity.start.other_voter = lost_volume.and_then(|lost| lost.other_voter);
                 Ok(identity)
             }
         }
+    }
+
+    fn plan_new_log(&self, has_run: bool) -> Result<Plan, StartError> {
+        let log = LogSurvey::New { has_run };
+        self.bootstrap.plan(&self.dirs, log, None)
     }
 
     fn wal_options(&self, backend: &Backend) -> wal::Options {
@@ -105,6 +115,7 @@ impl Files<'_> {
         members: &[membership::Member],
         is_new_cluster: bool,
         backend: &Backend,
+        plan: Plan,
     ) -> Result<Identity, StartError> {
         let own = members
             .iter()
@@ -133,7 +144,7 @@ impl Files<'_> {
             "cluster-id" = %Hex(cluster_id),
             "starting local member"
         );
-        self.new_member(metadata, wal, start)
+        self.new_member(metadata, wal, start, plan)
     }
 
     /// Returns the identity of a new member, whose membership is empty until it applies its first
@@ -143,9 +154,10 @@ impl Files<'_> {
         metadata: Metadata,
         wal: wal::Wal,
         mut start: Start,
+        plan: Plan,
     ) -> Result<Identity, StartError> {
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
-        start.incomplete_log = self.must_catch_up(false)?;
+        start.incomplete_log = self.settle_vote(plan)?;
         Ok(Identity {
             member_id,
             cluster_id,
@@ -160,7 +172,7 @@ impl Files<'_> {
     }
 
     /// Restarts from the data directory: the IDs come from the WAL, the members from the database.
-    fn restart(&self, backend: &Backend) -> Result<Identity, StartError> {
+    fn restart(&self, backend: &Backend, peers: &[PeerView]) -> Result<Identity, StartError> {
         let (began, config) = (Instant::now(), self.bootstrap.config);
         let (mut wal, mut recovered) = self.open_log(backend)?;
         let metadata =
@@ -169,8 +181,9 @@ impl Files<'_> {
                 error: error.to_string(),
             })?;
         if let Some(initial_members) = self.interrupted_bootstrap(&metadata, &recovered, backend)? {
+            let plan = self.plan_new_log(false)?;
             let start = write_initial_members(&mut wal, &initial_members)?;
-            return self.new_member(metadata, wal, start);
+            return self.new_member(metadata, wal, start, plan);
         }
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
         let database = Membership::load(self.settings(member_id, cluster_id), backend)
@@ -197,7 +210,13 @@ impl Files<'_> {
         };
         let must_start = config.force_new_cluster || config.integrity_report_only;
         let membership = members::repair(backend, database, &sources, must_start)?;
-        if config.force_new_cluster {
+        let log = LogSurvey::Open {
+            is_sole_voter: members::is_sole_voter(&membership, &recovered, index),
+            logged: &members_after(&membership, &recovered.entries, index, u64::MAX),
+            peers,
+        };
+        let plan = self.bootstrap.plan(&self.dirs, log, None)?;
+        if plan.forces {
             let fs = self.bootstrap.fs.as_ref();
             (self.dirs).force_new_cluster(fs, &mut wal, &mut recovered, &membership, index)?;
         } else {
@@ -218,7 +237,7 @@ impl Files<'_> {
         membership.log_recovered();
         let is_sole_voter = members::is_sole_voter(&membership, &recovered, index);
         let mut start = Start::recovered(recovered, membership.conf_state(), index);
-        start.incomplete_log = self.must_catch_up(is_sole_voter)?;
+        start.incomplete_log = self.settle_vote(plan)?;
         self.skip_failed_entries(&mut start, index)?;
         Ok(Identity {
             member_id,
@@ -255,7 +274,7 @@ impl Files<'_> {
     /// would apply them successfully, and diverge. `index` is the database's consistent index.
     fn skip_failed_entries(&self, start: &mut Start, index: u64) -> Result<(), StartError> {
         let fs = self.bootstrap.fs.as_ref();
-        match self.dirs.read_index_marker(fs, Marker::FailedEntry) {
+        match self.dirs.local_state(fs).failed_entry {
             Some(failed) if failed > self.snapshot.index => start.skip_to(failed.min(index)),
             Some(_) => {
                 let removed = self.dirs.remove_marker(fs, Marker::FailedEntry);

@@ -17,13 +17,13 @@ mod join;
 mod lock;
 mod members;
 mod page_scan;
+mod planning;
 mod reclaim;
-mod short_log;
 mod wiped;
 
 pub use boot::{Boot, Bootstrap, Observers, Placement};
 pub use checks::DATA_DIVERGED;
-pub use data_dir::{DataDir, LOST_VOLUME, Marker, members_of, read_store};
+pub use data_dir::{DataDir, Gap, Marker, members_of, read_store};
 pub use error::StartError;
 pub use initial_members::configured_initial_members;
 pub use lock::DatabaseLock;

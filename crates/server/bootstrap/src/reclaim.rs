@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use crate::lock::HANDOVER_TIMEOUT;
-use crate::{Bootstrap, DataDir, Marker};
+use crate::{Bootstrap, DataDir};
 
 /// Free disk space below which a start may fail before it reaches the WAL.
 const MIN_FREE_BYTES: u64 = 16 << 20;
@@ -16,7 +16,7 @@ impl Bootstrap<'_> {
         let fs = self.fs.as_ref();
         if wal::purge::is_short(fs, &dirs.snap, MIN_FREE_BYTES)
             && wal::exists(fs, &dirs.wal)
-            && !fs.exists(&dirs.marker(Marker::Diverged))
+            && dirs.local_state(fs).diverged.is_none()
             && let Err(error) = self.reclaim(dirs)
         {
             tracing::warn!(%error, "failed to free disk space");

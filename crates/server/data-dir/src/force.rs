@@ -82,9 +82,8 @@ impl DataDir {
     /// Keeps a new cluster from continuing the backup history of the old one, whose lost writes its
     /// retention would delete. Its first start need not have a backup URL, and may be cut short.
     pub fn end_backup_history(&self, fs: &dyn Fs) -> Result<(), Error> {
-        let detached = self
-            .read_json_marker(fs, Marker::BackupHistory)
-            .and_then(detach);
+        let content = self.read_marker(fs, Marker::BackupHistory);
+        let detached = content.ok().flatten().as_deref().and_then(detach);
         let replace = |new: Vec<u8>| {
             self.write_marker(fs, Marker::BackupHistory, &new).is_ok()
                 || self.overwrite_backup_marker(fs, new).is_ok()
@@ -108,7 +107,8 @@ impl DataDir {
 
 /// Clears the inode number in a backup marker, so that the directory counts as a copy. The other
 /// fields belong to the backup extension.
-fn detach(mut marker: serde_json::Value) -> Option<Vec<u8>> {
+fn detach(content: &[u8]) -> Option<Vec<u8>> {
+    let mut marker: serde_json::Value = serde_json::from_slice(content).ok()?;
     *marker.get_mut("directory")? = 0.into();
     serde_json::to_vec(&marker).ok()
 }
@@ -200,10 +200,11 @@ mod tests {
         let old = serde_json::json!({"directory": 123_456, "is_encrypted": true});
         dirs.write_marker(fs, marker, old.to_string().as_bytes())
             .unwrap();
-        dirs.overwrite_backup_marker(fs, detach(old).unwrap())
+        dirs.overwrite_backup_marker(fs, detach(old.to_string().as_bytes()).unwrap())
             .unwrap();
         let new = serde_json::json!({"directory": 0, "is_encrypted": true});
-        assert_eq!(dirs.read_json_marker(fs, marker), Some(new));
+        let content = dirs.read_marker(fs, marker).unwrap().unwrap();
+        assert_eq!(serde_json::from_slice(&content).ok(), Some(new));
     }
 
     #[test]

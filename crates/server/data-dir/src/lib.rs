@@ -1,27 +1,31 @@
 //! The data directory: its layout, owner and markers, the staging of new content, forcing a new
-//! cluster, and whether its member may vote (docs/internals/data-directory.md).
+//! cluster, and the plan of its member's start (docs/internals/data-directory.md).
 //!
 //! Architecture invariant: the server and `etcdutl` take these rules from here, so nothing here
 //! depends on flags, the network or a running member.
 
 mod error;
 mod force;
+mod join_record;
 mod layout;
+mod local_state;
 mod markers;
 mod members;
 mod owner;
 mod paths;
+mod plan;
 mod prepare;
 mod set_aside;
 mod staging;
-mod voting;
 
 pub use error::Error;
+pub use join_record::{JoinRecord, JoinStage, member_list};
 pub use layout::DataDir;
+pub use local_state::{Gap, LocalState};
 pub use markers::Marker;
 pub use members::{SnapshotFile, members_after, members_of, read_store, snapshot_members};
 pub use owner::chown_like;
 pub use paths::unused_name;
+pub use plan::{Intent, LogSurvey, PeerView, Plan, Refusal, Vote, can_elect, plan};
 pub use prepare::PrepareError;
 pub use staging::{Kept, OtherFiles, Replacement, Stage};
-pub use voting::{LOST_VOLUME, ShortLog, Vote, can_elect};

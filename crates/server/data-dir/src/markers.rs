@@ -1,5 +1,7 @@
 //! Marker files: facts about a member's own data that must be stored outside the database. They
 //! live in `member/`, where etcd ignores them.
+//!
+//! This module has their names and life cycles. [`LocalState`](crate::LocalState) has their content.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,6 +10,9 @@ use disk::{Fs, OpenOptions};
 
 use crate::{DataDir, Error};
 
+/// The start of the name of [`Marker::ReceivedRecords`], which its index follows.
+const RECEIVED_RECORDS_PREFIX: &str = "corrupt-records-";
+
 /// A marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
@@ -15,18 +20,20 @@ pub enum Marker {
     Diverged,
     /// Records that failed their checksums and are not repaired, with what the index expected.
     CorruptRecords,
+    /// The corrupt records of the database that a leader has sent, which has applied this index.
+    /// They become [`Marker::CorruptRecords`] once that database is installed.
+    ReceivedRecords(u64),
     /// The majority has contradicted this member, which serves no data. Holds the reason.
     Quarantined,
     /// Index of the last entry that a single member failed because of a corrupt record. No other member may apply it.
     FailedEntry,
-    /// The log may lack acknowledged entries, so the member does not vote. Holds a note if
-    /// the whole volume was lost.
+    /// The log may lack acknowledged entries, so the member does not vote. Holds a [`Gap`](crate::Gap).
     IncompleteLog,
     /// Index of a received database that was ahead of its snapshot, and so legitimately ahead of the log.
     SnapshotAhead,
     /// The backup history that this directory's cluster writes to.
     BackupHistory,
-    /// The name and ID of a member that runs with `--auto-join`.
+    /// The [`JoinRecord`](crate::JoinRecord) of a member that runs with `--auto-join`.
     AutoJoin,
 }
 
@@ -35,8 +42,8 @@ impl Marker {
     /// replaced.
     pub const OF_DATABASE: [Self; 2] = [Self::CorruptRecords, Self::Quarantined];
 
-    /// The markers that describe the database or the WAL, and do not hold for restored ones.
-    pub(crate) const OF_DATA: [Self; 7] = [
+    /// The markers whose names have no index.
+    const FIXED: [Self; 8] = [
         Self::Diverged,
         Self::CorruptRecords,
         Self::Quarantined,
@@ -44,22 +51,29 @@ impl Marker {
         Self::IncompleteLog,
         Self::SnapshotAhead,
         Self::BackupHistory,
+        Self::AutoJoin,
     ];
 
-    /// The other markers, which a member that waits for a restore still needs.
-    pub(crate) const OF_MEMBER: [Self; 1] = [Self::AutoJoin];
-
-    fn name(self) -> &'static str {
-        match self {
+    fn name(self) -> String {
+        let name = match self {
             Self::Diverged => "differs",
             Self::CorruptRecords => "corrupt-records",
+            Self::ReceivedRecords(index) => return format!("{RECEIVED_RECORDS_PREFIX}{index}"),
             Self::Quarantined => "quarantined",
             Self::FailedEntry => "failed-entry",
             Self::IncompleteLog => "incomplete-log",
             Self::SnapshotAhead => "snapshot-ahead",
             Self::BackupHistory => "backup-history",
             Self::AutoJoin => "auto-join",
-        }
+        };
+        name.to_owned()
+    }
+
+    fn named(name: &str) -> Option<Self> {
+        let index = name.strip_prefix(RECEIVED_RECORDS_PREFIX);
+        let received = index.and_then(|index| index.parse().ok().map(Self::ReceivedRecords));
+        let mut candidates = Self::FIXED.into_iter().chain(received);
+        candidates.find(|marker| marker.name() == name)
     }
 }
 
@@ -67,6 +81,16 @@ impl DataDir {
     /// Returns the path of a marker file.
     pub fn marker(&self, marker: Marker) -> PathBuf {
         self.member.join(marker.name())
+    }
+
+    /// Returns the markers that exist.
+    pub fn markers(&self, fs: &dyn Fs) -> io::Result<Vec<Marker>> {
+        if !fs.exists(&self.member) {
+            return Ok(Vec::new());
+        }
+        let entries = fs.read_dir(&self.member)?;
+        let markers = entries.iter().filter_map(|it| Marker::named(&it.name));
+        Ok(markers.collect())
     }
 
     /// Reads a marker. Returns `None` if it does not exist.
@@ -79,13 +103,6 @@ impl DataDir {
         let mut content = vec![0; file.len()? as usize];
         file.read_exact_at(&mut content, 0)?;
         Ok(Some(content))
-    }
-
-    /// Reads the log index in a marker. Returns `None` if the marker does not exist or cannot be
-    /// read.
-    pub fn read_index_marker(&self, fs: &dyn Fs, marker: Marker) -> Option<u64> {
-        let content = self.read_marker(fs, marker).ok()??;
-        str::from_utf8(&content).ok()?.trim().parse().ok()
     }
 
     /// Creates or replaces a marker, atomically and durably. Calls for the same marker must not overlap.
@@ -116,15 +133,6 @@ impl DataDir {
             .map_err(Error::file("remove", &self.marker(marker)))
     }
 
-    /// Returns the text of a marker that exists. It is empty if the marker cannot be read.
-    pub fn read_reason(&self, fs: &dyn Fs, marker: Marker) -> Option<String> {
-        let content = self
-            .read_marker(fs, marker)
-            .transpose()?
-            .unwrap_or_default();
-        Some(String::from_utf8_lossy(&content).trim_end().to_owned())
-    }
-
     /// Writes [`Marker::Diverged`] in place, so that it counts even if the disk has no room for
     /// `reason`.
     pub fn mark_diverged(&self, fs: &dyn Fs, reason: &str) -> io::Result<()> {
@@ -132,30 +140,6 @@ impl DataDir {
         file.write_all_at(reason.as_bytes(), 0)?;
         file.sync_all()?;
         fs.sync_dir(&self.member)
-    }
-
-    /// Returns the member's ID if [`Marker::AutoJoin`] says that its cluster has removed it.
-    pub fn marked_removed(&self, fs: &dyn Fs) -> Option<u64> {
-        let record = self.read_json_marker(fs, Marker::AutoJoin)?;
-        record["id"]
-            .as_u64()
-            .filter(|_| record["stage"] == "removed")
-    }
-
-    /// Returns whether [`Marker::AutoJoin`] makes a member with `--auto-join` ignore
-    /// `--force-new-cluster`.
-    pub fn is_force_spent(&self, fs: &dyn Fs) -> bool {
-        let record = self.read_json_marker(fs, Marker::AutoJoin);
-        record.is_some_and(|record| record["is_force_spent"] == true)
-    }
-
-    /// Reads the marker of an extension. Returns `None` if it is missing or malformed.
-    pub(crate) fn read_json_marker(
-        &self,
-        fs: &dyn Fs,
-        marker: Marker,
-    ) -> Option<serde_json::Value> {
-        serde_json::from_slice(&self.read_marker(fs, marker).ok()??).ok()
     }
 
     /// Copies one marker to `to`, if it exists.
@@ -170,7 +154,46 @@ impl DataDir {
 
     /// Copies all markers to `to`, where the same member continues with the same data.
     pub fn copy_markers(&self, fs: &dyn Fs, to: &Self) -> Result<(), Error> {
-        let mut all = Marker::OF_DATA.into_iter().chain(Marker::OF_MEMBER);
-        all.try_for_each(|marker| self.copy_marker(fs, marker, to))
+        let all = self.markers(fs).map_err(Error::file("open", &self.member));
+        all?.into_iter()
+            .try_for_each(|marker| self.copy_marker(fs, marker, to))
+    }
+
+    /// Returns the markers that do not hold for restored data. A member that waits for the restore
+    /// still needs its record, unless that names a removed ID, which the restored member may get.
+    pub(crate) fn markers_of_old_data(&self, fs: &dyn Fs) -> Result<Vec<Marker>, Error> {
+        let markers = self.markers(fs).map_err(Error::file("open", &self.member));
+        let is_removed = self.local_state(fs).removed_id().is_some();
+        let is_stale = |marker: &Marker| *marker != Marker::AutoJoin || is_removed;
+        Ok(markers?.into_iter().filter(is_stale).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use disk::RealFs;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_has_every_kind_of_marker() {
+        let home = tempfile::tempdir().unwrap();
+        let [from, to] = ["a", "b"].map(|name| DataDir::new(&home.path().join(name), None));
+        from.prepare(&RealFs).unwrap();
+        to.prepare(&RealFs).unwrap();
+        let all = || {
+            Marker::FIXED
+                .into_iter()
+                .chain([Marker::ReceivedRecords(7)])
+        };
+        for marker in all() {
+            from.write_marker(&RealFs, marker, marker.name().as_bytes())
+                .unwrap();
+        }
+        from.copy_markers(&RealFs, &to).unwrap();
+        for marker in all() {
+            let copy = to.read_marker(&RealFs, marker).unwrap();
+            assert_eq!(copy, Some(marker.name().into_bytes()));
+        }
     }
 }

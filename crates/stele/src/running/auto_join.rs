@@ -100,7 +100,7 @@ impl Removal {
     pub fn record(config: &Config, id: u64) -> Self {
         let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
         let fs = dirs.file_system();
-        if let Err(error) = auto_join::mark_removed(fs.as_ref(), &dirs, &config.name, id) {
+        if let Err(error) = dirs.mark_removed(fs.as_ref(), &config.name, id) {
             // The next start also asks its peers.
             tracing::error!(%error, "failed to record the removal of this member");
         }

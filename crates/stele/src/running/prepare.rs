@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use auto_join::{Arrival, Record};
+use auto_join::{Arrival, Started};
 use bootstrap::{Boot, Bootstrap, DataDir, DatabaseLock, Observers, StartError};
 use config::Config;
 use disk::Fs;
@@ -30,7 +30,7 @@ pub(super) struct Prepared {
     pub metrics: Arc<Metrics>,
     pub ready_file: Option<ReadyFile>,
     /// With `--auto-join`: the member's record, and the server of its ports until it runs.
-    pub auto_join: Option<(Record, StandIn)>,
+    pub auto_join: Option<(Started, StandIn)>,
     pub seed: Option<Seed>,
 }
 
@@ -82,10 +82,8 @@ impl Prepared {
             arrival: arrival.as_ref(),
             abort,
         };
-        let mut boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
-        let record = arrival
-            .map(|arrival| arrival.confirm(&mut boot))
-            .transpose()?;
+        let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
+        let record = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
         port_zero::keep_shared_peer_urls(&mut config, &configured, &boot);
         // Only now is it certain that the file is not that of a running member.
         let ready_file = ReadyFile::prepare(&configured.ready_file)?;
@@ -181,6 +179,9 @@ impl MemberBootstrap<'_> {
             },
             initial_members: &find_members,
         };
-        start.run_with(self.arrival.and_then(|arrival| arrival.placement.clone()))
+        match self.arrival {
+            Some(arrival) => start.run_with(arrival.placement.clone(), &arrival.evidence),
+            None => start.run(),
+        }
     }
 }

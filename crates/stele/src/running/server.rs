@@ -300,7 +300,7 @@ impl Extensions {
 fn start_member(
     inputs: &Inputs<'_>,
     boot: Boot,
-    auto_join: Option<auto_join::Record>,
+    auto_join: Option<auto_join::Started>,
     seed: Option<initial_auth::Seed>,
 ) -> Result<(ThreadedMember, Extensions), StartError> {
     let config = inputs.config;

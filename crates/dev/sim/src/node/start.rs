@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::etcdserverpb::Metadata;
 use api::raftpb::{Entry, HardState, Snapshot};
 use auto_defrag::DefragPolicy;
-use auto_join::{Arrival, Record};
+use auto_join::{Arrival, Started};
 use bootstrap::StartError;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use config::{ClusterState, Config, Outcome};
@@ -200,10 +200,8 @@ pub(super) fn start(
     if let Some(arrival) = &arrival {
         arrival.adjust(&mut config);
     }
-    let mut boot = boot(fs, &config, &(Arc::new(peers) as _), arrival.as_ref())?;
-    let auto_join = arrival
-        .map(|arrival| arrival.confirm(&mut boot))
-        .transpose()?;
+    let boot = boot(fs, &config, &(Arc::new(peers) as _), arrival.as_ref())?;
+    let auto_join = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
     let settings = settings(&config, boot.member_id, start.flags);
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
@@ -283,7 +281,10 @@ fn boot(
             recorded.map_or_else(|| configured_initial_members(config), Ok)
         },
     };
-    bootstrap.run_with(arrival.and_then(|arrival| arrival.placement.clone()))
+    match arrival {
+        Some(arrival) => bootstrap.run_with(arrival.placement.clone(), &arrival.evidence),
+        None => bootstrap.run(),
+    }
 }
 
 /// Returns production's settings, with limits and intervals small enough that a run of a few
@@ -327,7 +328,7 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
 fn extension_settings(
     config: &Config,
     start: &StartParams<'_>,
-    auto_join: Option<Record>,
+    auto_join: Option<Started>,
 ) -> standard_extensions::Settings {
     let (ms, random) = (Duration::from_millis, start.flags.random);
     standard_extensions::Settings {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use api::RawKv;
 use backend::{Bucket, Op, SnapshotImage};
-use bootstrap::Marker;
 use bytes::Bytes;
 use disk::{Fs as _, OpenOptions};
 use mvcc::Revision;
@@ -121,9 +120,7 @@ impl Host {
     /// whether it did.
     pub fn restore_log(&self, copy: &LogCopy) -> io::Result<bool> {
         let (fs, dir, index) = (&self.disk, &self.dirs.wal, self.stored_index());
-        if copy.last >= index
-            || self.dirs.read_index_marker(fs, Marker::SnapshotAhead) == Some(index)
-        {
+        if copy.last >= index || self.dirs.local_state(fs).snapshot_ahead == Some(index) {
             return Ok(false);
         }
         for entry in fs.read_dir(dir)? {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auto_join::{Announcement, Arrival, Environment, PeerQueries};
-use bootstrap::{Marker, StartError};
+use bootstrap::StartError;
 use member::{Network, PeerFuture, Runtime};
 use peer_transport::routes::{self, RouteRequest, RouteResponse};
 use peer_transport::{ClientError, RemoteCluster};
@@ -151,12 +151,8 @@ impl Host {
     /// Records the removal of the running member, as the server does before it stops that.
     pub fn mark_removed(&self) {
         // If this fails, the next start asks its peers.
-        let _ = auto_join::mark_removed(
-            &self.disk,
-            &self.dirs,
-            &format!("m{}", self.number),
-            self.id,
-        );
+        let name = format!("m{}", self.number);
+        let _ = self.dirs.mark_removed(&self.disk, &name, self.id);
     }
 
     /// Lets the process of a removed member idle.
@@ -170,10 +166,7 @@ impl Host {
 
     /// Returns the member IDs that the disk holds: that of its WAL, and a reserved one.
     pub fn held_ids(&self) -> Vec<u64> {
-        let marker = self.dirs.read_marker(&disk::RealFs, Marker::AutoJoin);
-        let record = marker.ok().flatten();
-        let record = record.and_then(|it| serde_json::from_slice::<serde_json::Value>(&it).ok());
-        let reserved = record.and_then(|record| record["id"].as_u64());
+        let reserved = self.dirs.local_state(&disk::RealFs).join.map(|it| it.id);
         reserved
             .into_iter()
             .chain(self.stored_ids().map(|(id, _)| id))

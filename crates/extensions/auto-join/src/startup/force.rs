@@ -1,6 +1,6 @@
 //! The part of a start that asks the peers whether to obey `--force-new-cluster`.
 
-use bootstrap::Marker;
+use data_dir::{JoinRecord, JoinStage};
 use futures_util::future::join_all;
 use membership::{InitialCluster, Member, Membership};
 
@@ -8,7 +8,6 @@ use super::Startup;
 use crate::decision::Obstacle;
 use crate::forcing::{Force, Roster, Verdict, judge};
 use crate::protocol::{Status, Survivor, shares_url};
-use crate::record::{Record, Stage};
 
 /// For how many election timeouts a member keeps asking peers that may be restarting along with it.
 const GRACE_ELECTIONS: u32 = 3;
@@ -18,7 +17,9 @@ impl Startup {
     pub(super) async fn obeys_force(&mut self, id: u64, cluster_id: u64) -> bool {
         let record = self.record.clone().filter(|record| record.id == id);
         let is_spent = record.as_ref().is_some_and(|it| it.is_force_spent);
-        let is_removed = record.as_ref().is_some_and(|it| it.stage == Stage::Removed);
+        let is_removed = record
+            .as_ref()
+            .is_some_and(|it| it.stage == JoinStage::Removed);
         let stored = self.dirs.stored_members(&self.env.fs, id);
         let members = stored.iter().flat_map(Membership::members);
         let peers: Vec<Member> = members.filter(|it| it.id != id).cloned().collect();
@@ -26,7 +27,7 @@ impl Startup {
             cluster_id,
             id,
             applied: self.dirs.stored_index(&self.env.fs).unwrap_or(0),
-            is_catching_up: self.env.fs.exists(&self.dirs.marker(Marker::IncompleteLog)),
+            is_catching_up: self.dirs.local_state(self.env.fs.as_ref()).gap.is_some(),
         };
         // A copy that ignored the flag would act as the original in the original's cluster.
         if let Some(original) = stored.as_ref().and_then(Membership::local)
@@ -51,7 +52,8 @@ impl Startup {
         self.ignore_force(reason);
         // Loading the data takes time, and after a crash the peers may be unreachable.
         // `Arrival::confirm` repeats a failed write, and reports it.
-        let record = record.unwrap_or_else(|| Record::new(&self.config.name, id, Stage::Started));
+        let record =
+            record.unwrap_or_else(|| JoinRecord::new(&self.config.name, id, JoinStage::Started));
         let _ = self.write_record(record);
         false
     }

@@ -8,7 +8,7 @@ use disk::Fs;
 use super::Kept;
 use crate::layout::LOST_AND_FOUND;
 use crate::paths::{resolve, with_suffix};
-use crate::{DataDir, Error, Marker};
+use crate::{DataDir, Error};
 
 /// The suffix of staging directories. Only a restore creates or removes them.
 const SUFFIX: &str = ".restoring";
@@ -99,7 +99,7 @@ impl Destination {
     /// interrupted restore, which the caller will remove.
     pub fn check_free(&self, fs: &dyn Fs, leftovers: &[PathBuf]) -> Result<(), Error> {
         let dirs = &self.dirs;
-        let markers = Marker::OF_DATA.into_iter().chain(Marker::OF_MEMBER);
+        let markers = dirs.markers(fs).into_iter().flatten();
         let mut ignored = vec![dirs.fixtures(), dirs.replacement_dir()];
         ignored.extend(markers.map(|marker| dirs.marker(marker)));
         ignored.extend(self.possible_stagings().chain(leftovers.iter().cloned()));

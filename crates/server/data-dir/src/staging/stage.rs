@@ -100,10 +100,7 @@ impl<'f> Stage<'f> {
             fs.remove_file(file).map_err(Error::file("remove", file))?;
             sync(fs, &disk::parent(file))?;
         }
-        let mut stale = Marker::OF_DATA.to_vec();
-        stale.retain(|marker| fs.exists(&dirs.marker(*marker)));
-        // The restored member may get the removed one's ID.
-        stale.extend(dirs.marked_removed(fs).map(|_| Marker::AutoJoin));
+        let stale = dirs.markers_of_old_data(fs)?;
         let stage = Self {
             fs,
             layout: DataDir {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bootstrap::Marker;
+use bootstrap::{Gap, Marker};
 
 use crate::Member;
 
@@ -31,7 +31,7 @@ pub(crate) async fn record(member: &Arc<Member>) {
         .corruption
         .update_findings(|findings| findings.catching_up = true);
     let files = member.files.clone();
-    let save = move || files.save_marker(Marker::IncompleteLog, Some(bootstrap::LOST_VOLUME));
+    let save = move || files.save_marker(Marker::IncompleteLog, Some(Gap::LostVolume.content()));
     let _ = member.runtime.blocking("marker", save).await;
     tracing::warn!(
         "the leader counts on entries that are missing here, so the data directory is an old copy; catching up \

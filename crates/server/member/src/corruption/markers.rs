@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::SnapshotImage;
-use bootstrap::{DataDir, Marker};
+use bootstrap::{DataDir, Gap, Marker};
 use bytes::Bytes;
 use disk::Fs;
 use mvcc::{CorruptList, CorruptRecord, Expected};
@@ -95,8 +95,7 @@ impl Markers {
             }
         }
         let reason = |content: Vec<u8>| String::from_utf8_lossy(&content).trim().to_owned();
-        let has_short_log =
-            read(Marker::IncompleteLog).is_some_and(|content| content != bootstrap::LOST_VOLUME);
+        let has_short_log = dirs.local_state(fs).gap == Some(Gap::ShortLog);
         Ok(Self {
             corrupt,
             diverged: read(Marker::Quarantined).map(reason),

@@ -5,15 +5,12 @@
 //! installed, so the database is never without its list, wherever the member crashes.
 
 use std::io;
-use std::path::PathBuf;
 
 use bootstrap::{DataDir, Marker};
-use disk::{Fs, OpenOptions};
+use disk::Fs;
 use mvcc::CorruptList;
 
 use super::markers::{decode, encode};
-
-const PREFIX: &str = "corrupt-records-";
 
 /// The received lists of a data directory.
 #[derive(Clone, Copy)]
@@ -23,19 +20,12 @@ pub(crate) struct ReceivedLists<'a> {
 }
 
 impl ReceivedLists<'_> {
-    fn path(&self, index: u64) -> PathBuf {
-        self.dirs.member.join(format!("{PREFIX}{index}"))
-    }
-
     /// Returns the list for the database at `index`, which is empty if none has arrived.
     pub fn read(&self, index: u64) -> io::Result<CorruptList> {
-        let path = self.path(index);
-        if !self.fs.exists(&path) {
+        let marker = Marker::ReceivedRecords(index);
+        let Some(content) = self.dirs.read_marker(self.fs, marker)? else {
             return Ok(CorruptList::default());
-        }
-        let file = self.fs.open(&path, OpenOptions::read())?;
-        let mut content = vec![0; file.len()? as usize];
-        file.read_exact_at(&mut content, 0)?;
+        };
         decode(&content, index).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
@@ -43,13 +33,8 @@ impl ReceivedLists<'_> {
     pub fn store(&self, index: u64, mut list: CorruptList) -> io::Result<()> {
         // Another leader's database at the same index may be about to be installed.
         merge(&mut list, self.read(index).unwrap_or_default());
-        let temporary = self.dirs.member.join(format!("{PREFIX}tmp"));
-        let file = self.fs.open(&temporary, OpenOptions::create())?;
-        file.set_len(0)?;
-        file.write_all_at(&encode(&list, index), 0)?;
-        file.sync_all()?;
-        self.fs.rename(&temporary, &self.path(index))?;
-        self.fs.sync_dir(&self.dirs.member)
+        let (marker, content) = (Marker::ReceivedRecords(index), encode(&list, index));
+        self.dirs.write_marker(self.fs, marker, &content)
     }
 
     /// Makes `list` the marker of the installed database at `index`, unless it is empty, and removes
@@ -60,11 +45,9 @@ impl ReceivedLists<'_> {
             self.dirs
                 .write_marker(self.fs, Marker::CorruptRecords, &content)?;
         }
-        for entry in self.fs.read_dir(&self.dirs.member)? {
-            let stored = entry.name.strip_prefix(PREFIX);
-            let stored = stored.and_then(|stored| stored.parse::<u64>().ok());
-            if let Some(obsolete) = stored.filter(|stored| *stored <= index) {
-                self.fs.remove_file(&self.path(obsolete))?;
+        for marker in self.dirs.markers(self.fs)? {
+            if matches!(marker, Marker::ReceivedRecords(stored) if stored <= index) {
+                self.dirs.remove_marker(self.fs, marker)?;
             }
         }
         Ok(())
@@ -117,7 +100,7 @@ mod tests {
                 Some(list(&["a", "b"]))
             );
         }
-        assert!(!lists.path(7).exists());
+        assert_eq!(dirs.local_state(fs).received_corrupt, [20]);
         assert_eq!(lists.read(20).unwrap(), list(&["c"]));
     }
 

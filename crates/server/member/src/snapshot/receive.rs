@@ -236,14 +236,8 @@ mod tests {
         }
         assert!(!is_stored(8, &valid));
         assert!(is_stored(7, &valid));
-        assert_eq!(
-            dirs.read_index_marker(fs.as_ref(), Marker::SnapshotAhead),
-            None
-        );
+        assert_eq!(dirs.local_state(fs.as_ref()).snapshot_ahead, None);
         assert!(is_stored(5, &valid));
-        assert_eq!(
-            dirs.read_index_marker(fs.as_ref(), Marker::SnapshotAhead),
-            Some(7)
-        );
+        assert_eq!(dirs.local_state(fs.as_ref()).snapshot_ahead, Some(7));
     }
 }

@@ -6,12 +6,12 @@ use api::etcdserverpb as pb;
 use pb::compare::{CompareTarget, TargetUnion};
 use testkit::grpc::{Clients, WatchStream};
 use testkit::interop::{self, Version};
-use testkit::{Cluster, Server, inject::damage, need, own, wait};
+use testkit::{Cluster, Etcdctl, Server, inject::damage, need, own, wait};
 use tonic::{Code, Status};
 
 use super::{
     CORRUPTED, HEALTHY, assert_quarantined, clients, error_with, errors_until, eventually, metric,
-    passes, put, value,
+    passes, put, status, value,
 };
 
 /// Stores `k` and enough other data that the keys get their own pages. Every commit rewrites a
@@ -405,4 +405,29 @@ async fn corrupt_records_are_not_sent_to_a_member_that_the_quorum_does_not_need(
             .iter()
             .any(|server| server.log().contains(LAST_RESORT))
     );
+}
+
+/// A member that is killed while it installs a leader's database has the list of that database's
+/// corrupt records only under the name with its index.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovery_heeds_the_list_of_a_database_that_was_just_received() {
+    let mut server = Server::fresh(own::etcd());
+    store(&server).await;
+    corrupt(&mut server).await;
+    assert_read_fails(&server).await;
+    let list = server.data_dir().join("member/corrupt-records");
+    wait::until(wait::TIMEOUT, || list.exists().then_some(())).unwrap();
+    let applied = status(&server).await.raft_applied_index;
+    server.stop();
+    let received = list.with_file_name(format!("corrupt-records-{applied}"));
+    std::fs::rename(list, received).unwrap();
+
+    let etcdutl = Etcdctl::offline(own::etcdutl());
+    let dir = server.data_dir().display().to_string();
+    let report = etcdutl.run(["check", &dir]).out();
+    assert!(report.contains("has corrupt records"), "{report}");
+    let refusal = etcdutl.run(["recover", &dir, "--apply"]).err();
+    assert!(refusal.contains("has corrupt records"), "{refusal}");
+    server.restart().unwrap();
+    assert_read_fails(&server).await;
 }
