@@ -36,7 +36,7 @@ mod watched;
 pub use client::{ClientOptions, ClientTls, HandshakeError};
 pub use error::Error;
 pub use files::TlsFiles;
-pub use formats::certificate::common_name;
+pub use formats::loadable::common_name;
 pub use observer::{Material, NoObserver, Observer};
 pub use protocol::Protocol;
 #[cfg(feature = "server")]

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use crate::Error;
 use crate::formats::algorithm::Algorithm;
 use crate::formats::alt_names::AltName;
 use crate::formats::der::{INTEGER, Integer, Reader, SEQUENCE, constructed, primitive};
@@ -12,13 +11,6 @@ use crate::formats::public_key::PublicKey;
 use crate::formats::time;
 use crate::verify::hosts::SubjectAltNames;
 use crate::verify::verify_error::VerifyError;
-
-/// Returns the common name of the certificate in `file`, or an empty string if it has none.
-pub fn common_name(file: &str) -> Result<String, Error> {
-    let chain = crate::formats::pem::chain(&crate::files::read(file)?)?;
-    let certificate = Certificate::parse(&chain[0]).map_err(Error::Malformed)?;
-    Ok(certificate.common_name().to_owned())
-}
 
 /// The role in which a certificate is presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

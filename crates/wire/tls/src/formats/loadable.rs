@@ -11,12 +11,20 @@ use crate::Error;
 use crate::formats::certificate::Certificate;
 use crate::formats::public_key::PublicKey;
 
+/// Returns the common name of the program's own certificate in `file`, or an empty string if it has
+/// none. For an invalid certificate, that is the name that a member of an earlier release may see.
+pub fn common_name(file: &str) -> Result<String, Error> {
+    let chain = crate::formats::pem::chain(&crate::files::read(file)?)?;
+    Ok(Loadable::parse(&chain[0])?.common_name)
+}
+
 /// What is needed to load a certificate from a file.
 pub(crate) struct Loadable<'a> {
     /// The encoded `SubjectPublicKeyInfo`.
     pub(crate) key_info: &'a [u8],
     /// The encoded subject.
     pub(crate) subject: Vec<u8>,
+    common_name: String,
     pub(crate) not_after: i64,
     /// Why Go rejects the certificate, if it does.
     pub(crate) fault: Option<String>,
@@ -30,6 +38,7 @@ impl<'a> Loadable<'a> {
                 return Ok(Self {
                     key_info: certificate.key_info,
                     subject: certificate.subject.raw.to_vec(),
+                    common_name: certificate.common_name().to_owned(),
                     not_after: certificate.not_after,
                     fault: None,
                 });
@@ -39,7 +48,10 @@ impl<'a> Loadable<'a> {
         let Ok(([], lenient)) = X509Certificate::from_der(der) else {
             return Err(Error::Malformed(fault));
         };
+        let name = lenient.subject().iter_common_name().last();
+        let name = name.map(|name| String::from_utf8_lossy(name.attr_value().data).into_owned());
         Ok(Self {
+            common_name: name.unwrap_or_default(),
             key_info: lenient.tbs_certificate.subject_pki.raw,
             subject: lenient.subject().as_raw().to_vec(),
             not_after: lenient.validity().not_after.timestamp(),

@@ -317,6 +317,6 @@ async fn a_certificate_that_go_rejects_is_loaded_but_accepted_by_neither_side() 
             "tls: failed to parse certificate from server: {fault}"
         ))
     );
-    let name = tls::common_name(&invalid.cert);
-    assert_eq!(name.unwrap_err().to_string(), fault);
+    // The proxy checks this at its start, which an upgrade must not fail.
+    assert_eq!(tls::common_name(&invalid.cert).unwrap(), "root");
 }
