@@ -151,7 +151,7 @@ impl<'a> Operations<'a> {
             let result = response.and_then(|txn| txn.responses.get(index)?.response.as_ref());
             match &op.request {
                 Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => {
-                    self.has_write = true
+                    self.has_write = true;
                 }
                 Some(Request::RequestTxn(m)) => self.nested_compares.extend(&m.compare),
                 Some(Request::RequestRange(_)) | None => {}

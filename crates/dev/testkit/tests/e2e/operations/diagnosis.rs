@@ -276,8 +276,9 @@ fn ordinary_mistakes_get_a_hint_on_a_terminal_only() {
     std::thread::scope(|scope| {
         for part in cases.chunks(4) {
             scope.spawn(move || {
-                part.iter()
-                    .for_each(|(binary, line, hint)| assert_hint(binary, line, hint))
+                for (binary, line, hint) in part {
+                    assert_hint(binary, line, hint);
+                }
             });
         }
     });

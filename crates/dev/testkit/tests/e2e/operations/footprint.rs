@@ -223,7 +223,7 @@ async fn list_on_a_small_host_does_not_queue_behind_scans_for_each_piece() {
     let library = need!(library(&dir, UNKNOWN_MEMORY));
     // The size of RangeStream's chunks follows this limit.
     let builder = Server::builder(own::etcd()).arg("--max-request-bytes=600000");
-    let server = builder.env("LD_PRELOAD", &*library).start().unwrap();
+    let server = builder.env("LD_PRELOAD", &library).start().unwrap();
     let mut clients = Clients::new(&server.url());
     let put = |number| pb::RequestOp {
         request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
