@@ -22,6 +22,10 @@ const REISSUE: &str = "Reissue the certificates and restart etcd with them first
 const RUN_AGAIN: &str = "Run the check again in a few seconds.";
 const REGAIN_QUORUM: &str = "Without a quorum, no member can be removed. Start or reconnect the missing \
                              members, or see docs/recovering/quorum.md if they are lost.";
+const REACH_LEARNER: &str = "A learner reports its hash only on its peer URL. Once it has caught up, \
+                             run the check on a host that reaches that URL. With peer TLS, pass \
+                             --peer-cacert, and a --cert that the peers accept too.";
+const START_LEARNER: &str = "Start the learner and run the check again, or remove the learner.";
 const FREE_SPACE: &str = "Compact and defragment, or raise --quota-backend-bytes.";
 
 /// The outcome of a check, in order of severity.
@@ -197,6 +201,13 @@ fn versions(cluster: &Cluster) -> Finding {
     let message = format!("cluster version {version}; servers {}", servers.join(", "));
     // The flag for the old version would be wrong by the time that the operator uses it.
     if cluster.servers().all(|(_, s)| s.release > version) {
+        if let Ok(Some(_)) = cluster.downgrade {
+            let message = format!("{message}; the downgrade is not complete");
+            return Status::Unknown.because(message).advise(format!(
+                "Restart one member at a time with etcd {version}, or with Stele and \
+                 --act-as-release={version}. Then run the check again."
+            ));
+        }
         let message = format!("{message}; the cluster version is not settled");
         return Status::Unknown.because(message).advise(RUN_AGAIN);
     }
@@ -280,31 +291,52 @@ fn hashes(cluster: &Cluster) -> Finding {
         let message = &finding.message;
         finding = match history {
             Ok(History::Diverged(evidence)) => {
-                let message = format!("learner {name} differs from the voting members in its {evidence}");
+                let message =
+                    format!("learner {name} differs from the voting members in its {evidence}");
                 return Status::Failed.because(message).advise(
                     "Remove the learner, and do not promote it. Keep its data directory to find the \
                      cause.",
                 );
             }
-            Ok(History::Equal { revision, hashed: 2, .. }) => match finding.status {
-                Status::Passed => Status::Passed.because(format!("{message}, including learner {name}")),
-                Status::Skipped if cluster.voters() == 1 => Status::Passed
-                    .because(format!("equal at revision {revision}, including learner {name}")),
-                _ => Finding { message: format!("{message}; learner {name} has an equal hash"), ..finding },
+            Ok(History::Equal {
+                revision,
+                hashed: 2,
+                ..
+            }) => match finding.status {
+                Status::Passed => {
+                    Status::Passed.because(format!("{message}, including learner {name}"))
+                }
+                Status::Skipped if cluster.voters() == 1 => Status::Passed.because(format!(
+                    "equal at revision {revision}, including learner {name}"
+                )),
+                _ => Finding {
+                    message: format!("{message}; learner {name} has an equal hash"),
+                    ..finding
+                },
             },
-            Ok(_) => Status::Warning.because(format!(
-                "{message}; learner {name} was not compared: no voting member has HashKV"
-            )),
-            Err(obstacle) => Status::Warning
-                .because(format!("{message}; learner {name} was not compared: {obstacle}"))
-                .advise(
-                    "A learner reports its hash only on its peer URL. Once it has caught up, run the \
-                     check on a host that reaches that URL. With peer TLS, pass --peer-cacert, and a \
-                     --cert that the peers accept too.",
-                ),
+            Ok(_) => not_compared(finding, name, "no voting member has HashKV", ""),
+            Err(obstacle) => not_compared(finding, name, obstacle, REACH_LEARNER),
         };
     }
+    for learner in cluster.members.iter().filter(|member| member.is_learner) {
+        let obstacle = match learner.state {
+            State::Unstarted => "it has not started",
+            State::Unreachable(_) => "it is unreachable",
+            State::Running(_) => continue,
+        };
+        finding = not_compared(finding, &learner.name, obstacle, START_LEARNER);
+    }
     finding
+}
+
+/// Adds a learner whose data was not compared. A more severe finding keeps its status and advice.
+fn not_compared(finding: Finding, name: &str, obstacle: &str, advice: &str) -> Finding {
+    let before = &finding.message;
+    let message = format!("{before}; learner {name} was not compared: {obstacle}");
+    if finding.status > Status::Warning {
+        return Finding { message, ..finding };
+    }
+    Status::Warning.because(message).advise(advice)
 }
 
 fn voter_hashes(cluster: &Cluster) -> Finding {

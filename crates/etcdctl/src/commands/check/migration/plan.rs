@@ -4,12 +4,6 @@ use super::facts::{Acceptance, Certificate, Cluster, Member, Release, Server, V2
 
 /// Makes a member that starts without a leader as silent as the etcd that it replaces.
 const SILENT_START: &str = "--serve-without-leader=false";
-const SETTINGS: &str = "Set each new flag in one place only. A variable such as \
-    ETCD_SERVE_WITHOUT_LEADER beside the same flag is fatal, and a member with a configuration file \
-    ignores flags and variables, so write \"serve-without-leader: false\" into that file. With this \
-    setting, a member that starts without a leader is silent, as etcd is, so that clients and kubeadm \
-    do not take it for a working one. The cost is that it serves no status, snapshot or serializable \
-    read until it has a leader.";
 
 /// The procedure for a cluster.
 #[derive(Clone, Debug)]
@@ -72,12 +66,30 @@ impl Plan {
         Self {
             order: pending.iter().map(|(m, _)| m.name.clone()).collect(),
             steps,
-            settings: if replaces { SETTINGS } else { "" }.to_owned(),
+            settings: if replaces {
+                settings(holds_version.then_some(version))
+            } else {
+                String::new()
+            },
             rollback: rollback(version),
             finish: finish(version, flag.as_deref()) + &unstarted(cluster, version),
             flags,
         }
     }
+}
+
+/// Says where to set the flags. `acts_as` is the value of `--act-as-release`, if that is one of them.
+fn settings(acts_as: Option<Release>) -> String {
+    let release = acts_as.map(|release| format!("`act-as-release: \"{release}\"` and "));
+    format!(
+        "Set each new flag in one place only. A variable such as ETCD_SERVE_WITHOUT_LEADER beside \
+         the same flag is fatal. A member with a configuration file ignores flags and variables, so \
+         write {}`serve-without-leader: false` into that file. With {SILENT_START}, a member that \
+         starts without a leader is silent, as etcd is, so that clients and kubeadm do not take it \
+         for a working one. The cost is that it serves no status, snapshot or serializable read \
+         until it has a leader.",
+        release.unwrap_or_default()
+    )
 }
 
 fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
@@ -96,7 +108,7 @@ fn preparations(cluster: &Cluster, pending: &[Running<'_>]) -> Vec<Step> {
     };
     // Learners come first, and reject the request for a snapshot.
     let saves = !has_begun && !member.is_learner;
-    let save = saves.then(|| etcdctl(last, "snapshot save before-stele.db"));
+    let save = saves.then(|| etcdctl(last, r#"snapshot save "before-stele-$(date +%s).db""#));
     let mut steps = vec![Step {
         text: format!("{text} Give the etcdctl commands the TLS and login options of this check."),
         commands: save.into_iter().collect(),
@@ -149,7 +161,8 @@ fn replacement(member: &Member, server: &Server, flags: &[String], reads_log: bo
     };
     Step {
         text: format!(
-            "Stop {}{inspect} and start Stele with the same flags plus {flags}. Wait until it {goal}.{log}",
+            "Stop {}{inspect} and start Stele with the same flags plus {flags}. Wait until it \
+             {goal}, and then run this check again.{log}",
             member.name
         ),
         commands,

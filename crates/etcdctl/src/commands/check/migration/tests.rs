@@ -142,12 +142,7 @@ fn strings_from_servers_are_harmless_in_a_terminal_and_a_shell() {
 #[test]
 fn an_unstarted_learner_holds_the_cluster_version() {
     let mut cluster = cluster(Release(3, 5), |server| server.is_stele = true);
-    cluster.members.push(Member {
-        id: 4,
-        name: "4".to_owned(),
-        is_learner: true,
-        state: State::Unstarted,
-    });
+    add_learner(&mut cluster, State::Unstarted);
     let report = Report::of(cluster);
     let style = Style {
         format: Format::Simple,
@@ -156,7 +151,66 @@ fn an_unstarted_learner_holds_the_cluster_version() {
     let text = String::from_utf8(style.print(&report).unwrap()).unwrap();
     assert!(text.contains("All members that have started"), "{text}");
     let finish = report.plan.unwrap().finish;
-    assert!(finish.contains("Learner 4 has not started"), "{finish}");
+    assert!(finish.contains("Learner m4 has not started"), "{finish}");
+}
+
+fn add_learner(cluster: &mut Cluster, state: State) {
+    cluster.members.push(Member {
+        id: 4,
+        name: "m4".to_owned(),
+        is_learner: true,
+        state,
+    });
+}
+
+#[test]
+fn a_learner_that_was_not_compared_does_not_hide_a_worse_result_of_the_voters() {
+    for (history, expected) in [
+        (Ok(History::Diverged("hashes".to_owned())), Status::Failed),
+        (Err("too slow".to_owned()), Status::Unknown),
+    ] {
+        let mut cluster = cluster(Release::OWN, |_| {});
+        cluster.history = history;
+        cluster.learners = vec![("m5".to_owned(), Err("it has not caught up".to_owned()))];
+        add_learner(&mut cluster, State::Unstarted);
+        let report = Report::of(cluster);
+        let hashes = finding(&report, "hashes");
+        assert_eq!(hashes.status, expected);
+        assert_eq!(hashes.message.matches("was not compared").count(), 2);
+        assert_ne!(report.verdict(), Verdict::Safe);
+    }
+}
+
+#[test]
+fn an_unfinished_downgrade_needs_restarts_and_not_patience() {
+    let mut cluster = cluster(Release::OWN, |s| s.cluster_version = Ok(Release(3, 6)));
+    cluster.downgrade = Ok(Some("3.6.0".to_owned()));
+    let report = Report::of(cluster);
+    let advice = &finding(&report, "versions").advice;
+    assert!(
+        advice.starts_with("Restart one member at a time with etcd 3.6"),
+        "{advice}"
+    );
+    assert_eq!(report.verdict(), Verdict::NotSafe);
+}
+
+#[test]
+fn the_plan_names_every_flag_for_a_configuration_file_and_repeats_the_check() {
+    for (release, lines) in [
+        (
+            Release(3, 5),
+            "`act-as-release: \"3.5\"` and `serve-without-leader: false`",
+        ),
+        (Release::OWN, "`serve-without-leader: false`"),
+    ] {
+        let plan = judge(release, |_| {}).plan.unwrap();
+        let expected = format!("write {lines} into that file");
+        assert!(plan.settings.contains(&expected), "{}", plan.settings);
+        assert_eq!(lines.matches(": ").count(), plan.flags.len());
+        let steps = plan.steps.iter();
+        let repeats = steps.filter(|step| step.text.contains("run this check again"));
+        assert_eq!(repeats.count(), 3);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use testkit::{Cluster, Version, interop, need, own};
+use testkit::{Cluster, Server, Version, interop, need, own};
 
 use super::{NOT_SAFE, SAFE, await_report, ctl};
 
@@ -24,8 +24,14 @@ async fn a_learner_with_a_different_value_is_not_safe() {
     let current = need!(interop::etcd(Version::V37));
     for (voter, learner) in [(&old, &old), (&current, &own::etcd())] {
         let mut cluster = with_learner(voter, learner).await;
+        cluster.servers[1].stop();
+        let stopped = [
+            "hashes",
+            "warning",
+            "learner m2 was not compared: it is unreachable",
+        ];
+        await_report(&cluster.servers[0], &[], NOT_SAFE, &[stopped]);
         let learner = &mut cluster.servers[1];
-        learner.stop();
         let dir = learner.data_dir();
         assert!(testkit::inject::damage::replace(dir, "original-value", "modified-value") > 0);
         learner.respawn();
@@ -63,4 +69,16 @@ async fn a_learner_whose_hash_cannot_be_had_is_not_called_equal() {
         ],
     ];
     await_report(voter, &[], SAFE, &findings);
+}
+
+#[test]
+fn a_learner_that_has_not_started_is_not_called_equal() {
+    let (voter, unused) = (Server::fresh(own::etcd()), testkit::ports::Port::reserve());
+    let url = format!("http://127.0.0.1:{}", unused.number());
+    ctl(
+        &voter,
+        &format!("member add m2 --learner --peer-urls={url}"),
+    );
+    let unstarted = ["hashes", "warning", "was not compared: it has not started"];
+    await_report(&voter, &[], SAFE, &[unstarted]);
 }

@@ -215,6 +215,8 @@ fn the_text_report_has_the_verdict_and_the_steps() {
         "3. Stop m1, check that it has no v2 keys, and start Stele with the same flags plus \
          --act-as-release=3.3 --serve-without-leader=false.",
         "Set each new flag in one place only",
+        "write `act-as-release: \"3.3\"` and `serve-without-leader: false` into that file",
+        "Wait until it is healthy, and then run this check again.",
         "The cost is that it serves no status",
         &health,
         "To go back:",
