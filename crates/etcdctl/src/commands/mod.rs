@@ -81,6 +81,10 @@ pub fn program() -> Program {
             "etcd 3 has no `cluster-health`: use `etcdctl endpoint health --cluster`",
         )
         .retired(
+            "ls",
+            "etcd 3 has no `ls`: use `etcdctl get --prefix --keys-only PREFIX`",
+        )
+        .retired(
             "migrate",
             "`migrate` works offline: use `etcdutl migrate-v2 DATA_DIR`",
         )

@@ -1,4 +1,4 @@
-//! Diagnosis of a failed command: the lines after etcd's error that name the cause and the next step.
+//! Diagnosis of a failed command: the lines beside etcd's error that name the cause and the next step.
 //!
 //! etcd's client reports most outages as `context deadline exceeded`. [`Symptoms`] records what the
 //! command's clients ran into. If they reached a member, `quorum` asks the members for their leader.
@@ -47,6 +47,8 @@ struct Seen {
     /// For each endpoint, the result of the last attempt to connect.
     connections: BTreeMap<String, Result<(), String>>,
     has_outage: bool,
+    /// The explanation that was printed while the command was still running.
+    reported: Vec<String>,
 }
 
 impl Symptoms {
@@ -76,7 +78,9 @@ impl Symptoms {
             .find(|it| !connections.contains_key(*it))
             && timeout >= MIN_SILENCE
         {
-            return vec![hints::for_silence(&address(silent))];
+            let mut lines = quorum::list_unavailable(&config).await.unwrap_or_default();
+            lines.push(hints::for_silence(&address(silent)));
+            return lines;
         }
         let failed = connections.iter().filter(|_| is_terminal);
         let hints = failed.filter_map(|(endpoint, result)| {
@@ -95,7 +99,9 @@ impl Symptoms {
             // A failure to write to standard error cannot be reported.
             let _ = writeln!(err, "{line}");
         }
-        !lines.is_empty()
+        let has_outage = !lines.is_empty();
+        self.seen.lock().reported = lines;
+        has_outage
     }
 
     /// Explains the first outage that keeps a command without a deadline waiting, such as `lock`.
@@ -153,6 +159,10 @@ pub async fn accompany(
     let Err(mut failure) = result else {
         return Ok(());
     };
+    // The command has already printed its error, which scripts expect to be the last line.
+    if failure.message.is_none() && !is_terminal {
+        return Err(failure);
+    }
     let message = failure.message.clone().unwrap_or_default();
     let (has_outage, has_connected) = {
         let seen = symptoms.seen.lock();
@@ -164,9 +174,10 @@ pub async fn accompany(
     let names_outage = OUTAGE_ERRORS.iter().any(|error| message.contains(error));
     // Without a connection, only a call that gave up waiting shows that the member is silent.
     if has_outage || names_outage && (has_connected || is_terminal) {
-        failure
-            .advice
-            .extend(symptoms.explain_outage(is_terminal).await);
+        let lines = symptoms.explain_outage(is_terminal).await;
+        if lines != symptoms.seen.lock().reported {
+            failure.advice.extend(lines);
+        }
     }
     if is_terminal {
         failure

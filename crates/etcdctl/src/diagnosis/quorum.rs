@@ -176,16 +176,46 @@ pub async fn explain(config: &Config) -> Option<Vec<String>> {
     given.iter().find(|probe| probe.state == State::NoLeader)?;
     let list = given.iter().find_map(|probe| probe.list.as_ref());
     let Some(list) = list.filter(|list| (1..=MAX_PROBES).contains(&list.members.len())) else {
-        let row = |probe: &Probe| Row {
-            label: address(&probe.endpoint),
-            state: probe.state,
-            is_voter: false,
-        };
-        return Some(report(&given.iter().map(row).collect::<Vec<_>>()));
+        return Some(report(&endpoint_rows(&given)));
     };
     let mut rows = join_all(list.members.iter().map(|one| prober.row(one, &given))).await;
     rows.sort_by(|a, b| a.label.cmp(&b.label));
     Some(report(&rows))
+}
+
+/// Lists the state of each given endpoint, if there are several and none of them responds.
+pub async fn list_unavailable(config: &Config) -> Option<Vec<String>> {
+    if !(2..=MAX_PROBES).contains(&config.endpoints.len()) {
+        return None;
+    }
+    let given = Prober::new(config)
+        .await?
+        .probe_all(&config.endpoints)
+        .await;
+    if given.iter().any(|probe| probe.state.responds()) {
+        return None;
+    }
+    Some(vec![
+        "Cluster: none of the given endpoints responds.".to_owned(),
+        states(&endpoint_rows(&given)),
+    ])
+}
+
+/// Returns the rows for endpoints whose members are not known.
+fn endpoint_rows(probes: &[Probe]) -> Vec<Row> {
+    let row = |probe: &Probe| Row {
+        label: address(&probe.endpoint),
+        state: probe.state,
+        is_voter: false,
+    };
+    probes.iter().map(row).collect()
+}
+
+fn states(rows: &[Row]) -> String {
+    let states = rows
+        .iter()
+        .map(|row| format!("{} {}", row.label, row.state.describe()));
+    format!("Members: {}.", states.collect::<Vec<_>>().join("; "))
 }
 
 /// Returns the summary, the states and the next step. Without a member list, no row is a voter.
@@ -214,12 +244,9 @@ fn report(rows: &[Row]) -> Vec<String> {
             "try again, in case an election is under way. Then check the logs and the peer connections.",
         )
     };
-    let states = rows
-        .iter()
-        .map(|row| format!("{} {}", row.label, row.state.describe()));
     vec![
         format!("Cluster: {summary}"),
-        format!("Members: {}.", states.collect::<Vec<_>>().join("; ")),
+        states(rows),
         format!("Next: {next}"),
     ]
 }

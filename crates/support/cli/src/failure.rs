@@ -30,7 +30,8 @@ pub struct Failure {
     pub message: Option<String>,
     /// Whether the command's usage is printed after the message.
     pub with_usage: bool,
-    /// Lines that follow the message on standard error: the cause, and what to do next.
+    /// Lines for standard error: the cause, and what to do next. They follow the message on a
+    /// terminal, and precede it elsewhere.
     pub advice: Vec<String>,
 }
 

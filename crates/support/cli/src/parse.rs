@@ -49,7 +49,7 @@ impl Command {
             dash: None,
             keeps_unknown_flags: command.keeps_unknown_flags,
         };
-        let result = parser.run(&rest).and_then(|()| parser.check(&path));
+        let mut result = parser.run(&rest).and_then(|()| parser.check(&path));
         // A group with flags of its own is also a command, which ignores its arguments.
         let runs_itself = command.handler.is_some() && !command.flags.is_empty() && result.is_ok();
         // An empty word, or one after `--`, is no command word, but must not pass for success.
@@ -59,11 +59,15 @@ impl Command {
             && let Some(word) = word.or(parser.args.first())
         {
             let word = text(word);
-            return Err(UsageError {
-                message: suggest::unknown(&path, &word),
-                path,
-                unknown: Some(word),
-            });
+            if word != "help" || path.len() == 1 {
+                return Err(UsageError {
+                    message: suggest::unknown(&path, &word),
+                    path,
+                    unknown: Some(word),
+                });
+            }
+            // Only the root has a `help` command. In a group, the word stands for the flag.
+            result = result.and_then(|()| parser.run(&[b"--help".to_vec()]));
         }
         match result {
             Ok(()) => Ok(Parsed {

@@ -133,9 +133,30 @@ impl Program {
         let Err(failure) = handler(&mut call) else {
             return Ok(0);
         };
+        self.report_failure(&failure, &path, err)?;
+        Ok(failure.code)
+    }
+
+    /// Prints a command's error and its advice. Scripts expect the error in the last line, as etcd
+    /// prints it, so the advice follows the error only on a terminal.
+    fn report_failure(
+        &self,
+        failure: &Failure,
+        path: &[&Command],
+        err: &mut Output,
+    ) -> Result<(), Failure> {
+        let split = if err.is_terminal() {
+            0
+        } else {
+            failure.advice.len()
+        };
+        let (before, after) = failure.advice.split_at(split);
+        for line in before {
+            writeln!(err, "{line}")?;
+        }
         if let Some(message) = &failure.message {
             if failure.with_usage {
-                self.print_with_usage(message, &path, err)?;
+                self.print_with_usage(message, path, err)?;
             } else {
                 writeln!(err, "Error: {message}")?;
             }
@@ -143,10 +164,10 @@ impl Program {
                 writeln!(err, "{hint}")?;
             }
         }
-        for line in &failure.advice {
+        for line in after {
             writeln!(err, "{line}")?;
         }
-        Ok(failure.code)
+        Ok(())
     }
 
     fn print_help_topic(

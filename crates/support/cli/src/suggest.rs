@@ -21,9 +21,12 @@ pub(crate) fn unknown(path: &[&Command], word: &str) -> String {
         quote(word),
         quote(&names(path))
     );
-    let all: Vec<&str> = path[path.len() - 1].subcommand_names().collect();
+    let parent = path[path.len() - 1];
+    let all: Vec<&str> = parent.subcommand_names().collect();
     let mut listed = all.clone();
-    listed.retain(|name| !word.is_empty() && is_similar(word, name));
+    // A retired command has its own advice.
+    let may_be_typo = !word.is_empty() && parent.advice(word).is_none();
+    listed.retain(|name| may_be_typo && is_similar(word, name));
     let mut heading = "Did you mean this?";
     // At the top level, the text is etcd's.
     if path.len() > 1 {

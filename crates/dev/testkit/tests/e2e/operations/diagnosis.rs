@@ -87,6 +87,26 @@ fn every_group_rejects_an_unknown_subcommand_and_succeeds_without_one() {
     }
 }
 
+#[test]
+fn every_group_prints_its_help_for_the_word_help() {
+    let etcdctl = Etcdctl::offline(own::etcdctl());
+    for group in groups(&etcdctl, &[]) {
+        let run = |word| etcdctl.run(group.iter().map(String::as_str).chain([word]));
+        let (word, flag) = (run("help"), run("--help"));
+        assert_eq!((word.code, word.out()), (0, flag.out()), "{group:?}");
+        assert!(word.out().contains("Usage:"), "{group:?}");
+    }
+}
+
+#[test]
+fn ls_gets_its_replacement_instead_of_a_similar_name() {
+    let output = Etcdctl::offline(own::etcdctl()).run(["ls", "/"]);
+    let said = output.err();
+    assert_eq!(output.code, 1);
+    assert!(said.contains("get --prefix --keys-only"), "{said}");
+    assert!(!said.contains("Did you mean"), "{said}");
+}
+
 /// Runs a failing command until its errors contain `expected`, and returns them. A busy member may
 /// miss the short time that the diagnosis gives it.
 fn await_error(etcdctl: &Etcdctl, line: &str, expected: &str) -> String {
@@ -103,6 +123,7 @@ fn await_error(etcdctl: &Etcdctl, line: &str, expected: &str) -> String {
     last
 }
 
+const SILENT: &str = "started without a leader and is silent";
 const LOST_QUORUM: &str = "no member that responds has a leader. 1 of 3 voters responded";
 
 /// Returns a cluster of which only the first member runs, after `prepare` has used it.
@@ -141,13 +162,14 @@ fn a_lost_quorum_is_explained_in_a_few_lines() {
         ] {
             scope.spawn(move || {
                 let said = await_error(etcdctl, line, LOST_QUORUM);
-                let (before, after) = said.split_once("\nCluster: ").unwrap();
+                let (before, after) = said.split_once("Cluster: ").unwrap();
+                // Scripts take the last line for the error.
                 assert!(
-                    before.lines().last().unwrap().starts_with("Error: "),
+                    after.lines().last().unwrap().starts_with("Error: "),
                     "{said}"
                 );
                 assert!(
-                    before.lines().count() <= 5 && after.lines().count() == 3,
+                    before.lines().count() <= 4 && after.lines().count() == 4,
                     "{said}"
                 );
             });
@@ -175,7 +197,30 @@ fn a_lost_quorum_is_explained_in_a_few_lines() {
     cluster.servers[0].kill();
     cluster.servers[0].add_arg("--serve-without-leader=false");
     cluster.servers[0].respawn();
-    await_error(etcdctl, "get k", "started without a leader and is silent");
+    await_error(etcdctl, "get k", SILENT);
+    assert_silence_is_explained_once(&cluster.servers[0], &cluster.servers[1]);
+}
+
+/// Asserts that the diagnosis names both a silent and a stopped member, and does not repeat itself.
+fn assert_silence_is_explained_once(silent: &Server, stopped: &Server) {
+    let (silent, stopped) = (silent.endpoint(), stopped.endpoint());
+    let etcdctl = Etcdctl::offline(own::etcdctl());
+    let line = format!("get k --endpoints={silent},{stopped}");
+    let states = format!("Members: {silent} does not respond; {stopped} refuses connections.");
+    assert!(await_error(&etcdctl, &line, &states).contains(SILENT));
+
+    // These requests take so long in total that the outage is explained before the last one fails.
+    let endpoints = format!("{silent}{}", format!(",{stopped}").repeat(6));
+    let line = format!("endpoint hashkv --endpoints={endpoints}");
+    let said = await_error(&etcdctl, &line, SILENT);
+    let mut lines: Vec<&str> = said
+        .lines()
+        .filter(|it| it.starts_with("Members: "))
+        .collect();
+    let printed = lines.len();
+    // A busy machine may find other states the second time, which are then printed too.
+    lines.dedup();
+    assert_eq!(lines.len(), printed, "{said}");
 }
 
 #[test]
