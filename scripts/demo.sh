@@ -11,6 +11,11 @@ fail() {
   exit 1
 }
 
+# Prints the comment at the top of this file.
+usage() {
+  sed -n '2,/^set /s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
+}
+
 has_stele() {
   [[ -x $1/etcdctl && -x $1/etcdutl && $("$1/etcd" --version 2>/dev/null) == *Stele* ]]
 }
@@ -151,6 +156,11 @@ undelete_keys() {
   show "etcdutl backup diff file://\$PWD/backups --from $before --prefix app/ --emit-puts | sh >/dev/null"
   show "etcdctl get --prefix app/"
 }
+
+if [[ ${1:-} == -h || ${1:-} == --help ]]; then
+  usage
+  exit
+fi
 
 # Settings that are meant for a real cluster must not reach the demo's members, or direct its writes there.
 unset "${!ETCD_@}" "${!ETCDCTL_@}"

@@ -118,3 +118,16 @@ fn the_demo_cleans_up_after_ctrl_c() {
     kill_process_group(Pid::from_child(&demo.script), Signal::INT).unwrap();
     demo.assert_clean_exit(130);
 }
+
+#[test]
+fn the_demo_explains_its_usage() {
+    let mut script = Command::new(cache::workspace().join("scripts/demo.sh"));
+    let output = script.arg("--help").output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{output:?}"
+    );
+    assert!(text.contains("\n  scripts/demo.sh [DIR]"), "{text}");
+    assert!(text.ends_with("also after Ctrl-C.\n"), "{text}");
+}
