@@ -80,7 +80,7 @@ impl Location {
             "file" => directory(&url).map(Place::Directory),
             "s3" if cfg!(feature = "s3") => bucket(&url).map(Place::Bucket),
             "s3" => Err("this build does not support s3://".to_owned()),
-            _ => Err("it must start with file:// or s3://".to_owned()),
+            _ => Err("it must be an absolute path, or start with file:// or s3://".to_owned()),
         };
         place.map(Self).map_err(|reason| invalid(&reason))
     }

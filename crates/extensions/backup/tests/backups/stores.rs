@@ -174,6 +174,8 @@ fn malformed_urls_are_rejected_without_repeating_them() {
             "{url}: {error}"
         );
     }
+    let relative = Location::parse("backups").unwrap_err().to_string();
+    assert!(relative.contains("must be an absolute path"), "{relative}");
     assert_eq!(
         Location::parse("file:///a%20b").unwrap(),
         Location::parse_url_or_path("/a b").unwrap()
