@@ -60,6 +60,10 @@ fn replace_and_roll_back(version: Version) {
     let [premature] = scripts(FROM_ETCD, "roll-back");
     assert!(!hosts.run(1, &premature).0);
     hosts.ok(1, "is_running etcd");
+    // Neither must the replacement, in a directory without Stele's binaries.
+    let [_, misplaced, _] = scripts(FROM_ETCD, "replace-the-members");
+    assert!(!hosts.run(1, &misplaced.replace("stele/", "missing/")).0);
+    hosts.ok(1, "is_running etcd");
 
     replace(&mut hosts, version);
     if version == Version::V34 {
