@@ -4,11 +4,19 @@ groups:
   - name: stele
     rules:
       - alert: EtcdNoMembers
-        expr: absent(etcd_server_has_leader{job=~".+"})
+        # A job counts as a cluster if it still has targets and had members in the last day. absent() needs
+        # neither, but is true only if all selected jobs are silent. "or on ()" keeps both from firing at once.
+        expr: >-
+          (count by (namespace, job) (up{job=~".+"})
+          and on (namespace, job) max_over_time(etcd_server_has_leader{job=~".+"}[1d])
+          unless on (namespace, job) etcd_server_has_leader{job=~".+"})
+          or on () absent(etcd_server_has_leader{job=~".+"})
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No member reports metrics. The members are down, or wait to form a cluster or for a restore.
+          summary: >-
+            No member {{ with $labels.job }}of {{ . }} {{ end }}reports metrics. The members are down, or wait to
+            form a cluster or for a restore.
           runbook_url: docs/recovering/alerts.md#etcdnomembers
       - alert: EtcdNoLeader
         expr: max by (namespace, job) (etcd_server_has_leader{job=~".+"}) == 0
@@ -144,8 +152,13 @@ groups:
           summary: "A TLS file of the {{ $labels.port }} port of {{ $labels.instance }} expires within 14 days."
           runbook_url: docs/recovering/alerts.md#etcdcertificateexpiring
       - alert: EtcdBackupStale
+        # A member that knows of no backup reports the time since its start. Members that started in the last
+        # 600 s, twice the threshold, therefore count only if there are no others.
         expr: >-
-          min by (namespace, job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1) > 300
+          (min by (namespace, job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1
+          unless time() - process_start_time_seconds{job=~".+"} < 600)
+          or min by (namespace, job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1))
+          > 300
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -93,3 +93,67 @@ tests:
       - expr: *alarms
         eval_time: 20m
         exp_samples: [{labels: '{alertname="EtcdAlarmActive",alarm_type="CORRUPT"}', value: 1}]
+
+  - name: all members of one cluster go down, and later those of the other
+    interval: 1m
+    input_series:
+      - {series: 'up{job="a",instance="0"}', values: 1+0x5 0+0x35}
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x5 stale}
+      - {series: 'up{job="b",instance="0"}', values: 1+0x20 0+0x20}
+      - {series: 'etcd_server_has_leader{job="b",instance="0"}', values: 1+0x20 stale}
+    promql_expr_test:
+      - expr: &jobs count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: *jobs
+        eval_time: 22m
+        exp_samples: [{labels: '{alertname="EtcdNoMembers",job="a"}', value: 1}]
+      - expr: *jobs
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="EtcdNoMembers",job="a"}', value: 1}
+          - {labels: '{alertname="EtcdNoMembers",job="b"}', value: 1}
+
+  - name: a cluster is taken out of the configuration, and a job of another program is down
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x30}
+      - {series: 'up{job="b",instance="0"}', values: 1+0x5 stale}
+      - {series: 'etcd_server_has_leader{job="b",instance="0"}', values: 1+0x5 stale}
+      - {series: 'up{job="node",instance="0"}', values: 0+0x30}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 30m, exp_samples: []}
+
+  - name: a member restarts at minute 20 while the backup store is down, and the store returns at minute 36
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x40}
+      - {series: 'stele_backup_enabled{job="a",instance="0"}', values: 1+0x40}
+      - {series: 'stele_backup_enabled{job="a",instance="1"}', values: 1+0x40}
+      - {series: 'stele_backup_age_seconds{job="a",instance="0"}', values: 0+60x35 5+0x4}
+      - {series: 'stele_backup_age_seconds{job="a",instance="1"}', values: 0+60x19 0+60x15 5+0x4}
+      - {series: 'process_start_time_seconds{job="a",instance="0"}', values: 0+0x40}
+      - {series: 'process_start_time_seconds{job="a",instance="1"}', values: 0+0x19 1200+0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: &stale [{labels: '{alertname="EtcdBackupStale"}', value: 1}]}
+      - {expr: *firing, eval_time: 21m, exp_samples: *stale}
+      - {expr: *firing, eval_time: 27m, exp_samples: *stale}
+      - {expr: *firing, eval_time: 32m, exp_samples: *stale}
+      - {expr: *firing, eval_time: 36m, exp_samples: []}
+
+  - name: a new cluster never writes a backup, and in another only a member that is cut off knows of none
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x30}
+      - {series: 'stele_backup_enabled{job="a",instance="0"}', values: 1+0x30}
+      - {series: 'stele_backup_age_seconds{job="a",instance="0"}', values: 0+60x30}
+      - {series: 'process_start_time_seconds{job="a",instance="0"}', values: 0+0x30}
+      - {series: 'stele_backup_enabled{job="b",instance="0"}', values: 1+0x30}
+      - {series: 'stele_backup_enabled{job="b",instance="1"}', values: 1+0x30}
+      - {series: 'stele_backup_age_seconds{job="b",instance="0"}', values: 5+0x30}
+      - {series: 'stele_backup_age_seconds{job="b",instance="1"}', values: 0+60x30}
+      - {series: 'process_start_time_seconds{job="b",instance="0"}', values: 0+0x30}
+      - {series: 'process_start_time_seconds{job="b",instance="1"}', values: 0+0x30}
+    promql_expr_test:
+      - {expr: *jobs, eval_time: 11m, exp_samples: &only_a [{labels: '{alertname="EtcdBackupStale",job="a"}', value: 1}]}
+      - {expr: *jobs, eval_time: 30m, exp_samples: *only_a}

@@ -16,6 +16,18 @@ tests:
         eval_time: 30m
         exp_samples: [{labels: '{alertname="EtcdNoMembers",namespace="shop"}', value: 1}]
 
+  - name: all members go down, beside a healthy release, and their pods are later deleted
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{namespace="shop",job="shop/etcd",instance="0"}', values: 1+0x5 stale}
+      - {series: 'up{namespace="shop",job="shop/etcd",instance="0"}', values: 1+0x5 0+0x14 stale}
+      - {series: 'etcd_server_has_leader{namespace="shop",job="shop/events",instance="0"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: &down [{labels: '{alertname="EtcdNoMembers",namespace="shop"}', value: 1}]
+      - {expr: *firing, eval_time: 22m, exp_samples: *down}
+
   - name: a volume fills up, beside the full ones of other releases
     interval: 1m
     input_series:
