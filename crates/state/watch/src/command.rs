@@ -21,6 +21,8 @@ pub(crate) enum Command {
     /// A progress interval has elapsed.
     Tick(StreamId),
     Interrupt(StreamId),
+    /// The member stops.
+    Finish(StreamId),
     /// The receiver has drained its full queue.
     Drained(StreamId),
     Close(StreamId),

@@ -298,6 +298,7 @@ impl Dispatcher {
             Command::Progress(stream) => self.progress(stream),
             Command::Tick(stream) => self.tick(stream),
             Command::Interrupt(stream) => self.interrupt(stream),
+            Command::Finish(stream) => self.finish(stream),
             Command::Drained(stream) => self.resume_parked(stream),
             Command::Close(stream) => self.close(stream),
             Command::CaughtUp(caught_up) => self.finish_catch_up(*caught_up),
@@ -360,6 +361,7 @@ impl Dispatcher {
             active: false,
             // etcd counts the revisions of a batch before it applies the filters.
             has_etcd_batches: is_unsynced && spec.filters == Filters::default(),
+            is_behind_header: is_unsynced,
         };
         let handle = self.watchers.insert(watcher);
         debug_assert!(!stream.watchers.contains_key(&id));
@@ -511,6 +513,19 @@ impl Dispatcher {
         items.push(WatchItem::new(NO_WATCHER, position, Body::Interrupted));
         self.wakers
             .extend(stream.queue.push_ticks(items.into_iter()));
+    }
+
+    /// Ends a stream behind its queued responses, if no client would skip events by resuming after
+    /// the last header.
+    fn finish(&mut self, stream_id: StreamId) {
+        let Some(stream) = self.streams.get(&stream_id) else {
+            return;
+        };
+        let mut watchers = (stream.watchers.values()).filter_map(|&it| self.watchers.get(it));
+        if watchers.all(|it| !it.is_behind_header || it.state == State::Terminated) {
+            let end = WatchItem::new(NO_WATCHER, self.position, Body::Interrupted);
+            (self.wakers).extend(stream.queue.push_ticks(std::iter::once(end)));
+        }
     }
 
     /// Resumes as many of a stream's parked watchers as its queue has room for. Resuming all of

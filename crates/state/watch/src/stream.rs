@@ -79,6 +79,12 @@ impl StreamControl {
         self.shared.send(Command::Interrupt(self.id));
     }
 
+    /// Queues [`crate::Body::Interrupted`] unless a watcher has been sent a header revision that is
+    /// ahead of its events. The caller must try again until the receiver gets that item.
+    pub fn finish(&self) {
+        self.shared.send(Command::Finish(self.id));
+    }
+
     fn request(&self, command: impl FnOnce(StreamId) -> Command) -> Result<(), Busy> {
         if !self.queue.start_request() {
             return Err(Busy);

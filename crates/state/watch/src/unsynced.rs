@@ -109,6 +109,7 @@ impl Dispatcher {
                 Pushed::Queued(waker) => {
                     watcher.active = true;
                     watcher.has_etcd_batches = is_etcd_batch;
+                    watcher.is_behind_header = header >= next;
                     watcher.resume = last + 1;
                     self.wake_later(waker);
                 }

@@ -56,6 +56,8 @@ pub(crate) struct Watcher {
     /// Whether the watcher is replaying the history that it was created with, and all its responses
     /// so far have ended where etcd's would. See [`Self::catch_up_header`].
     pub has_etcd_batches: bool,
+    /// Whether its last response has a header revision that is ahead of events still to come.
+    pub is_behind_header: bool,
 }
 
 impl Watcher {
@@ -87,6 +89,7 @@ impl Watcher {
     pub(crate) fn mark_synced(&mut self) {
         self.state = State::Synced;
         self.has_etcd_batches = false;
+        self.is_behind_header = false;
     }
 
     pub(crate) fn cursor(&self, watcher: Handle) -> Cursor {

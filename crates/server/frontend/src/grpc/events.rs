@@ -241,6 +241,9 @@ impl<F: Frontend> WatchResponses<F> {
             None => {
                 let item = ready!(self.receiver.poll_recv(cx)).ok_or(Error::Stopped)?;
                 if matches!(item.body, Body::Interrupted) {
+                    if self.services.stop.is_cancelled() {
+                        return Poll::Ready(Err(Error::Stopped.into()));
+                    }
                     // Go's client resumes its watchers after this error, but closes them after `no leader`.
                     return Poll::Ready(Err(Error::Timeout.into()));
                 }

@@ -26,6 +26,8 @@ const MAX_SPANS: usize = 64;
 /// Number of consecutive checks, an election timeout apart, after which a stuck member interrupts a
 /// stream. One would not do: a member is briefly stuck while a large entry crosses a slow link.
 const MAX_STUCK_CHECKS: u32 = 3;
+/// How often a stopping member checks whether a stream's catch-up has got far enough.
+const FINISH_INTERVAL: Duration = Duration::from_millis(10);
 
 impl<F: Frontend> Services<F> {
     /// Serves a watch stream.
@@ -86,7 +88,7 @@ impl<F: Frontend> Services<F> {
         tally: Arc<Tally>,
     ) -> Result<(), Status> {
         let mut ticks = ticker(self.settings.watch_progress_interval);
-        let mut half_closed = false;
+        let (mut half_closed, mut has_start_revision) = (false, false);
         let mut spans = Vec::new();
         let caller = call.caller();
         loop {
@@ -96,7 +98,7 @@ impl<F: Frontend> Services<F> {
                     control.tick_progress();
                     continue;
                 }
-                () = self.stop.cancelled() => return Err(Error::Stopped.into()),
+                () = self.stop.cancelled() => break,
             };
             match request {
                 Ok(Some((request, length))) => {
@@ -106,7 +108,7 @@ impl<F: Frontend> Services<F> {
                         biased;
                         denial = self.denial_reason(&caller, &request, entry) => denial,
                         // The token's login may never be applied here, and a denial would be final.
-                        () = self.stop.cancelled() => return Err(Error::Stopped.into()),
+                        () = self.stop.cancelled() => break,
                     };
                     if let Some(reason) = denial {
                         // Reject through the hub, so that responses to earlier requests are sent
@@ -114,10 +116,11 @@ impl<F: Frontend> Services<F> {
                         control.reject(reason).map_err(|_| Error::Stopped)?;
                         continue;
                     }
-                    if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
-                        && spans.len() < MAX_SPANS
-                    {
-                        spans.extend(trace::watch(&tally, create));
+                    if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
+                        has_start_revision |= create.start_revision > 0;
+                        if spans.len() < MAX_SPANS {
+                            spans.extend(trace::watch(&tally, create));
+                        }
                     }
                     submit_request(&control, request)?;
                 }
@@ -132,6 +135,10 @@ impl<F: Frontend> Services<F> {
                 }
             }
         }
+        if has_start_revision {
+            match finish_catch_ups(&control).await {}
+        }
+        Err(Error::Stopped.into())
     }
 
     /// Returns the rejection reason if the caller may not read the keys of a new watcher. The
@@ -158,6 +165,17 @@ impl<F: Frontend> Services<F> {
         let error = error?;
         let (code, text) = (error.code(), error.text());
         Some(format!("rpc error: code = {code:?} desc = {text}"))
+    }
+}
+
+/// Has the hub end the stream of a stopping member as soon as that is safe.
+///
+/// During a catch-up, `created` and full batches carry the store's revision. A client that resumes
+/// from there would skip the rest, which etcd delivers during its grace period.
+async fn finish_catch_ups(control: &StreamControl) -> Infallible {
+    loop {
+        control.finish();
+        tokio::time::sleep(FINISH_INTERVAL).await;
     }
 }
 

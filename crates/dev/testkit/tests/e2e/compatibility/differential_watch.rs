@@ -244,3 +244,31 @@ async fn headers_are_not_ahead_of_events_after_the_proxy_has_resumed_a_watcher()
     }
     assert_eq!(revisions, (2..=1101).collect::<Vec<_>>());
 }
+
+/// etcd serves a stream for its whole grace period, and so completes a catch-up.
+#[tokio::test(flavor = "multi_thread")]
+async fn graceful_stop_ends_no_stream_while_its_header_is_ahead_of_its_events() {
+    // The grace period grows with the election timeout.
+    let builder = Server::builder(own::etcd()).arg("--election-timeout=10000");
+    let server = builder.start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    Puts::new(KEY, 1100, 200).send(&clients).await;
+    let current = clients.revision().await.unwrap();
+    // The first batch exceeds this window, so the catch-up cannot finish before the stop.
+    let slow = Clients::with_window(&server.url(), 65_535);
+    let mut stream = open(&slow, watch_prefix(WATCHED, 2), current).await;
+    server.signal(rustix::process::Signal::TERM);
+    server.wait_for_log("closing etcd server");
+    let (mut resumes_after, mut received) = (current, 1);
+    let end = loop {
+        match stream.next(wait::TIMEOUT).await {
+            Ok(response) => {
+                let response = response.expect("the stream ends with a status");
+                (resumes_after, received) = (header(&response), last_event(&response));
+            }
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(resumes_after, received);
+    assert_eq!(end.code(), tonic::Code::Unavailable);
+}
