@@ -127,6 +127,9 @@ impl Files<'_> {
             node_id: member_id,
             cluster_id,
         };
+        let (fs, marker) = (self.bootstrap.fs.as_ref(), Marker::Unpublished);
+        let marked = self.dirs.write_marker(fs, marker, b"");
+        marked.map_err(|error| self.marker_failed(marker, &error))?;
         let mut wal = wal::Wal::create(
             Arc::clone(self.bootstrap.fs),
             &self.dirs.wal,

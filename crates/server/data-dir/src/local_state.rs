@@ -40,6 +40,8 @@ pub struct LocalState {
     pub gap: Option<Gap>,
     /// See [`Marker::SnapshotAhead`].
     pub snapshot_ahead: Option<u64>,
+    /// See [`Marker::Unpublished`].
+    pub is_unpublished: bool,
     /// The record of `--auto-join`.
     pub join: Option<JoinRecord>,
 }
@@ -90,6 +92,7 @@ impl DataDir {
             failed_entry: index(Marker::FailedEntry),
             gap: incomplete_log.transpose().map(gap),
             snapshot_ahead: index(Marker::SnapshotAhead),
+            is_unpublished: fs.exists(&self.marker(Marker::Unpublished)),
             join: JoinRecord::read(fs, self).ok().flatten(),
         }
     }

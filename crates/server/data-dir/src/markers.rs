@@ -31,6 +31,9 @@ pub enum Marker {
     IncompleteLog,
     /// Index of a received database that was ahead of its snapshot, and so legitimately ahead of the log.
     SnapshotAhead,
+    /// The log was created here, and the member has not published itself since. Its data may be any
+    /// state of the cluster's history, even one in which an earlier member with its ID was running.
+    Unpublished,
     /// The backup history that this directory's cluster writes to.
     BackupHistory,
     /// The [`JoinRecord`](crate::JoinRecord) of a member that runs with `--auto-join`.
@@ -43,13 +46,14 @@ impl Marker {
     pub const OF_DATABASE: [Self; 2] = [Self::CorruptRecords, Self::Quarantined];
 
     /// The markers whose names have no index.
-    const FIXED: [Self; 8] = [
+    const FIXED: [Self; 9] = [
         Self::Diverged,
         Self::CorruptRecords,
         Self::Quarantined,
         Self::FailedEntry,
         Self::IncompleteLog,
         Self::SnapshotAhead,
+        Self::Unpublished,
         Self::BackupHistory,
         Self::AutoJoin,
     ];
@@ -63,6 +67,7 @@ impl Marker {
             Self::FailedEntry => "failed-entry",
             Self::IncompleteLog => "incomplete-log",
             Self::SnapshotAhead => "snapshot-ahead",
+            Self::Unpublished => "unpublished",
             Self::BackupHistory => "backup-history",
             Self::AutoJoin => "auto-join",
         };

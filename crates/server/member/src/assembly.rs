@@ -224,7 +224,7 @@ impl<'a> Loaded<'a> {
             log.snapshot_at,
         );
         let (serving, report_only) = (Arc::default(), settings.limits.report_only);
-        let local_data = LocalData::new(&log.start, log.initialized, self.markers.has_short_log);
+        let local_data = LocalData::new(&log.start, &self.markers);
         let corruption = Corruption::new(
             self.markers,
             &log.start,

@@ -8,15 +8,17 @@
 
 use api::raftpb::{Entry, EntryType};
 use apply::Request;
+use bootstrap::Marker;
 use member_api::Caller;
 
 use crate::Member;
+use crate::corruption::markers::Markers;
 
 /// What the files showed at startup.
 #[derive(Debug)]
 pub(crate) struct LocalData {
-    /// Whether a WAL already existed.
-    has_run_before: bool,
+    /// Whether the member had never published itself from this directory.
+    is_unpublished: bool,
     /// Whether the log was incomplete only because the database was ahead of it.
     has_short_log: bool,
     /// Whether the log starts at a snapshot from before the first election, such as a restore writes.
@@ -27,7 +29,7 @@ pub(crate) struct LocalData {
 }
 
 impl LocalData {
-    pub fn new(start: &consensus::Start, has_run_before: bool, has_short_log: bool) -> Self {
+    pub fn new(start: &consensus::Start, markers: &Markers) -> Self {
         let changes_auth = |entry: &&Entry| {
             entry.r#type == EntryType::Normal as i32
                 && Request::decode(&entry.data).is_ok_and(|request| request.op.changes_auth())
@@ -39,8 +41,8 @@ impl LocalData {
             .rev()
             .take_while(|entry| entry.index > known);
         Self {
-            has_run_before,
-            has_short_log,
+            is_unpublished: markers.is_unpublished,
+            has_short_log: markers.has_short_log,
             starts_at_initial_snapshot: start.snapshot.term == 1,
             auth_change_index: tail.find(changes_auth).map_or(0, |entry| entry.index),
         }
@@ -48,6 +50,16 @@ impl LocalData {
 }
 
 impl Member {
+    /// Lets later starts serve the local data without a leader, now that it has been current once.
+    pub(crate) async fn record_first_publication(&self) {
+        if self.local_data.is_unpublished {
+            let files = self.files.clone();
+            let remove = move || files.save_marker(Marker::Unpublished, None);
+            // If the marker stays, the next start waits for a leader, as etcd does.
+            let _ = self.runtime.blocking("marker", remove).await;
+        }
+    }
+
     /// Rejects a client's request for local data that is quarantined, that has never been the cluster's, or
     /// whose permissions may have been replaced. Clients retry all of these on another member.
     pub(crate) fn check_local_data(&self, caller: &Caller) -> Result<(), api::Error> {
@@ -68,7 +80,8 @@ impl Member {
         let is_restored = local.starts_at_initial_snapshot && self.store.current_revision() > 1;
         // After the loss of a volume, both can stem from a replay of the cluster's early history.
         let is_replaying = self.corruption.findings().catching_up && !local.has_short_log;
-        let has_data = local.has_run_before && !is_replaying && (has_caught_up_once || is_restored);
+        let has_data =
+            !local.is_unpublished && !is_replaying && (has_caught_up_once || is_restored);
         if has_data && self.applied() >= local.auth_change_index {
             Ok(())
         } else {

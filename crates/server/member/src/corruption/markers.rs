@@ -25,6 +25,8 @@ pub(crate) struct Markers {
     pub diverged: Option<String>,
     /// Whether the log ended before the database at startup, although no volume was lost.
     pub has_short_log: bool,
+    /// Whether the member had never published itself from this directory at startup.
+    pub is_unpublished: bool,
 }
 
 /// Content of `member/corrupt-records`. The file ends with the CRC-32C of this message, in big-endian order.
@@ -95,11 +97,12 @@ impl Markers {
             }
         }
         let reason = |content: Vec<u8>| String::from_utf8_lossy(&content).trim().to_owned();
-        let has_short_log = dirs.local_state(fs).gap == Some(Gap::ShortLog);
+        let state = dirs.local_state(fs);
         Ok(Self {
             corrupt,
             diverged: read(Marker::Quarantined).map(reason),
-            has_short_log,
+            has_short_log: state.gap == Some(Gap::ShortLog),
+            is_unpublished: state.is_unpublished,
         })
     }
 }

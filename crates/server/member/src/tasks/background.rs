@@ -97,6 +97,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
         };
         if is_published && update_peer_urls(&member, &config).await {
             incomplete_log::finish_catching_up(&member).await;
+            member.record_first_publication().await;
             member.serving.publish();
             member.proposer.availability_changed.notify_waiters();
             // `etcdutl migrate` may have taken the database back to an earlier release.

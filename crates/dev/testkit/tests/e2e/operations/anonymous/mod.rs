@@ -182,6 +182,28 @@ async fn replaying_member_reveals_nothing_until_it_knows_the_users() {
     wait_until_it_knows_the_users(member);
 }
 
+/// Such a member replays its own publication from before the loss, and no peer tells it of that loss.
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_bootstrapped_again_and_restarts_during_its_replay_reveals_nothing() {
+    let mut setup = Setup::new(3);
+    setup.stop_with_the_key(2);
+    setup.enable_auth();
+    setup.cluster.servers[0].kill();
+    setup.cluster.servers[1].kill();
+    let member = &mut setup.cluster.servers[2];
+    let [dir, earlier] = ["member", "earlier"].map(|name| member.data_dir().join(name));
+    std::fs::rename(&dir, &earlier).unwrap();
+    start_without_leader(member);
+    member.kill();
+    // A replay up to the key leaves this log and this database.
+    for part in ["snap", "wal"] {
+        std::fs::remove_dir_all(dir.join(part)).unwrap();
+        std::fs::rename(earlier.join(part), dir.join(part)).unwrap();
+    }
+    start_without_leader(member);
+    assert_serves_only_its_status(member).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn learner_reveals_nothing_before_and_after_it_catches_up() {
     let mut setup = Setup::new(2);
