@@ -93,9 +93,29 @@ pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     Err(Error::Malformed(text))
 }
 
-/// Returns the revocation lists of a PEM file.
-pub(crate) fn revocation_lists(text: &[u8]) -> Vec<Vec<u8>> {
-    labelled(text, "X509 CRL").collect()
+/// The first line of a revocation list.
+const BEGIN_LIST: &str = "-----BEGIN X509 CRL-----";
+
+/// Returns whether a revocation list in PEM format begins anywhere in `file`.
+pub(crate) fn has_revocation_list(file: &[u8]) -> bool {
+    String::from_utf8_lossy(&go_compat::pem::to_ascii(file)).contains(BEGIN_LIST)
+}
+
+/// Returns the revocation lists of a PEM file, or `None` if that would leave one out: a block is
+/// damaged, or there is binary data beside the blocks.
+pub(crate) fn revocation_lists(file: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let text = go_compat::pem::to_ascii(file);
+    let has_der = text.iter().any(|byte| (1..b'\t').contains(byte));
+    // Files without a final newline may have been concatenated.
+    let text = String::from_utf8_lossy(&text);
+    let text = text.replace(
+        &format!("-----{BEGIN_LIST}"),
+        &format!("-----\n{BEGIN_LIST}"),
+    );
+    let lists: Vec<_> = labelled(text.as_bytes(), "X509 CRL").collect();
+    let begun = text.lines().filter(|line| line.starts_with(BEGIN_LIST));
+    let is_complete = lists.len() >= begun.count() && (lists.is_empty() || !has_der);
+    is_complete.then_some(lists)
 }
 
 #[cfg(test)]
@@ -120,7 +140,7 @@ mod tests {
         }
         let list = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n";
         for file in marked(list) {
-            assert_eq!(revocation_lists(&file), [[0; 3]]);
+            assert_eq!(revocation_lists(&file).unwrap(), [[0; 3]]);
         }
     }
 

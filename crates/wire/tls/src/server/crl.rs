@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use rustls::pki_types::CertificateDer;
 
 use crate::formats::certificate::Certificate;
-use crate::formats::der::Reader;
+use crate::formats::der::{Reader, SEQUENCE};
 use crate::formats::revocation_list::RevocationList;
 use crate::watched::Parsed;
 use crate::{Error, formats::pem};
@@ -18,12 +18,12 @@ impl Revoked {
     /// Parses a file with any number of lists, in DER or PEM format.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Parsed<Self>, Error> {
         // DER comes first, because a name inside it could look like a PEM block.
-        let lists = match der_lists(bytes) {
-            Ok(lists) => lists,
+        let lists = match RevocationList::read(&mut Reader(bytes)) {
+            Ok(_) => der_lists(bytes)?,
             Err(error) => {
-                let blocks = pem::revocation_lists(bytes);
+                let blocks = pem::revocation_lists(bytes).ok_or_else(incomplete)?;
                 if blocks.is_empty() {
-                    return Err(error);
+                    return Err(Error::Malformed(error));
                 }
                 let mut lists = Vec::new();
                 for block in blocks {
@@ -52,13 +52,24 @@ impl Revoked {
     }
 }
 
-/// Reads one list or more. Go ignores whatever follows the first, but ignoring a valid list would
-/// admit the certificates that it revokes.
+fn incomplete() -> Error {
+    Error::Malformed("x509: malformed crl".to_owned())
+}
+
+/// Reads one list or more. Go ignores whatever follows the first. Ignoring another list, even a
+/// damaged one, would admit the certificates that it revokes.
 fn der_lists(bytes: &[u8]) -> Result<Vec<RevocationList>, Error> {
     let mut input = Reader(bytes);
     let mut lists = vec![RevocationList::read(&mut input).map_err(Error::Malformed)?];
-    while let Ok(list) = RevocationList::read(&mut input) {
-        lists.push(list);
+    while !input.is_empty() {
+        input.0 = input.0.trim_ascii_start();
+        if input.is_at(SEQUENCE) {
+            lists.push(RevocationList::read(&mut input).map_err(Error::Malformed)?);
+        } else if pem::has_revocation_list(input.0) {
+            return Err(incomplete());
+        } else {
+            break;
+        }
     }
     Ok(lists)
 }
