@@ -1,9 +1,10 @@
 //! Deferred ranges: the pairs of a large response, which are read while it is being sent.
 //!
 //! A deferred range is normally just a position in the index. Before a compaction removes its
-//! revision, the range gets the [superseded] states that it has yet to read, and its [`Hold`] gets a
-//! view of the database that still has their records. A snapshot replaces the whole index, so the
-//! range is then *detached*: all its remaining records are listed.
+//! revision, its [`Hold`] gets a view of the database that still has its records. If the compaction
+//! also removes states that the range has yet to read, the range either shares a table of these
+//! [superseded] states, or is *detached*: its remaining records are listed, and it no longer needs
+//! the index. A snapshot replaces the whole index, and so detaches all ranges.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -61,8 +62,8 @@ impl Extent {
     }
 
     /// Returns the memory that a [`List`] of these pairs needs.
-    fn list_bytes(self, options: &RangeOptions) -> usize {
-        if options.keys_only {
+    fn list_bytes(self, has_pairs: bool) -> usize {
+        if has_pairs {
             self.pairs * size_of::<RawKv>() + self.bytes
         } else {
             self.pairs * size_of::<Location>()
@@ -73,10 +74,11 @@ impl Extent {
 /// The pairs of a range in the order of the result.
 #[derive(Debug)]
 pub(crate) struct List {
-    /// The records to load, unless the read is `keys_only`.
+    /// The records to load, unless the list has the pairs.
     records: Vec<Location>,
-    /// The pairs of a `keys_only` read.
+    /// The pairs of a sorted `keys_only` read, which then loads no record.
     pairs: Vec<RawKv>,
+    has_pairs: bool,
     /// The number of items that have been read.
     position: usize,
     _charge: Charge,
@@ -84,18 +86,19 @@ pub(crate) struct List {
 
 impl List {
     /// Creates an empty list with room for `pairs`.
-    fn new(pairs: usize, options: &RangeOptions, charge: Charge) -> Self {
+    fn new(pairs: usize, has_pairs: bool, charge: Charge) -> Self {
         let capacity = |is_used| if is_used { pairs } else { 0 };
         Self {
-            records: Vec::with_capacity(capacity(!options.keys_only)),
-            pairs: Vec::with_capacity(capacity(options.keys_only)),
+            records: Vec::with_capacity(capacity(!has_pairs)),
+            pairs: Vec::with_capacity(capacity(has_pairs)),
+            has_pairs,
             position: 0,
             _charge: charge,
         }
     }
 
-    fn extend(&mut self, rows: &[Row], options: &RangeOptions) {
-        if options.keys_only {
+    fn extend(&mut self, rows: &[Row]) {
+        if self.has_pairs {
             self.pairs
                 .extend(rows.iter().filter_map(|row| row.kv.clone()));
         } else {
@@ -140,12 +143,12 @@ impl Source {
     /// Returns the source for `rest`, the rows of a sorted result after the first `skip`. Listing
     /// them is postponed if memory is short.
     pub fn sorted(options: &RangeOptions, skip: usize, rest: &[Row], pool: &InFlight) -> Self {
-        let (usage, bytes) = (pool.usage(), Extent::of(rest).list_bytes(options));
+        let (usage, bytes) = (pool.usage(), Extent::of(rest).list_bytes(options.keys_only));
         if bytes > SMALL_BATCH_BYTES && usage.used + bytes > usage.limit / 2 {
             return Self::Unsorted { skip };
         }
-        let mut list = List::new(rest.len(), options, pool.charge(bytes));
-        list.extend(rest, options);
+        let mut list = List::new(rest.len(), options.keys_only, pool.charge(bytes));
+        list.extend(rest);
         Self::Listed(list)
     }
 }
@@ -247,7 +250,7 @@ impl DeferredRange {
             })
         };
         if without_room().is_some() {
-            let bytes = self.0.extent.list_bytes(&self.0.options);
+            let bytes = self.0.extent.list_bytes(self.0.options.keys_only);
             let reservation = store.config.responses.reserve(bytes).await;
             if let Some(mut cursor) = without_room() {
                 cursor.reservation = Some(reservation);
@@ -304,20 +307,25 @@ impl Range {
     fn load_batch(&self, store: &Store, cursor: &mut Cursor) -> Result<Batch, Error> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         if matches!(cursor.source, Source::Unsorted { .. }) {
-            self.list(store, cursor)?;
+            self.list(store, cursor, self.options.keys_only)?;
         }
         let (mut rows, next) = match &cursor.source {
             Source::Scan(start) => self.scan_batch(store, cursor, start, cursor.left.pairs)?,
             Source::Listed(list) => (list.batch(batch_bytes(&store.config.responses)), None),
             Source::Unsorted { .. } | Source::Closed => return Err(Error::Closed),
         };
-        let loaded = if rows.iter().any(|row| row.kv.is_none()) {
+        let mut loaded = if rows.iter().any(|row| row.kv.is_none()) {
             let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
             let extent = rows::Extent::of_deferred(self.extent.pairs);
             hold.load(store, &mut rows, extent)?
         } else {
             Vec::new()
         };
+        if self.options.keys_only {
+            for i in std::mem::take(&mut loaded) {
+                rows[i].drop_value(!self.options.needs_no_records())?;
+            }
+        }
         Ok(Batch { rows, loaded, next })
     }
 
@@ -407,15 +415,15 @@ impl Range {
         collector.into_sorted(&values)
     }
 
-    /// Makes the range independent of the index.
-    fn list(&self, store: &Store, cursor: &mut Cursor) -> Result<(), Error> {
+    /// Makes the range independent of the index, with a list that `has_pairs` or only locations.
+    fn list(&self, store: &Store, cursor: &mut Cursor, has_pairs: bool) -> Result<(), Error> {
         let new_list = || {
             let bytes = match cursor.reservation {
                 Some(_) => 0,
-                None => cursor.left.list_bytes(&self.options),
+                None => cursor.left.list_bytes(has_pairs),
             };
             let charge = store.config.responses.charge(bytes);
-            List::new(cursor.left.pairs, &self.options, charge)
+            List::new(cursor.left.pairs, has_pairs, charge)
         };
         let list = match &cursor.source {
             Source::Scan(start) => {
@@ -424,7 +432,7 @@ impl Range {
                 while let Some(start) = next.take().filter(|_| left > 0) {
                     let rows;
                     (rows, next) = self.scan_batch(store, cursor, &start, left)?;
-                    list.extend(&rows, &self.options);
+                    list.extend(&rows);
                     left -= rows.len();
                 }
                 list
@@ -432,7 +440,7 @@ impl Range {
             Source::Unsorted { skip } => {
                 let rows = self.sort_again(store, cursor, skip + self.extent.pairs)?;
                 let mut list = new_list();
-                list.extend(rows.get(*skip..).unwrap_or_default(), &self.options);
+                list.extend(rows.get(*skip..).unwrap_or_default());
                 list
             }
             Source::Listed(_) | Source::Closed => return Ok(()),
@@ -494,12 +502,23 @@ impl Range {
         }
     }
 
-    /// Lists the remaining records, or abandons the range if there is no memory for that.
+    /// Returns the memory that [`Range::detach`] needs.
+    pub fn detached_bytes(&self) -> usize {
+        self.cursor.lock().left.list_bytes(false)
+    }
+
+    /// Lists the remaining records. The range's hold must have a view.
     pub fn detach(&self, store: &Store) {
         let cursor = &mut *self.cursor.lock();
-        let has_room =
-            matches!(cursor.source, Source::Listed(_)) || !store.config.responses.is_overdrawn();
-        if !has_room || self.list(store, cursor).is_err() {
+        if self.list(store, cursor, false).is_err() {
+            *cursor = Cursor::default();
+        }
+    }
+
+    /// Ends the range, unless it is already independent of the index.
+    pub fn abandon(&self) {
+        let cursor = &mut *self.cursor.lock();
+        if !matches!(cursor.source, Source::Listed(_)) {
             *cursor = Cursor::default();
         }
     }

@@ -25,6 +25,9 @@ use crate::{Error, Revision, Store, superseded};
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The room that a database without a quota is taken to have.
 const ROOM_WITHOUT_QUOTA_BYTES: u64 = 2 << 30;
+/// How many times their pool, which is a quarter of the memory budget, responses may hold before one
+/// that needs more is ended. Otherwise the member could run out of memory.
+const MAX_POOL_MULTIPLE: usize = 4;
 
 /// The space of the database at one moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -258,48 +261,75 @@ impl Pins {
     /// Keeps the holds readable through a compaction at `revision`. No read below `revision` may be
     /// in progress.
     pub(crate) fn protect_below(&self, store: &Store, revision: i64) {
-        let mut ranges = self.pin_views(store, revision);
+        let slots = self.below(store, revision);
+        let needs_records = |slot: &&Arc<Slot>| {
+            let range = slot.range.upgrade();
+            range.is_none_or(|range| range.needs_records())
+        };
+        self.pin_views(store, slots.iter().filter(needs_records));
         let mut saved = superseded::Builder::default();
-        ranges.retain(|range| range.find_superseded(store, revision, &mut saved));
-        let table = saved.finish(&store.config.responses);
-        for range in ranges {
-            range.add_superseded(&table);
+        let (slots, ranges): (Vec<_>, Vec<_>) = (slots.iter())
+            .filter_map(|slot| Some((slot, slot.range.upgrade()?)))
+            .filter(|(_, range)| range.find_superseded(store, revision, &mut saved))
+            .unzip();
+        // The table has keys, but only the changed ones, and each only once.
+        let lists: usize = ranges.iter().map(|range| range.detached_bytes()).sum();
+        if saved.bytes() < lists && !is_out_of_memory(store) {
+            // A later compaction or snapshot may detach even a range that needs no records now.
+            self.pin_views(store, slots.into_iter());
+            let table = saved.finish(&store.config.responses);
+            for range in ranges {
+                range.add_superseded(&table);
+            }
+        } else {
+            drop(saved);
+            self.detach(store, slots);
         }
     }
 
     /// Keeps the holds readable while the database and the index are replaced.
     pub(crate) fn detach_all(&self, store: &Store) {
-        for range in self.pin_views(store, i64::MAX) {
-            range.detach(store);
+        self.detach(store, self.below(store, i64::MAX).iter().collect());
+    }
+
+    /// Makes holds independent of the index and of the current database.
+    fn detach(&self, store: &Store, slots: Vec<&Arc<Slot>>) {
+        self.pin_views(store, slots.iter().copied());
+        for range in slots.into_iter().filter_map(|slot| slot.range.upgrade()) {
+            if is_out_of_memory(store) {
+                range.abandon();
+            } else {
+                range.detach(store);
+            }
         }
     }
 
-    /// Gives a view to the holds that need records from below `revision` and have none. Returns the
-    /// ranges that read below `revision`.
-    fn pin_views(&self, store: &Store, revision: i64) -> Vec<Arc<Range>> {
-        let mut slots = self.holds.all();
-        slots.retain(|slot| slot.oldest < revision);
-        if slots.is_empty() {
-            return Vec::new();
+    /// Returns the holds of the current index that need a revision below `revision`.
+    fn below(&self, store: &Store, revision: i64) -> Vec<Arc<Slot>> {
+        let (mut slots, epoch) = (self.holds.all(), store.read().epoch);
+        slots.retain(|slot| slot.oldest < revision && slot.epoch == epoch);
+        slots
+    }
+
+    /// Gives a view of the current database to those of the holds that have none.
+    fn pin_views<'s>(&self, store: &Store, slots: impl Iterator<Item = &'s Arc<Slot>>) {
+        let mut slots = slots.peekable();
+        if slots.peek().is_none() {
+            return;
         }
         let state = store.read();
-        let (values, epoch, backend) = (state.values(), state.epoch, Arc::clone(&state.backend));
+        let (values, backend) = (state.values(), Arc::clone(&state.backend));
         drop(state);
         // Such a view does not count as a long read, so it postpones no defragmentation.
         let view = values.view_until(Revision::end_of(i64::MAX));
-        let mut ranges = Vec::new();
-        for slot in slots.iter().filter(|slot| slot.epoch == epoch) {
-            let range = slot.range.upgrade();
-            let needs_records = range.as_ref().is_none_or(|range| range.needs_records());
+        for slot in slots {
             let mut holding = slot.holding.lock();
-            if needs_records && matches!(*holding, Holding::Live) {
+            if matches!(*holding, Holding::Live) {
                 *holding = Holding::pinned(view.clone(), backend.size_in_use());
                 drop(holding);
                 self.views.push(slot);
             }
-            ranges.extend(range);
         }
-        ranges
     }
 
     /// Takes their views from the holds that `space` objects to, and returns them with the reasons.
@@ -324,6 +354,11 @@ impl Pins {
         };
         slots.iter().filter_map(release).collect()
     }
+}
+
+fn is_out_of_memory(store: &Store) -> bool {
+    let usage = store.config.responses.usage();
+    usage.used > usage.limit.saturating_mul(MAX_POOL_MULTIPLE)
 }
 
 /// Keeps one revision readable, and a compaction waiting.

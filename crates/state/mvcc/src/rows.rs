@@ -98,8 +98,23 @@ impl Row {
         }
     }
 
+    /// Returns where the row's record is. The index lacks its size if it was corrupt at the start.
     pub fn location(&self) -> Location {
-        Location(Location::of(self.meta).0.with_size(self.size()))
+        let size = self.size().max(self.meta.size as usize);
+        Location(Location::of(self.meta).0.with_size(size))
+    }
+
+    /// Turns a loaded record into the pair of a `keys_only` read.
+    pub fn drop_value(&mut self, keeps_lease: bool) -> Result<(), Error> {
+        let Some(kv) = self.kv.take() else {
+            return Ok(());
+        };
+        let mut fields = record::parse(kv.encoded())?;
+        if !keeps_lease {
+            fields.lease = 0;
+        }
+        self.kv = Some(record::encode_put(fields, self.meta.modified.main, b"").kv);
+        Ok(())
     }
 
     /// Returns the length of the pair, loaded or not; 0 if it is unknown.

@@ -4,7 +4,7 @@
 //! revision changes that result only for the keys that were written or deleted in between. It
 //! therefore copies the old states of just those keys into one table, which all responses share.
 //! However many responses there are, the table has at most one state for each change that the
-//! compaction removes from the index, so no response has to be ended for lack of memory.
+//! compaction removes from the index.
 
 use std::sync::Arc;
 
@@ -59,12 +59,17 @@ impl Builder {
         }
     }
 
+    /// Returns the memory that the table needs.
+    pub fn bytes(&self) -> usize {
+        let size = |state: &State| size_of::<State>() + state.key.len();
+        self.states.iter().map(size).sum()
+    }
+
     /// Returns the table, whose memory counts against `pool`.
     pub fn finish(mut self, pool: &InFlight) -> Arc<Table> {
         self.end_response();
-        let size = |state: &State| size_of::<State>() + state.key.len();
         Arc::new(Table {
-            _charge: pool.charge(self.states.iter().map(size).sum()),
+            _charge: pool.charge(self.bytes()),
             states: self.states.into(),
         })
     }

@@ -240,10 +240,13 @@ fn compacted_list(dir: &std::path::Path) -> (Member, DeferredRange) {
 }
 
 #[test]
-fn compactions_end_no_range_however_little_memory_is_left() {
-    let (dir, pool) = (tempfile::tempdir().unwrap(), in_flight::InFlight::new(1));
+fn compactions_end_no_range_in_an_overdrawn_pool() {
+    let (dir, pool) = (
+        tempfile::tempdir().unwrap(),
+        in_flight::InFlight::new(1 << 20),
+    );
     let mut member = open_in_pool(dir.path(), pool.clone());
-    let _overdraft = pool.charge(1 << 20);
+    let _overdraft = pool.charge(2 << 20);
     apply(&mut member, &[Op::Put(0, KEYS, 300)], &mut Vec::new());
     let (store, mut opened) = (member.store.clone(), Vec::new());
     for (keys_only, sort_order) in [
@@ -280,6 +283,40 @@ fn compactions_end_no_range_however_little_memory_is_left() {
         while open.advance(&store) {}
     }
     assert!(pool.usage().used <= before);
+}
+
+#[test]
+fn range_whose_keys_were_all_rewritten_keeps_no_keys_and_ends_only_beyond_the_budget() {
+    let (dir, pool) = (
+        tempfile::tempdir().unwrap(),
+        in_flight::InFlight::new(1 << 20),
+    );
+    let mut member = open_in_pool(dir.path(), pool.clone());
+    let (store, write) = (member.store.clone(), [Op::Put(0, KEYS, 300)]);
+    apply(&mut member, &write, &mut Vec::new());
+    let mut outlast = |keys_only| {
+        let options = RangeOptions {
+            keys_only,
+            ..RangeOptions::default()
+        };
+        let read = Read {
+            keys: (0, Some(KEYS)),
+            options,
+            allowance: 0,
+        };
+        let mut opened = open(&read, 0, &|k, e, o, d| store.range_deferring(k, e, o, d));
+        opened.truncate(1);
+        apply(&mut member, &write, &mut Vec::new());
+        member.compact(store.current_revision()).unwrap();
+        opened.remove(0)
+    };
+    for keys_only in [false, true] {
+        let mut open = outlast(keys_only);
+        assert!(pool.usage().used <= 20 * KEYS / 3);
+        while open.advance(&store) {}
+    }
+    let _whole_budget = pool.charge(5 << 20);
+    assert!(matches!(outlast(false).0.read(&store), Err(Error::Closed)));
 }
 
 const QUOTA: u64 = 1 << 30;
