@@ -243,12 +243,21 @@ impl AuthFile {
     }
 }
 
+/// Returns whether `c` is a control character, or one that text copied from a document can hide: a
+/// soft hyphen, a zero-width character, a mark of direction, or a byte order mark.
+fn is_invisible(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
+}
+
 /// Describes the part of a password that its author cannot see in an editor, and would not type.
 fn invisible_part(password: &str) -> Option<&'static str> {
     if password == BYTE_ORDER_MARK {
         Some("the password is only a byte order mark, which anyone can guess; change it")
-    } else if password.contains(BYTE_ORDER_MARK) || password.contains(char::is_control) {
-        Some("the password contains invisible characters; save the file as UTF-8")
+    } else if password.contains(is_invisible) {
+        Some(
+            "the password contains invisible characters; type it again, and save the file as UTF-8",
+        )
     } else if password.trim() != password {
         Some("the password begins or ends with white space, which is a part of it")
     } else {

@@ -137,14 +137,21 @@ fn a_member_starts_with_a_likely_mistake_and_names_it() {
 - {name: root, password-file: secret, roles: [root]}
 - {name: a, password-file: mark}
 - {name: b, password-file: spaced}
+- {name: c, password-file: pasted}
 roles:
 - {name: r, permissions: [{access: read, key: a, range-end: }]}",
     );
     files.write("mark", "\u{feff}");
+    files.write("pasted", "\u{200b}hunter2");
     files.write("spaced", "hunter2 \r\n");
     let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
     let server = server.start().unwrap();
-    for problem in ["byte order mark", "white space", "range-end has no value"] {
+    for problem in [
+        "byte order mark",
+        "white space",
+        "invisible",
+        "range-end has no value",
+    ] {
         server.wait_for_log(problem);
     }
     assert!(!server.log().contains("hunter2"));
