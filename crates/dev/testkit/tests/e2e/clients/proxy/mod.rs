@@ -44,7 +44,7 @@ fn outcome(binary: &Path, args: &[&str]) -> (Option<i32>, String, String) {
 #[test]
 fn help_and_errors_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    let lines: [&[&str]; 21] = [
+    let lines: [&[&str]; 20] = [
         &["gateway"],
         &["gateway", "start", "--help"],
         &["gateway", "start", "--nonsense"],
@@ -53,7 +53,6 @@ fn help_and_errors_match_etcd() {
         &["gateway", "start", "--listen-addr", "nonsense"],
         &["gateway", "start", "--listen-addr", "127.0.0.1:2379"],
         &["gateway", "start", "--listen-addr", "127.0.0.1:99999"],
-        &["gateway", "nonsense"],
         &["grpc-proxy", "--help"],
         &["grpc-proxy", "start", "--help"],
         &["grpc-proxy", "start", "--listen-addr", "nonsense"],
@@ -93,6 +92,10 @@ fn help_and_errors_match_etcd() {
             "{line:?}"
         );
     }
+    // etcd prints the help and exits with 0, which a supervisor would take for a clean stop.
+    let (code, _, error) = outcome(&own::etcd(), &["gateway", "nonsense"]);
+    assert_eq!(code, Some(1));
+    assert!(error.contains("unknown command \"nonsense\""), "{error}");
 }
 
 #[test]
