@@ -30,7 +30,8 @@ install_systemctl() {
   mkdir -p /run/systemd/system /etc/systemd/system
   cat >/usr/bin/systemctl <<'END'
 #!/bin/bash
-is_running() { [ -e /test/pid ] && grep -qs '^State:\s*[^Z[:space:]]' "/proc/$(cat /test/pid)/status"; }
+# The main thread can be a zombie while another one still holds the ports.
+is_running() { [ -e /test/pid ] && grep -qs '^State:\s*[^Z[:space:]]' "/proc/$(cat /test/pid)"/task/*/status; }
 stop() {
   ! is_running || kill "$(cat /test/pid)"
   while is_running; do sleep 0.05; done
