@@ -8,7 +8,9 @@ pub struct Metric {
     pub column: Column,
     higher_is_better: bool,
     /// The largest difference that is ignored even if the baseline's runs agree exactly.
-    tolerance: f64,
+    pub tolerance: f64,
+    /// A median up to this value is accepted whatever the baseline's is.
+    pub allowance: Option<f64>,
 }
 
 /// Creates a metric.
@@ -22,6 +24,7 @@ pub const fn metric(
         column: Column::new(name, digits),
         higher_is_better,
         tolerance,
+        allowance: None,
     }
 }
 
@@ -66,7 +69,8 @@ pub fn reasons(table: &Table, metrics: &[Metric], cell: &str, subject: &str) -> 
         } else {
             ours - base
         };
-        if deficit > high - low + metric.tolerance {
+        let is_allowed = metric.allowance.is_some_and(|limit| ours <= limit);
+        if deficit > high - low + metric.tolerance && !is_allowed {
             let Column { name, digits } = metric.column;
             reasons.push(format!(
                 "{name} {ours:.digits$}, against {low:.digits$} to {high:.digits$}"

@@ -186,6 +186,27 @@ impl Links {
         }
     }
 
+    /// Acts like a stopped tunnel that carries all peer connections of the member with this index and
+    /// ID: they break, and new ones are refused. A port cannot refuse only one caller, so the other
+    /// members keep their connections to each other but cannot open new ones.
+    pub async fn stop_tunnel(&self, index: usize, id: u64) {
+        for port in 0..self.ports.len() {
+            self.close_port(port).await;
+        }
+        self.isolate(index, id, Cut::Reset);
+    }
+
+    /// Reverses [`Links::stop_tunnel`], and removes all other cuts too.
+    ///
+    /// # Panics
+    /// If a port is open.
+    pub async fn start_tunnel(&self) {
+        self.heal();
+        for port in 0..self.ports.len() {
+            self.open_port(port).await;
+        }
+    }
+
     /// Sets the impairment of all links, until the next call.
     pub fn set_impairment(&self, impairment: Impairment) {
         let mut cuts = self.cuts.lock();

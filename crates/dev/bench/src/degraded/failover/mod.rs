@@ -7,7 +7,7 @@ use primitives::Mutex;
 use testkit::inject::links::Cut;
 use testkit::interop;
 
-use self::cells::{Cell, Fault, SUBJECTS};
+use self::cells::{Cell, DATABASE, Fault, SUBJECTS};
 use super::verdict::{self, Metric, metric};
 use crate::Error;
 use crate::args::Args;
@@ -18,6 +18,11 @@ use crate::report::{BASE, OURS, Table};
 const JOBS_PER_RUN: usize = 2;
 /// After a crash of the leader, etcd's gap must be this many times Stele's.
 const MIN_GAP_FACTOR: f64 = 5.0;
+/// The gap that is allowed when the leader's database hangs, in seconds: two election timeouts.
+/// etcd keeps that leader, so it has no gap, but it loses leases.
+const HUNG_DATABASE_GAP_SECONDS: f64 = 2.0;
+/// The failures that are tolerated when a tunnel restarts: one request that was in flight.
+const TUNNEL_FAILURES: f64 = 1.0;
 
 /// The tolerances cover one random election timeout.
 const METRICS: [Metric; 6] = [
@@ -30,6 +35,7 @@ const METRICS: [Metric; 6] = [
 ];
 const GAP_COLUMN: usize = 0;
 const LATE_COLUMN: usize = 1;
+const FAILURES_COLUMN: usize = 4;
 /// The columns that must be 0 in every run of three Stele members.
 const ZERO_COLUMNS: [usize; 3] = [LATE_COLUMN, 2, 3];
 
@@ -71,7 +77,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Table, Error> {
         .sort_by_key(|run| cells.iter().position(|cell| cell.name == run.workload));
     for cell in &cells {
         for subject in &names {
-            let reasons = verdict::reasons(&table, &METRICS, &cell.name, subject);
+            let reasons = verdict::reasons(&table, &metrics_of(cell), &cell.name, subject);
             if !reasons.is_empty() {
                 table
                     .behind
@@ -81,6 +87,19 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Table, Error> {
         table.violations.extend(missed_goals(&table, cell));
     }
     Ok(table)
+}
+
+/// Returns the metrics with the limits that apply to `cell`.
+fn metrics_of(cell: &Cell) -> [Metric; 6] {
+    let mut metrics = METRICS;
+    match cell.fault {
+        Fault::Hung(DATABASE) if cell.is_on_leader => {
+            metrics[GAP_COLUMN].allowance = Some(HUNG_DATABASE_GAP_SECONDS);
+        }
+        Fault::TunnelRestart => metrics[FAILURES_COLUMN].tolerance = TUNNEL_FAILURES,
+        _ => {}
+    }
+    metrics
 }
 
 fn missed_goals(table: &Table, cell: &Cell) -> Vec<String> {
@@ -108,4 +127,38 @@ fn missed_goals(table: &Table, cell: &Cell) -> Vec<String> {
         missed.push(format!("{name}: a gap of {ours:.2} s, against {base:.2} s"));
     }
     missed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether Stele is behind in the cell `name`, with these values in one column.
+    fn is_behind(name: &str, column: usize, ours: f64, base: f64) -> bool {
+        let cell = cells::all().into_iter().find(|it| it.name.ends_with(name));
+        let mut table = Table::new("", String::new(), &METRICS.map(|metric| metric.column));
+        for (subject, value) in [(OURS, ours), (BASE, base)] {
+            let mut row = vec![None; METRICS.len()];
+            row[column] = Some(value);
+            table.add(name, subject, 0, Ok(row));
+        }
+        !verdict::reasons(&table, &metrics_of(&cell.unwrap()), name, OURS).is_empty()
+    }
+
+    #[test]
+    fn only_a_leader_with_a_hung_database_may_have_a_gap_of_two_timeouts() {
+        let hung = "leader has a hung database";
+        assert!(!is_behind(hung, GAP_COLUMN, 2.0, 0.1));
+        assert!(is_behind(hung, GAP_COLUMN, 2.1, 0.1));
+        for other in ["follower has a hung database", "leader has a hung WAL"] {
+            assert!(is_behind(other, GAP_COLUMN, 2.0, 0.1));
+        }
+    }
+
+    #[test]
+    fn few_failures_count_when_a_tunnel_restarts() {
+        let tunnel = "leader has a tunnel that restarts";
+        assert!(is_behind(tunnel, FAILURES_COLUMN, 2.0, 0.0));
+        assert!(!is_behind("leader is isolated", FAILURES_COLUMN, 2.0, 0.0));
+    }
 }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::cells::{Cell, Fault, Subject};
+use super::cells::{Cell, DATABASE, Fault, Obstacle, SlowWal, Subject, WAL};
 use crate::Error;
 use crate::pair::{Binaries, FLAGS};
 
@@ -19,6 +19,8 @@ use crate::pair::{Binaries, FLAGS};
 const VICTIM: usize = 0;
 /// The pause after each member of a rolling restart, in which the client reconnects.
 const RESTART_PAUSE: Duration = Duration::from_secs(3);
+/// How long a tunnel takes to restart.
+const TUNNEL_DOWNTIME: Duration = Duration::from_millis(300);
 
 /// The result of the load.
 #[derive(Deserialize)]
@@ -82,6 +84,7 @@ async fn start(binaries: &Binaries, cell: &Cell, subject: Subject) -> Cluster {
     let cluster = match cell.fault {
         Fault::Hung(_) => Cluster::start_with(&paths, &flags, Builder::syncs),
         Fault::Crash | Fault::RollingRestart => Cluster::start(&paths, &flags),
+        Fault::SlowLeader(..) => Cluster::start_linked_with(&paths, &flags, Builder::syncs).await,
         _ => Cluster::start_linked(&paths, &flags).await,
     };
     // Setting the cluster version makes apply wait for the database, so it must precede the fault.
@@ -106,10 +109,17 @@ async fn measure(
         args: "steadyload".to_owned(),
         problem,
     };
-    let id = cluster.member_id(VICTIM).await;
+    let mut ids = Vec::new();
+    for index in 0..cluster.servers.len() {
+        ids.push(cluster.member_id(index).await);
+    }
+    let endpoints = match fault {
+        Fault::TunnelRestart => &cluster.servers[VICTIM..=VICTIM],
+        _ => &cluster.servers[..],
+    };
     // It exits when its input closes, so it cannot outlive this process.
     let mut child = Command::new(load)
-        .args(cluster.servers.iter().map(Server::url))
+        .args(endpoints.iter().map(Server::url))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
@@ -120,7 +130,7 @@ async fn measure(
     };
     next_line().await?;
     let end = Instant::now() + time;
-    inject(cluster, fault, id).await?;
+    inject(cluster, fault, &ids).await?;
     sleep_until(end).await;
     drop(child.stdin.take());
     let json = next_line().await?;
@@ -128,7 +138,8 @@ async fn measure(
     serde_json::from_str(&json).map_err(|error| failed(error.to_string()))
 }
 
-async fn inject(cluster: &mut Cluster, fault: Fault, id: u64) -> Result<(), Error> {
+async fn inject(cluster: &mut Cluster, fault: Fault, ids: &[u64]) -> Result<(), Error> {
+    let id = ids[VICTIM];
     match fault {
         Fault::Isolated => cluster.links().isolate(VICTIM, id, Cut::Stall),
         Fault::CannotSend(cut) => cluster.links().cut(None, VICTIM, cut),
@@ -146,6 +157,39 @@ async fn inject(cluster: &mut Cluster, fault: Fault, id: u64) -> Result<(), Erro
                 sleep(RESTART_PAUSE).await;
             }
         }
+        Fault::TunnelRestart => {
+            cluster.links().stop_tunnel(VICTIM, id).await;
+            sleep(TUNNEL_DOWNTIME).await;
+            cluster.links().start_tunnel().await;
+        }
+        Fault::SlowLeader(wal, obstacle) => {
+            place(cluster, obstacle, ids);
+            let syncs = cluster.servers[VICTIM].syncs();
+            match wal {
+                SlowWal::Syncs(delay) => syncs.delay(WAL, delay),
+                SlowWal::Stall(time) => {
+                    syncs.hang(WAL);
+                    sleep(time).await;
+                    syncs.clear();
+                }
+            }
+        }
     }
     Ok(())
+}
+
+fn place(cluster: &Cluster, obstacle: Obstacle, ids: &[u64]) {
+    // Among equal followers, a Stele leader hands over to the one with the next higher ID.
+    let mut followers = [1, 2];
+    followers.sort_by_key(|index| ids[*index].wrapping_sub(ids[VICTIM]));
+    let [successor, other] = followers;
+    let separate = |one: usize, two: usize| {
+        cluster.links().cut(Some(ids[one]), two, Cut::Stall);
+        cluster.links().cut(Some(ids[two]), one, Cut::Stall);
+    };
+    match obstacle {
+        Obstacle::FollowersApart => separate(successor, other),
+        Obstacle::HungSuccessor => cluster.servers[successor].syncs().hang(DATABASE),
+        Obstacle::VoterCutOff => separate(VICTIM, other),
+    }
 }
