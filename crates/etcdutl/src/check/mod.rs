@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_dir::{DataDir, Intent, LogSurvey, Refusal, SnapshotFile, plan, snapshot_members};
+use data_dir::{DataDir, LogSurvey, Plan, Refusal, Run, SnapshotFile, snapshot_members};
 use disk::{Fs, RealFs};
 use go_compat::Hex;
 use membership::{Membership, Review, StoredMembers, Version};
@@ -444,20 +444,19 @@ impl Report {
         let (applied, last) = (findings.content.position.index, findings.log.last_index());
         let state = findings.dirs.local_state(&RealFs);
         let log = LogSurvey::ends_early(&findings.stored.members, applied);
-        let gap = plan(&state, log, Intent::default()).map(|plan| plan.found);
-        let (effect, repair, advice) = match gap {
-            Ok(None) | Err(Refusal::Diverged) => return,
+        let (effect, repair, advice) = match outlook::plain_start(&state, log) {
+            Ok(Plan::Run(Run { found: None, .. })) | Err(Refusal::Diverged(_)) => return,
             _ if findings.is_single_member() => (
                 Effect::Fails,
                 Some(Repair::NewWal),
                 "This member is the only voter, so --repair can start a new WAL where the database ends.",
             ),
-            Err(Refusal::ShortLog) => (
+            Err(_) => (
                 Effect::Fails,
                 None,
                 "No other voter has the missing entries. Restore the newest WAL, or see etcdutl recover.",
             ),
-            Ok(Some(_)) => (
+            Ok(_) => (
                 Effect::CatchesUp,
                 None,
                 "The member starts, but does not vote until a leader has sent it the missing entries. If the other members \

@@ -3,7 +3,10 @@
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::raftpb::{Entry, EntryType};
-use data_dir::{DataDir, Intent, LocalState, LogSurvey, Vote, members_after, plan};
+use data_dir::{
+    DataDir, Evidence, Intent, LocalState, LogSurvey, Plan, Refusal, Survey, Vote, members_after,
+    plan,
+};
 use disk::RealFs;
 use membership::Membership;
 use prost::Message as _;
@@ -84,9 +87,10 @@ impl Replayed {
 /// Returns the entries after `applied` that change the members or enable authentication.
 fn relevant_entries(dirs: &DataDir, applied: u64) -> Vec<Entry> {
     // The report names a WAL that cannot be read.
-    dirs.entries_after(&RealFs, applied, |entry| {
-        membership::is_read_at_startup(entry) || enables_auth(entry)
-    })
+    let (entries, _) = dirs.scan_log(&RealFs, applied, |entry| {
+        entry.index > applied && (membership::is_read_at_startup(entry) || enables_auth(entry))
+    });
+    entries
 }
 
 fn enables_auth(entry: &Entry) -> bool {
@@ -114,6 +118,12 @@ pub(super) fn marked_corruption(state: &LocalState, applied: u64) -> Vec<Problem
     stopped.or(quarantined).into_iter().chain(corrupt).collect()
 }
 
+/// Returns the plan of a start without special flags.
+pub(super) fn plain_start(state: &LocalState, log: LogSurvey) -> Result<Plan, Refusal> {
+    let survey = Survey::of(state.clone(), log);
+    plan(&survey, &Intent::default(), &Evidence::default())
+}
+
 impl Report {
     /// Adds what keeps the member out of elections.
     pub(super) fn check_vote(&mut self, state: &LocalState, replayed: &Replayed) {
@@ -128,11 +138,10 @@ impl Report {
         }
         let log = LogSurvey::Open {
             is_sole_voter: replayed.is_sole_voter(),
-            logged: replayed.pending.as_ref().unwrap_or(&replayed.members),
-            peers: &[],
+            logged: (replayed.pending.as_ref().unwrap_or(&replayed.members)).clone(),
         };
         // The cause of a refusal is a problem of its own.
-        if plan(state, log, Intent::default()).is_ok_and(|plan| plan.vote == Vote::AfterCatchUp) {
+        if matches!(plain_start(state, log), Ok(Plan::Run(run)) if run.vote == Vote::AfterCatchUp) {
             self.add(
                 Effect::CatchesUp,
                 "This member may have lost acknowledged entries, so it does not vote until it has caught up. Start it with the \

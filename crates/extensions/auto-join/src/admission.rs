@@ -1,11 +1,12 @@
 //! The admission of an empty member by a running one.
 
+use data_dir::peer::{Status, shares_url};
 use go_compat::{Hex, parse_url_list, quote};
 use member::extension::{MemberView, Peers, Reconfigure};
 use membership::{Member, Membership};
 use peer_transport::ClientError;
 
-use crate::protocol::{JoinRequest, STATUS_ROUTE, Status, parse_status, shares_url};
+use crate::protocol::{JoinRequest, STATUS_ROUTE, parse_status};
 
 /// For how many election timeouts an old ID must be silent before it is removed.
 pub(crate) const SILENT_ELECTIONS: u32 = 3;

@@ -1,36 +1,16 @@
-//! The end of a start with `--auto-join`: the checks of the files that bootstrap has opened.
+//! The end of a start with `--auto-join`: its record of the member that the bootstrap has opened.
 
-use bootstrap::{Boot, DataDir, Placement, StartError};
-use config::Config;
-use data_dir::{JoinRecord, JoinStage, PeerView};
-use go_compat::quote;
+use bootstrap::{Boot, Grounds, StartError};
+use data_dir::{Fork, JoinRecord, JoinStage};
 use membership::Member;
-
-use crate::forcing::Force;
 
 /// The result of [`crate::arrive`].
 pub struct Arrival {
-    /// The place of a member without data.
-    pub placement: Option<Placement>,
-    pub(crate) force: Force,
+    /// The inputs with which the plan has decided that the member runs.
+    pub grounds: Grounds,
     pub(crate) name: String,
-    pub(crate) record: Option<JoinRecord>,
-    /// What running peers of the same cluster have reported.
-    pub evidence: Vec<PeerView>,
-}
-
-/// Fails if a data directory belongs to a member with another name.
-pub(crate) fn check_owner(dirs: &DataDir, owner: &str, name: &str) -> Result<(), StartError> {
-    if owner.is_empty() || owner == name {
-        return Ok(());
-    }
-    let (dir, owner, name) = (dirs.root.display(), quote(owner), quote(name));
-    Err(StartError::Fatal {
-        message: "the data directory belongs to another member",
-        error: format!(
-            "{dir} is that of member {owner}, not {name}; attach the right volume, or an empty one"
-        ),
-    })
+    /// Whether the start has `--force-new-cluster`, obeyed or not.
+    pub(crate) has_force_flag: bool,
 }
 
 /// How the current process has started its member.
@@ -47,56 +27,49 @@ pub(crate) enum Origin {
 /// The result of [`Arrival::confirm`].
 pub struct Started {
     pub(crate) record: JoinRecord,
+    pub(crate) forks: Vec<Fork>,
     pub(crate) origin: Origin,
 }
 
 impl Arrival {
-    /// Clears `--force-new-cluster` unless this start obeys it. Must precede the bootstrap.
-    pub fn adjust(&self, config: &mut Config) {
-        config.force_new_cluster = self.force == Force::Armed;
-    }
-
     /// Returns the initial members with which a restart finishes an interrupted bootstrap, or `None`
     /// if the member has not chosen its ID.
     pub fn initial_members(&self) -> Option<Vec<Member>> {
-        let record = self.record.as_ref().filter(|record| record.has_chosen_id);
-        record.map(|record| record.initial.clone())
+        let record = self.grounds.survey.state.join.as_ref()?;
+        record.has_chosen_id.then(|| record.initial.clone())
     }
 
-    /// Checks that the opened files are this member's, and records that its ID is in use.
+    /// Records that the ID of the member in `boot` is in use.
     pub fn confirm(self, boot: &Boot) -> Result<Started, StartError> {
-        let owner = boot.membership.local().map_or("", |own| &own.name);
-        check_owner(&boot.dirs, owner, &self.name)?;
-        let stored = self.record.filter(|record| record.id == boot.member_id);
+        let stored = (self.grounds.survey.state.join).filter(|it| it.id == boot.member_id);
         let is_first_start = stored.as_ref().is_some_and(JoinRecord::is_unused);
-        let mut record = stored
-            .unwrap_or_else(|| JoinRecord::new(&self.name, boot.member_id, JoinStage::Started));
-        if self.force == Force::Armed {
-            let members = boot.logged_members();
-            record.was_forced_alone |= members.removed().eq(boot.membership.removed());
-        }
-        record.stage = JoinStage::Started;
-        record.is_force_spent = self.force != Force::Unset;
-        let fs = boot.fs.as_ref();
-        let is_stored = JoinRecord::read(fs, &boot.dirs).ok().flatten().as_ref() == Some(&record);
-        let origin = match (self.force, &self.placement) {
-            (Force::Armed, _) => Origin::Forced,
-            (_, None) => Origin::Restart,
-            (_, Some(_)) => Origin::Empty,
+        let new = || JoinRecord::new(&self.name, boot.member_id, JoinStage::Started);
+        let record = JoinRecord {
+            name: self.name.clone(),
+            stage: JoinStage::Started,
+            is_force_spent: self.has_force_flag,
+            ..stored.unwrap_or_else(new)
         };
-        if is_stored {
-            return Ok(Started { record, origin });
-        }
-        match record.write(fs, &boot.dirs) {
-            Ok(()) => {}
-            Err(error) if is_first_start || self.force == Force::Armed => {
-                return Err(StartError::Failed(format!(
-                    "cannot write the auto-join marker: {error}"
-                )));
+        let state = boot.dirs.local_state(boot.fs.as_ref());
+        if state.join.as_ref() != Some(&record)
+            && let Err(error) = record.write(boot.fs.as_ref(), &boot.dirs)
+        {
+            if is_first_start || boot.is_forced {
+                let error = format!("cannot write the auto-join marker: {error}");
+                return Err(StartError::Failed(error));
             }
             // No reserved ID is at stake, and a full disk must not keep a voter down.
-            Err(error) => tracing::warn!(%error, "failed to write the auto-join marker"),
+            tracing::warn!(%error, "failed to write the auto-join marker");
         }
-        Ok(Started { record, origin })
+        let origin = match self.grounds.placement {
+            _ if boot.is_forced => Origin::Forced,
+            None => Origin::Restart,
+            Some(_) => Origin::Empty,
+        };
+        Ok(Started {
+            record,
+            forks: state.forks,
+            origin,
+        })
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use bootstrap::Placement;
+use data_dir::Fork;
+use data_dir::peer::{Status, Vacancy, View, shares_url};
 use go_compat::Hex;
 use membership::Member;
 
-use crate::protocol::{Status, Vacancy, View, shares_url};
 use crate::role::Role;
 
 /// A listed member and its status, or the reason why it gave none. The ID in `listed` is not used.
@@ -54,6 +55,20 @@ pub(crate) struct Obstacle {
     pub restore: Option<(String, String)>,
 }
 
+impl Obstacle {
+    pub fn new(reason: impl Into<String>, responses: &[Response]) -> Self {
+        let missing = |response: &Response| {
+            let error = response.status.as_ref().err()?;
+            Some((response.listed.name.clone(), error.clone()))
+        };
+        Self {
+            reason: reason.into(),
+            missing: responses.iter().filter_map(missing).collect(),
+            restore: None,
+        }
+    }
+}
+
 /// The responses of all listed members, this one included, in the order of their names.
 pub(crate) struct Round<'a> {
     pub responses: &'a [Response],
@@ -92,20 +107,16 @@ impl Round<'_> {
         }
     }
 
-    pub fn wait(&self, reason: impl Into<String>) -> Step {
-        Step::Wait(self.obstacle(reason))
+    /// Returns the forks in the log that member `id` is about to receive.
+    pub fn forks_of(&self, id: u64) -> &[Fork] {
+        let views = self.views().filter(|(_, view)| view.member(id).is_some());
+        // A peer that has joined through an earlier release knows none.
+        let lists = views.map(|(_, view)| view.forks.as_slice());
+        lists.max_by_key(|forks| forks.len()).unwrap_or_default()
     }
 
-    fn obstacle(&self, reason: impl Into<String>) -> Obstacle {
-        let missing = |response: &Response| {
-            let error = response.status.as_ref().err()?;
-            Some((response.listed.name.clone(), error.clone()))
-        };
-        Obstacle {
-            reason: reason.into(),
-            missing: self.responses.iter().filter_map(missing).collect(),
-            restore: None,
-        }
+    fn wait(&self, reason: impl Into<String>) -> Step {
+        Step::Wait(Obstacle::new(reason, self.responses))
     }
 
     fn own(&self) -> &Member {
@@ -172,7 +183,7 @@ impl Round<'_> {
             };
             let reasons = [Some(format!("{} {problem}", listed.name)), objection];
             let reasons: Vec<_> = reasons.into_iter().flatten().collect();
-            return Err(self.obstacle(reasons.join("; ")));
+            return Err(Obstacle::new(reasons.join("; "), self.responses));
         }
         let Some(reason) = objection else {
             return Ok(all().collect());
@@ -182,7 +193,7 @@ impl Round<'_> {
         let first = first.filter(|_| objections().all(|(_, it)| !it.is_pending));
         Err(Obstacle {
             restore: first.and_then(|(name, it)| Some((name.clone(), it.restore.clone()?))),
-            ..self.obstacle(reason)
+            ..Obstacle::new(reason, self.responses)
         })
     }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use data_dir::JoinRecord;
+use data_dir::peer::{Status, View};
+use data_dir::{Fork, JoinRecord};
 use http::StatusCode;
 use member::extension::{Condition, Extension, MemberView, Peers, Reconfigure};
 use peer_transport::BoxFuture;
@@ -11,7 +12,7 @@ use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use crate::admission::{Admission, status_at};
 use crate::arrival::{Origin, Started};
 use crate::gather::gather;
-use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, Status, View, encode, rejection};
+use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, encode, rejection};
 use crate::role::Role;
 
 /// Number of failed requests for promotion per warning.
@@ -22,6 +23,7 @@ const CHECKS_PER_ATTEMPT: u32 = 20;
 /// Reports the cluster to empty members, admits them, and gets this member promoted.
 pub struct AutoJoin {
     record: JoinRecord,
+    forks: Vec<Fork>,
     origin: Origin,
     admission: Admission,
 }
@@ -35,10 +37,10 @@ impl AutoJoin {
             reconfigure,
             turn: tokio::sync::Mutex::default(),
         };
-        let Started { record, origin } = started;
         Self {
-            record,
-            origin,
+            record: started.record,
+            forks: started.forks,
+            origin: started.origin,
             admission,
         }
     }
@@ -61,6 +63,8 @@ impl AutoJoin {
         let is_catching_up = view.condition() == Condition::CatchingUp;
         let membership = view.membership();
         let is_voter = membership.local().is_some_and(|own| !own.is_learner);
+        let forks = self.forks.iter();
+        let forks = forks.filter(|fork| fork.has_happened(&membership, applied));
         View {
             cluster_id: view.cluster_id,
             id: view.id,
@@ -73,6 +77,7 @@ impl AutoJoin {
             members: membership.members().cloned().collect(),
             removed: membership.removed().collect(),
             initial: self.record.initial.clone(),
+            forks: forks.cloned().collect(),
             lacks_flag: false,
         }
     }

@@ -1,7 +1,8 @@
 //! `--auto-join`: members with the same flags form a cluster, join it and replace their lost volumes.
 //! `docs/internals/auto-join.md` has the protocol and its safety argument.
 //!
-//! * [`arrive`] runs before the member: it finds the member's place in a cluster.
+//! * [`arrive`] runs before the member: it supplies the evidence for `data_dir::plan`, executes the steps
+//!   that precede the bootstrap, and finds an empty member's place in a cluster.
 //! * [`AutoJoin`] is the extension of a running member: it admits others, and gets itself promoted.
 //!
 //! Architecture invariant: clocks, peers and randomness are arguments, so the simulator runs all of it.
@@ -10,9 +11,10 @@ mod admission;
 mod arrival;
 mod decision;
 mod extension;
-mod forcing;
 mod gather;
+mod inquiry;
 mod objection;
+mod placing;
 mod protocol;
 mod role;
 mod startup;
@@ -22,5 +24,5 @@ pub use arrival::{Arrival, Started};
 pub use extension::AutoJoin;
 pub use objection::BackupStore;
 pub use protocol::Announcement;
-pub use startup::{Environment, PeerQueries, arrive};
+pub use startup::{Environment, PeerQueries, arrive, explain_removal};
 pub use wait_log::log_idle;

@@ -8,12 +8,13 @@ use backup::History;
 use backup::store::{Location, Store, require_mounted};
 use bootstrap::DataDir;
 use config::{ClusterState, Config};
+use data_dir::peer::Objection;
 use disk::Fs;
 use go_compat::{Hex, shell_word};
 use member::Runtime;
 use primitives::Mutex;
 
-use crate::protocol::Objection;
+use crate::wait_log::absolute;
 
 /// Interval between two listings of the backup store, in election timeouts.
 const LISTING_INTERVAL: u32 = 5;
@@ -141,11 +142,6 @@ fn restore_command(config: &Config, token: u64) -> String {
         .iter()
         .map(|url| format!("{}={url}", config.name))
         .collect();
-    // The operator has another working directory than the server.
-    let absolute = |dir: &Path| {
-        let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
-        dir.display().to_string()
-    };
     let wal_dir = config.wal_dir.iter().map(|dir| ("wal-dir", absolute(dir)));
     let flags = [
         ("data-dir", absolute(&config.data_dir)),

@@ -1,6 +1,10 @@
 //! The log lines of a member that waits.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
+
+use bootstrap::{DataDir, StartError};
+use go_compat::shell_word;
 
 use crate::decision::Obstacle;
 
@@ -51,7 +55,30 @@ impl WaitLog {
 /// Logs that a removed member does not join again.
 pub fn log_idle() {
     tracing::warn!(
-        hint = "stop it to keep it out of the cluster; its next start sets any data aside and joins as a new member",
+        hint = "stop it to keep it out of the cluster; its next start sets any data aside and joins as a new member, unless it has writes that a forced cluster lacks",
         "this member was removed from its cluster, and stays idle"
     );
+}
+
+/// Logs that a member waits because of a fork, with the `refusal` of its start and both remedies.
+pub(crate) fn log_fork(dirs: &DataDir, refusal: &StartError) {
+    let word = |dir: &Path| shell_word(&absolute(dir)).to_string();
+    let wal = dirs.has_separate_wal().then(|| word(&dirs.wal));
+    let wal = wal
+        .map(|dir| format!(" --wal-dir {dir}"))
+        .unwrap_or_default();
+    tracing::error!(
+        error = %refusal,
+        "keep-these-writes" = "stop all members, recover from the directories of this side with the command in 'recover', and start the members of the other side on empty directories",
+        recover = format!("etcdutl recover {}{wal}", word(&dirs.root)),
+        "discard-these-writes" = "stop this member, move its data away, and start it on an empty directory",
+        "{}",
+        refusal.message()
+    );
+}
+
+/// Returns a path for a command, since the operator has another working directory than the server.
+pub(crate) fn absolute(dir: &Path) -> String {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    dir.display().to_string()
 }

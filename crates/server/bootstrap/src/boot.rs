@@ -6,15 +6,14 @@ use std::sync::Arc;
 use backend::Backend;
 use config::{ClusterState, Config};
 use consensus::Start;
-use data_dir::{LogSurvey, PeerView};
 use disk::Fs;
 use membership::{Membership, Version};
 use peer_transport::Dialer;
 use wal::snap::Snapshotter;
 
-use super::files::Files;
+use super::files::{Files, applied};
 use super::wiped::LostVolume;
-use super::{DataDir, DatabaseLock, DeferredScan};
+use super::{DataDir, DatabaseLock, DeferredScan, Grounds};
 use crate::StartError;
 
 /// The inputs of a bootstrap.
@@ -55,6 +54,8 @@ pub struct Boot {
     pub cluster_id: u64,
     /// Whether a WAL already existed.
     pub initialized: bool,
+    /// Whether this start has forced a new cluster.
+    pub is_forced: bool,
     /// The database.
     pub backend: Arc<Backend>,
     /// The write side of the database.
@@ -137,45 +138,39 @@ pub(super) enum Origin {
 impl Bootstrap<'_> {
     /// Opens the data directory or creates it for a new cluster.
     pub fn run(&self) -> Result<Boot, StartError> {
-        self.run_with(None, &[])
+        self.run_with(&Grounds::new(self.config))
     }
 
-    /// Like [`Bootstrap::run`], but a `placement` overrides the flags of a member without a WAL,
-    /// and the views of `peers` can reveal that the directory is an old copy.
-    pub fn run_with(
-        &self,
-        placement: Option<Placement>,
-        peers: &[PeerView],
-    ) -> Result<Boot, StartError> {
+    /// Like [`Bootstrap::run`], with the inputs of the plan that `--auto-join` has collected.
+    pub fn run_with(&self, grounds: &Grounds) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
-        self.reclaim_if_full(&dirs);
+        self.reclaim_if_full(&dirs, grounds.intent.force);
         let timeout = self.config.backend.lock_timeout;
         let lock = DatabaseLock::acquire(self.fs.as_ref(), &dirs, timeout)?;
         dirs.prepare(self.fs.as_ref())?;
-        self.plan(&dirs, LogSurvey::Unread, None)?;
+        let run = grounds.plan(self.fs.as_ref(), &dirs, grounds.survey.log.clone(), None)?;
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
-        let origin = self.origin(initialized, placement)?;
-        let files = Files::inspect(self, dirs, initialized)?;
+        let origin = self.origin(initialized, grounds.placement.clone())?;
+        let files = Files::inspect(self, grounds, dirs, initialized)?;
         drop(lock);
         let (backend, db) = files.open_database(&origin)?;
         tracing::info!("bootstrapping raft");
-        let mut identity = files.identity(&origin, &backend, peers)?;
-        if initialized {
+        let mut identity = files.identity(&origin, &backend)?;
+        // After the loss of the other members, such a file may have the newest data.
+        if initialized && !run.forces {
             self.remove_unrecorded_databases(&files.dirs, files.snapshot.index);
         }
         super::compat::members::tag_log(&mut identity.wal, identity.oldest_release)?;
         identity.start.may_be_old_copy = !self.config.integrity_report_only;
-        if self.config.force_new_cluster {
+        if run.forces {
             identity.start.forced_out = identity.membership.members().map(|it| it.id).collect();
         } else if identity.is_sole_voter {
             // `etcdutl recover`, or a start that was cut short, may have logged the removals.
             identity.start.forced_out = identity.membership.conf_state().voters;
         }
         if let Some(index) = identity.wal.wants_snapshot_at() {
-            let applied = backend.position().map_or(0, |position| position.index);
-            identity
-                .snapshot_at
-                .get_or_insert(index.max(applied.saturating_add(1)));
+            let index = index.max(applied(&backend).saturating_add(1));
+            identity.snapshot_at.get_or_insert(index);
         }
         tracing::info!("bootstrap successfully");
         let peers = match origin {
@@ -189,6 +184,7 @@ impl Bootstrap<'_> {
             member_id: identity.member_id,
             cluster_id: identity.cluster_id,
             initialized,
+            is_forced: run.forces,
             backend,
             db,
             wal: identity.wal,

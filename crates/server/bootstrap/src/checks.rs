@@ -1,9 +1,12 @@
 //! Startup checks that the database and the WAL belong together.
 
 use backend::Backend;
+use data_dir::Refusal;
 use disk::Fs;
+use go_compat::quote;
 use wal::WalSnapshot;
 
+use super::files::applied;
 use super::{DataDir, Marker};
 use crate::StartError;
 
@@ -11,15 +14,34 @@ use crate::StartError;
 /// that data directory.
 pub const DATA_DIVERGED: &str = "the data of this member are not those of its cluster";
 
-/// Returns the error for a directory whose member shut down because its data is corrupt.
-pub(super) fn diverged_error(dirs: &DataDir, reason: &str) -> StartError {
-    StartError::Fatal {
-        message: DATA_DIVERGED,
-        error: format!(
-            "{reason}; remove the member and add it again with an empty data directory. To start it anyway, delete {}",
-            dirs.marker(Marker::Diverged).display()
+/// Words the plan's refusal of a start. `cause` is the error of a log that ends early.
+pub fn refused(dirs: &DataDir, refusal: &Refusal, cause: Option<&wal::Error>) -> StartError {
+    let root = dirs.root.display();
+    let (message, error) = match refusal {
+        Refusal::ShortLog => return short_log_error(dirs, cause),
+        Refusal::OtherMember { owner, name } => (
+            "the data directory belongs to another member",
+            format!(
+                "{root} is that of member {}, not {}; attach the right volume, or an empty one",
+                quote(owner),
+                quote(name)
+            ),
         ),
-    }
+        Refusal::Diverged(reason) => (
+            DATA_DIVERGED,
+            format!(
+                "{reason}; remove the member and add it again with an empty data directory. To start it anyway, delete {}",
+                dirs.marker(Marker::Diverged).display()
+            ),
+        ),
+        Refusal::Forked { fork, last_write } => (
+            "this member has writes that the forced cluster lacks, and waits for the operator",
+            format!(
+                "a new cluster was forced after entry {fork}, but {root} has committed entry {last_write}; nothing was changed"
+            ),
+        ),
+    };
+    StartError::Fatal { message, error }
 }
 
 /// Fails if the WAL starts at a snapshot and the database is missing, because only the database has
@@ -47,7 +69,7 @@ pub(super) fn database_reaches_snapshot(
     backend: &Backend,
     snapshot: &WalSnapshot,
 ) -> Result<(), StartError> {
-    let index = backend.position().map_or(0, |p| p.index);
+    let index = applied(backend);
     if index >= snapshot.index {
         return Ok(());
     }
@@ -94,7 +116,7 @@ pub(super) fn database_without_log(config: &config::Config) -> StartError {
 
 /// Returns the error for a WAL that ends before the database when no other member can send the
 /// missing entries.
-pub(super) fn short_log_error(dirs: &DataDir, cause: Option<&wal::Error>) -> StartError {
+fn short_log_error(dirs: &DataDir, cause: Option<&wal::Error>) -> StartError {
     let cause = cause.map(|cause| format!("{cause}: ")).unwrap_or_default();
     let (log, database) = (dirs.wal.display(), dirs.db());
     let database = database.display();
@@ -106,7 +128,9 @@ pub(super) fn short_log_error(dirs: &DataDir, cause: Option<&wal::Error>) -> Sta
     ))
 }
 
-fn failed(error: String) -> StartError {
+/// Logs a failure as etcd does, and returns it.
+pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
+    let error = error.to_string();
     tracing::error!(error, "bootstrap failed");
     StartError::Failed(error)
 }
@@ -124,7 +148,7 @@ mod tests {
         dir.prepare(&RealFs).unwrap();
         dir.mark_diverged(&RealFs, "it is wrong").unwrap();
         let reason = dir.local_state(&RealFs).diverged.unwrap();
-        let error = diverged_error(&dir, &reason).to_string();
+        let error = refused(&dir, &Refusal::Diverged(reason), None).to_string();
         assert!(error.contains("cluster: it is wrong; remove"), "{error}");
         std::fs::remove_file(error.rsplit_once("delete ").unwrap().1).unwrap();
         assert_eq!(dir.local_state(&RealFs).diverged, None);

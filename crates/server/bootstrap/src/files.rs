@@ -14,7 +14,7 @@ use wal::snap::Snapshotter;
 use super::boot::Origin;
 use super::compat::v2_keys::{LastUser, V2Content};
 use super::page_scan::{DeferredScan, MAX_SCAN_AT_OPEN_BYTES, log_recovered, open_failed};
-use super::{Bootstrap, DataDir, Marker, checks};
+use super::{Bootstrap, DataDir, Grounds, Marker, checks};
 use crate::StartError;
 
 /// Size of the database's initial memory map, unless a custom quota is set.
@@ -24,6 +24,7 @@ const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 /// The files of a starting member.
 pub(super) struct Files<'a> {
     pub bootstrap: &'a Bootstrap<'a>,
+    pub grounds: &'a Grounds,
     /// The release that the member reports.
     pub release: Version,
     pub memory: MemoryBudget,
@@ -45,6 +46,7 @@ impl<'a> Files<'a> {
     /// Inspects the data directory. Rejects a WAL whose database is missing.
     pub fn inspect(
         bootstrap: &'a Bootstrap<'a>,
+        grounds: &'a Grounds,
         dirs: DataDir,
         initialized: bool,
     ) -> Result<Self, StartError> {
@@ -58,6 +60,7 @@ impl<'a> Files<'a> {
         };
         let files = Self {
             bootstrap,
+            grounds,
             release: bootstrap.release()?,
             memory: MemoryBudget::new(bootstrap.config.memory_budget_bytes),
             snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
@@ -105,7 +108,7 @@ impl<'a> Files<'a> {
         if !self.initialized {
             checks::no_foreign_database(&self.dirs, &backend)?;
         }
-        let index = backend.position().map_or(0, |p| p.index);
+        let index = applied(&backend);
         tracing::info!(index, "restore consistentIndex");
         let snapshot_index = self.snapshot.index;
         let is_from_v2 =
@@ -167,7 +170,7 @@ impl<'a> Files<'a> {
         let options = self.bootstrap.config;
         let is_ordinary_restart = self.initialized
             && !self.had_incomplete_log
-            && !options.force_new_cluster
+            && !self.grounds.intent.force
             && options.bootstrap_defrag_threshold_megabytes == 0;
         if is_ordinary_restart {
             MAX_SCAN_AT_OPEN_BYTES
@@ -224,7 +227,7 @@ impl<'a> Files<'a> {
         old: Arc<Backend>,
         old_writer: backend::Writer,
     ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
-        let index = old.position().map_or(0, |p| p.index);
+        let index = applied(&old);
         let snapshot_index = self.snapshot.index;
         let panic = |error: String| {
             tracing::warn!(
@@ -264,26 +267,22 @@ impl<'a> Files<'a> {
     }
 }
 
+/// Returns the consistent index of the database.
+pub(super) fn applied(backend: &Backend) -> u64 {
+    backend.position().map_or(0, |position| position.index)
+}
+
 fn newest_snapshot(fs: &dyn Fs, dirs: &DataDir) -> Result<WalSnapshot, StartError> {
-    let snapshot = wal::newest_snapshot(fs, &dirs.wal).map_err(|error| {
-        tracing::error!(%error, "bootstrap failed");
-        StartError::Failed(error.to_string())
-    })?;
-    match snapshot {
-        Some(snapshot) => Ok(snapshot),
-        None => {
-            tracing::info!("No snapshot found. Recovering WAL from scratch!");
-            Ok(WalSnapshot::default())
-        }
+    let snapshot = wal::newest_snapshot(fs, &dirs.wal).map_err(checks::failed)?;
+    if snapshot.is_none() {
+        tracing::info!("No snapshot found. Recovering WAL from scratch!");
     }
+    Ok(snapshot.unwrap_or_default())
 }
 
 fn check_storage_version(backend: &Backend, release: Version) -> Result<(), StartError> {
     match membership::detect_storage_version(backend) {
-        Ok(version) => membership::check_storage_version(version, release).map_err(|error| {
-            tracing::error!(%error, "bootstrap failed");
-            StartError::Failed(error.to_string())
-        }),
+        Ok(version) => membership::check_storage_version(version, release).map_err(checks::failed),
         Err(error) => {
             tracing::warn!(
                 %error,

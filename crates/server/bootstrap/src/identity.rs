@@ -8,14 +8,14 @@ use api::etcdserverpb::Metadata;
 use backend::Backend;
 use config::ClusterState;
 use consensus::Start;
-use data_dir::{LogSurvey, PeerView, Plan, members_after};
+use data_dir::{LogSurvey, Run, members_after};
 use go_compat::Hex;
 use membership::{Membership, Settings, Version};
 use prost::Message;
 
 use super::boot::Origin;
 use super::compat::v2_keys::{LastUser, V2Content};
-use super::files::Files;
+use super::files::{Files, applied};
 use super::members::{self, Sources};
 use super::{Marker, compat};
 use crate::StartError;
@@ -43,20 +43,16 @@ pub(super) struct Identity {
 
 impl Files<'_> {
     /// Opens the WAL, or creates it for a new member.
-    pub fn identity(
-        &self,
-        origin: &Origin,
-        backend: &Backend,
-        peers: &[PeerView],
-    ) -> Result<Identity, StartError> {
+    pub fn identity(&self, origin: &Origin, backend: &Backend) -> Result<Identity, StartError> {
         match origin {
-            Origin::Restart => self.restart(backend, peers),
+            Origin::Restart => self.restart(backend),
             Origin::NewCluster {
                 members,
                 oldest_release,
             } => {
                 let ids: Vec<u64> = members.iter().map(|m| m.id).collect();
-                let (cluster_id, plan) = (membership::cluster_id(&ids), self.plan_new_log(false)?);
+                let cluster_id = membership::cluster_id(&ids);
+                let plan = self.plan(LogSurvey::New { has_run: false })?;
                 Ok(Identity {
                     oldest_release: *oldest_release,
                     ..self.create_wal(cluster_id, members, true, backend, plan)?
@@ -69,18 +65,14 @@ impl Files<'_> {
                 lost_volume,
             } => {
                 // The marker precedes the WAL, which makes the next start an ordinary restart.
-                let plan = self.plan_new_log(lost_volume.is_some())?;
+                let has_run = lost_volume.is_some();
+                let plan = self.plan(LogSurvey::New { has_run })?;
                 let mut identity = self.create_wal(*cluster_id, members, false, backend, plan)?;
                 identity.oldest_release = *oldest_release;
                 identity.start.other_voter = lost_volume.and_then(|lost| lost.other_voter);
                 Ok(identity)
             }
         }
-    }
-
-    fn plan_new_log(&self, has_run: bool) -> Result<Plan, StartError> {
-        let log = LogSurvey::New { has_run };
-        self.bootstrap.plan(&self.dirs, log, None)
     }
 
     fn wal_options(&self, backend: &Backend) -> wal::Options {
@@ -93,7 +85,7 @@ impl Files<'_> {
             makes_room: self.bootstrap.config.max_wals > 0,
             no_sync: self.bootstrap.config.unsafe_no_fsync,
             observer: Arc::clone(&self.bootstrap.observers.wal),
-            applied: backend.position().map_or(0, |p| p.index),
+            applied: applied(backend),
             ..log.clone()
         }
     }
@@ -115,7 +107,7 @@ impl Files<'_> {
         members: &[membership::Member],
         is_new_cluster: bool,
         backend: &Backend,
-        plan: Plan,
+        plan: Run,
     ) -> Result<Identity, StartError> {
         let own = members
             .iter()
@@ -157,7 +149,7 @@ impl Files<'_> {
         metadata: Metadata,
         wal: wal::Wal,
         mut start: Start,
-        plan: Plan,
+        plan: Run,
     ) -> Result<Identity, StartError> {
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
         start.incomplete_log = self.settle_vote(plan)?;
@@ -175,7 +167,7 @@ impl Files<'_> {
     }
 
     /// Restarts from the data directory: the IDs come from the WAL, the members from the database.
-    fn restart(&self, backend: &Backend, peers: &[PeerView]) -> Result<Identity, StartError> {
+    fn restart(&self, backend: &Backend) -> Result<Identity, StartError> {
         let (began, config) = (Instant::now(), self.bootstrap.config);
         let (mut wal, mut recovered) = self.open_log(backend)?;
         let metadata =
@@ -184,14 +176,14 @@ impl Files<'_> {
                 error: error.to_string(),
             })?;
         if let Some(initial_members) = self.interrupted_bootstrap(&metadata, &recovered, backend)? {
-            let plan = self.plan_new_log(false)?;
+            let plan = self.plan(LogSurvey::New { has_run: false })?;
             let start = write_initial_members(&mut wal, &initial_members)?;
             return self.new_member(metadata, wal, start, plan);
         }
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
         let database = Membership::load(self.settings(member_id, cluster_id), backend)
             .map_err(|e| fatal(&e))?;
-        let index = backend.position().map_or(0, |p| p.index);
+        let index = applied(backend);
         let snapshot_at = self.check_v2_content(&recovered, &database, backend)?;
         // A snapshot keeps the next start from reading a long log again.
         let is_long = recovered.discarded_bytes > self.memory.raft_log();
@@ -211,14 +203,13 @@ impl Files<'_> {
             file: self.file.as_ref(),
             log: &recovered,
         };
-        let must_start = config.force_new_cluster || config.integrity_report_only;
+        let must_start = self.grounds.intent.force || config.integrity_report_only;
         let membership = members::repair(backend, database, &sources, must_start)?;
         let log = LogSurvey::Open {
             is_sole_voter: members::is_sole_voter(&membership, &recovered, index),
-            logged: &members_after(&membership, &recovered.entries, index, u64::MAX),
-            peers,
+            logged: members_after(&membership, &recovered.entries, index, u64::MAX),
         };
-        let plan = self.bootstrap.plan(&self.dirs, log, None)?;
+        let plan = self.plan(log)?;
         if plan.forces {
             let fs = self.bootstrap.fs.as_ref();
             (self.dirs).force_new_cluster(fs, &mut wal, &mut recovered, &membership, index)?;

@@ -12,6 +12,7 @@ use resolve::same_urls;
 
 use super::Bootstrap;
 use super::boot::{Origin, Placement};
+use super::checks::failed;
 use super::wiped::LostVolume;
 use crate::StartError;
 
@@ -22,18 +23,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the temporary peer runtime to stop.
 const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn failed(error: String) -> StartError {
-    tracing::error!(%error, "bootstrap failed");
-    StartError::Failed(error)
-}
-
 impl Bootstrap<'_> {
     /// Runs `query` on a temporary peer runtime.
     pub(super) fn query_peers<T, F: Future<Output = T>>(
         &self,
         query: impl FnOnce(PeerClient) -> F,
     ) -> Result<T, StartError> {
-        let runtime = PeerRuntime::start(1).map_err(|error| failed(error.to_string()))?;
+        let runtime = PeerRuntime::start(1).map_err(failed)?;
         let client = PeerClient::new(
             &runtime,
             Arc::clone(self.dialer),
@@ -79,8 +75,7 @@ impl Bootstrap<'_> {
 
     /// Fetches the cluster that the listed members belong to, and adopts its member IDs.
     pub(super) fn existing_cluster(&self) -> Result<Origin, StartError> {
-        let listed = InitialCluster::parse(&self.config.initial_cluster)
-            .map_err(|e| failed(e.to_string()))?;
+        let listed = InitialCluster::parse(&self.config.initial_cluster).map_err(failed)?;
         let mut same = same_urls();
         listed
             .verify_join(
@@ -88,10 +83,10 @@ impl Bootstrap<'_> {
                 &self.config.advertise_peer_urls,
                 &mut same,
             )
-            .map_err(|e| failed(e.to_string()))?;
+            .map_err(failed)?;
         if self.config.discovery.is_used() {
             let error = "discovery URL should not be set when joining existing initial cluster";
-            return Err(failed(error.into()));
+            return Err(failed(error));
         }
         let others = listed.other_urls(&self.config.name);
         let cluster = self
@@ -101,7 +96,7 @@ impl Bootstrap<'_> {
             .map_err(|e| failed(format!("cannot fetch cluster info from peer urls: {e}")))?;
         let members = listed
             .members(&self.config.initial_cluster_token)
-            .map_err(|e| failed(e.to_string()))?;
+            .map_err(failed)?;
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
         let lost_volume = self.lost_volume(cluster.id, &members, cluster.members)?;
@@ -147,7 +142,7 @@ impl Bootstrap<'_> {
         // A cluster that has just formed may need this member's vote to agree on a version.
         let is_undecided = self.config.auto_join && version.is_none();
         if !compatible && !is_undecided {
-            return Err(failed("incompatible with current running cluster".into()));
+            return Err(failed("incompatible with current running cluster"));
         }
         let oldest = match version.filter(|version| *version > Version::MIN_CLUSTER) {
             None => self.oldest_peer(members.iter().filter(|m| m.name != *name), false)?,
@@ -155,7 +150,7 @@ impl Bootstrap<'_> {
         };
         let learners = members.iter().filter(|m| m.is_learner).count();
         if learners > self.config.max_learners {
-            return Err(failed(membership::Error::TooManyLearners.to_string()));
+            return Err(failed(membership::Error::TooManyLearners));
         }
         Ok(Origin::Existing {
             cluster_id,

@@ -22,9 +22,10 @@ mod reclaim;
 mod wiped;
 
 pub use boot::{Boot, Bootstrap, Observers, Placement};
-pub use checks::DATA_DIVERGED;
+pub use checks::{DATA_DIVERGED, refused};
 pub use data_dir::{DataDir, Gap, Marker, members_of, read_store};
 pub use error::StartError;
 pub use initial_members::configured_initial_members;
 pub use lock::DatabaseLock;
 pub use page_scan::DeferredScan;
+pub use planning::Grounds;

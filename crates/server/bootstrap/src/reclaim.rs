@@ -12,18 +12,18 @@ const MIN_FREE_BYTES: u64 = 16 << 20;
 impl Bootstrap<'_> {
     /// Frees what a restart does not need, if the disk is full. This must precede all writes: a full
     /// XFS cannot create an empty file, and a full Btrfs cannot overwrite a page.
-    pub(super) fn reclaim_if_full(&self, dirs: &DataDir) {
+    pub(super) fn reclaim_if_full(&self, dirs: &DataDir, forces: bool) {
         let fs = self.fs.as_ref();
         if wal::purge::is_short(fs, &dirs.snap, MIN_FREE_BYTES)
             && wal::exists(fs, &dirs.wal)
             && dirs.local_state(fs).diverged.is_none()
-            && let Err(error) = self.reclaim(dirs)
+            && let Err(error) = self.reclaim(dirs, forces)
         {
             tracing::warn!(%error, "failed to free disk space");
         }
     }
 
-    fn reclaim(&self, dirs: &DataDir) -> Result<(), Box<dyn Error>> {
+    fn reclaim(&self, dirs: &DataDir, forces: bool) -> Result<(), Box<dyn Error>> {
         let fs = self.fs.as_ref();
         let options = bbolt::Options {
             read_only: true,
@@ -35,7 +35,9 @@ impl Bootstrap<'_> {
         let position = backend::read_position(&database.read()?)?;
         backend::remove_orphaned_files(fs, &dirs.snap);
         let start = wal::newest_snapshot(fs, &dirs.wal)?.unwrap_or_default();
-        self.remove_unrecorded_databases(dirs, start.index);
+        if !forces {
+            self.remove_unrecorded_databases(dirs, start.index);
+        }
         let options = wal::Options {
             preallocation: wal::Preallocation::OnDemand,
             makes_room: self.config.max_wals > 0,
@@ -52,10 +54,6 @@ impl Bootstrap<'_> {
     /// Deletes the received databases that would take the room of the next transfer. `start` is the
     /// index of the newest snapshot.
     pub(super) fn remove_unrecorded_databases(&self, dirs: &DataDir, start: u64) {
-        // After the loss of the other members, such a file may have the newest data.
-        if self.config.force_new_cluster {
-            return;
-        }
         let fs = self.fs.as_ref();
         if let Err(error) = wal::purge::unrecorded_databases(fs, &dirs.snap, &dirs.wal, start) {
             tracing::error!(%error, "failed to remove orphaned .snap.db file");

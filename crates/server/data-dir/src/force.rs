@@ -34,6 +34,7 @@ impl DataDir {
             return Err(Error::Removed(local));
         }
         self.end_backup_history(fs)?;
+        self.record_fork(fs, &members, commit);
         // The marker may say that the old cluster has removed this member.
         self.discard_marker(fs, Marker::AutoJoin)?;
         self.discard_uncommitted_snapshots(fs, wal, &recovered.snapshot, commit)?;

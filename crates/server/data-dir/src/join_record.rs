@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{DataDir, Marker};
 
 /// How far the member of a data directory has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JoinStage {
     /// No member has run under the ID.
@@ -39,8 +39,8 @@ pub struct JoinRecord {
     /// The last start had `--force-new-cluster`, and has obeyed or ignored it.
     #[serde(default)]
     pub is_force_spent: bool,
-    /// A start has forced a cluster without removing any member, so the membership cannot tell the
-    /// peers of the old cluster from those of the new one.
+    /// An earlier release has forced a cluster without removing any member. That is now recorded
+    /// as a [`Fork`](crate::Fork).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_forced_alone: bool,
 }

@@ -6,6 +6,7 @@
 
 mod error;
 mod force;
+mod fork;
 mod join_record;
 mod layout;
 mod local_state;
@@ -13,12 +14,15 @@ mod markers;
 mod members;
 mod owner;
 mod paths;
+pub mod peer;
 mod plan;
 mod prepare;
 mod set_aside;
 mod staging;
+mod survey;
 
 pub use error::Error;
+pub use fork::{Fork, forks_after_forcing};
 pub use join_record::{JoinRecord, JoinStage, member_list};
 pub use layout::DataDir;
 pub use local_state::{Gap, LocalState};
@@ -26,6 +30,7 @@ pub use markers::Marker;
 pub use members::{SnapshotFile, members_after, members_of, read_store, snapshot_members};
 pub use owner::chown_like;
 pub use paths::unused_name;
-pub use plan::{Intent, LogSurvey, PeerView, Plan, Refusal, Vote, can_elect, plan};
+pub use plan::{Evidence, Intent, Listing, Plan, Question, Refusal, Run, Vote, can_elect, plan};
 pub use prepare::PrepareError;
 pub use staging::{Kept, OtherFiles, Replacement, Stage};
+pub use survey::{Contents, LogSurvey, Survey};

@@ -2,10 +2,10 @@
 
 use disk::Fs;
 
-use crate::{DataDir, Error, JoinRecord, JoinStage, Marker};
+use crate::{DataDir, Error, Fork, JoinRecord, JoinStage, Marker};
 
 /// Why a log may lack entries and votes that its member has acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Gap {
     /// The log ended before the database. The database still shows the true membership.
     ShortLog,
@@ -44,6 +44,8 @@ pub struct LocalState {
     pub is_unpublished: bool,
     /// The record of `--auto-join`.
     pub join: Option<JoinRecord>,
+    /// The forks in the log, oldest first.
+    pub forks: Vec<Fork>,
 }
 
 impl LocalState {
@@ -84,6 +86,7 @@ impl DataDir {
         };
         let markers = self.markers(fs).unwrap_or_default();
         let incomplete_log = self.read_marker(fs, Marker::IncompleteLog);
+        let forks = text(Marker::Forks).and_then(|json| serde_json::from_str(&json).ok());
         LocalState {
             diverged: text(Marker::Diverged),
             quarantined: text(Marker::Quarantined),
@@ -94,6 +97,7 @@ impl DataDir {
             snapshot_ahead: index(Marker::SnapshotAhead),
             is_unpublished: fs.exists(&self.marker(Marker::Unpublished)),
             join: JoinRecord::read(fs, self).ok().flatten(),
+            forks: forks.unwrap_or_default(),
         }
     }
 

@@ -38,6 +38,8 @@ pub enum Marker {
     BackupHistory,
     /// The [`JoinRecord`](crate::JoinRecord) of a member that runs with `--auto-join`.
     AutoJoin,
+    /// The [forks](crate::Fork) in the log.
+    Forks,
 }
 
 impl Marker {
@@ -46,7 +48,7 @@ impl Marker {
     pub const OF_DATABASE: [Self; 2] = [Self::CorruptRecords, Self::Quarantined];
 
     /// The markers whose names have no index.
-    const FIXED: [Self; 9] = [
+    const FIXED: [Self; 10] = [
         Self::Diverged,
         Self::CorruptRecords,
         Self::Quarantined,
@@ -56,6 +58,7 @@ impl Marker {
         Self::Unpublished,
         Self::BackupHistory,
         Self::AutoJoin,
+        Self::Forks,
     ];
 
     fn name(self) -> String {
@@ -70,6 +73,7 @@ impl Marker {
             Self::Unpublished => "unpublished",
             Self::BackupHistory => "backup-history",
             Self::AutoJoin => "auto-join",
+            Self::Forks => "forks",
         };
         name.to_owned()
     }

@@ -88,59 +88,27 @@ pub fn members_after(members: &Membership, log: &[Entry], applied: u64, last: u6
 }
 
 impl DataDir {
-    /// Returns the entries after `applied` that are `wanted`, as far as the WAL can be read.
-    pub fn entries_after(
+    /// Returns the `wanted` entries and the commit index, as far as the WAL can be read. The scan
+    /// begins with the segment that has entry `from`, and so also finds some earlier entries.
+    pub fn scan_log(
         &self,
         fs: &dyn Fs,
-        applied: u64,
+        from: u64,
         wanted: impl Fn(&Entry) -> bool,
-    ) -> Vec<Entry> {
-        let mut entries: Vec<Entry> = Vec::new();
-        let Ok(mut scan) = Scan::from_index(fs, &self.wal, applied) else {
-            return entries;
-        };
-        while let Ok(Some(record)) = scan.next() {
-            let LogRecord::Entry(entry) = record else {
-                continue;
-            };
-            // An entry replaces those at and after its index.
-            entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
-            if entry.index > applied && wanted(&entry) {
-                entries.push(entry);
+    ) -> (Vec<Entry>, u64) {
+        let (mut entries, mut commit) = (Vec::<Entry>::new(), 0);
+        let mut scan = Scan::from_index(fs, &self.wal, from).ok();
+        while let Some(Ok(Some(record))) = scan.as_mut().map(Scan::next) {
+            match record {
+                LogRecord::State(state) => commit = state.commit,
+                LogRecord::Entry(entry) => {
+                    // An entry replaces those at and after its index.
+                    entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
+                    entries.extend(Some(entry).filter(&wanted));
+                }
+                _ => {}
             }
         }
-        entries
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use membership::LegacyRequest;
-
-    use super::*;
-
-    fn file_at(version: Option<&str>) -> SnapshotFile {
-        let mut store = Store::new();
-        if let Some(version) = version {
-            let request = LegacyRequest::SetVersion(version.parse().unwrap());
-            let data = request.encode(1).into();
-            let entry = Entry {
-                index: 1,
-                data,
-                ..Entry::default()
-            };
-            store.apply(&entry).unwrap();
-        }
-        SnapshotFile {
-            conf_state: ConfState::default(),
-            store: Some(store),
-        }
-    }
-
-    #[test]
-    fn snapshot_without_cluster_version_is_not_from_2_x() {
-        assert!(!file_at(None).is_before_v3());
-        assert!(!file_at(Some("3.0.0")).is_before_v3());
-        assert!(file_at(Some("2.3.0")).is_before_v3());
+        (entries, commit)
     }
 }

@@ -52,17 +52,10 @@ pub(super) fn arrive(
     let announcement = Announcement::starting();
     let stand_in = StandIn::start(ports, &announcement).map_err(failed)?;
     let runtime = &stand_in.runtime;
-    let client = PeerClient::new(runtime, Arc::clone(&ports.dialer), config.dial_timeout());
     let backup = standard_extensions::Settings::from_config(config)?.backup;
     let env = Environment {
-        fs: Arc::clone(fs),
-        runtime: Arc::new(OsRuntime(runtime.handle().clone())),
-        peers: Arc::new(Queries(client)),
-        announcement,
         backup_store: backup.as_ref().map(|backup| Arc::clone(&backup.store)),
-        seed: member::os::random_number()?,
-        status_timeout: config.dial_timeout(),
-        request_timeout: config.request_timeout(),
+        ..environment(config, fs, ports, &stand_in, announcement)?
     };
     let serve_health = || stand_in.serve_health(ports).map_err(failed);
     let arrival = auto_join::arrive(config.clone(), env, serve_health);
@@ -72,6 +65,27 @@ pub(super) fn arrive(
     }
     let arrival = arrival.ok_or_else(|| failed("the start was aborted"))??;
     Ok((arrival, stand_in))
+}
+
+fn environment(
+    config: &Config,
+    fs: &Arc<dyn Fs>,
+    ports: &Ports,
+    stand_in: &StandIn,
+    announcement: Announcement,
+) -> Result<Environment, StartError> {
+    let runtime = &stand_in.runtime;
+    let client = PeerClient::new(runtime, Arc::clone(&ports.dialer), config.dial_timeout());
+    Ok(Environment {
+        fs: Arc::clone(fs),
+        runtime: Arc::new(OsRuntime(runtime.handle().clone())),
+        peers: Arc::new(Queries(client)),
+        announcement,
+        backup_store: None,
+        seed: member::os::random_number()?,
+        status_timeout: config.dial_timeout(),
+        request_timeout: config.request_timeout(),
+    })
 }
 
 /// Warns unless every peer port requires a certificate.
@@ -113,16 +127,20 @@ impl Removal {
 
     /// Responds to health checks until `wait` returns. The server must have stopped.
     pub fn idle(self, wait: impl FnOnce()) {
+        auto_join::log_idle();
         let (fs, metrics) = (self.fs.as_ref(), TlsMetrics::default());
         let serving = ports::open(fs, &self.config, None, &self.dirs, &metrics).and_then(|ports| {
             let stand_in = StandIn::start(&ports, &Announcement::removed()).map_err(failed)?;
             stand_in.serve_health(&ports).map_err(failed)?;
+            let (config, status) = (&self.config, Announcement::removed());
+            let env = environment(config, &self.fs, &ports, &stand_in, status)?;
+            let explanation = auto_join::explain_removal(config.clone(), env);
+            stand_in.runtime.handle().spawn(explanation);
             Ok((stand_in, ports))
         });
         if let Err(error) = &serving {
             tracing::error!(%error, "failed to serve health checks");
         }
-        auto_join::log_idle();
         wait();
     }
 }

@@ -85,7 +85,7 @@ pub(super) fn check_new_member(config: &Config) -> Result<(), StartError> {
 /// The record of such a member is shared, and only the operator may change it.
 pub(super) fn keep_shared_peer_urls(bound: &mut Config, configured: &Config, boot: &Boot) {
     let has_peers = boot.peers.len() > 1 || boot.initialized && !boot.is_sole_voter;
-    if has_peers && !configured.force_new_cluster && has_peer_port_zero(configured) {
+    if has_peers && !boot.is_forced && has_peer_port_zero(configured) {
         tracing::warn!(error = ADVICE, "{SINGLE_MEMBER_ONLY}");
         bound
             .advertise_peer_urls

@@ -65,9 +65,6 @@ impl Prepared {
         }
         let arrive = || super::auto_join::arrive(&configured, &fs, &ports, abort);
         let (arrival, stand_in) = configured.auto_join.then(arrive).transpose()?.unzip();
-        if let Some(arrival) = &arrival {
-            arrival.adjust(&mut configured);
-        }
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         let mut config = port_zero::resolve(&configured, &ports.chosen);
         log_configuration(&config, options, initialized, local_address);
@@ -180,7 +177,7 @@ impl MemberBootstrap<'_> {
             initial_members: &find_members,
         };
         match self.arrival {
-            Some(arrival) => start.run_with(arrival.placement.clone(), &arrival.evidence),
+            Some(arrival) => start.run_with(&arrival.grounds),
             None => start.run(),
         }
     }

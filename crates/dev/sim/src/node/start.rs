@@ -196,10 +196,7 @@ pub(super) fn start(
     probe: &Arc<Probe>,
     (peers, arrival): (StartupPeers, Option<Arrival>),
 ) -> Result<Process, StartError> {
-    let mut config = config(start)?;
-    if let Some(arrival) = &arrival {
-        arrival.adjust(&mut config);
-    }
+    let config = config(start)?;
     let boot = boot(fs, &config, &(Arc::new(peers) as _), arrival.as_ref())?;
     let auto_join = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
     let settings = settings(&config, boot.member_id, start.flags);
@@ -282,7 +279,7 @@ fn boot(
         },
     };
     match arrival {
-        Some(arrival) => bootstrap.run_with(arrival.placement.clone(), &arrival.evidence),
+        Some(arrival) => bootstrap.run_with(&arrival.grounds),
         None => bootstrap.run(),
     }
 }

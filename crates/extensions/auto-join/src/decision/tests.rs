@@ -1,5 +1,6 @@
+use data_dir::peer::Objection;
+
 use super::*;
-use crate::protocol::Objection;
 
 const CLUSTER: u64 = 77;
 

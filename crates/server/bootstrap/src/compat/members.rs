@@ -8,7 +8,8 @@ use membership::{InitialCluster, Member, Membership, Replay, Version, is_legacy_
 
 use crate::Bootstrap;
 use crate::StartError;
-use crate::join::{PROBE_TIMEOUT, failed};
+use crate::checks::failed;
+use crate::join::PROBE_TIMEOUT;
 
 /// The WAL is tagged while the cluster may have members before this release, the first without a v2
 /// store.
