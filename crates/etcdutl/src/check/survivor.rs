@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use data_dir::recovery::Remnant;
 use data_dir::{DataDir, Vote};
 use disk::RealFs;
 use membership::{Change, Member, MemberLog, Membership};
@@ -113,6 +114,27 @@ impl Survivor {
         Self {
             problems: vec!["The directory does not exist".to_owned()],
             ..Self::at(dir, wal_dir)
+        }
+    }
+
+    /// Returns the facts that decide the method of a recovery.
+    pub fn remnant(&self) -> Remnant {
+        let ids = |is_learner| {
+            let members = self.members.iter().filter(|it| it.is_learner == is_learner);
+            members.map(|it| it.id).collect()
+        };
+        let data = self.data.as_ref();
+        Remnant {
+            member_id: self.member_id,
+            last: self.last,
+            committed: self.committed,
+            applied: data.map_or(0, |data| data.applied),
+            voters: ids(false),
+            learners: ids(true),
+            pending_voters: self.pending_voters.clone(),
+            vote: self.vote,
+            can_force: data.is_some_and(|data| data.can_force),
+            is_suspect: data.is_some_and(|data| data.is_suspect),
         }
     }
 

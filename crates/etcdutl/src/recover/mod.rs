@@ -7,9 +7,9 @@ mod identity;
 mod keep;
 mod loss;
 mod origin;
-mod quorum;
 
-use data_dir::Vote;
+pub use data_dir::recovery::Method;
+use data_dir::recovery::{self, Remnant};
 
 pub use self::advice::Step;
 pub use self::backup_end::{BackupEnd, Newer};
@@ -18,19 +18,6 @@ use self::origin::own_history;
 use crate::Error;
 use crate::check::{Data, Survivor};
 use crate::restrictions::Restrictions;
-
-/// Where the data of the recovered cluster comes from. Numbers are positions among the survivors.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Method {
-    /// The members can elect a leader, and only have to be started.
-    Restart,
-    /// This directory becomes a single-member cluster, with its database and its committed entries.
-    Force(usize),
-    /// The database of this directory is restored without its WAL.
-    Database(usize),
-    /// The backup is restored.
-    Backup,
-}
 
 /// An assessment of what is left of a cluster.
 #[derive(Clone, Debug)]
@@ -117,59 +104,39 @@ impl Recovery {
         if self.is_superseded() {
             return Some(Method::Backup);
         }
-        let directories = self
-            .survivors
-            .iter()
-            .enumerate()
-            .rev()
-            .filter_map(|(at, survivor)| {
-                let data = survivor
-                    .data
-                    .as_ref()
-                    .filter(|data| !data.is_suspect && data.applied > 0)?;
-                Some(if data.can_force {
-                    Method::Force(at)
-                } else {
-                    Method::Database(at)
-                })
-            });
-        // A directory wins a tie with the backup, because it needs no revision bump.
-        let rank = |method: &Method| {
-            let votes = match method {
-                Method::Force(at) => Some(self.survivors[*at].vote == Some(Vote::Allowed)),
-                _ => None,
-            };
-            (self.kept_by(*method).0, votes)
-        };
-        let best = directories
-            .chain(self.backup.as_ref().map(|_| Method::Backup))
-            .max_by_key(rank);
-        // A quorum has every committed entry, unless its directories are old copies.
-        let newest = self.kept_by(Method::Restart).0;
-        let is_complete = best.is_none_or(|best| newest >= self.kept_by(best).0);
-        if self.has_quorum() && is_complete {
-            Some(Method::Restart)
-        } else {
-            best
-        }
+        recovery::best_method(&self.remnants(), self.backup_index())
+    }
+
+    fn remnants(&self) -> Vec<Remnant> {
+        self.survivors.iter().map(Survivor::remnant).collect()
+    }
+
+    fn backup_index(&self) -> Option<u64> {
+        self.backup.as_ref().map(|it| it.manifest.end.index)
+    }
+
+    /// Returns the directory that knows the newest membership.
+    fn best_informed(&self) -> Option<&Survivor> {
+        recovery::best_informed(&self.remnants()).map(|at| &self.survivors[at])
+    }
+
+    /// Returns the directories on which current members start.
+    fn startable(&self) -> impl Iterator<Item = &Survivor> {
+        let positions = recovery::startable(&self.remnants());
+        positions.into_iter().map(|at| &self.survivors[at])
     }
 
     /// Returns the index of the last entry that a method keeps, and a revision that it reaches.
     fn kept_by(&self, method: Method) -> (u64, i64) {
-        let data = |at: usize| self.survivors[at].data.as_ref();
-        let kept = match method {
-            Method::Restart => self
-                .candidates()
-                .map(|it| (it.last, it.data.as_ref().map_or(0, |data| data.revision)))
-                .max(),
-            Method::Force(at) => data(at).map(|data| (data.committed, data.revision)),
-            Method::Database(at) => data(at).map(|data| (data.applied, data.revision)),
-            Method::Backup => self
-                .backup
-                .as_ref()
-                .map(|b| (b.manifest.end.index, b.manifest.end.revision)),
+        let data = match method {
+            Method::Force(at) | Method::Database(at) => self.survivors[at].data.as_ref(),
+            Method::Restart | Method::Backup => self.newest_data(),
         };
-        kept.unwrap_or_default()
+        let revision = match &self.backup {
+            Some(backup) if method == Method::Backup => backup.manifest.end.revision,
+            _ => data.map_or(0, |data| data.revision),
+        };
+        (method.kept(&self.remnants(), self.backup_index()), revision)
     }
 
     /// Returns the number of entries that some directory has, and the method does not keep.

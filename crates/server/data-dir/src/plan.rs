@@ -261,23 +261,5 @@ fn reveals_old_copy(peer: &View, own: &Membership, survey: &Survey) -> bool {
     is_other(peer.leader) || !was_forced_alone && has_other_voter
 }
 
-/// Returns whether the `running` members elect a leader and keep it. `voters` are those after the
-/// committed entries, and `pending` those after the conf changes that are not known to be
-/// committed, if there are any.
-pub fn can_elect(voters: &[u64], pending: Option<&[u64]>, running: &[(u64, Vote)]) -> bool {
-    let count = |ids: &[u64], vote| {
-        ids.iter()
-            .filter(|id| running.contains(&(**id, vote)))
-            .count()
-    };
-    let is_quorum = |ids: &[u64]| count(ids, Vote::Allowed) > ids.len() / 2;
-    if let Some(pending) = pending {
-        return is_quorum(voters) && is_quorum(pending);
-    }
-    // Each of two voters has every committed entry, so one that catches up elects the other.
-    let counts = [Vote::Allowed, Vote::AfterCatchUp].map(|vote| count(voters, vote));
-    is_quorum(voters) || (voters.len() == 2 && counts == [1, 1])
-}
-
 #[cfg(test)]
 mod tests;

@@ -459,17 +459,3 @@ fn only_a_leader_overrules_a_member_that_was_forced_without_knowing_its_peers() 
         assert!(!reveals(0) && reveals(2));
     }
 }
-
-#[test]
-fn a_member_that_catches_up_counts_only_as_one_of_two_settled_voters() {
-    let running = [(1, Vote::Allowed), (2, Vote::AfterCatchUp)];
-    assert!(can_elect(&[1, 2], None, &running));
-    assert!(!can_elect(&[1, 2], Some(&[1, 2]), &running));
-    assert!(!can_elect(&[1, 2, 3], None, &running));
-    assert!(!can_elect(&[2], None, &running));
-}
-
-#[test]
-fn a_pending_addition_needs_its_quorum_too() {
-    assert!(!can_elect(&[1], Some(&[1, 2]), &[(1, Vote::Allowed)]));
-}

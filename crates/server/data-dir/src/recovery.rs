@@ -1,0 +1,220 @@
+//! The method of a recovery: how the directories of stopped members become a working cluster again
+//! (docs/recovering/quorum.md).
+//!
+//! [`best_method`] reads no file. `etcdutl recover` executes its result, and the model check calls
+//! it. The caller must have checked that all copies come from one log.
+
+use crate::Vote;
+
+/// What is left in the directory of a stopped member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Remnant {
+    /// The ID of its member, or 0 without a WAL.
+    pub member_id: u64,
+    /// The index of the last entry in the WAL or the database, committed or not.
+    pub last: u64,
+    /// The index of the last entry that is known to be committed.
+    pub committed: u64,
+    /// The index of the last entry in the database, or 0 if that is missing or unreadable.
+    pub applied: u64,
+    /// The voters after the committed entries, if the files show them.
+    pub voters: Vec<u64>,
+    /// The learners at the same point.
+    pub learners: Vec<u64>,
+    /// The voters after all entries, if a conf change is not known to be committed.
+    pub pending_voters: Option<Vec<u64>>,
+    /// The vote in the [plan](crate::plan) of a start, or `None` if the member does not run.
+    pub vote: Option<Vote>,
+    /// Whether the member can force a new cluster.
+    pub can_force: bool,
+    /// Whether the member has found its own data to be corrupt.
+    pub is_suspect: bool,
+}
+
+impl Remnant {
+    /// Returns whether a new cluster can be built on the database.
+    pub fn is_usable(&self) -> bool {
+        self.applied > 0 && !self.is_suspect
+    }
+}
+
+/// Where the data of the recovered cluster comes from. Numbers are positions among the remnants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Method {
+    /// The [`startable`] members can elect a leader, and only have to be started.
+    Restart,
+    /// This directory becomes a single-member cluster, with its database and its committed entries.
+    Force(usize),
+    /// The database of this directory is restored without its WAL.
+    Database(usize),
+    /// The backup is restored.
+    Backup,
+}
+
+impl Method {
+    /// Returns the index of the last entry that the method keeps. `backup` is the last in the backup.
+    pub fn kept(self, remnants: &[Remnant], backup: Option<u64>) -> u64 {
+        let kept = match self {
+            Self::Restart => leader(remnants).map(|it| it.last),
+            Self::Force(at) => remnants.get(at).map(|it| it.committed),
+            Self::Database(at) => remnants.get(at).map(|it| it.applied),
+            Self::Backup => backup,
+        };
+        kept.unwrap_or_default()
+    }
+}
+
+/// Returns the method that keeps the most entries, or `None` if no copy is usable. `backup` is the
+/// index of the last entry in the backup, if there is one.
+pub fn best_method(remnants: &[Remnant], backup: Option<u64>) -> Option<Method> {
+    let kept = |method: Method| method.kept(remnants, backup);
+    let usable = remnants.iter().enumerate().filter(|(_, it)| it.is_usable());
+    // Forcing wins a tie, because it needs no revision bump, and a complete log is preferred for it.
+    let ranked = usable.rev().map(|(at, it)| {
+        if it.can_force {
+            (Method::Force(at), Some(it.vote == Some(Vote::Allowed)))
+        } else {
+            (Method::Database(at), None)
+        }
+    });
+    let ranked = ranked.chain(backup.map(|_| (Method::Backup, None)));
+    let best = ranked.max_by_key(|(method, tie_break)| (kept(*method), *tie_break));
+    let best = best.map(|(method, _)| method);
+    // A quorum has every committed entry, unless its directories are old copies.
+    if has_quorum(remnants) && kept(Method::Restart) >= best.map_or(0, kept) {
+        return Some(Method::Restart);
+    }
+    best
+}
+
+/// Returns the position of the directory that knows the newest membership.
+pub fn best_informed(remnants: &[Remnant]) -> Option<usize> {
+    let is_informed = |at: &usize| remnants[*at].voters.len() + remnants[*at].learners.len() > 0;
+    let informed = (0..remnants.len()).filter(is_informed);
+    informed.max_by_key(|at| remnants[*at].committed)
+}
+
+/// Returns the positions of the directories on which current members start: the newest copy of each.
+pub fn startable(remnants: &[Remnant]) -> Vec<usize> {
+    let informed = best_informed(remnants).map(|at| &remnants[at]).into_iter();
+    let members = informed.flat_map(|it| it.voters.iter().chain(&it.learners));
+    let newest = members.filter_map(|id| {
+        let runs = |at: &usize| remnants[*at].member_id == *id && remnants[*at].vote.is_some();
+        let copies = (0..remnants.len()).rev().filter(runs);
+        copies.max_by_key(|at| remnants[*at].last)
+    });
+    let mut newest: Vec<usize> = newest.collect();
+    newest.sort_unstable();
+    newest
+}
+
+fn voters(remnants: &[Remnant]) -> &[u64] {
+    best_informed(remnants).map_or(&[], |at| &remnants[at].voters)
+}
+
+/// Returns the directories whose members campaign.
+fn candidates(remnants: &[Remnant]) -> impl Iterator<Item = &Remnant> {
+    let started = startable(remnants).into_iter().map(|at| &remnants[at]);
+    started.filter(|it| it.vote == Some(Vote::Allowed) && voters(remnants).contains(&it.member_id))
+}
+
+/// Returns the candidate with the longest log.
+fn leader(remnants: &[Remnant]) -> Option<&Remnant> {
+    candidates(remnants).max_by_key(|it| (it.last, it.committed))
+}
+
+/// Returns whether a restart gives a leader, and a voter whose data can be trusted.
+fn has_quorum(remnants: &[Remnant]) -> bool {
+    let Some(leader) = leader(remnants) else {
+        return false;
+    };
+    let started = startable(remnants).into_iter().map(|at| &remnants[at]);
+    // No member votes for a shorter log.
+    let running = started.filter(|it| it.last <= leader.last);
+    let running: Vec<_> = running
+        .filter_map(|it| Some((it.member_id, it.vote?)))
+        .collect();
+    can_elect(voters(remnants), leader.pending_voters.as_deref(), &running)
+        && candidates(remnants).any(|it| !it.is_suspect)
+}
+
+/// Returns whether the `running` members elect a leader and keep it. `voters` are those after the
+/// committed entries, and `pending` those after the conf changes that are not known to be
+/// committed, if there are any.
+pub fn can_elect(voters: &[u64], pending: Option<&[u64]>, running: &[(u64, Vote)]) -> bool {
+    let count = |ids: &[u64], vote| {
+        ids.iter()
+            .filter(|id| running.contains(&(**id, vote)))
+            .count()
+    };
+    let is_quorum = |ids: &[u64]| count(ids, Vote::Allowed) > ids.len() / 2;
+    if let Some(pending) = pending {
+        return is_quorum(voters) && is_quorum(pending);
+    }
+    // Each of two voters has every committed entry, so one that catches up elects the other.
+    let counts = [Vote::Allowed, Vote::AfterCatchUp].map(|vote| count(voters, vote));
+    is_quorum(voters) || (voters.len() == 2 && counts == [1, 1])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the intact directory of one of three voters.
+    fn voter(member_id: u64, last: u64) -> Remnant {
+        Remnant {
+            member_id,
+            last,
+            committed: last,
+            applied: last,
+            voters: vec![1, 2, 3],
+            vote: Some(Vote::Allowed),
+            can_force: true,
+            ..Remnant::default()
+        }
+    }
+
+    #[test]
+    fn a_quorum_restarts_unless_another_copy_has_more() {
+        let quorum = [voter(1, 10), voter(2, 12)];
+        assert_eq!(best_method(&quorum, Some(12)), Some(Method::Restart));
+        assert_eq!(best_method(&quorum, Some(13)), Some(Method::Backup));
+        let removed = Remnant {
+            vote: None,
+            ..voter(3, 13)
+        };
+        let all = [voter(1, 10), voter(2, 12), removed];
+        assert_eq!(best_method(&all, None), Some(Method::Force(2)));
+    }
+
+    #[test]
+    fn two_copies_of_one_member_are_no_quorum() {
+        let copies = [voter(1, 10), voter(1, 12)];
+        assert_eq!(startable(&copies), [1]);
+        assert_eq!(best_method(&copies, Some(12)), Some(Method::Force(1)));
+    }
+
+    #[test]
+    fn a_suspect_database_is_never_chosen() {
+        let suspect = [Remnant {
+            is_suspect: true,
+            ..voter(1, 10)
+        }];
+        assert_eq!(best_method(&suspect, None), None);
+        assert_eq!(best_method(&suspect, Some(5)), Some(Method::Backup));
+    }
+
+    #[test]
+    fn a_member_that_catches_up_counts_only_as_one_of_two_settled_voters() {
+        let running = [(1, Vote::Allowed), (2, Vote::AfterCatchUp)];
+        assert!(can_elect(&[1, 2], None, &running));
+        assert!(!can_elect(&[1, 2], Some(&[1, 2]), &running));
+        assert!(!can_elect(&[1, 2, 3], None, &running));
+        assert!(!can_elect(&[2], None, &running));
+    }
+
+    #[test]
+    fn a_pending_addition_needs_its_quorum_too() {
+        assert!(!can_elect(&[1], Some(&[1, 2]), &[(1, Vote::Allowed)]));
+    }
+}
