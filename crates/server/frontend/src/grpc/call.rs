@@ -174,14 +174,17 @@ impl Call {
         !self.head.is_json && self.head.headers.contains_key("client-api-version")
     }
 
+    /// The gRPC project's libraries repeat a call that is refused or races with GOAWAY, but only once.
+    pub fn is_from_grpc_library(&self) -> bool {
+        let agent = self.head.headers.get(header::USER_AGENT);
+        agent.is_some_and(|agent| agent.to_str().is_ok_and(|agent| agent.contains("grpc-")))
+    }
+
     /// Asks the client of a starting member for a new connection, which a TCP load balancer can give to another
     /// member. A starting etcd has that effect by letting the handshake time out.
     pub fn request_reconnect(&self) {
-        // The gRPC project's libraries repeat a call that races with GOAWAY. Others may fail it.
-        let agent = self.head.headers.get(header::USER_AGENT);
-        let agent = agent.and_then(|agent| agent.to_str().ok());
         if let Some(drain) = &self.head.drain
-            && (self.fails_over() || agent.is_some_and(|agent| agent.contains("grpc-")))
+            && (self.fails_over() || self.is_from_grpc_library())
         {
             drain.start_if_older_than(MIN_AGE_TO_RECONNECT);
         }

@@ -27,6 +27,9 @@ const MAX_CONCURRENT_RENEWALS: usize = 32;
 /// Maximum time between a renewal and its response. A client counts the TTL from the response, and
 /// would overestimate the life of its lease.
 const MAX_RENEWAL_AGE: Duration = Duration::from_millis(500);
+/// Minimum age of a stream that a shutdown ends. Go's `KeepAliveOnce` opens a stream for one renewal, and does not
+/// repeat it after `server stopped`.
+const MIN_AGE_AT_STOP: Duration = Duration::from_millis(500);
 /// Memory that a batch uses for each request, and for each individual renewal.
 const BYTES_PER_REQUEST: usize = 64;
 const BYTES_PER_RENEWAL: usize = 2048;
@@ -113,7 +116,12 @@ impl<F: Frontend> Services<F> {
             leaves_if_stuck: call.requires_leader() && call.fails_over(),
             out,
         };
-        let mut stopped = pin!(self.stop.cancelled());
+        let earliest_end = responder.out.tally.started() + MIN_AGE_AT_STOP;
+        let mut stopped = pin!(async {
+            self.stop.cancelled().await;
+            // Boxed, to keep the future of every stream small.
+            Box::pin(tokio::time::sleep_until(earliest_end.into())).await;
+        });
         let mut stopped = WakeGated::new(stopped.as_mut());
         let mut batch = Batch::default();
         loop {

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use api::Error;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::{BufMut, Bytes, BytesMut};
-use member_api::{DeferredRange, Frontend, Partial};
+use member_api::{Caller, DeferredRange, Frontend, Partial};
 use tonic::Status;
 
 use super::call::Call;
@@ -35,7 +36,7 @@ impl<F: Frontend> Services<F> {
         let caller = call.caller();
         if request.count_only {
             failpoint::pass_async!(beforeRangeStreamChunk);
-            let response = self.member.range(&caller, request).await?;
+            let response = self.read_chunk(&caller, request).await?.response;
             out.send(&pb::RangeStreamResponse {
                 range_response: Some(response),
             })
@@ -43,7 +44,7 @@ impl<F: Frontend> Services<F> {
             return Ok(());
         }
         if request.sort_target() != SortTarget::Key {
-            let partial = self.member.begin_range(&caller, request).await?;
+            let partial = self.read_chunk(&caller, request).await?;
             return self.send_sorted(partial, out).await;
         }
         let mut cursor = RangeCursor::new(request, self.settings.max_request_bytes);
@@ -53,7 +54,7 @@ impl<F: Frontend> Services<F> {
         while let Some(next) = cursor.next_request() {
             // The failpoint precedes the read, so the read sees permissions that changed meanwhile.
             failpoint::pass_async!(beforeRangeStreamChunk);
-            let partial = self.member.begin_range(reader, next).await?;
+            let partial = self.read_chunk(reader, next).await?;
             reader = &user;
             let deferred = partial.rest.pairs().map_or(0, DeferredRange::pairs);
             let keys = partial.response.kvs.len() + deferred;
@@ -68,6 +69,20 @@ impl<F: Frontend> Services<F> {
             cursor.adapt_chunk_size(encoder.message_length());
         }
         Ok(())
+    }
+
+    /// Begins a read, and repeats it after a leader change. Go's client does that for a Range, but not for a stream.
+    async fn read_chunk(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<Partial<pb::RangeResponse>, Error> {
+        loop {
+            match self.member.begin_range(caller, request.clone()).await {
+                Err(Error::LeaderChanged) => {}
+                result => return result,
+            }
+        }
     }
 
     /// Sends a response that is not sorted by key, and so comes from one read, a batch at a time.

@@ -33,6 +33,9 @@ use super::tally::Tally;
 use super::upload::Upload;
 use super::{decoded_size, status, trace};
 
+/// Time within which a starting member reaches the leader of a healthy cluster, even if DNS lags.
+const START_PERIOD: Duration = Duration::from_secs(30);
+
 /// Configuration of the gRPC services.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -74,6 +77,7 @@ pub struct Services<F> {
     pub(super) admission: Admission,
     /// Encoder for response headers.
     pub(super) headers: Headers,
+    created: Instant,
 }
 
 impl<F: Frontend> Services<F> {
@@ -91,6 +95,7 @@ impl<F: Frontend> Services<F> {
             metrics,
             stop,
             admission: Admission::default(),
+            created: Instant::now(),
         })
     }
 
@@ -175,20 +180,27 @@ impl<F: Frontend> Services<F> {
         }
     }
 
-    /// Briefly holds a new stream on a starting member, and returns its refusal if that does not help.
+    /// Holds a new stream on a starting member, and returns its refusal if that does not help.
     ///
-    /// The refusal is `REFUSED_STREAM`, after which gRPC itself tries the next endpoint. Any of etcd's errors would
-    /// be final for Go's `KeepAliveOnce`, and would cost a watch another login.
+    /// A gRPC client's refusal is `REFUSED_STREAM`, after which gRPC itself tries the next endpoint. Any of etcd's
+    /// errors would be final for Go's `KeepAliveOnce`, and would cost a watch another login.
     async fn hold_stream(&self, call: &mut Call) -> Option<Response<ResponseBody>> {
-        let is_stream = call.method.info().kind != Kind::Unary;
-        if !is_stream || !call.fails_over() || Needs::of_stream(call.method) != Needs::Cluster {
-            return None;
+        let (kind, needs) = (call.method.info().kind, Needs::of_stream(call.method));
+        let is_held = kind != Kind::Unary && needs == Needs::Cluster;
+        let entrant = call.entrant(Instant::now()).filter(|_| is_held)?;
+        if kind == Kind::ServerStream && call.is_from_grpc_library() {
+            // A second refusal fails the call, so it waits out the start, but keeps some time for its retry.
+            let rest = START_PERIOD.saturating_sub(self.created.elapsed());
+            let limit = call.timeout.map_or(rest, |limit| rest.min(limit / 3 * 2));
+            let _ = tokio::time::timeout(limit, self.wait_for_start(true)).await;
         }
-        call.request_reconnect();
-        let entrant = call.entrant(Instant::now())?;
         self.member.hold_or_refuse(entrant).await.err()?;
-        self.begin(call).end(Some(&Error::NoLeader.into()));
-        Some(Response::new(ResponseBody::refused_after_headers()))
+        // GOAWAY must precede the refusal, or the retry can come back on this connection.
+        call.request_reconnect();
+        tokio::task::yield_now().await;
+        let refusal = finish(Err(Error::NoLeader.into()), &self.begin(call));
+        let reset = Response::new(ResponseBody::refused_after_headers());
+        Some(if call.fails_over() { reset } else { refusal })
     }
 
     async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {

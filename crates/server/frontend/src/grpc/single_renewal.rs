@@ -52,7 +52,7 @@ impl<F: Frontend> SingleRenewal<F> {
 fn renew_now<F: Frontend>(opened: &OpenStream<F>, call: &mut Call) -> Option<Bytes> {
     let (services, tally) = (&opened.services, &opened.tally);
     let has_short_deadline = call.timeout.is_some_and(|timeout| timeout <= SETUP_DELAY);
-    if has_short_deadline || services.stop.is_cancelled() || !services.member.is_ready(false) {
+    if has_short_deadline || !services.member.is_ready(false) {
         return None;
     }
     let message = frame::first_complete_message(call.messages.peek())?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Error;
-use member_api::{Entrant, Frontend};
+use member_api::Frontend;
 use tonic::Status;
 
 use super::body::ResponseBody;
@@ -24,16 +24,11 @@ pub(super) struct OpenStream<F> {
     timeout: Option<Duration>,
     requires_leader: bool,
     outwaits_start: bool,
-    entrant: Option<Entrant>,
 }
 
 impl<F: Frontend> OpenStream<F> {
     pub fn new(services: Arc<Services<F>>, call: &Call, needs: Needs, tally: Arc<Tally>) -> Self {
         Self {
-            // Inside a gRPC stream, a refusal would be final.
-            entrant: call
-                .entrant(tally.started())
-                .filter(|entrant| *entrant == Entrant::Json),
             outwaits_start: call.outwaits_start(),
             services,
             tally,
@@ -82,18 +77,12 @@ impl<F: Frontend> OpenStream<F> {
             timeout,
             requires_leader,
             outwaits_start,
-            entrant,
         } = self;
         let leader = requires_leader.then(|| Arc::clone(&services));
         // Each wrapping future reserves twice the size of the inner one, so box it to keep them
         // small.
         let work = Box::pin(work);
         let work = async move {
-            if let Some(entrant) = entrant
-                && needs == Needs::Cluster
-            {
-                Box::pin(services.member.hold_or_refuse(entrant)).await?;
-            }
             services.wait_until_ready(needs, outwaits_start).await?;
             if needs == Needs::Nothing {
                 return work.await;

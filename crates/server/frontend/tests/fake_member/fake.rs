@@ -47,6 +47,8 @@ pub struct Fake {
     pub recorded: Mutex<Vec<Recorded>>,
     /// Whether linearizable reads block forever.
     pub stuck: AtomicBool,
+    /// The errors of the next reads, last first.
+    pub read_errors: Mutex<Vec<Error>>,
     /// The next results of `is_stuck`, last first.
     pub stuck_checks: Mutex<Vec<bool>>,
     pub image: Mutex<Vec<Bytes>>,
@@ -146,6 +148,7 @@ impl Default for Fake {
             alarms: Mutex::default(),
             recorded: Mutex::default(),
             stuck: AtomicBool::new(false),
+            read_errors: Mutex::default(),
             stuck_checks: Mutex::default(),
             image: Mutex::default(),
             declared_length: Mutex::default(),
@@ -323,6 +326,9 @@ impl Kv for Fake {
     ) -> Result<Partial<pb::RangeResponse>, Error> {
         if self.stuck.load(Ordering::SeqCst) && !request.serializable {
             std::future::pending::<()>().await;
+        }
+        if let Some(error) = self.read_errors.lock().unwrap().pop() {
+            return Err(error);
         }
         let response = self.range_response(&request);
         self.record(Recorded::Range(request));

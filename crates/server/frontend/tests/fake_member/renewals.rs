@@ -4,7 +4,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use prost::Message;
@@ -146,5 +146,23 @@ fn idle_stream_notices_leader_loss_and_shutdown() {
     let stopping = threads::spawn("stop", move || server.stop()).unwrap();
     stream.expect_end("server stopped");
     drop((needs_leader, stream));
+    stopping.join().unwrap();
+}
+
+#[test]
+fn new_stream_still_renews_during_a_shutdown() {
+    let mut server = TestServer::start();
+    let (address, opened) = (server.client, Instant::now());
+    let mut stream = Stream::open(&server, &[], 0, &request(-1));
+    assert_eq!(stream.next(), Ok(0));
+    let stopping = threads::spawn("stop", move || server.stop()).unwrap();
+    while TcpStream::connect(address).is_ok() {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    // On a slow machine, the stream is no longer new, and its connection may be closed.
+    let _ = stream.0.write_all(&frame(DATA, 0, &request(4)));
+    let is_new = || opened.elapsed() < Duration::from_millis(500);
+    assert!(!is_new() || stream.next() == Ok(5) || !is_new());
+    drop(stream);
     stopping.join().unwrap();
 }

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::RawKv;
 use api::etcdserverpb as pb;
+use api::{Error, RawKv};
 use bytes::Bytes;
 use member_api::State as _;
 use pb::kv_client::KvClient;
@@ -301,6 +301,35 @@ async fn a_range_stream_that_only_counts_is_one_message() {
             ..Default::default()
         }
     );
+}
+
+#[tokio::test]
+async fn range_stream_outlasts_leader_changes_but_not_a_timeout() {
+    let server = TestServer::start();
+    *server.fake.kvs.write().unwrap() = vec![RawKv::encode(b"k", 1, 2, 3, b"v", 0)];
+    let mut kv = KvClient::new(server.channel().await);
+    let by_key = pb::RangeRequest {
+        key: "k".into(),
+        ..Default::default()
+    };
+    let count = pb::RangeRequest {
+        count_only: true,
+        ..by_key.clone()
+    };
+    let by_value = pb::RangeRequest {
+        sort_target: pb::range_request::SortTarget::Value.into(),
+        ..by_key.clone()
+    };
+    for request in [by_key, count, by_value] {
+        *server.fake.read_errors.lock().unwrap() = vec![Error::LeaderChanged; 2];
+        let stream = kv.range_stream(request.clone()).await.unwrap();
+        assert_eq!(merged(&all(stream.into_inner()).await).count, 1);
+
+        *server.fake.read_errors.lock().unwrap() = vec![Error::Timeout];
+        let mut stream = kv.range_stream(request).await.unwrap().into_inner();
+        let status = stream.message().await.unwrap_err();
+        assert_eq!(status.message(), Error::Timeout.text());
+    }
 }
 
 #[tokio::test]

@@ -9,9 +9,11 @@ use api::etcdserverpb as pb;
 use client::{Client, Event};
 use testkit::grpc::{WatchStream, watch_key};
 use testkit::inject::links::Cut;
+use testkit::interop::{self, Version};
 use testkit::proxy::{Kind, Proxy};
 use testkit::raw::http::{Until, exchange};
-use testkit::{Builder, Cluster, Server, own, wait, web};
+use testkit::raw::{self, RawConnection, Received, kind};
+use testkit::{Builder, Cluster, Server, need, own, wait, web};
 
 use super::corruption::{clients, eventually, metric, put, status, value};
 use super::disruptions::enable_auth;
@@ -417,11 +419,14 @@ fn member_that_starts_without_a_leader_refuses_json_calls_or_stays_silent() {
     for server in &cluster.servers[..2] {
         server.wait_for_log("failed to publish local member");
     }
-    let began = Instant::now();
-    let request = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 14\r\n\r\n{\"key\":\"YQ==\"}";
-    let response = exchange(&cluster.servers[0].endpoint(), request, Until::End);
-    assert_eq!(response.status, 503);
-    assert!(began.elapsed() < DEADLINE);
+    for path in ["/v3/kv/put", "/v3/watch"] {
+        let began = Instant::now();
+        let request = raw::http::request("POST", path, "", br#"{"key":"YQ=="}"#);
+        let response = exchange(&cluster.servers[0].endpoint(), &request, Until::End);
+        assert_eq!(response.status, 503);
+        assert!(response.text().contains("no leader"));
+        assert!(began.elapsed() < DEADLINE);
+    }
     assert!(!cluster.servers[1].log().contains("found no leader"));
     cluster.servers[2].respawn();
     cluster.servers[1].wait_ready().unwrap();
@@ -448,6 +453,44 @@ async fn starting_member_refuses_a_stream_after_its_headers_and_the_client_retri
     // The range is older than the watch, so it has been refused too.
     cluster.servers[1].restart().unwrap();
     assert!(range.message().await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn range_stream_of_go_client_waits_for_a_starting_member_or_is_refused_in_time() {
+    let binary = need!(interop::etcdctl(Version::V37));
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
+    put(&mut clients(&cluster.servers[0]), "k", "v").await;
+    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.servers[0].respawn();
+    let server = &cluster.servers[0];
+    server.wait_for_log("found no leader");
+    let etcdctl = server.etcdctl(binary);
+    let args = [
+        "get",
+        "k",
+        "--stream",
+        "--dial-timeout=60s",
+        "--command-timeout=60s",
+    ];
+    let list = tokio::task::spawn_blocking(move || etcdctl.run(args));
+
+    // A shorter deadline must leave time for a retry, which GOAWAY sends to another member.
+    let headers = [
+        ("client-api-version", "3.7"),
+        ("user-agent", "grpc-go/1.83"),
+        ("grpc-timeout", "5S"),
+    ];
+    let headers = raw::call_headers("/etcdserverpb.KV/RangeStream", &headers);
+    let mut connection = RawConnection::http2(&server.endpoint()).await.unwrap();
+    let sent = connection.frame(kind::HEADERS, raw::END_HEADERS, 1, &headers);
+    sent.await.unwrap();
+    for wanted in [kind::GOAWAY, kind::RST_STREAM] {
+        let received = connection.next_of(wanted, wait::TIMEOUT).await;
+        assert!(matches!(received, Received::Frame(_)), "{received:?}");
+    }
+
+    cluster.servers[1].restart().unwrap();
+    assert_eq!(list.await.unwrap().ok(), "k\nv\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
