@@ -227,6 +227,7 @@ impl World {
         let host = &self.hosts[member];
         let is_able = host.damage.has_happened()
             && host.apply_until.max(host.paused_until) <= self.now
+            && host.reads_until.iter().all(|until| *until <= self.now)
             && !host.has_hit_faults();
         let Some(leader) = host.process.as_ref().filter(|_| is_able) else {
             return false;

@@ -92,6 +92,11 @@ pub enum Action {
     SlowLog,
     /// Stalls apply for `a` milliseconds.
     SlowApply,
+    /// Reads from the WAL hang for `a` milliseconds: all if `b` is 0, and otherwise those for followers.
+    SlowRead,
+    /// Trial: a follower needs evicted entries while reads from the WAL hang. If `b` is 1, the quorum
+    /// needs that follower.
+    TryHungRead,
     /// Fails one sync, after `a` successful ones.
     FailSync,
     /// Fails one write halfway, after `a` successful ones.
@@ -213,7 +218,7 @@ pub enum Action {
     TryMinimalQuorum,
 }
 
-const ACTION_NAMES: [(Action, &str); 69] = [
+const ACTION_NAMES: [(Action, &str); 71] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -234,6 +239,8 @@ const ACTION_NAMES: [(Action, &str); 69] = [
     (Action::Noise, "noise"),
     (Action::SlowLog, "slow-log"),
     (Action::SlowApply, "slow-apply"),
+    (Action::SlowRead, "slow-read"),
+    (Action::TryHungRead, "try-hung-read"),
     (Action::FailSync, "fail-sync"),
     (Action::FailWrite, "fail-write"),
     (Action::Full, "full"),
@@ -287,12 +294,13 @@ const ACTION_NAMES: [(Action, &str); 69] = [
 
 impl Action {
     /// The trials. Each runs after the other steps, once the cluster has converged.
-    pub const TRIALS: [Self; 7] = [
+    pub const TRIALS: [Self; 8] = [
         Self::TrySlowDisks,
         Self::TrySlowElection,
         Self::TrySlowPartition,
         Self::TryThinLink,
         Self::TryStalledApply,
+        Self::TryHungRead,
         Self::TryWipe,
         Self::TryNoSpace,
     ];

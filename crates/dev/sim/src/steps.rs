@@ -84,6 +84,8 @@ impl World {
             Action::Wipe if self.deployment.is_some() => self.lose_volume(member, a, b == 1),
             Action::Wipe => self.wipe(member, a),
             Action::SlowApply => host.apply_until = later,
+            Action::SlowRead if b == 0 => host.reads_until = [later; 2],
+            Action::SlowRead => host.reads_until[1] = later,
             Action::FailSync | Action::FailWrite => host.disk.fail(Fault {
                 kind: if step.action == Action::FailSync {
                     OpKind::Sync

@@ -13,6 +13,8 @@ use crate::world::{Event, MS, World};
 const SYNCS_PER_COMMIT: u64 = 2;
 /// The shortest iteration of the log thread.
 const MIN_WRITE_MICROS: u64 = 50;
+/// The longest read from the WAL on a healthy disk.
+const MAX_READ_MICROS: u64 = 1500;
 
 /// One kind of work of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +37,10 @@ pub(crate) enum Work {
     Connect,
     /// A member that was removed exits.
     Leave,
+    /// A log reader reads entries back for the apply thread.
+    ReadForApply,
+    /// A log reader reads entries back for a follower.
+    ReadForPeer,
 }
 
 impl World {
@@ -53,6 +59,8 @@ impl World {
         let stalled_until = match work {
             _ if writes => host.paused_until.max(host.log_until),
             Work::Apply => host.paused_until.max(host.apply_until),
+            Work::ReadForApply => host.paused_until.max(host.reads_until[0]),
+            Work::ReadForPeer => host.paused_until.max(host.reads_until[1]),
             _ => host.paused_until,
         };
         if stalled_until > self.now {
@@ -109,6 +117,13 @@ impl World {
                 self.schedule_work(member, work, (5 + choice as u64 / 4) * MS);
             }
             Work::Leave => self.leave(member),
+            Work::ReadForApply => process.raft.readers[0].read_next(),
+            Work::ReadForPeer => {
+                process.raft.readers[1].read_next();
+                // The segment of the read is no newer than this one, and is purged no later.
+                let newest = self.hosts[member].newest_segment_at_read.take();
+                self.report.purged_reads += usize::from(newest.is_some_and(|it| !it.exists()));
+            }
         }
         Ok(())
     }
@@ -170,8 +185,31 @@ impl World {
         self.schedule_work(member, Work::Log, delay);
     }
 
+    /// Lets the log readers begin their next reads. On a slow disk, a read takes as long as a sync.
+    fn begin_reads(&mut self, member: usize) {
+        for (reader, work) in [Work::ReadForApply, Work::ReadForPeer]
+            .into_iter()
+            .enumerate()
+        {
+            let host = &mut self.hosts[member];
+            let Some(process) = &mut host.process else {
+                return;
+            };
+            if !process.raft.readers[reader].has_reads() || process.scheduled.contains(&work) {
+                continue;
+            }
+            process.scheduled.push(work);
+            if work == Work::ReadForPeer {
+                host.newest_segment_at_read = host.newest_segment();
+            }
+            let delay = host.sync_time(self.now) + 1 + self.rng.below(MAX_READ_MICROS);
+            self.schedule_work(member, work, delay);
+        }
+    }
+
     fn schedule_ready_work(&mut self, member: usize) {
         self.begin_slow_write(member);
+        self.begin_reads(member);
         let Some(process) = &mut self.hosts[member].process else {
             return;
         };

@@ -101,6 +101,8 @@ pub struct Report {
     pub starts: usize,
     /// Number of database snapshots sent.
     pub transfers: usize,
+    /// Number of reads from the WAL whose segment was purged before they finished.
+    pub purged_reads: usize,
     /// Number of times that closed streams and refused connections made a peer count as down.
     pub peers_down: usize,
     /// Number of elections won.

@@ -144,6 +144,11 @@ impl Builder {
         self.slow_syncs(Duration::ZERO)
     }
 
+    /// Like [`Builder::syncs`], but the faults strike the server's `pread` calls instead of its syncs.
+    pub fn faulty_reads(self) -> Self {
+        self.syncs().env("SYNCS_READS_INSTEAD", "1")
+    }
+
     /// Like [`Builder::syncs`], and starts with [`SyncFaults::delay_all`].
     pub fn slow_syncs(mut self, delay: Duration) -> Self {
         self.sync_delay = Some(delay);

@@ -121,6 +121,9 @@ pub struct Core {
     flows: BTreeMap<u64, Flow>,
     /// The tick from which entries to apply may be read back; `u64::MAX` while a read is in flight.
     read_back_at: u64,
+    /// For each follower whose entries are being read back, the tick from which that read counts as
+    /// hung. A read outlasts the term that began it.
+    read_deadlines: BTreeMap<u64, u64>,
     campaign_wanted: bool,
     /// The term whose leader counts on entries that this member has lost; 0 if none.
     lost_in_term: u64,
@@ -206,9 +209,10 @@ impl Core {
             retained: BTreeMap::new(),
             flows: BTreeMap::new(),
             read_back_at: 0,
+            read_deadlines: BTreeMap::new(),
             campaign_wanted: false,
             lost_in_term: 0,
-            missed_index: 0,
+            missed_index: hard_state.commit,
             responses: Responses::default(),
             catch_up: start
                 .incomplete_log
@@ -487,7 +491,8 @@ impl Core {
         self.window.applied()
     }
 
-    /// Returns the last entry that a quorum had committed before it reached this member; 0 if none.
+    /// Returns the last entry that a quorum had committed before it reached this member, or before
+    /// this member started.
     pub fn missed_index(&self) -> u64 {
         self.missed_index
     }

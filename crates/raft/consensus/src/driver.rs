@@ -12,6 +12,7 @@ use threads::Input as _;
 use threads::roles::{MAX_INLINE_WAL_ENTRIES, Shortcuts, Work};
 
 use crate::inbox::{Control, Inbox, Queue, message_size};
+use crate::log_reader::LogReaders;
 use crate::log_thread::LogThread;
 use crate::status::SharedStatus;
 use crate::{
@@ -25,6 +26,7 @@ const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Destinations of the core's output.
 pub(crate) struct Sinks {
     pub log: Arc<LogThread>,
+    pub log_readers: LogReaders,
     pub transport: Box<dyn Transport>,
     pub apply: Box<dyn Apply>,
     pub reads: Box<dyn ReadSink>,
@@ -365,9 +367,8 @@ impl Driver {
                 .log
                 .push(out.persist.into_iter().map(Job::Persist));
         }
-        if !out.log_reads.is_empty() {
-            let reads = out.log_reads.into_iter();
-            self.sinks.log.push(reads.map(Job::Read));
+        for read in out.log_reads {
+            self.sinks.log_readers.push(read);
         }
         if !out.messages.is_empty() {
             let is_snapshot = |message: &Message| message.r#type == MessageType::MsgSnap as i32;

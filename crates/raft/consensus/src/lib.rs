@@ -1,6 +1,7 @@
 //! Driver for the `raft` crate.
 //!
-//! * [`Node`] is the public handle; [`Node::start`] spawns the consensus thread and the log thread.
+//! * [`Node`] is the public handle; [`Node::start`] spawns the consensus thread, the log thread
+//!   and two [`LogReader`]s.
 //! * [`Steps`] exposes the work of those threads to a simulator.
 //! * [`Core`] is the deterministic state machine that the consensus thread drives. It has no
 //!   threads, clock or I/O.
@@ -23,6 +24,7 @@ mod driver;
 mod error;
 mod handoff;
 mod inbox;
+mod log_reader;
 mod log_store;
 mod log_thread;
 mod log_writer;
@@ -42,6 +44,7 @@ pub use config::{Config, Position, Start};
 pub use core::{ApplySurvey, Core};
 pub use error::{ConfChangeError, Error, ProposalsRejected, StepError, Stopped, StoreError};
 pub use handoff::Handoff;
+pub use log_reader::LogReader;
 pub use log_store::{LogStore, WalStore};
 pub use log_writer::{Job, LogWriter};
 pub use node::{Apply, Clock, Events, NoPeers, Node, ReadSink, Ticket, Transport, Wiring};

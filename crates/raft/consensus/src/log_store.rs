@@ -1,7 +1,5 @@
 //! Durable storage for the Raft log.
 
-use std::ops::Range;
-
 use api::raftpb::{Entry, HardState, Snapshot};
 use wal::Wal;
 use wal::snap::Snapshotter;
@@ -25,16 +23,9 @@ pub trait LogStore: Send {
     fn release_to(&mut self, index: u64) -> Result<(), StoreError>;
     /// Exempts the entries after `index` from [`Self::release_to`], as far as disk space allows.
     fn retain_after(&mut self, _index: u64, _has_lagging_member: bool) {}
-    /// Reads durable entries back, up to the one whose data reaches `max_bytes` in total, or fewer
-    /// once the read `is_overdue`. Returns none only if the first has been released. The store
-    /// remains usable after an error.
-    fn read(
-        &self,
-        _indexes: Range<u64>,
-        _max_bytes: usize,
-        _is_overdue: &dyn Fn() -> bool,
-    ) -> Result<Vec<Entry>, StoreError> {
-        Ok(Vec::new())
+    /// Returns a handle with which other threads read durable entries back.
+    fn reader(&self) -> wal::Reader {
+        wal::Reader::default()
     }
     /// Reports that the state machine has reached `index`, so databases received for earlier
     /// snapshots can be deleted.
@@ -102,13 +93,8 @@ impl LogStore for WalStore {
         self.wal.retain_after(index, has_lagging_member);
     }
 
-    fn read(
-        &self,
-        indexes: Range<u64>,
-        max_bytes: usize,
-        is_overdue: &dyn Fn() -> bool,
-    ) -> Result<Vec<Entry>, StoreError> {
-        Ok(self.wal.read(indexes, max_bytes, is_overdue)?)
+    fn reader(&self) -> wal::Reader {
+        self.wal.reader()
     }
 
     fn release_received(&mut self, index: u64) -> Result<(), StoreError> {

@@ -77,13 +77,6 @@ impl LogThread {
             jobs.clear();
             return Ok(());
         }
-        // Reads come first, because a slow read can be cut short, and a slow sync cannot.
-        for job in jobs.iter() {
-            if let Job::Read(read) = job {
-                let result = (read.clone(), writer.read(read));
-                let _ = self.reports.push(|queue| queue.entries_read.push(result));
-            }
-        }
         let report = |durable| {
             let earlier = self.reports.push(|queue| queue.persisted.replace(durable));
             debug_assert!(

@@ -1,15 +1,11 @@
 //! Group commit: writes a batch of jobs to the log, and syncs once.
 
 use std::mem;
-use std::time::Duration;
 
-use api::raftpb::{Entry, HardState, Snapshot};
+use api::raftpb::{HardState, Snapshot};
 use tokio::sync::oneshot;
 
-use crate::{Clock, LogRead, LogStore, Persist, StoreError};
-
-/// How long a read may delay the writes while syncs are fast.
-const MIN_READ_SLICE: Duration = Duration::from_millis(50);
+use crate::{LogStore, Persist, StoreError};
 
 /// Work for the log thread.
 #[derive(Debug)]
@@ -30,8 +26,6 @@ pub enum Job {
         /// Without a member that is known to lag, the entries are kept only as a precaution.
         has_lagging_member: bool,
     },
-    /// Reads evicted entries back.
-    Read(LogRead),
     /// Writes the queued jobs, then stops the thread.
     Stop,
 }
@@ -40,7 +34,7 @@ impl Job {
     pub(crate) fn entry_count(&self) -> usize {
         match self {
             Self::Persist(persist) => persist.entries.len(),
-            Self::Snapshot { .. } | Self::Retain { .. } | Self::Read(_) | Self::Stop => 0,
+            Self::Snapshot { .. } | Self::Retain { .. } | Self::Stop => 0,
         }
     }
 }
@@ -54,26 +48,16 @@ pub struct LogWriter {
     last_snapshot: u64,
     /// A write has failed. The disk state is unknown, so nothing more is written.
     failed: bool,
-    clock: Clock,
-    /// Duration of the last group commit's sync.
-    last_sync: Duration,
 }
 
 impl LogWriter {
     /// Creates a writer. `hard_state` and `last_snapshot` must match the contents of `store`.
-    pub fn new(
-        store: Box<dyn LogStore>,
-        hard_state: HardState,
-        last_snapshot: u64,
-        clock: Clock,
-    ) -> Self {
+    pub fn new(store: Box<dyn LogStore>, hard_state: HardState, last_snapshot: u64) -> Self {
         Self {
             store,
             hard_state,
             last_snapshot,
             failed: false,
-            clock,
-            last_sync: Duration::ZERO,
         }
     }
 
@@ -97,32 +81,9 @@ impl LogWriter {
         self.store.append(job.hard_state.as_ref(), &job.entries)
     }
 
-    fn sync(&mut self) -> Result<(), StoreError> {
-        let started = (self.clock)();
-        self.store.sync()?;
-        self.last_sync = (self.clock)().saturating_duration_since(started);
-        Ok(())
-    }
-
     /// Returns whether a write has failed.
     pub(crate) fn has_failed(&self) -> bool {
         self.failed
-    }
-
-    /// Reads entries back. A failed read is not fatal: a follower gets a snapshot instead, and this
-    /// member can still vote.
-    pub(crate) fn read(&self, read: &LogRead) -> Vec<Entry> {
-        // Reads and syncs alternate, so a shorter slice would starve a follower when syncs are slow.
-        let deadline = (self.clock)() + self.last_sync.max(MIN_READ_SLICE);
-        let is_overdue = || (self.clock)() >= deadline;
-        let entries = self
-            .store
-            .read(read.indexes.clone(), read.max_bytes, &is_overdue);
-        entries.unwrap_or_else(|error| {
-            let index = read.indexes.start;
-            tracing::error!(index, %error, "failed to read entries back from the WAL");
-            Vec::new()
-        })
     }
 
     /// Lets the store do deferred work while no job is queued.
@@ -182,14 +143,13 @@ impl LogWriter {
                     index,
                     has_lagging_member,
                 } => self.store.retain_after(index, has_lagging_member),
-                Job::Read(_) => {}
                 // The commit index is normally not synced, but a clean shutdown leaves nothing
                 // unsynced.
                 Job::Stop => sync = true,
             }
         }
         if sync {
-            self.sync()?;
+            self.store.sync()?;
         }
         // All jobs are durable, but not yet reported.
         failpoint::pass!(raftAfterSave, if last.is_some());
@@ -224,28 +184,22 @@ impl LogWriter {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::Range;
     use std::sync::Arc;
-    use std::time::Instant;
 
-    use api::raftpb::SnapshotMetadata;
+    use api::raftpb::{Entry, SnapshotMetadata};
     use primitives::Mutex;
 
     use super::*;
 
-    /// A log store that records its calls in order. A sync takes 1 s, and reading an entry 10 ms.
+    /// A log store that records its calls in order.
     #[derive(Clone, Default)]
     struct RecordingStore {
         calls: Arc<Mutex<Vec<String>>>,
-        elapsed: Arc<Mutex<Duration>>,
     }
 
     impl RecordingStore {
-        #[allow(clippy::disallowed_methods)] // only the origin of the fake clock
         fn writer(&self, hard_state: HardState) -> LogWriter {
-            let (start, elapsed) = (Instant::now(), Arc::clone(&self.elapsed));
-            let clock = Arc::new(move || start + *elapsed.lock());
-            LogWriter::new(Box::new(self.clone()), hard_state, 0, clock)
+            LogWriter::new(Box::new(self.clone()), hard_state, 0)
         }
 
         fn record(&self, what: String) {
@@ -267,20 +221,7 @@ mod tests {
             Ok(())
         }
         fn sync(&mut self) -> Result<(), StoreError> {
-            *self.elapsed.lock() += Duration::from_secs(1);
             Ok(())
-        }
-        fn read(
-            &self,
-            indexes: Range<u64>,
-            _: usize,
-            is_overdue: &dyn Fn() -> bool,
-        ) -> Result<Vec<Entry>, StoreError> {
-            let entries = indexes.take_while(|_| !is_overdue()).map(|_| {
-                *self.elapsed.lock() += Duration::from_millis(10);
-                Entry::default()
-            });
-            Ok(entries.collect())
         }
         fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
             self.record(format!("snapshot {}", snapshot.metadata.index));
@@ -310,23 +251,6 @@ mod tests {
 
     fn state(term: u64, vote: u64, commit: u64) -> HardState {
         HardState { term, vote, commit }
-    }
-
-    #[test]
-    fn slow_reads_and_slow_syncs_do_not_starve_each_other() {
-        let mut writer = RecordingStore::default().writer(state(4, 1, 9));
-        let read = LogRead {
-            member: 2,
-            indexes: 1..1000,
-            max_bytes: usize::MAX,
-        };
-        assert_eq!(writer.read(&read).len(), 5);
-        let job = Job::Persist(Persist {
-            sync: true,
-            ..Persist::default()
-        });
-        writer.write(&mut vec![job], |_| {}).unwrap();
-        assert_eq!(writer.read(&read).len(), 100);
     }
 
     #[test]

@@ -13,13 +13,14 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Sinks};
 use crate::inbox::{Control, Inbox, Queue, message_size};
+use crate::log_reader::LogReaders;
 use crate::log_thread::LogThread;
 use crate::ready_loop::ReadyLoop;
 use crate::status::{SharedStatus, Status};
 use crate::{
     ApplyBatch, ApplySurvey, ConfChangeError, Config, Core, Error, Handoff, Job, LeadershipChange,
-    LogStore, LogWriter, MemberProgress, Proposal, ProposalsRejected, ReadOutcome, Start,
-    StepError, Steps, Stopped,
+    LogReader, LogStore, LogWriter, MemberProgress, Proposal, ProposalsRejected, ReadOutcome,
+    Start, StepError, Steps, Stopped,
 };
 
 /// Maximum number of queued control requests; never reached in normal operation.
@@ -97,6 +98,9 @@ pub struct Wiring {
     pub events: Arc<dyn Events>,
 }
 
+/// A node, and the work of its log thread and its log readers.
+type Assembled = (Node, Arc<LogThread>, [Arc<LogReader>; 2]);
+
 struct Inner {
     id: u64,
     config: Config,
@@ -134,11 +138,12 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Spawns the consensus and log threads. Committed entries of `start` beyond its applied index
+    /// Spawns the node's threads. Committed entries of `start` beyond its applied index
     /// are handed to the apply thread.
     pub fn start(config: Config, start: Start, wiring: Wiring) -> Result<Self, Error> {
         let events = Arc::clone(&wiring.events);
-        let (node, log) = Self::assemble(config, start, wiring, Arc::new(Instant::now), true)?;
+        let (node, log, readers) =
+            Self::assemble(config, start, wiring, Arc::new(Instant::now), true)?;
         let ready_loop = Arc::clone(&node.inner.ready_loop);
         let guard = || ExitGuard {
             inbox: Arc::clone(&node.inner.inbox),
@@ -157,6 +162,10 @@ impl Node {
             spawn("consensus", guard(), Box::new(move || ready_loop.run()))?,
         ];
         *node.inner.threads.lock() = threads;
+        // These are not joined, so that a hung read does not keep the member from closing its files.
+        for (name, reader) in std::iter::zip(["log-read-apply", "log-read-peers"], readers) {
+            threads::spawn(name, move || reader.run()).map_err(Error::Thread)?;
+        }
         Ok(node)
     }
 
@@ -168,12 +177,13 @@ impl Node {
         wiring: Wiring,
         clock: Clock,
     ) -> Result<(Self, Steps), Error> {
-        let (node, log) = Self::assemble(config, start, wiring, clock, false)?;
+        let (node, log, readers) = Self::assemble(config, start, wiring, clock, false)?;
         log.jobs.set_asleep(true);
         let steps = Steps {
             inbox: Arc::clone(&node.inner.inbox),
             ready_loop: Arc::clone(&node.inner.ready_loop),
             log,
+            readers,
         };
         Ok((node, steps))
     }
@@ -184,20 +194,18 @@ impl Node {
         wiring: Wiring,
         clock: Clock,
         has_threads: bool,
-    ) -> Result<(Self, Arc<LogThread>), Error> {
+    ) -> Result<Assembled, Error> {
         let last_snapshot = start.snapshot.index;
         let core = Core::new(config.clone(), start, config.seed)?;
         let shared = Arc::new(SharedStatus::new(&core));
         let inbox = Arc::new(Inbox::default());
-        let writer = LogWriter::new(
-            wiring.log,
-            core.hard_state(),
-            last_snapshot,
-            Arc::clone(&clock),
-        );
+        let log_readers = LogReaders::new(config.id, wiring.log.reader(), &inbox, &clock);
+        let readers = log_readers.both.clone();
+        let writer = LogWriter::new(wiring.log, core.hard_state(), last_snapshot);
         let log = LogThread::new(writer, Arc::clone(&inbox), Arc::clone(&wiring.events));
         let sinks = Sinks {
             log: Arc::clone(&log),
+            log_readers,
             transport: wiring.transport,
             apply: wiring.apply,
             reads: wiring.reads,
@@ -222,7 +230,7 @@ impl Node {
             has_threads,
         };
         let inner = Arc::new(inner);
-        Ok((Self { inner }, log))
+        Ok((Self { inner }, log, readers))
     }
 
     /// Queues proposals in order. Either all are accepted or, if the queue is full, none. Accepted
@@ -494,8 +502,8 @@ impl Node {
         self.inner.inbox.is_closed()
     }
 
-    /// Stops and joins both threads. Appended entries are written and synced, pending reads fail,
-    /// and held proposals are dropped. The apply thread can still finish its batches.
+    /// Stops and joins the consensus and log threads. Appended entries are written and synced, pending
+    /// reads fail, and held proposals are dropped. The apply thread can still finish its batches.
     pub fn stop(&self) {
         threads::roles::assert_may_block();
         // If the node has already stopped, only the joins remain.

@@ -1,20 +1,21 @@
-//! Manual stepping for the simulator: the caller runs the work of the consensus thread and the log
-//! thread.
+//! Manual stepping for the simulator: the caller runs the work of a node's threads.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::Job;
 use crate::inbox::Inbox;
 use crate::log_thread::LogThread;
 use crate::ready_loop::ReadyLoop;
+use crate::{Job, LogReader};
 
-/// The work of a node's two threads, one iteration at a time. Dropping it stops the node
+/// The work of a node's threads, one iteration at a time. Dropping it stops the node
 /// immediately, like a killed process.
 pub struct Steps {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) ready_loop: Arc<ReadyLoop>,
     pub(crate) log: Arc<LogThread>,
+    /// The log reader for the apply thread, and the one for followers.
+    pub readers: [Arc<LogReader>; 2],
 }
 
 impl Steps {

@@ -15,12 +15,6 @@ use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use crate::Position;
 
-/// Size of the evicted entries between two checkpoints: one WAL segment.
-const BYTES_PER_CHECKPOINT: usize = 64_000_000;
-/// Number of checkpoints. The entries after the oldest take about the five segments that
-/// `--max-wals` keeps by default.
-const CHECKPOINTS: usize = 4;
-
 /// Returns the approximate wire size of an entry in bytes.
 pub(crate) fn entry_size(entry: &Entry) -> usize {
     entry.data.len() + 16
@@ -43,10 +37,6 @@ pub(crate) struct LogStorage {
     base: Position,
     /// The last evicted entry of each term.
     evicted: VecDeque<Position>,
-    /// Indexes of evicted entries, oldest first, [`BYTES_PER_CHECKPOINT`] apart.
-    checkpoints: [u64; CHECKPOINTS],
-    /// Size of the entries that were evicted after the newest checkpoint.
-    bytes_since_checkpoint: usize,
     entries: VecDeque<Entry>,
     bytes: usize,
     /// Indexes of the conf changes, evicted or not.
@@ -69,8 +59,6 @@ impl LogStorage {
         let mut log = Self {
             base,
             evicted: VecDeque::new(),
-            checkpoints: [0; CHECKPOINTS],
-            bytes_since_checkpoint: 0,
             entries: VecDeque::new(),
             bytes: 0,
             conf_changes: VecDeque::new(),
@@ -94,11 +82,6 @@ impl LogStorage {
     /// Returns the index after which the entries are in memory.
     pub fn evicted_to(&self) -> u64 {
         self.evicted.back().unwrap_or(&self.base).index
-    }
-
-    /// Returns the index after which the evicted entries fill at most [`CHECKPOINTS`] segments.
-    pub fn recent_after(&self) -> u64 {
-        self.checkpoints[0].max(self.base.index)
     }
 
     /// Returns whether the entry at `index` is in the log, but not in memory.
@@ -219,12 +202,6 @@ impl LogStorage {
             let (index, term) = (entry.index, entry.term);
             self.evicted.pop_back_if(|last| last.term == term);
             self.evicted.push_back(Position { index, term });
-            self.bytes_since_checkpoint += entry_size(&entry);
-            if self.bytes_since_checkpoint >= BYTES_PER_CHECKPOINT {
-                self.bytes_since_checkpoint = 0;
-                self.checkpoints[0] = index;
-                self.checkpoints.rotate_left(1);
-            }
         }
         debug_assert_eq!(self.entries.is_empty(), self.bytes == 0);
     }

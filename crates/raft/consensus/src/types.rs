@@ -121,7 +121,7 @@ pub struct Persist {
     pub sync: bool,
 }
 
-/// A job for the log thread: evicted entries to read back from the WAL. The result goes to
+/// A job for a log reader: evicted entries to read back from the WAL. The result goes to
 /// [`crate::Core::entries_read`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRead {
@@ -176,7 +176,7 @@ pub struct Output {
     pub messages: Vec<Message>,
     /// Jobs for the log thread, in order.
     pub persist: Vec<Persist>,
-    /// Reads for the log thread.
+    /// Reads for the log readers.
     pub log_reads: Vec<LogRead>,
     /// Batches for the apply thread, in order.
     pub apply: Vec<ApplyBatch>,

@@ -20,9 +20,9 @@ use super::members::{self, Sources};
 use super::{Marker, compat};
 use crate::StartError;
 
-/// Size of the committed entries that a restart keeps in memory. A running member keeps as many once
-/// it has applied them, and reads the others back from the WAL.
-const MAX_REPLAY_BYTES: usize = 4 << 20;
+/// Size of the committed entries that a member without peers keeps in memory at a restart, in bytes.
+/// It keeps as many while it runs, and reads the others back from the WAL.
+const SINGLE_MEMBER_REPLAY_BYTES: usize = 4 << 20;
 
 /// A member's IDs, its WAL, and the initial state for consensus.
 pub(super) struct Identity {
@@ -77,8 +77,15 @@ impl Files<'_> {
 
     fn wal_options(&self, backend: &Backend) -> wal::Options {
         let log = &self.bootstrap.log;
+        // The IDs are in the WAL, which is not open yet. They do not affect the number of members.
+        let stored = Membership::load(self.settings(0, 0), backend);
+        let tail_bytes = if stored.is_ok_and(|it| it.members().count() > 1) {
+            self.memory.raft_log()
+        } else {
+            SINGLE_MEMBER_REPLAY_BYTES
+        };
         wal::Options {
-            max_replay_bytes: log.max_replay_bytes.min(MAX_REPLAY_BYTES),
+            max_replay_bytes: log.max_replay_bytes.min(tail_bytes),
             is_always_needed: |entry| {
                 membership::is_read_at_startup(entry) || compat::alarms::request_of(entry).is_some()
             },

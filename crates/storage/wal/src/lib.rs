@@ -8,7 +8,7 @@
 //!   that several appends can share one sync; [`Wal::save`] does both, as in etcd.
 //! * [`Wal::open`], [`read_only`], [`verify`] and [`valid_snapshots`] read a log. [`Scan`] reads
 //!   single records, for tools.
-//! * [`Wal::read`] reads entries back from the log that is being written.
+//! * A [`Reader`] reads entries back from the log that is being written, on any thread.
 //! * [`snap::Snapshotter`] reads and writes `.snap` files and receives databases from a leader.
 //! * [`purge`] deletes files that are no longer needed.
 //!
@@ -39,6 +39,7 @@ mod wal;
 
 pub use api::walpb::Snapshot as WalSnapshot;
 pub use error::Error;
+pub use locations::{Located, Reader};
 pub use names::exists;
 pub use names::{SET_ASIDE_PREFIX, is_set_aside};
 pub use observe::{NoObserver, Observer, SnapTimes};

@@ -2,6 +2,9 @@
 //!
 //! A segment can hold several versions of an entry, because a new leader overwrites the tail of the
 //! log. The index covers only the last version.
+//!
+//! The writer shares the index with its readers. Nobody accesses the disk while holding its lock, so
+//! a slow or hung read never delays an append.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,6 +12,7 @@ use std::sync::Arc;
 
 use api::raftpb::Entry;
 use disk::File;
+use primitives::Mutex;
 use prost::Message as _;
 
 use crate::Error;
@@ -19,7 +23,7 @@ use crate::reader::{Decoder, Source};
 const MAX_RUN_BYTES: u64 = 256 << 10;
 
 /// Consecutive entries in one segment. Records of other types may lie between them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Run {
     indexes: Range<u64>,
     source: Source,
@@ -79,23 +83,50 @@ impl Locations {
         let is_in_file = |run: &mut Run| Arc::ptr_eq(&run.source.file, file);
         while self.runs.pop_front_if(is_in_file).is_some() {}
     }
+}
 
-    /// See [`crate::Wal::read`].
+/// A handle for reading entries back from a [`crate::Wal`]. It keeps the locked segments open, so it
+/// must not outlive the WAL. The default reader finds no entries.
+#[derive(Clone, Debug, Default)]
+pub struct Reader(pub(crate) Arc<Mutex<Locations>>);
+
+impl Reader {
+    /// Looks up the leading `indexes` that lie in one segment, without accessing the disk. The entries
+    /// must be synced and committed. Finds none if the first has been released.
+    pub fn locate(&self, indexes: Range<u64>) -> Located {
+        let all = &self.0.lock().runs;
+        let first = all.partition_point(|run| run.indexes.end <= indexes.start);
+        let is_wanted = |run: &&Run| {
+            run.indexes.start < indexes.end
+                && Arc::ptr_eq(&run.source.file, &all[first].source.file)
+        };
+        let runs = all.range(first..).take_while(is_wanted).cloned().collect();
+        Located { indexes, runs }
+    }
+}
+
+/// Entries that are about to be read. Their segment stays open, so they remain readable even if it is
+/// released and purged meanwhile.
+#[derive(Debug)]
+pub struct Located {
+    indexes: Range<u64>,
+    runs: Vec<Run>,
+}
+
+impl Located {
+    /// Reads the entries. Stops once their data has reached `max_bytes`, or early if the read
+    /// `is_overdue`, but never before the first entry. The WAL remains usable after an error.
     pub fn read(
-        &self,
-        mut wanted: Range<u64>,
+        self,
         max_bytes: usize,
         is_overdue: &dyn Fn() -> bool,
     ) -> Result<Vec<Entry>, Error> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        let first = self
-            .runs
-            .partition_point(|run| run.indexes.end <= wanted.start);
-        for run in self.runs.range(first..) {
-            if wanted.is_empty() || !run.indexes.contains(&wanted.start) {
+        let (mut entries, mut bytes, mut wanted) = (Vec::new(), 0, self.indexes);
+        for run in self.runs {
+            if !run.indexes.contains(&wanted.start) {
                 break;
             }
-            let mut decoder = Decoder::at(run.source.clone(), run.offset, run.crc)?;
+            let mut decoder = Decoder::at(run.source, run.offset, run.crc)?;
             for index in run.indexes.start..run.indexes.end.min(wanted.end) {
                 let entry = next_entry(&mut decoder, index)?;
                 if index < wanted.start {

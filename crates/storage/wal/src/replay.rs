@@ -32,7 +32,7 @@ pub struct Recovered {
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
     /// Entries up to this index may lack their data, because of [`Options::max_replay_bytes`]. They
-    /// are committed, and [`crate::Wal::read`] returns them. 0 if all entries are complete.
+    /// are committed, and a [`crate::Reader`] returns them. 0 if all entries are complete.
     pub discarded_to: u64,
     /// The size of the data that they lack.
     pub discarded_bytes: usize,

@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use api::raftpb::{Entry, HardState};
 use disk::{DirEntry, File, Fs, LockKind, OpenOptions};
+use primitives::Mutex;
 use prost::Message;
 
 use crate::appender::Appender;
@@ -17,11 +18,14 @@ use crate::names::{SegmentName, is_preallocated, was_interrupted};
 use crate::pipeline::{Pipeline, can_preallocate, preallocate};
 use crate::reader::{Decoder, Source};
 use crate::replay::{OpenSegment, Recovered, Replay, TailPolicy, open_segments};
-use crate::{Error, Options, WalSnapshot, purge, repair};
+use crate::{Error, Options, Reader, WalSnapshot, purge, repair};
 
 /// Free disk space, in segments, that [`Wal::retain_after`] leaves in addition to as much as it
 /// retains. It covers the writes until released segments are purged. With less, space is short.
 const SPARE_SEGMENTS: u64 = 4;
+/// Number of the newest segments to which [`Wal::retain_after`] applies while no member is known to
+/// lag. It is below the default of `--max-wals`, so this precaution takes no additional space.
+const PRECAUTIONARY_SEGMENTS: usize = 4;
 
 /// A WAL that is open for writing. All segments from the one at which it was opened stay locked
 /// until [`Wal::release_to`] releases them or the WAL is dropped.
@@ -36,10 +40,10 @@ pub struct Wal {
     metadata: Option<Vec<u8>>,
     /// The locked segments, in order. The appender writes to the last one.
     segments: Vec<OpenSegment>,
-    locations: Locations,
+    locations: Arc<Mutex<Locations>>,
     /// Replay needs only the entries after this index.
     released_to: u64,
-    /// The entries after this index are kept for [`Wal::read`], even if replay does not need them.
+    /// The entries after this index are kept for a [`Reader`], even if replay does not need them.
     retained_after: u64,
     /// Whether a member lags. Only a leader knows that; others retain entries as a precaution.
     has_lagging_member: bool,
@@ -111,7 +115,7 @@ impl Wal {
             options,
             metadata: Some(metadata.to_vec()),
             segments: vec![OpenSegment { name, source }],
-            locations: Locations::default(),
+            locations: Arc::default(),
             released_to: 0,
             retained_after: u64::MAX,
             has_lagging_member: false,
@@ -209,7 +213,7 @@ impl Wal {
             options,
             metadata,
             segments,
-            locations: replay.locations,
+            locations: Arc::new(Mutex::new(replay.locations)),
             released_to: 0,
             retained_after: u64::MAX,
             has_lagging_member: false,
@@ -261,7 +265,8 @@ impl Wal {
                 "appends go to the last segment"
             );
             for entry in entries {
-                wal.locations.record(entry.index, wal.appender.location());
+                let location = wal.appender.location();
+                wal.locations.lock().record(entry.index, location);
                 wal.appender.put_entry(entry)?;
                 wal.last_index = entry.index;
                 wal.needs_sync = true;
@@ -331,16 +336,9 @@ impl Wal {
         })
     }
 
-    /// Reads synced entries back, starting with the first of `indexes`. Stops once their data has
-    /// reached `max_bytes`, or early if the read `is_overdue`, but never before the first entry.
-    /// Returns no entries if that one has been released.
-    pub fn read(
-        &self,
-        indexes: Range<u64>,
-        max_bytes: usize,
-        is_overdue: &dyn Fn() -> bool,
-    ) -> Result<Vec<Entry>, Error> {
-        self.locations.read(indexes, max_bytes, is_overdue)
+    /// Returns a handle for reading entries back, which never waits for this writer.
+    pub fn reader(&self) -> Reader {
+        Reader(Arc::clone(&self.locations))
     }
 
     /// Unlocks the segments that contain nothing after `index`, so that [`crate::purge`] can delete
@@ -368,6 +366,7 @@ impl Wal {
 
     /// Exempts the entries after `index` from [`Wal::release_to`] until the next call, but only
     /// while more disk space is free than their segments take. If a member lags, the end is logged.
+    /// If none does, only the newest few segments are exempt.
     pub fn retain_after(&mut self, index: u64, has_lagging_member: bool) {
         self.retained_after = index;
         self.has_lagging_member = has_lagging_member;
@@ -397,13 +396,17 @@ impl Wal {
 
     fn release(&mut self) {
         let mut count = self.segments_before(self.released_to);
-        let retained = count.saturating_sub(self.segments_before(self.retained_after));
+        let mut unneeded = self.segments_before(self.retained_after);
+        if !self.has_lagging_member {
+            unneeded = unneeded.max(self.segments.len().saturating_sub(PRECAUTIONARY_SEGMENTS));
+        }
+        let retained = count.saturating_sub(unneeded);
         if retained > 0 && self.can_retain(retained) {
             count -= retained;
         }
         debug_assert!(count < self.segments.len(), "the last segment stays locked");
         for released in self.segments.drain(..count) {
-            self.locations.forget(&released.source.file);
+            self.locations.lock().forget(&released.source.file);
             if let Err(error) = released.source.file.unlock(LockKind::OpenFileWrite) {
                 let path = released.source.path.display().to_string();
                 tracing::warn!(path, %error, "failed to unlock file");

@@ -126,6 +126,34 @@ pub(super) fn lost_large_packets(rng: &mut Rng, members: usize) -> Vec<Step> {
     steps
 }
 
+/// Returns a partition in which a member misses more than the tail of the log holds. Reads from the
+/// WAL hang on all members when it returns, some for long enough to meet a purge.
+pub(super) fn hung_reads(rng: &mut Rng, members: usize) -> Vec<Step> {
+    let (time, length) = (fault_time(rng), rng.pick(&[60, 150, 300]));
+    let mut steps = vec![Step::new(
+        time,
+        Action::Isolate,
+        rng.below(members),
+        length,
+        0,
+    )];
+    for key in 0..6 {
+        let (time, member) = (time + rng.below(length), rng.below(members));
+        steps.push(Step::new(time, Action::LargePut, member, key, 4000));
+    }
+    for member in 0..members {
+        let millis = rng.pick(&[50, 250, 600, 3000]);
+        steps.push(Step::new(
+            time + length,
+            Action::SlowRead,
+            member,
+            millis,
+            rng.below(3),
+        ));
+    }
+    steps
+}
+
 /// Returns copies of volumes and their later returns. A fault follows each, which may cause an
 /// election before the member has caught up.
 pub(super) fn rollbacks(rng: &mut Rng, members: usize) -> Vec<Step> {

@@ -39,6 +39,7 @@ pub fn focused_on(action: Action, seed: u64) -> Script {
         Action::Firewall | Action::LargePackets => with_gray_failures(action, seed),
         Action::Wipe => with_wipes(seed),
         Action::LargePut => with_large_values(seed),
+        Action::SlowRead => with_hung_reads(seed),
         _ if action.is_trial() => trial(action, seed),
         _ => with_frequent(action, seed),
     }
@@ -93,13 +94,15 @@ pub fn with_backups(seed: u64) -> Script {
     script
 }
 
-/// Returns a script for `seed` with slow disks, thin links, wiped volumes, large values or a trial.
+/// Returns a script for `seed` with slow disks, thin links, wiped volumes, large values, hung reads
+/// or a trial.
 pub fn degraded(seed: u64) -> Script {
     let faults = [
         Action::SlowDisk,
         Action::ThinLink,
         Action::Wipe,
         Action::LargePut,
+        Action::SlowRead,
     ];
     let kinds = [&Action::TRIALS[..], &faults].concat();
     focused_on(Rng::new(seed ^ 0xde67_aded).pick(&kinds), seed)
@@ -191,6 +194,18 @@ fn with_large_values(seed: u64) -> Script {
             (step.action, step.b) = (Action::LargePut, rng.between(500, 4000) as u64);
         }
     }
+    script
+}
+
+/// Returns a script with large values, in which reads from the WAL hang while members return from
+/// partitions.
+fn with_hung_reads(seed: u64) -> Script {
+    let (mut rng, mut script) = (Rng::new(seed ^ 0x0004_ead5), with_large_values(seed));
+    for _ in 0..rng.between(2, 6) {
+        let members = script.initial_members;
+        script.steps.extend(episodes::hung_reads(&mut rng, members));
+    }
+    script.steps.sort_by_key(|step| step.time);
     script
 }
 
@@ -300,7 +315,7 @@ fn trial(action: Action, seed: u64) -> Script {
             }
             (0, seed % 2)
         }
-        Action::TryForcing | Action::TryReturnedVolume => (0, seed % 2),
+        Action::TryForcing | Action::TryReturnedVolume | Action::TryHungRead => (0, seed % 2),
         _ => (0, 0),
     };
     let step = Step {

@@ -1,7 +1,7 @@
 //! Simulated host: a member's disk, clocks and injected faults.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -71,6 +71,10 @@ pub struct Host {
     pub log_until: u64,
     /// Apply is stalled until this time.
     pub apply_until: u64,
+    /// Reads from the WAL hang until this time: those for the apply thread, and those for followers.
+    pub reads_until: [u64; 2],
+    /// The newest WAL segment when the pending read for a follower began.
+    pub newest_segment_at_read: Option<PathBuf>,
     /// How long a sync takes on a slow disk, and the time until which the disk is slow.
     pub slow_syncs: (u64, u64),
     /// A trial keeps the member from starting.
@@ -187,6 +191,8 @@ impl Host {
             paused_until: 0,
             log_until: 0,
             apply_until: 0,
+            reads_until: [0; 2],
+            newest_segment_at_read: None,
             slow_syncs: (0, 0),
             is_held_down: false,
             quota_bytes: None,
@@ -228,6 +234,15 @@ impl Host {
     /// Returns the member's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.dirs.root
+    }
+
+    /// Returns the path of the newest WAL segment.
+    pub fn newest_segment(&self) -> Option<PathBuf> {
+        let files = std::fs::read_dir(&self.dirs.wal).ok()?.flatten();
+        let paths = files.map(|file| file.path());
+        paths
+            .filter(|it| it.extension() == Some("wal".as_ref()))
+            .max()
     }
 
     /// Returns the member's record for adding it as a learner.

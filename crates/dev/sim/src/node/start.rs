@@ -390,13 +390,8 @@ impl LogStore for VoteLosingLog {
         self.0.retain_after(index, has_lagging_member);
     }
 
-    fn read(
-        &self,
-        indexes: std::ops::Range<u64>,
-        bytes: usize,
-        is_overdue: &dyn Fn() -> bool,
-    ) -> Result<Vec<Entry>, StoreError> {
-        self.0.read(indexes, bytes, is_overdue)
+    fn reader(&self) -> wal::Reader {
+        self.0.reader()
     }
 
     fn release_received(&mut self, index: u64) -> Result<(), StoreError> {

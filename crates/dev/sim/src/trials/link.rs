@@ -62,7 +62,7 @@ impl World {
     }
 
     /// Returns how many entries a member has yet to apply to reach the most advanced one.
-    fn lag(&self, member: usize) -> u64 {
+    pub(super) fn lag(&self, member: usize) -> u64 {
         let applied = self.running().map(|(_, process)| process.member.applied());
         let own = self.hosts[member].process.as_ref();
         applied.max().unwrap_or(0) - own.map_or(0, |process| process.member.applied())

@@ -11,6 +11,7 @@ mod failover;
 mod forcing;
 mod link;
 mod load;
+mod reads;
 mod space;
 mod volume;
 
@@ -82,6 +83,7 @@ impl World {
             Action::TryStalledApply if b == 0 => self.try_stalled_leader(roles),
             Action::TryStalledApply if b == 1 => self.try_stalled_follower(roles),
             Action::TryStalledApply => self.try_stalled_cluster(roles),
+            Action::TryHungRead => self.try_hung_read(roles, b == 1),
             Action::TryWipe if b == 1 => self.try_wipe_without_quorum(roles, a),
             Action::TryWipe => self.try_wipe(roles, a),
             Action::TryBlockedRejoin => self.try_blocked_rejoin(roles),

@@ -207,6 +207,17 @@ fn clusters_survive_faults_while_entries_are_evicted_from_memory() {
 }
 
 #[test]
+fn clusters_survive_wal_reads_that_hang_or_meet_a_purge() {
+    let reports = pass(Action::SlowRead, 12);
+    assert!(reports.iter().any(|report| report.purged_reads > 0));
+}
+
+#[test]
+fn hung_wal_read_stops_neither_the_writes_nor_the_catch_up() {
+    pass(Action::TryHungRead, 6);
+}
+
+#[test]
 fn clusters_with_slow_disks_serve_requests_and_keep_their_leader() {
     pass(Action::TrySlowDisks, 18);
 }

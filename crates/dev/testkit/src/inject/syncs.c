@@ -4,7 +4,9 @@
  *
  * The file CONTROL holds "sleep|hang|fail MICROSECONDS [PART]", for files and directories whose path
  * contains PART. Syncs are normal while it is empty or missing. A seccomp filter passes the calls to
- * a supervisor process. PROGRAM keeps the launcher's PID. Needs Linux 5.19, but no privileges. */
+ * a supervisor process. PROGRAM keeps the launcher's PID. Needs Linux 5.19, but no privileges.
+ *
+ * If the variable SYNCS_READS_INSTEAD is set, the faults apply to pread(2), and not to syncs. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <linux/filter.h>
@@ -38,8 +40,10 @@ static void fail(const char *what) {
 
 /* Installs the filter and returns the descriptor that receives its notifications. */
 static int intercept_syncs(void) {
+    int reads = getenv("SYNCS_READS_INSTEAD") != NULL;
     struct sock_filter rules[] = {
         BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_pread64, reads ? 4 : 3, reads ? 3 : 0),
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_sync_file_range, 3, 0),
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_fsync, 2, 0),
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_fdatasync, 1, 0),

@@ -1,4 +1,7 @@
 //! Log compaction, and the entries that are kept for lagging members.
+//!
+//! The log keeps `Config::catchup_entries` applied entries. Its *tail* is the part that stays in memory:
+//! the newest `Config::catchup_bytes`. Followers keep one too, because each may be the next leader.
 
 use std::time::Duration;
 
@@ -11,9 +14,8 @@ use super::Core;
 const RETENTION_TIMEOUT: Duration = Duration::from_mins(1);
 /// Number of consecutive snapshots for which the entries after the first one are kept.
 const MAX_OVERLAPPING_SNAPSHOTS: u32 = 4;
-/// Size of the entries that stay in memory although no member is known to need them. A follower
-/// that becomes the leader sends them to the followers that are slightly behind it.
-const RECENT_ENTRY_BYTES: usize = 4 << 20;
+/// Size of the applied entries that a member without peers keeps in memory, in bytes.
+const SINGLE_MEMBER_TAIL_BYTES: usize = 4 << 20;
 
 /// The entries that are kept for a follower until it has caught up after a snapshot. Without them,
 /// each snapshot over a thin link would be out of date on arrival.
@@ -37,23 +39,14 @@ impl Core {
         self.node.mut_store().compact(index);
     }
 
-    /// Evicts the entries that exceed the memory limit, and those that neither the apply thread nor
-    /// a follower needs any more.
+    /// Evicts the committed entries that do not fit into the tail.
     pub(super) fn evict(&mut self) {
         let (committable, max_bytes) = (self.committable(), self.config.catchup_bytes);
         self.node.mut_store().evict(committable, max_bytes);
-        if self.node.store().bytes() > RECENT_ENTRY_BYTES {
+        if self.log_bytes() > SINGLE_MEMBER_TAIL_BYTES && self.is_single_member() {
             let applied = self.window.applied().min(committable);
-            let unneeded = self.matched_in_log().fold(applied, u64::min);
-            self.node.mut_store().evict(unneeded, RECENT_ENTRY_BYTES);
+            (self.node.mut_store()).evict(applied, SINGLE_MEMBER_TAIL_BYTES);
         }
-    }
-
-    /// Returns the match index of each voter and learner that can catch up from this leader's log.
-    fn matched_in_log(&self) -> impl Iterator<Item = u64> {
-        let (raft, first) = (&self.node.raft, self.node.store().first());
-        let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
-        matched.filter(move |index| raft.state == StateRole::Leader && index + 1 >= first)
     }
 
     /// Raises the index of the snapshot that lagging followers are offered.
@@ -86,32 +79,26 @@ impl Core {
     /// Returns the index after which a follower needs entries, or would need them after a snapshot.
     /// The WAL should keep them, because they may be evicted from memory.
     pub fn needed_after(&self) -> u64 {
-        let offered = self.node.store().snapshot_index();
-        self.needed_by_members().fold(offered, u64::min)
-    }
-
-    /// Returns the indexes after which the current members may need entries.
-    pub(crate) fn needed_by_members(&self) -> impl Iterator<Item = u64> {
-        let first = self.node.store().first();
-        let retained = self.retained.values().map(|it| it.after);
-        retained
-            .filter(move |index| index + 1 >= first)
-            .chain(self.matched_in_log())
-            .chain(self.possibly_needed_after())
-    }
-
-    /// Returns the index after which entries are kept for members whose progress is unknown.
-    fn possibly_needed_after(&self) -> Option<u64> {
-        let (raft, log) = (&self.node.raft, self.node.store());
-        if raft.state != StateRole::Leader {
-            // This member may be the next leader. Usually no member lags, so the size is limited.
-            return Some(log.recent_after());
+        let log = self.node.store();
+        if self.node.raft.state != StateRole::Leader {
+            // This member may be the next leader, and does not know how far the others are.
+            return log.first() - 1;
         }
-        // A member that has acknowledged nothing in this term needs the term's first entry.
+        self.needed_by_members()
+            .fold(log.snapshot_index(), u64::min)
+    }
+
+    /// On a leader, returns the indexes after which the members can catch up from its log.
+    pub(crate) fn needed_by_members(&self) -> impl Iterator<Item = u64> {
+        let (raft, log) = (&self.node.raft, self.node.store());
         let base = log.first() - 1;
+        // A member that has acknowledged nothing in this term needs the term's first entry.
         let is_unknown = (raft.prs().iter())
             .any(|(id, progress)| progress.matched == 0 && !self.retained.contains_key(id));
-        (is_unknown && log.term_at(base) < Some(raft.term)).then_some(base)
+        let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
+        let known = matched.chain(self.retained.values().map(|it| it.after));
+        let unknown = (is_unknown && log.term_at(base) < Some(raft.term)).then_some(base);
+        known.filter(move |index| *index >= base).chain(unknown)
     }
 
     /// Keeps the entries after the snapshot that `message` requests.

@@ -10,12 +10,13 @@ use crate::LogRead;
 
 /// Number of full appends in flight to a follower whose probe has just been acknowledged.
 const INITIAL_FULL_APPENDS: usize = 2;
+/// Election timeouts after which a read from the WAL counts as hung, and its follower gets a snapshot.
+/// The quorum may need that follower, so this is well below the request timeout.
+const READ_TIMEOUTS: u64 = 3;
 
 /// The leader's flow control state for one follower.
 #[derive(Debug, Default)]
 pub(super) struct Flow {
-    /// The log thread is reading entries for the follower.
-    is_reading: bool,
     /// The tick from which a heartbeat response may trigger another append.
     resend_at: u64,
     /// Number of appends that the follower has acknowledged since it was last probed.
@@ -155,6 +156,7 @@ impl Core {
         if raft.state != StateRole::Leader || !log.is_evicted(log.first()) {
             return;
         }
+        let mut hung = None;
         for (id, progress) in raft.prs().iter() {
             let room = match progress.state {
                 _ if progress.is_paused() => 0,
@@ -166,9 +168,11 @@ impl Core {
             if room == 0 || *id == self.config.id || !log.is_evicted(progress.next_idx) {
                 continue;
             }
-            let flow = self.flows.entry(*id).or_default();
-            if !std::mem::replace(&mut flow.is_reading, true) {
-                // A read delays the WAL's writes, so it is no larger than one for the apply thread.
+            let deadline = self.read_deadlines.get(id).copied();
+            if deadline.is_none() {
+                let timeout = READ_TIMEOUTS * u64::from(self.config.election_ticks);
+                self.read_deadlines.insert(*id, self.ticks + timeout);
+                // The entries wait in memory, so the limits are those of a read for the apply thread.
                 let bytes = room.saturating_mul(self.config.max_size_per_message as usize);
                 let end = progress.next_idx + self.config.max_applying_entries as u64;
                 self.out.log_reads.push(LogRead {
@@ -176,17 +180,22 @@ impl Core {
                     indexes: progress.next_idx..end.min(log.evicted_to() + 1),
                     max_bytes: bytes.min(self.config.max_applying_bytes),
                 });
+            } else if deadline <= Some(self.ticks) {
+                hung = Some((*id, progress.next_idx));
             }
+        }
+        if let Some((member, index)) = hung {
+            let to = format_args!("{member:x}");
+            tracing::warn!(%to, index, "a read from the WAL hangs; sending a snapshot instead");
+            self.give_up_on_entry(member, index);
         }
     }
 
     /// Sends a follower the entries that were read for it, or a snapshot if the WAL has none.
     pub(super) fn send_read_back(&mut self, read: &LogRead, entries: Vec<eraftpb::Entry>) {
-        if let Some(flow) = self.flows.get_mut(&read.member) {
-            flow.is_reading = false;
-        }
+        self.read_deadlines.remove(&read.member);
         let Some(last) = entries.last().map(|entry| entry.index) else {
-            return self.give_up_on_entries(read);
+            return self.give_up_on_entry(read.member, read.indexes.start);
         };
         self.node.mut_store().read_back = entries;
         let is_ready = |progress: &raft::Progress| {
@@ -202,18 +211,18 @@ impl Core {
 
     /// Compacts the entry that could not be read. The follower's next heartbeat response then
     /// triggers a snapshot, or another read if the entry is not applied yet.
-    fn give_up_on_entries(&mut self, read: &LogRead) {
-        if !self.node.store().is_evicted(read.indexes.start) {
+    fn give_up_on_entry(&mut self, follower: u64, index: u64) {
+        if !self.node.store().is_evicted(index) {
             return;
         }
         // The entries after an older snapshot may be just as unavailable.
         self.offer_snapshot(self.node.raft.raft_log.applied);
-        self.compact_to(read.indexes.start);
-        if let Some(progress) = self.node.raft.mut_prs().get_mut(read.member)
-            && progress.next_idx == read.indexes.start
+        self.compact_to(index);
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(follower)
+            && progress.next_idx == index
         {
             progress.become_probe();
-            progress.next_idx = read.indexes.start;
+            progress.next_idx = index;
             progress.pause();
         }
     }

@@ -33,14 +33,17 @@ fn leader(config: Config) -> Core {
     core
 }
 
-/// Commits `count` entries with member 2, one per tick.
+/// Commits `count` entries with member 2, one per tick, and serves the reads that begin meanwhile.
 fn write(core: &mut Core, count: u64) {
     for _ in 0..count {
         core.propose(proposals(1));
-        settle(core);
+        let mut reads = settle(core).log_reads;
         acknowledge(core, 2, core.last_position().index);
         core.tick();
-        settle(core);
+        reads.extend(settle(core).log_reads);
+        for read in &reads {
+            serve(core, read, 3);
+        }
     }
 }
 
@@ -94,24 +97,35 @@ fn follower_whose_apply_is_paused_keeps_appending_in_bounded_memory() {
     assert_eq!(delivered, entries(11..=500, 2));
 }
 
+const MIB: usize = 1 << 20;
+
+/// Room for 20 entries of 1 MiB in memory.
+fn large_tail() -> Config {
+    Config {
+        catchup_bytes: 20 * MIB + MIB / 2,
+        ..Config::new(1)
+    }
+}
+
 #[test]
-fn entries_leave_memory_once_every_follower_has_them() {
-    const MIB: usize = 1 << 20;
-    let mut core = leader(Config::new(1));
+fn leader_keeps_a_bounded_tail_only_if_it_has_peers() {
     let data = bytes::Bytes::from(vec![0; MIB]);
-    for id in 0..20 {
-        let data = data.clone();
-        core.propose(vec![Proposal::new(id, data)]);
-        settle(&mut core);
+    let mut single = Core::new(large_tail(), start(members(&[1], &[])), 1).unwrap();
+    single.campaign();
+    settle(&mut single);
+    let mut core = leader(large_tail());
+    for id in 0..30 {
+        for core in [&mut single, &mut core] {
+            core.propose(vec![Proposal::new(id, data.clone())]);
+            settle(core);
+        }
         let last = core.last_position().index;
         acknowledge(&mut core, 2, last);
+        acknowledge(&mut core, 3, last);
         settle(&mut core);
     }
-    assert!(core.log_bytes() > 20 * MIB);
-    let last = core.last_position().index;
-    acknowledge(&mut core, 3, last);
-    settle(&mut core);
-    assert!(core.log_bytes() <= 4 * MIB);
+    assert_eq!(core.log_bytes() / MIB, 20);
+    assert_eq!(single.log_bytes() / MIB, 3);
 }
 
 #[test]
@@ -176,7 +190,9 @@ fn entries_after_a_snapshot_are_kept_until_the_follower_has_caught_up() {
         write(&mut core, 1);
         matched += 2;
         acknowledge(&mut core, 3, matched);
-        assert_eq!(snapshot_index(&heartbeat_response(&mut core)), None);
+        let out = heartbeat_response(&mut core);
+        assert_eq!(snapshot_index(&out), None);
+        out.log_reads.iter().for_each(|it| serve(&mut core, it, 3));
         assert!(core.log_range().0 <= matched + 1 && core.log_bytes() <= 240);
     }
     write_without_follower(&mut core, 100);
@@ -277,14 +293,43 @@ fn new_leader_keeps_entries_for_a_silent_member_while_they_can_help_it() {
 }
 
 #[test]
-fn follower_keeps_a_few_segments_for_members_that_it_may_lead() {
-    let mut core = Core::new(Config::new(1), start(members(&[1, 2, 3], &[])), 1).unwrap();
-    let data = bytes::Bytes::from(vec![0; 1_000_000]);
-    for index in 10..1000 {
-        let mut append = append(index, index + 1, index + 1);
-        append.entries[0].data = data.clone();
-        core.step(append).unwrap();
-        settle(&mut core);
-        assert!((index.min(192)..270).contains(&(index - core.needed_after())));
-    }
+fn follower_keeps_a_tail_that_is_bounded_in_bytes_and_in_entries() {
+    let config = Config {
+        catchup_entries: 50,
+        compact_every: 10,
+        ..large_tail()
+    };
+    let mut core = Core::new(config, start(members(&[1, 2, 3], &[])), 1).unwrap();
+    let mut follow = |indexes: std::ops::Range<u64>, size| {
+        let data = bytes::Bytes::from(vec![0; size]);
+        for index in indexes {
+            let mut append = append(index, index + 1, index + 1);
+            append.entries[0].data = data.clone();
+            core.step(append).unwrap();
+            settle(&mut core);
+        }
+        // The WAL is asked to keep the whole log, for members that this one may lead.
+        assert_eq!(core.needed_after() + 1, core.log_range().0);
+        core.log_bytes() / size
+    };
+    assert_eq!(follow(10..100, MIB), 20);
+    assert!((50..=60).contains(&follow(100..300, MIB / 8)));
+}
+
+#[test]
+fn follower_gets_a_snapshot_if_the_read_of_its_entries_hangs() {
+    let mut core = leader(Config {
+        catchup_entries: 5000,
+        ..config()
+    });
+    write_without_follower(&mut core, 40);
+    let read = heartbeat_response(&mut core).log_reads.remove(0);
+    write(&mut core, 29);
+    let out = heartbeat_response(&mut core);
+    assert_eq!((snapshot_index(&out), out.log_reads.len()), (None, 0));
+    write(&mut core, 10);
+    assert!(snapshot_index(&heartbeat_response(&mut core)) >= Some(80));
+    // The read returns after all.
+    serve(&mut core, &read, 3);
+    assert!(sent_entries(&core.poll()).is_empty());
 }

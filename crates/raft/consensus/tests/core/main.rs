@@ -101,6 +101,7 @@ fn settle(core: &mut Core) -> Output {
         all.persist.extend(out.persist);
         all.apply.extend(out.apply);
         all.reads.extend(out.reads);
+        all.log_reads.extend(out.log_reads);
         all.dropped.extend(out.dropped);
         all.refused.extend(out.refused);
         all.leadership = out.leadership.or(all.leadership);

@@ -240,3 +240,16 @@ pub fn segment_names(dir: &Path) -> Vec<String> {
         .filter(|n| n.strip_suffix(".wal").is_some())
         .collect()
 }
+
+/// Reads back as many of the leading `indexes` as the WAL has, across segments.
+pub fn read_back(wal: &wal::Wal, indexes: std::ops::Range<u64>) -> Result<Vec<Entry>, wal::Error> {
+    let mut entries = Vec::new();
+    loop {
+        let rest = indexes.start + entries.len() as u64..indexes.end;
+        let read = wal.reader().locate(rest).read(usize::MAX, &|| false)?;
+        if read.is_empty() {
+            return Ok(entries);
+        }
+        entries.extend(read);
+    }
+}

@@ -10,7 +10,7 @@ use disk::testing::RecordingFs;
 use proptest::prelude::*;
 use wal::{Options, Preallocation, Wal, WalSnapshot};
 
-use crate::common::{METADATA, entry, real, segment_names, small_segments, snapshot};
+use crate::common::{METADATA, entry, read_back, real, segment_names, small_segments, snapshot};
 
 fn options() -> Options {
     Options {
@@ -26,11 +26,7 @@ fn write(wal: &mut Wal, indexes: std::ops::RangeInclusive<u64>) {
 }
 
 fn first_readable(wal: &Wal) -> u64 {
-    let is_readable = |index: &u64| {
-        !wal.read(*index..index + 1, 1, &|| false)
-            .unwrap()
-            .is_empty()
-    };
+    let is_readable = |index: &u64| !read_back(wal, *index..index + 1).unwrap().is_empty();
     (1..=wal.last_index()).find(is_readable).unwrap()
 }
 
@@ -57,12 +53,12 @@ proptest! {
         for _ in 0..2 {
             for from in (0..log.len()).step_by(3) {
                 let first = from as u64 + 1;
-                let read = |end, bytes| wal.read(first..end, bytes, &|| false).unwrap();
-                prop_assert!(read(u64::MAX, usize::MAX) == log[from..]);
-                prop_assert!(read(first + 1, usize::MAX) == log[from..=from]);
-                prop_assert!(read(u64::MAX, 0) == log[from..=from]);
+                prop_assert!(read_back(&wal, first..u64::MAX).unwrap() == log[from..]);
+                prop_assert!(read_back(&wal, first..first + 1).unwrap() == log[from..=from]);
+                let rest = || wal.reader().locate(first..u64::MAX);
+                prop_assert!(rest().read(0, &|| false).unwrap() == log[from..=from]);
                 // An empty result would cost a follower a snapshot.
-                let overdue = wal.read(first..u64::MAX, usize::MAX, &|| true).unwrap();
+                let overdue = rest().read(usize::MAX, &|| true).unwrap();
                 prop_assert!(!overdue.is_empty() && log[from..].starts_with(&overdue));
                 prop_assert!(overdue.iter().map(|it| it.data.len()).sum::<usize>() < 400_000);
             }
@@ -79,7 +75,7 @@ fn read_ends_at_the_gap_before_a_received_snapshot() {
     write(&mut wal, 1..=3);
     wal.save_snapshot(&snapshot(1, 9)).unwrap();
     write(&mut wal, 10..=12);
-    let count = |first| wal.read(first..99, usize::MAX, &|| false).unwrap().len();
+    let count = |first| read_back(&wal, first..99).unwrap().len();
     assert_eq!([count(2), count(5), count(10), count(13)], [2, 0, 3, 0]);
 }
 
@@ -92,9 +88,9 @@ fn corrupt_entry_is_an_error_that_leaves_the_wal_usable() {
     let first = dir.join(&segment_names(&dir)[0]);
     let file = std::fs::File::options().write(true).open(first).unwrap();
     file.write_all_at(b"corrupt", 500).unwrap();
-    assert!(wal.read(1..40, usize::MAX, &|| false).is_err());
+    assert!(read_back(&wal, 1..40).is_err());
     write(&mut wal, 41..=41);
-    assert_eq!(wal.read(40..42, usize::MAX, &|| false).unwrap().len(), 2);
+    assert_eq!(read_back(&wal, 40..42).unwrap().len(), 2);
 }
 
 #[test]
@@ -112,4 +108,31 @@ fn retained_segments_are_released_before_the_disk_runs_low() {
     disk.set_free_space(150_000);
     write(&mut wal, 301..=330);
     assert!((260..=291).contains(&first_readable(&wal)));
+}
+
+#[test]
+fn read_survives_the_purge_of_its_segment() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("wal");
+    let mut wal = Wal::create(real(), &dir, METADATA, options()).unwrap();
+    write(&mut wal, 1..=100);
+    let (located, first) = (wal.reader().locate(2..5), segment_names(&dir).remove(0));
+    wal.release_to(99);
+    wal::purge::segments(real().as_ref(), &dir, 1).unwrap();
+    assert!(!segment_names(&dir).contains(&first));
+    assert!(read_back(&wal, 2..5).unwrap().is_empty());
+    let entries = located.read(usize::MAX, &|| false).unwrap();
+    assert_eq!(entries, [2, 3, 4].map(|index| entry(1, index, 1000)));
+}
+
+#[test]
+fn only_four_segments_are_retained_while_no_member_lags() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("wal");
+    let mut wal = Wal::create(real(), &dir, METADATA, options()).unwrap();
+    write(&mut wal, 1..=300);
+    wal.retain_after(0, false);
+    wal.release_to(299);
+    wal::purge::segments(real().as_ref(), &dir, 1).unwrap();
+    assert_eq!(segment_names(&dir).len(), 4);
 }

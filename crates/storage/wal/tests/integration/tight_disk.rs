@@ -47,15 +47,13 @@ fn full_disk_keeps_every_entry_after_the_snapshot() {
         let mut wal = write(&disk, &dir, index);
         let before = segment_names(&dir);
         assert_eq!(
-            wal.read(1..LAST + 1, usize::MAX, &|| false).unwrap().len() as u64,
+            crate::common::read_back(&wal, 1..LAST + 1).unwrap().len() as u64,
             LAST
         );
         wal.release_to(index);
         let after = segment_names(&dir);
         assert!(after.len() < before.len() && before.ends_with(&after));
-        let needed = wal
-            .read(index + 1..LAST + 1, usize::MAX, &|| false)
-            .unwrap();
+        let needed = crate::common::read_back(&wal, index + 1..LAST + 1).unwrap();
         assert_eq!(needed.len() as u64, LAST - index);
         drop(wal);
         // The first start may delete a further segment.

@@ -1,4 +1,4 @@
-//! Members that lag by more than the memory budget holds: entries are read back from the WAL.
+//! Members that lag: they catch up from the tail of the log in memory, and beyond it from the WAL.
 
 use std::time::Duration;
 
@@ -146,4 +146,52 @@ async fn leader_change_costs_a_lagging_member_no_snapshot() {
     cluster.servers[2].restart().unwrap();
     cluster.assert_same_keys().await;
     assert!(!cluster.servers[2].log().contains("applying snapshot"));
+}
+
+/// Returns three members whose reads can be made to hang. Member 2 is stopped, and has missed entries
+/// of this many megabytes.
+async fn with_lagging_voter(megabytes: usize) -> Cluster {
+    let binaries = vec![own::etcd(); 3];
+    let mut cluster = Cluster::start_with(&binaries, &[SMALL_BUDGET], Builder::faulty_reads);
+    cluster.move_leader(0).await;
+    cluster.servers[2].wait_storage_version();
+    cluster.servers[2].stop();
+    // Deletions of a long key fill the log, but not the database.
+    let (mut clients, key) = (Clients::new(&cluster.servers[0].url()), "k".repeat(500_000));
+    for _ in 0..2 * megabytes {
+        eventually(async || clients.delete(&key).await).await;
+    }
+    put(&mut clients, "missed", "v").await;
+    cluster.assert_same_keys().await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_catches_up_from_the_memory_of_a_new_or_restarted_leader() {
+    for restarts in [false, true] {
+        let mut cluster = with_lagging_voter(6).await;
+        cluster.servers[0].kill();
+        if restarts {
+            cluster.servers[1].kill();
+            cluster.servers[1].respawn();
+            cluster.servers[1].wait_for_log("restarting local member");
+        }
+        // Only member 1 can win the election, and it commits nothing without member 2.
+        cluster.servers[1].syncs().hang(".wal");
+        cluster.servers[2].restart().unwrap();
+        cluster.assert_same_keys().await;
+        assert!(!cluster.servers[2].log().contains("applying snapshot"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hung_wal_read_delays_no_write_and_costs_the_follower_a_snapshot() {
+    let mut cluster = with_lagging_voter(18).await;
+    cluster.servers[1].kill();
+    cluster.servers[0].syncs().hang(".wal");
+    // The member is ready once the leader has synced and committed a write of it.
+    cluster.servers[2].restart().unwrap();
+    cluster.assert_same_keys().await;
+    cluster.servers[0].wait_for_log("a read from the WAL hangs");
+    cluster.servers[2].wait_for_log("applied snapshot");
 }
