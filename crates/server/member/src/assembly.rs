@@ -20,6 +20,7 @@ use primitives::{Mutex, RwLock};
 use crate::Event;
 use crate::applying::applier::{Applier, ApplyObserver};
 use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
+use crate::applying::quota_grace::QuotaGrace;
 use crate::applying::scheduling::{self, ApplyThread};
 use crate::applying::state::{State, Stored};
 use crate::compat::{self, Baseline};
@@ -286,7 +287,7 @@ impl<'a> Loaded<'a> {
             alarms: state.alarms,
             corruption,
             space,
-            missed_compaction: (-1).into(),
+            quota_grace: QuotaGrace::default(),
             hub: state.hub,
             auth: state.auth,
             pools: Pools {

@@ -1,7 +1,7 @@
 //! Member state shared by all threads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use metrics::Metrics;
 use primitives::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::Event;
+use crate::applying::quota_grace::QuotaGrace;
 use crate::compat::{self, gate};
 use crate::corruption::{Condition, Corruption, records};
 use crate::extension::{Extension, Extensions};
@@ -67,8 +68,7 @@ pub struct Member {
     pub(crate) local_data: LocalData,
     pub(crate) corruption: Corruption,
     pub(crate) space: Arc<Space>,
-    /// The compacted revision after the last entry that this member had missed; −1 if none.
-    pub(crate) missed_compaction: AtomicI64,
+    pub(crate) quota_grace: QuotaGrace,
     pub(crate) pools: Pools,
     pub(crate) signals: Arc<Signals>,
     /// The origin of [`Member::now`].

@@ -180,7 +180,10 @@ impl Applier {
             self.observe(&entry);
             self.snapshots.add_entry(entry.data.len());
             (last, count) = (Some(entry.index), count + 1);
-            if self.pacer.must_wait_after(&self.member, &entry) {
+            self.member.quota_grace.record(&entry, &self.member.store);
+            // After a restart, the entries that the database already contains take no space.
+            let is_new = entry.index == self.machine.position().index;
+            if is_new && self.pacer.must_wait_after(&self.member, &entry) {
                 self.announce_applied(entry.index, &mut wakes);
                 self.member.node.applied(entry.index);
                 self.pacer.wait(&self.member);

@@ -5,9 +5,9 @@
 //! the compactions when space runs short.
 //!
 //! Only *missed* entries count: those up to [`consensus::Node::missed_index`], which a quorum has
-//! committed without this member. A member that is up to date therefore never waits.
+//! committed without this member, or before it started. A member that is up to date therefore never
+//! waits. If a member outgrows its quota nevertheless, [`super::quota_grace`] prevents the alarm.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::raftpb::Entry;
@@ -40,8 +40,6 @@ impl CatchUpPacer {
             self.lead_bytes = 0;
             return false;
         }
-        let compacted = store.compact_revision();
-        member.missed_compaction.store(compacted, Ordering::Relaxed);
         self.lead_bytes += entry.data.len() as u64;
         // A negative quota is unlimited.
         let quota = u64::try_from(member.space.quota.bytes()).unwrap_or(u64::MAX);
@@ -72,18 +70,4 @@ impl CatchUpPacer {
 fn may_wait(member: &Member) -> bool {
     let leader = member.node.leader();
     leader != 0 && leader != member.id && !member.is_stopping() && Role::current() == Role::Apply
-}
-
-impl Member {
-    /// Returns the revision up to which unfinished compactions suspend this member's quota.
-    ///
-    /// Pacing can time out, and the size of a member whose compactions lag says nothing about the
-    /// cluster's. The leader enforces the quota meanwhile, unless it has only just caught up itself.
-    pub(crate) fn quota_grace_revision(&self) -> i64 {
-        if self.node.leader() == self.id {
-            self.missed_compaction.load(Ordering::Relaxed)
-        } else {
-            i64::MAX
-        }
-    }
 }

@@ -4,5 +4,6 @@ pub(crate) mod applier;
 pub(crate) mod catch_up;
 pub(crate) mod consensus_hooks;
 pub(crate) mod pause;
+pub(crate) mod quota_grace;
 pub(crate) mod scheduling;
 pub(crate) mod state;

@@ -7,6 +7,8 @@ use testkit::grpc::Clients;
 use testkit::server::Builder;
 use testkit::{Cluster, Server, own, wait};
 
+use super::corruption::{eventually, put};
+
 /// Matches the database and its temporary copy, but not the WAL.
 const DATABASE: &str = "snap/db";
 const SYNC_DELAY: Duration = Duration::from_millis(150);
@@ -183,6 +185,63 @@ async fn leader_enforces_the_quota_while_all_compactions_lag() {
     clients.compact(revision, false).await.unwrap();
     for _ in 0..50 {
         if let Err(error) = clients.put("key", &"x".repeat(1_000_000)).await {
+            assert!(error.message().contains("space exceeded"), "{error}");
+            return;
+        }
+    }
+    panic!("the quota is ignored");
+}
+
+/// The flags with which a compaction does not finish.
+const STALLED_COMPACTION: [&str; 2] = [
+    "--compaction-batch-limit=1",
+    "--compaction-sleep-interval=1h",
+];
+
+/// Returns a cluster that is far below its quota of 4 MB. Its leader, member 2, is above it, because it
+/// was restarted while it lagged behind its compactions.
+async fn with_leader_that_restarted_while_compacting() -> Cluster {
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--quota-backend-bytes=4000000"]);
+    cluster.move_leader(0).await;
+    for flag in STALLED_COMPACTION {
+        cluster.servers[2].add_arg(flag);
+    }
+    cluster.servers[2].restart().unwrap();
+    // Every commit now needs the follower, so it misses no entry and does not wait.
+    cluster.servers[1].stop();
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for _ in 0..12 {
+        put(&mut clients, "key", &"x".repeat(400_000)).await;
+        let revision = eventually(async || clients.revision().await).await;
+        clients.compact(revision, true).await.unwrap();
+    }
+    let mut local = Clients::new(&cluster.servers[2].url());
+    eventually(async || local.revision().await).await;
+    local.flush_to_disk().await.unwrap();
+    cluster.servers[2].kill();
+    cluster.servers[2].restart().unwrap();
+    cluster.servers[1].restart().unwrap();
+    cluster.move_leader(2).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_that_restarted_during_its_catch_up_raises_only_a_true_alarm() {
+    let cluster = with_leader_that_restarted_while_compacting().await;
+    let mut clients = Clients::new(&cluster.servers[2].url());
+    let status = clients.maintenance.status(pb::StatusRequest {}).await;
+    let in_use = status.unwrap().into_inner().db_size_in_use;
+    assert!(in_use > 4_000_000, "{in_use}");
+    for _ in 0..3 {
+        clients.put("small", "v").await.unwrap();
+    }
+    assert!(!cluster.servers[2].log().contains("raising alarm"));
+    // The stalled compaction does not let the cluster grow without a limit.
+    for number in 0..10 {
+        if let Err(error) = clients
+            .put(&format!("{number}"), &"x".repeat(400_000))
+            .await
+        {
             assert!(error.message().contains("space exceeded"), "{error}");
             return;
         }
