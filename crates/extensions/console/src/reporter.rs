@@ -53,6 +53,8 @@ pub(crate) struct Vitals {
     pub syncs: u64,
     pub slow_syncs: u64,
     pub certificates: Vec<Certificate>,
+    /// Whether it reaches a second cluster with the same ID.
+    pub is_split: bool,
 }
 
 /// A certificate file that is in use.
@@ -119,7 +121,7 @@ impl Reporter {
         self.inspector.inspect(report).await
     }
 
-    /// Returns this member's recent syncs and its certificates.
+    /// Returns this member's recent syncs, its certificates, and whether it reports a split.
     pub(crate) fn vitals(&self) -> Vitals {
         let oldest = self.syncs.lock().front().cloned().unwrap_or_default();
         let syncs = Syncs::read(&self.view).since(&oldest);
@@ -133,6 +135,7 @@ impl Reporter {
             syncs: syncs.count,
             slow_syncs: syncs.slower_than(SLOW_SYNC),
             certificates,
+            is_split: self.view.metrics.own.cluster_split.get() != 0,
         }
     }
 

@@ -7,6 +7,7 @@
 //! * `fingerprints` reports divergence in a cluster that writes too little for digests.
 //! * `last_resort` decides whether a leader sends corrupt records in a snapshot.
 //! * `notices` notifies the peers of a shutdown.
+//! * `split` reports a second cluster with the same ID.
 //! * `routes` has the peer protocol of all these.
 //!
 //! Architecture invariant: a safeguard may always report. It changes data or stops the member only
@@ -19,6 +20,7 @@ mod notices;
 mod repair;
 mod routes;
 mod scrubber;
+mod split;
 mod survey;
 
 use std::sync::Arc;
@@ -35,6 +37,7 @@ use primitives::Mutex;
 
 pub use routes::RECORDS as RECORD_ROUTE;
 pub use scrubber::Scrubber;
+pub use split::SplitDetector;
 
 use fingerprints::Comparisons;
 use notices::Notices;
@@ -43,7 +46,7 @@ use survey::Mismatch;
 /// The timing of the safeguards.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// Interval between digest comparisons.
+    /// Interval between digest comparisons, and the shortest one between checks for a split.
     pub digests: Duration,
     /// Interval between scrubber steps. The default covers 11 million records or 11 GB a day, at
     /// less than 0.1% of a core.

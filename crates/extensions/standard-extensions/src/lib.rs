@@ -9,7 +9,7 @@ use backup_writer::{BackupEnvironment, BackupWriter};
 use bootstrap::{Marker, StartError};
 use config::Config;
 use initial_auth::{InitialAuth, Seed};
-use integrity::{Integrity, Powers, Scrubber};
+use integrity::{Integrity, Powers, Scrubber, SplitDetector};
 use member::extension::Host;
 use prefix_limits::{LimitsFile, PrefixLimits};
 
@@ -79,6 +79,12 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
         host.storage(),
         host.peers(),
         powers,
+    ));
+    host.add(SplitDetector::new(
+        settings.integrity,
+        host.view(),
+        host.peers(),
+        host.urls_removed_by_forcing(),
     ));
     host.add_worker(Scrubber::new(
         settings.integrity,

@@ -18,6 +18,8 @@ pub struct OwnMetrics {
     pub records_repaired: IntCounter,
     /// Last entry of the earliest span on whose digest members disagree, or 0.
     pub digest_mismatch_index: IntGauge,
+    /// 1 while the member reaches a second cluster with its cluster's ID.
+    pub cluster_split: IntGauge,
     /// 1 while the member serves no data.
     pub quarantined: IntGauge,
     /// 1 while the member does not vote because its log is incomplete.
@@ -73,6 +75,10 @@ impl OwnMetrics {
                 "stele_digest_mismatch_index",
                 "The last log index of the earliest recent span in which a peer's digest differs from this member's, \
                  or else an index at which their keys differ. 0 if all agree.",
+            ),
+            cluster_split: factory.gauge(
+                "stele_cluster_split",
+                "Whether this member reaches a second cluster with its cluster's ID. 1 if it does, 0 otherwise.",
             ),
             quarantined: factory.gauge(
                 "stele_member_quarantined",

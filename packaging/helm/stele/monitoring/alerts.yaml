@@ -125,6 +125,12 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differs from a peer's."
           runbook_url: docs/recovering/alerts.md#etcdmembersdiverged
+      - alert: EtcdClusterSplit
+        expr: stele_cluster_split{job=~".+"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches a second cluster with the same ID. Both accept writes."
+          runbook_url: docs/recovering/alerts.md#etcdclustersplit
       - alert: EtcdMemberQuarantined
         expr: stele_member_quarantined{job=~".+"} == 1
         labels: {severity: critical}

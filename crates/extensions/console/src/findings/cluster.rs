@@ -26,6 +26,13 @@ impl Facts {
                 self.on_each(self.reachable(), "endpoint status -w table"),
             ));
         }
+        if self.members.iter().any(|status| status.vitals.is_split) {
+            all.push(Severity::Critical.finding(
+                "The cluster is split",
+                "A second cluster with the same ID accepts writes too, as after a recovery of two members. The status names its peer URL. Send all clients to one side, copy the writes that you need from the other, and stop that one. See docs/operating/corruption.md.",
+                self.on_each(self.reachable(), "endpoint status -w table"),
+            ));
+        }
         if self.has_alarm(AlarmType::Corrupt) {
             all.push(Severity::Critical.finding(
                 "The members' data differs",

@@ -199,6 +199,10 @@ mod tests {
             commands(|facts| facts.backup_error.push_str("denied")),
             ["m1:2379 backup now"]
         );
+        assert_eq!(
+            commands(|facts| facts.members[1].vitals.is_split = true),
+            ["m1:2379,m2:2379,m3:2379 endpoint status -w table"]
+        );
         let alarm = AlarmMember {
             member_id: 1,
             alarm: AlarmType::Nospace.into(),

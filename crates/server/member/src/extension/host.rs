@@ -83,6 +83,13 @@ impl<'a> Host<'a> {
         MarkerFile { files, marker }
     }
 
+    /// Returns the peer URLs of the members that `--force-new-cluster` or a recovery has removed.
+    pub fn urls_removed_by_forcing(&self) -> Vec<String> {
+        let files = &self.member.files;
+        let forks = files.dirs.local_state(files.fs.as_ref()).forks;
+        forks.into_iter().flat_map(|it| it.peer_urls).collect()
+    }
+
     /// Returns the handle for compacting the history.
     pub fn compactor(&self) -> Compactor {
         Compactor(Arc::clone(self.member))

@@ -8,6 +8,7 @@ mod logs;
 mod lost_volume;
 mod old_copy;
 mod records;
+mod split;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
