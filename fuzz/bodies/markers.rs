@@ -10,6 +10,7 @@ pub fn run(input: &[u8]) -> bool {
     std::fs::create_dir(&dirs.member).unwrap();
     for marker in [
         Marker::AutoJoin,
+        Marker::BackupHistory,
         Marker::Diverged,
         Marker::FailedEntry,
         Marker::IncompleteLog,
@@ -18,9 +19,16 @@ pub fn run(input: &[u8]) -> bool {
     }
     let state = dirs.local_state(&RealFs);
     assert!(state.gap.is_some() && state.diverged.is_some());
-    let history = backup::write::Marker::decode(input);
+    let read = || {
+        Some(
+            dirs.backup_marker::<backup::write::Marker>(&RealFs)?
+                .history,
+        )
+    };
+    let history = read();
     if let Some(marker) = history {
-        assert_eq!(backup::write::Marker::decode(&marker.encode()), history);
+        dirs.write_backup_marker(&RealFs, marker).unwrap();
+        assert_eq!(read(), history);
     }
     state.failed_entry.is_some() || state.join.is_some() || history.is_some()
 }

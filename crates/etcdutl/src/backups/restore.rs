@@ -168,7 +168,7 @@ impl Backups<'_> {
                     "/{history}/{}/{}",
                     outcome.restored.fingerprint, outcome.bump
                 ),
-                backup_history: Some(marker.encode()),
+                backup_history: Some(marker),
             };
             Ok((filled, outcome))
         })

@@ -111,7 +111,7 @@ fn newest_snapshot(
     known: &[WalSnapshot],
 ) -> Result<Option<Snapshot>, Error> {
     for at in known.iter().rev().filter(|at| at.index > 0) {
-        let path = dirs.snap.join(wal::snap::file_name(at.term, at.index));
+        let path = dirs.snap_file(at);
         if !fs.exists(&path) {
             continue;
         }

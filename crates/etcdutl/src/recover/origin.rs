@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use backup::Id;
 use backup::write::Marker;
+use data_dir::BackupMarker;
 use go_compat::Hex;
 
 use super::BackupEnd;
@@ -16,18 +17,15 @@ use crate::check::Survivor;
 const ADVICE: &str = "their entries cannot be compared, as after a restore. Pass only the copies from after the restore";
 
 /// Returns what a directory knows about its backups.
-pub(super) fn marker(survivor: &Survivor) -> Option<Marker> {
-    let content = survivor
-        .dirs()
-        .read_marker(&disk::RealFs, data_dir::Marker::BackupHistory);
-    Marker::decode(&content.ok()??)
+pub(super) fn marker(survivor: &Survivor) -> Option<BackupMarker<Marker>> {
+    survivor.dirs().backup_marker(&disk::RealFs)
 }
 
 /// Returns the history that a directory's cluster has written to.
 pub(super) fn own_history(survivor: &Survivor) -> Option<Id> {
     // Otherwise it only names the history that the directory was restored from.
     let marker = marker(survivor).filter(|marker| marker.directory != 0)?;
-    Some(marker.lineage.history)
+    Some(marker.history.lineage.history)
 }
 
 /// Fails unless the indexes of all copies can be compared.
@@ -98,7 +96,7 @@ fn check_histories(survivors: &[Survivor], backup: Option<&BackupEnd>) -> Result
         };
         Some((
             survivor.dir.display().to_string(),
-            (relation, marker.lineage.history),
+            (relation, marker.history.lineage.history),
         ))
     };
     let of_backup = backup.map(|backup| {

@@ -13,7 +13,7 @@ use api::etcdserverpb::Metadata;
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
-use data_dir::{DataDir, Marker, OtherFiles, Stage};
+use data_dir::{DataDir, OtherFiles, Stage};
 use disk::Fs;
 use go_compat::{Url, parse_url_list};
 use membership::{InitialCluster, Member, Membership};
@@ -54,7 +54,7 @@ pub(crate) struct Filled {
     /// differently get different cluster IDs, and reject each other.
     pub token_suffix: String,
     /// The content of the `backup-history` marker, if the data comes from a backup.
-    pub backup_history: Option<Vec<u8>>,
+    pub backup_history: Option<backup::write::Marker>,
 }
 
 /// The initial configuration of the new cluster.
@@ -117,8 +117,8 @@ impl Restore {
             };
             new_cluster = self.validate_cluster(&suffix)?;
         }
-        if let Some(content) = filled.backup_history {
-            stage.add_marker(Marker::BackupHistory, content);
+        if let Some(history) = filled.backup_history {
+            stage.set_backup_parent(history);
         }
         let position = WalSnapshot {
             index: new_cluster.members.len() as u64,

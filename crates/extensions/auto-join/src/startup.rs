@@ -1,7 +1,6 @@
 //! The start of a member with `--auto-join`, up to the bootstrap. It decides nothing itself, and
 //! executes the steps that [`data_dir::plan`] returns.
 
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -136,7 +135,7 @@ pub(crate) struct Startup {
     pub first_asked: Option<Instant>,
 }
 
-pub(crate) fn failed(action: &str, error: &io::Error) -> StartError {
+pub(crate) fn failed(action: &str, error: &impl std::fmt::Display) -> StartError {
     StartError::Failed(format!("cannot {action}: {error}"))
 }
 

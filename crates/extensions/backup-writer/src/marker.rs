@@ -8,8 +8,7 @@ use super::{Backups, Shared};
 /// Reads the marker file. A copied directory, or one that `--force-new-cluster` has split off, may
 /// run next to the original, so it does not continue the history.
 pub(super) fn load(backups: &Backups) {
-    let content = backups.marker_file.read().ok().flatten();
-    let Some(marker) = content.and_then(|content| Marker::decode(&content)) else {
+    let Some((marker, is_own)) = backups.marker_file.read::<Marker>() else {
         return;
     };
     let mut shared = backups.shared();
@@ -18,7 +17,7 @@ pub(super) fn load(backups: &Backups) {
     if let Some((_, history)) = marker.stored.filter(|(at, _)| *at == url) {
         backups.note_stored(&mut shared, history);
     }
-    if backups.marker_file.directory() == Some(marker.directory) {
+    if is_own {
         (shared.lineage, shared.recorded) = (Some(marker.lineage), Some(marker.lineage));
     } else {
         shared.ancestor = Some(marker.lineage);
@@ -40,7 +39,6 @@ pub(super) async fn store(backups: &Backups) {
     let marker = {
         let shared = backups.shared();
         shared.lineage.map(|lineage| Marker {
-            directory: 0,
             lineage,
             stored: (shared.stored).map(|history| (url_id(&shared.status.url), history)),
             is_encrypted: shared.was_encrypted,
@@ -50,15 +48,7 @@ pub(super) async fn store(backups: &Backups) {
         return;
     };
     let file = backups.marker_file.clone();
-    let write = move || {
-        let directory = file.directory().unwrap_or_default();
-        let content = Marker {
-            directory,
-            ..marker
-        }
-        .encode();
-        file.write(&content)
-    };
+    let write = move || file.write(marker);
     let lineage = Some(marker.lineage);
     match backups.member.runtime.blocking("marker", write).await {
         Ok(Ok(())) => (*written, backups.shared().recorded) = (Some(marker), lineage),

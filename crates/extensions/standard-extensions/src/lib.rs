@@ -6,7 +6,7 @@ use std::sync::Arc;
 use auto_defrag::{AutoDefrag, DefragPolicy, NoSpaceCompaction};
 use auto_join::AutoJoin;
 use backup_writer::{BackupEnvironment, BackupWriter};
-use bootstrap::{Marker, StartError};
+use bootstrap::StartError;
 use config::Config;
 use initial_auth::{InitialAuth, Seed};
 use integrity::{Integrity, Powers, Scrubber, SplitDetector};
@@ -104,7 +104,7 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
         host.view(),
         host.storage(),
         host.peers(),
-        host.marker_file(Marker::BackupHistory),
+        host.backup_marker(),
     ));
     if let Some(tap) = backups.tap() {
         host.tap_writes(tap);

@@ -252,18 +252,12 @@ impl<'a> Files<'a> {
         drop((old, old_writer));
         let fs = self.bootstrap.fs;
         for marker in Marker::OF_DATABASE {
-            let removed = self.dirs.remove_marker(fs.as_ref(), marker);
-            removed.map_err(|error| self.marker_failed(marker, &error))?;
+            self.dirs.remove_marker(fs.as_ref(), marker)?;
         }
         fs.rename(&received, &self.dirs.db())
             .and_then(|()| fs.sync_dir(&self.dirs.snap))
             .map_err(|e| panic(e.to_string()))?;
         self.open_backend(false)
-    }
-
-    pub fn marker_failed(&self, marker: Marker, error: &std::io::Error) -> StartError {
-        let path = self.dirs.marker(marker);
-        StartError::Failed(format!("cannot update {}: {error}", path.display()))
     }
 }
 

@@ -126,9 +126,7 @@ impl Files<'_> {
             node_id: member_id,
             cluster_id,
         };
-        let (fs, marker) = (self.bootstrap.fs.as_ref(), Marker::Unpublished);
-        let marked = self.dirs.write_marker(fs, marker, b"");
-        marked.map_err(|error| self.marker_failed(marker, &error))?;
+        self.dirs.mark_unpublished(self.bootstrap.fs.as_ref())?;
         let mut wal = wal::Wal::create(
             Arc::clone(self.bootstrap.fs),
             &self.dirs.wal,
@@ -277,10 +275,7 @@ impl Files<'_> {
         let fs = self.bootstrap.fs.as_ref();
         match self.dirs.local_state(fs).failed_entry {
             Some(failed) if failed > self.snapshot.index => start.skip_to(failed.min(index)),
-            Some(_) => {
-                let removed = self.dirs.remove_marker(fs, Marker::FailedEntry);
-                removed.map_err(|error| self.marker_failed(Marker::FailedEntry, &error))?;
-            }
+            Some(_) => self.dirs.remove_marker(fs, Marker::FailedEntry)?,
             None => {}
         }
         Ok(())

@@ -46,10 +46,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn file<'p>(
-        operation: &'static str,
-        path: &'p Path,
-    ) -> impl FnOnce(io::Error) -> Self + use<'p> {
+    pub(crate) fn file(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::File {
             operation,
             path: path.to_path_buf(),

@@ -1,16 +1,14 @@
 //! Forcing a new cluster, for `--force-new-cluster` and `etcdutl recover`: turns the committed state
 //! of one member into a single-member cluster.
 
-use std::io;
-
 use api::raftpb::{Entry, EntryType};
-use disk::{Fs, OpenOptions};
+use disk::Fs;
 use go_compat::Hex;
 use membership::{Change, Membership};
 use prost::Message as _;
 use wal::{Recovered, Wal, WalSnapshot};
 
-use crate::{DataDir, Error, Marker, members_after};
+use crate::{DataDir, Error, Marker, files, members_after};
 
 /// The peer URL that etcd assigns to a member that is missing from its own membership.
 const FALLBACK_PEER_URL: &str = "http://localhost:2380";
@@ -36,7 +34,7 @@ impl DataDir {
         self.end_backup_history(fs)?;
         self.record_fork(fs, &members, commit);
         // The marker may say that the old cluster has removed this member.
-        self.discard_marker(fs, Marker::AutoJoin)?;
+        self.remove_marker(fs, Marker::AutoJoin)?;
         self.discard_uncommitted_snapshots(fs, wal, &recovered.snapshot, commit)?;
         let forced = replace_uncommitted(recovered, commit, &changes(&members));
         tracing::info!(
@@ -67,51 +65,13 @@ impl DataDir {
         }
         // Stele and etcd 3.7 start from the last valid record, and older releases from the newest file.
         wal.repeat_snapshot(start)?;
-        for record in stale {
-            let path = self
-                .snap
-                .join(wal::snap::file_name(record.term, record.index));
-            if fs.exists(&path) {
-                fs.remove_file(&path)
-                    .map_err(Error::file("remove", &path))?;
-            }
+        let paths = stale.iter().map(|record| self.snap_file(record));
+        for path in paths.filter(|path| fs.exists(path)) {
+            files::remove(fs, &path)?;
         }
         fs.sync_dir(&self.snap)
             .map_err(Error::file("sync", &self.snap))
     }
-
-    /// Keeps a new cluster from continuing the backup history of the old one, whose lost writes its
-    /// retention would delete. Its first start need not have a backup URL, and may be cut short.
-    pub fn end_backup_history(&self, fs: &dyn Fs) -> Result<(), Error> {
-        let content = self.read_marker(fs, Marker::BackupHistory);
-        let detached = content.ok().flatten().as_deref().and_then(detach);
-        let replace = |new: Vec<u8>| {
-            self.write_marker(fs, Marker::BackupHistory, &new).is_ok()
-                || self.overwrite_backup_marker(fs, new).is_ok()
-        };
-        if detached.is_some_and(replace) {
-            return Ok(());
-        }
-        // This loses the name of the parent, and whether it was encrypted.
-        self.discard_marker(fs, Marker::BackupHistory)
-    }
-
-    /// Overwrites the marker in place, which most file systems allow on a full disk.
-    fn overwrite_backup_marker(&self, fs: &dyn Fs, mut json: Vec<u8>) -> io::Result<()> {
-        let file = fs.open(&self.marker(Marker::BackupHistory), OpenOptions::write())?;
-        // The old content was just read and parsed, so its length is bounded.
-        json.resize(json.len().max(file.len()? as usize), b' ');
-        file.write_all_at(&json, 0)?;
-        file.sync_data()
-    }
-}
-
-/// Clears the inode number in a backup marker, so that the directory counts as a copy. The other
-/// fields belong to the backup extension.
-fn detach(content: &[u8]) -> Option<Vec<u8>> {
-    let mut marker: serde_json::Value = serde_json::from_slice(content).ok()?;
-    *marker.get_mut("directory")? = 0.into();
-    serde_json::to_vec(&marker).ok()
 }
 
 /// Returns the changes that leave the local member as the only one, and as a voter.
@@ -140,18 +100,10 @@ fn changes(members: &Membership) -> Vec<Change> {
 /// Returns the entries that take the place of those after `commit`, and commits them in the hard
 /// state.
 fn replace_uncommitted(recovered: &mut Recovered, commit: u64, changes: &[Change]) -> Vec<Entry> {
-    let has_uncommitted = recovered
-        .entries
-        .last()
-        .is_some_and(|entry| entry.index > commit);
-    discard_uncommitted(recovered, commit);
-    let state = &mut recovered.hard_state;
+    let has_uncommitted = discard_uncommitted(recovered, commit);
+    let (state, last) = (&mut recovered.hard_state, recovered.entries.last());
     // If the latest hard state was lost, the stored one has an older term than the last entries.
-    if let Some(last) = recovered
-        .entries
-        .last()
-        .filter(|entry| entry.term > state.term)
-    {
+    if let Some(last) = last.filter(|entry| entry.term > state.term) {
         (state.term, state.vote) = (last.term, 0);
     }
     // A joiner that has never heard from a leader is in term 0, which no entry may have.
@@ -174,39 +126,25 @@ fn replace_uncommitted(recovered: &mut Recovered, commit: u64, changes: &[Change
     forced
 }
 
-/// Discards the entries after `commit`, which no other member may have seen.
-fn discard_uncommitted(recovered: &mut Recovered, commit: u64) {
-    let keep = commit.saturating_sub(recovered.snapshot.index);
-    let keep = usize::try_from(keep).unwrap_or(usize::MAX);
-    if let Some(first) = recovered.entries.get(keep) {
+/// Discards the entries after `commit`, which no other member may have seen. Returns whether there
+/// were any.
+fn discard_uncommitted(recovered: &mut Recovered, commit: u64) -> bool {
+    let keep = recovered.entries.partition_point(|it| it.index <= commit);
+    let discarded = recovered.entries.split_off(keep);
+    if let Some(first) = discarded.first() {
         tracing::info!(
             "entry-index" = first.index,
             "commit-index-from-wal" = commit,
-            "number-of-discarded-entries" = recovered.entries.len() - keep,
+            "number-of-discarded-entries" = discarded.len(),
             "discarding uncommitted WAL entries"
         );
-        recovered.entries.truncate(keep);
     }
+    !discarded.is_empty()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn marker_that_is_overwritten_on_a_full_disk_keeps_the_encryption() {
-        let (home, fs) = (tempfile::tempdir().unwrap(), &disk::RealFs);
-        let (dirs, marker) = (DataDir::new(home.path(), None), Marker::BackupHistory);
-        std::fs::create_dir_all(&dirs.snap).unwrap();
-        let old = serde_json::json!({"directory": 123_456, "is_encrypted": true});
-        dirs.write_marker(fs, marker, old.to_string().as_bytes())
-            .unwrap();
-        dirs.overwrite_backup_marker(fs, detach(old.to_string().as_bytes()).unwrap())
-            .unwrap();
-        let new = serde_json::json!({"directory": 0, "is_encrypted": true});
-        let content = dirs.read_marker(fs, marker).unwrap().unwrap();
-        assert_eq!(serde_json::from_slice(&content).ok(), Some(new));
-    }
 
     #[test]
     fn the_discarded_tail_of_a_sole_voter_is_overwritten() {

@@ -4,13 +4,12 @@
 //! log tells the two sides apart. The marker `member/forks` does. The forced member writes it, and
 //! `--auto-join` passes it on to each member that joins.
 
-use std::io;
-
 use disk::Fs;
 use membership::Membership;
 use serde::{Deserialize, Serialize};
 
-use crate::{DataDir, Marker};
+use crate::markers::to_json;
+use crate::{DataDir, Error, Marker};
 
 /// Maximum number of forks that a member remembers. The oldest are dropped.
 const MAX_FORKS: usize = 16;
@@ -68,10 +67,10 @@ impl DataDir {
     }
 
     /// Replaces the recorded forks.
-    pub fn write_forks(&self, fs: &dyn Fs, forks: &[Fork]) -> io::Result<()> {
+    pub fn write_forks(&self, fs: &dyn Fs, forks: &[Fork]) -> Result<(), Error> {
         match &forks[forks.len().saturating_sub(MAX_FORKS)..] {
             [] => self.remove_marker(fs, Marker::Forks),
-            newest => self.write_marker(fs, Marker::Forks, &serde_json::to_vec(newest)?),
+            newest => self.write(fs, Marker::Forks, &to_json(&newest)),
         }
     }
 }

@@ -1,12 +1,11 @@
 //! The marker file `member/auto-join`: whose directory this is, and how far its member has come.
 
-use std::io;
-
 use disk::Fs;
 use membership::Member;
 use serde::{Deserialize, Serialize};
 
-use crate::{DataDir, Marker};
+use crate::markers::to_json;
+use crate::{DataDir, Error, Marker, files};
 
 /// How far the member of a data directory has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -65,23 +64,22 @@ impl JoinRecord {
     }
 
     /// Reads the marker. A malformed one counts as missing, which costs at most a reserved ID.
-    pub fn read(fs: &dyn Fs, dirs: &DataDir) -> io::Result<Option<Self>> {
-        let content = dirs.read_marker(fs, Marker::AutoJoin)?;
-        Ok(content.and_then(|content| serde_json::from_slice(&content).ok()))
+    pub fn read(fs: &dyn Fs, dirs: &DataDir) -> Result<Option<Self>, Error> {
+        dirs.read_json(fs, Marker::AutoJoin)
     }
 
     /// Writes the marker durably.
-    pub fn write(&self, fs: &dyn Fs, dirs: &DataDir) -> io::Result<()> {
+    pub fn write(&self, fs: &dyn Fs, dirs: &DataDir) -> Result<(), Error> {
         if !fs.exists(&dirs.member) {
-            disk::create_dir_durably(fs, &dirs.member, 0o700)?;
+            files::create(fs, &dirs.member)?;
         }
-        dirs.write_marker(fs, Marker::AutoJoin, &serde_json::to_vec(self)?)
+        dirs.write(fs, Marker::AutoJoin, &to_json(self))
     }
 }
 
 impl DataDir {
     /// Records that the cluster has removed member `id`, so that the next start sets its data aside.
-    pub fn mark_removed(&self, fs: &dyn Fs, name: &str, id: u64) -> io::Result<()> {
+    pub fn mark_removed(&self, fs: &dyn Fs, name: &str, id: u64) -> Result<(), Error> {
         let record = JoinRecord {
             is_force_spent: self.local_state(fs).is_force_spent(),
             ..JoinRecord::new(name, id, JoinStage::Removed)

@@ -51,6 +51,11 @@ impl DataDir {
         self.snap.join(format!("{index:016x}.snap.db"))
     }
 
+    /// Returns the path of the `.snap` file of a snapshot that the WAL records.
+    pub fn snap_file(&self, at: &wal::WalSnapshot) -> PathBuf {
+        self.snap.join(wal::snap::file_name(at.term, at.index))
+    }
+
     /// Returns the directory of the certificates that `--auto-tls` and `--peer-auto-tls` generate.
     pub fn fixtures(&self) -> PathBuf {
         self.root.join("fixtures")

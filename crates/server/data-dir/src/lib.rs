@@ -4,7 +4,10 @@
 //! Architecture invariant: the server and `etcdutl` take these rules from here, so nothing here
 //! depends on flags, the network or a running member.
 
+mod backup_marker;
+mod corrupt_records;
 mod error;
+mod files;
 mod force;
 mod fork;
 mod join_record;
@@ -22,6 +25,8 @@ mod set_aside;
 mod staging;
 mod survey;
 
+pub use backup_marker::BackupMarker;
+pub use corrupt_records::{decode_corrupt_list, encode_corrupt_list};
 pub use error::Error;
 pub use fork::{Fork, forks_after_forcing};
 pub use join_record::{JoinRecord, JoinStage, member_list};

@@ -15,7 +15,7 @@ pub enum Gap {
 
 impl Gap {
     /// Returns the content of [`Marker::IncompleteLog`].
-    pub const fn content(self) -> &'static [u8] {
+    const fn content(self) -> &'static [u8] {
         match self {
             Self::ShortLog => b"",
             Self::LostVolume => b"lost-volume\n",
@@ -71,12 +71,12 @@ impl DataDir {
     /// that it stands for, and grants no exception.
     pub fn local_state(&self, fs: &dyn Fs) -> LocalState {
         let text = |marker| {
-            let content = self.read_marker(fs, marker).transpose()?;
+            let content = self.read(fs, marker).transpose()?;
             let content = content.unwrap_or_default();
             Some(String::from_utf8_lossy(&content).trim().to_owned())
         };
         let index = |marker| text(marker)?.parse().ok();
-        let gap = |content: std::io::Result<Vec<u8>>| match content {
+        let gap = |content: Result<Vec<u8>, Error>| match content {
             Ok(content) if content != Gap::LostVolume.content() => Gap::ShortLog,
             _ => Gap::LostVolume,
         };
@@ -85,8 +85,8 @@ impl DataDir {
             _ => None,
         };
         let markers = self.markers(fs).unwrap_or_default();
-        let incomplete_log = self.read_marker(fs, Marker::IncompleteLog);
-        let forks = text(Marker::Forks).and_then(|json| serde_json::from_str(&json).ok());
+        let incomplete_log = self.read(fs, Marker::IncompleteLog);
+        let forks = self.read_json(fs, Marker::Forks).ok().flatten();
         LocalState {
             diverged: text(Marker::Diverged),
             quarantined: text(Marker::Quarantined),
@@ -106,8 +106,27 @@ impl DataDir {
         if self.local_state(fs).gap >= Some(gap) {
             return Ok(());
         }
-        self.write_marker(fs, Marker::IncompleteLog, gap.content())
-            .map_err(Error::file("write", &self.marker(Marker::IncompleteLog)))
+        self.write(fs, Marker::IncompleteLog, gap.content())
+    }
+
+    /// Records why the majority contradicts the member.
+    pub fn mark_quarantined(&self, fs: &dyn Fs, reason: &str) -> Result<(), Error> {
+        self.write(fs, Marker::Quarantined, reason.as_bytes())
+    }
+
+    /// Records that only this member has failed the entry at `index`.
+    pub fn mark_failed_entry(&self, fs: &dyn Fs, index: u64) -> Result<(), Error> {
+        self.write(fs, Marker::FailedEntry, index.to_string().as_bytes())
+    }
+
+    /// Records that a received database has applied `index`, which is ahead of its snapshot.
+    pub fn mark_snapshot_ahead(&self, fs: &dyn Fs, index: u64) -> Result<(), Error> {
+        self.write(fs, Marker::SnapshotAhead, index.to_string().as_bytes())
+    }
+
+    /// Records that the log is about to be created.
+    pub fn mark_unpublished(&self, fs: &dyn Fs) -> Result<(), Error> {
+        self.write(fs, Marker::Unpublished, b"")
     }
 
     /// Lets the member vote although it has not caught up.
@@ -115,6 +134,6 @@ impl DataDir {
         if fs.exists(&self.marker(Marker::IncompleteLog)) {
             tracing::warn!("voting with a write-ahead log that may have lost acknowledged entries");
         }
-        self.discard_marker(fs, Marker::IncompleteLog)
+        self.remove_marker(fs, Marker::IncompleteLog)
     }
 }

@@ -1,14 +1,15 @@
 //! Marker files: facts about a member's own data that must be stored outside the database. They
 //! live in `member/`, where etcd ignores them.
 //!
-//! This module has their names and life cycles. [`LocalState`](crate::LocalState) has their content.
+//! This module has their names, and what a copy or a restore does with them. Only this crate reads
+//! or writes their bytes; [`LocalState`](crate::LocalState) has most of their content.
 
-use std::io;
 use std::path::PathBuf;
 
-use disk::{Fs, OpenOptions};
+use disk::Fs;
+use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{DataDir, Error};
+use crate::{DataDir, Error, files};
 
 /// The start of the name of [`Marker::ReceivedRecords`], which its index follows.
 const RECEIVED_RECORDS_PREFIX: &str = "corrupt-records-";
@@ -48,40 +49,31 @@ impl Marker {
     pub const OF_DATABASE: [Self; 2] = [Self::CorruptRecords, Self::Quarantined];
 
     /// The markers whose names have no index.
-    const FIXED: [Self; 10] = [
-        Self::Diverged,
-        Self::CorruptRecords,
-        Self::Quarantined,
-        Self::FailedEntry,
-        Self::IncompleteLog,
-        Self::SnapshotAhead,
-        Self::Unpublished,
-        Self::BackupHistory,
-        Self::AutoJoin,
-        Self::Forks,
+    const NAMES: [(Self, &str); 10] = [
+        (Self::Diverged, "differs"),
+        (Self::CorruptRecords, "corrupt-records"),
+        (Self::Quarantined, "quarantined"),
+        (Self::FailedEntry, "failed-entry"),
+        (Self::IncompleteLog, "incomplete-log"),
+        (Self::SnapshotAhead, "snapshot-ahead"),
+        (Self::Unpublished, "unpublished"),
+        (Self::BackupHistory, "backup-history"),
+        (Self::AutoJoin, "auto-join"),
+        (Self::Forks, "forks"),
     ];
 
     fn name(self) -> String {
-        let name = match self {
-            Self::Diverged => "differs",
-            Self::CorruptRecords => "corrupt-records",
-            Self::ReceivedRecords(index) => return format!("{RECEIVED_RECORDS_PREFIX}{index}"),
-            Self::Quarantined => "quarantined",
-            Self::FailedEntry => "failed-entry",
-            Self::IncompleteLog => "incomplete-log",
-            Self::SnapshotAhead => "snapshot-ahead",
-            Self::Unpublished => "unpublished",
-            Self::BackupHistory => "backup-history",
-            Self::AutoJoin => "auto-join",
-            Self::Forks => "forks",
-        };
-        name.to_owned()
+        if let Self::ReceivedRecords(index) = self {
+            return format!("{RECEIVED_RECORDS_PREFIX}{index}");
+        }
+        let listed = Self::NAMES.iter().find(|(marker, _)| *marker == self);
+        listed.expect("every marker has a name").1.to_owned()
     }
 
     fn named(name: &str) -> Option<Self> {
         let index = name.strip_prefix(RECEIVED_RECORDS_PREFIX);
         let received = index.and_then(|index| index.parse().ok().map(Self::ReceivedRecords));
-        let mut candidates = Self::FIXED.into_iter().chain(received);
+        let mut candidates = Self::NAMES.iter().map(|it| it.0).chain(received);
         candidates.find(|marker| marker.name() == name)
     }
 }
@@ -93,89 +85,87 @@ impl DataDir {
     }
 
     /// Returns the markers that exist.
-    pub fn markers(&self, fs: &dyn Fs) -> io::Result<Vec<Marker>> {
+    pub(crate) fn markers(&self, fs: &dyn Fs) -> Result<Vec<Marker>, Error> {
         if !fs.exists(&self.member) {
             return Ok(Vec::new());
         }
-        let entries = fs.read_dir(&self.member)?;
-        let markers = entries.iter().filter_map(|it| Marker::named(&it.name));
-        Ok(markers.collect())
+        let entries = files::list(fs, &self.member)?.into_iter();
+        Ok(entries.filter_map(|it| Marker::named(&it.name)).collect())
     }
 
     /// Reads a marker. Returns `None` if it does not exist.
-    pub fn read_marker(&self, fs: &dyn Fs, marker: Marker) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn read(&self, fs: &dyn Fs, marker: Marker) -> Result<Option<Vec<u8>>, Error> {
         let path = self.marker(marker);
-        if !fs.exists(&path) {
-            return Ok(None);
-        }
-        let file = fs.open(&path, OpenOptions::read())?;
-        let mut content = vec![0; file.len()? as usize];
-        file.read_exact_at(&mut content, 0)?;
-        Ok(Some(content))
+        let content = fs.exists(&path).then(|| files::read(fs, &path, u64::MAX));
+        content.transpose().map_err(Error::file("read", &path))
     }
 
     /// Creates or replaces a marker, atomically and durably. Calls for the same marker must not overlap.
-    pub fn write_marker(&self, fs: &dyn Fs, marker: Marker, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&self, fs: &dyn Fs, marker: Marker, content: &[u8]) -> Result<(), Error> {
         let path = self.marker(marker);
         let temporary = path.with_extension("tmp");
-        let file = fs.open(&temporary, OpenOptions::create())?;
-        file.set_len(0)?;
-        file.write_all_at(content, 0)?;
-        file.sync_all()?;
-        fs.rename(&temporary, &path)?;
-        fs.sync_dir(&self.member)
+        files::write(fs, &temporary, content).map_err(Error::file("write", &path))?;
+        files::rename(fs, &temporary, &path)?;
+        self.sync_markers(fs)
+    }
+
+    /// Reads a marker that holds JSON. A malformed one counts as missing.
+    pub(crate) fn read_json<T: DeserializeOwned>(
+        &self,
+        fs: &dyn Fs,
+        marker: Marker,
+    ) -> Result<Option<T>, Error> {
+        let content = self.read(fs, marker)?;
+        Ok(content.and_then(|json| serde_json::from_slice(&json).ok()))
     }
 
     /// Removes a marker durably, if it exists.
-    pub fn remove_marker(&self, fs: &dyn Fs, marker: Marker) -> io::Result<()> {
+    pub fn remove_marker(&self, fs: &dyn Fs, marker: Marker) -> Result<(), Error> {
         let path = self.marker(marker);
         if !fs.exists(&path) {
             return Ok(());
         }
-        fs.remove_file(&path)?;
-        fs.sync_dir(&self.member)
+        files::remove(fs, &path)?;
+        self.sync_markers(fs)
     }
 
-    /// Like [`DataDir::remove_marker`], with the path in the error.
-    pub(crate) fn discard_marker(&self, fs: &dyn Fs, marker: Marker) -> Result<(), Error> {
-        self.remove_marker(fs, marker)
-            .map_err(Error::file("remove", &self.marker(marker)))
+    fn sync_markers(&self, fs: &dyn Fs) -> Result<(), Error> {
+        let synced = fs.sync_dir(&self.member);
+        synced.map_err(Error::file("sync", &self.member))
     }
 
     /// Writes [`Marker::Diverged`] in place, so that it counts even if the disk has no room for
     /// `reason`.
-    pub fn mark_diverged(&self, fs: &dyn Fs, reason: &str) -> io::Result<()> {
-        let file = fs.open(&self.marker(Marker::Diverged), OpenOptions::create())?;
-        file.write_all_at(reason.as_bytes(), 0)?;
-        file.sync_all()?;
-        fs.sync_dir(&self.member)
+    pub fn mark_diverged(&self, fs: &dyn Fs, reason: &str) -> Result<(), Error> {
+        let path = self.marker(Marker::Diverged);
+        files::write(fs, &path, reason.as_bytes()).map_err(Error::file("write", &path))?;
+        self.sync_markers(fs)
     }
 
     /// Copies one marker to `to`, if it exists.
     pub fn copy_marker(&self, fs: &dyn Fs, marker: Marker, to: &Self) -> Result<(), Error> {
-        let content = self.read_marker(fs, marker);
-        let Some(content) = content.map_err(Error::file("read", &self.marker(marker)))? else {
-            return Ok(());
-        };
-        to.write_marker(fs, marker, &content)
-            .map_err(Error::file("write", &to.marker(marker)))
+        let content = self.read(fs, marker)?;
+        content.map_or(Ok(()), |content| to.write(fs, marker, &content))
     }
 
     /// Copies all markers to `to`, where the same member continues with the same data.
     pub fn copy_markers(&self, fs: &dyn Fs, to: &Self) -> Result<(), Error> {
-        let all = self.markers(fs).map_err(Error::file("open", &self.member));
-        all?.into_iter()
-            .try_for_each(|marker| self.copy_marker(fs, marker, to))
+        let mut all = self.markers(fs)?.into_iter();
+        all.try_for_each(|marker| self.copy_marker(fs, marker, to))
     }
 
     /// Returns the markers that do not hold for restored data. A member that waits for the restore
     /// still needs its record, unless that names a removed ID, which the restored member may get.
     pub(crate) fn markers_of_old_data(&self, fs: &dyn Fs) -> Result<Vec<Marker>, Error> {
-        let markers = self.markers(fs).map_err(Error::file("open", &self.member));
         let is_removed = self.local_state(fs).removed_id().is_some();
         let is_stale = |marker: &Marker| *marker != Marker::AutoJoin || is_removed;
-        Ok(markers?.into_iter().filter(is_stale).collect())
+        Ok(self.markers(fs)?.into_iter().filter(is_stale).collect())
     }
+}
+
+/// Returns the content of a marker that holds JSON.
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("markers hold only numbers, strings, lists and structs")
 }
 
 #[cfg(test)]
@@ -191,17 +181,18 @@ mod tests {
         from.prepare(&RealFs).unwrap();
         to.prepare(&RealFs).unwrap();
         let all = || {
-            Marker::FIXED
+            Marker::NAMES
+                .map(|(marker, _)| marker)
                 .into_iter()
                 .chain([Marker::ReceivedRecords(7)])
         };
         for marker in all() {
-            from.write_marker(&RealFs, marker, marker.name().as_bytes())
+            from.write(&RealFs, marker, marker.name().as_bytes())
                 .unwrap();
         }
         from.copy_markers(&RealFs, &to).unwrap();
         for marker in all() {
-            let copy = to.read_marker(&RealFs, marker).unwrap();
+            let copy = to.read(&RealFs, marker).unwrap();
             assert_eq!(copy, Some(marker.name().into_bytes()));
         }
     }

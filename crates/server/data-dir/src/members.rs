@@ -37,8 +37,7 @@ impl SnapshotFile {
     /// Reads the file of a snapshot recorded in the WAL. Returns `None` if it is missing or
     /// unreadable.
     pub fn read(fs: &dyn Fs, dirs: &DataDir, at: &WalSnapshot) -> Option<Self> {
-        let name = wal::snap::file_name(at.term, at.index);
-        let path = dirs.snap.join(name);
+        let path = dirs.snap_file(at);
         if at.index == 0 || !fs.exists(&path) {
             return None;
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use disk::Fs;
 
 use crate::paths::resolve;
-use crate::{DataDir, Error};
+use crate::{DataDir, Error, files};
 
 impl DataDir {
     /// Returns the file system whose new files get the owner of the member's directories.
@@ -41,11 +41,11 @@ impl DataDir {
     /// Creates a directory that shows the user of this process, so that a tool that root runs can
     /// fill it while the member waits for data.
     pub fn claim(&self, fs: &dyn Fs) -> Result<(), Error> {
-        crate::staging::create(fs, &self.root)?;
+        files::create(fs, &self.root)?;
         let root = std::fs::metadata(&self.root).map_err(Error::file("stat", &self.root))?;
         // The root of a volume is often writable through its group, or by everyone.
         if root.uid() != rustix::process::geteuid().as_raw() || root.mode() & 0o002 != 0 {
-            crate::staging::create(fs, &self.member)?;
+            files::create(fs, &self.member)?;
         }
         Ok(())
     }
@@ -62,14 +62,12 @@ pub fn chown_like(path: &Path, owner: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let expected = std::fs::metadata(owner).map_err(Error::file("stat", owner))?;
+    let (uid, gid) = (expected.uid(), expected.gid());
     let mut pending = vec![resolve(path)];
     while let Some(path) = pending.pop() {
-        let found = path
-            .symlink_metadata()
-            .map_err(Error::file("stat", &path))?;
-        if (found.uid(), found.gid()) != (expected.uid(), expected.gid()) {
-            lchown(&path, Some(expected.uid()), Some(expected.gid()))
-                .map_err(Error::file("chown", &path))?;
+        let found = std::fs::symlink_metadata(&path).map_err(Error::file("stat", &path))?;
+        if (found.uid(), found.gid()) != (uid, gid) {
+            lchown(&path, Some(uid), Some(gid)).map_err(Error::file("chown", &path))?;
         }
         if found.is_dir() {
             let entries = std::fs::read_dir(&path).map_err(Error::file("open", &path))?;

@@ -1,15 +1,12 @@
 //! Preparation of a data directory at startup (docs/operating/install.md).
 
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use disk::{Fs, OpenOptions};
-use go_compat::os_error;
 
-use crate::DataDir;
+use crate::{DataDir, Error, files};
 
-const DIR_MODE: u32 = 0o700;
 /// The file that shows whether a directory is writable.
 pub(crate) const PROBE: &str = ".touch";
 
@@ -38,12 +35,10 @@ impl DataDir {
         if !fs.exists(&self.root) {
             return Ok("empty");
         }
-        let entries = fs
-            .read_dir(&self.root)
-            .map_err(|error| PrepareError::Fatal {
-                message: "failed to list data directory",
-                error: path_error("open", &self.root, &error),
-            })?;
+        let entries = files::list(fs, &self.root).map_err(|error| PrepareError::Fatal {
+            message: "failed to list data directory",
+            error: error.to_string(),
+        })?;
         let (mut member, mut proxy) = (false, false);
         for entry in entries {
             match entry.name.as_str() {
@@ -73,36 +68,26 @@ impl DataDir {
     pub fn prepare(&self, fs: &dyn Fs) -> Result<(), PrepareError> {
         // On a full disk, the checks below need the room.
         self.remove_partial_snapshots(fs);
-        touch_dir(fs, &self.root)
-            .map_err(|e| PrepareError::Failed(format!("cannot access data directory: {e}")))?;
-        touch_dir(fs, &self.member)
-            .map_err(|e| PrepareError::Failed(format!("cannot access member directory: {e}")))?;
-        touch_dir(fs, &self.snap).map_err(|e| PrepareError::Fatal {
+        for (name, dir) in [("data", &self.root), ("member", &self.member)] {
+            let failed = |error| format!("cannot access {name} directory: {error}");
+            touch_dir(fs, dir).map_err(|error| PrepareError::Failed(failed(error)))?;
+        }
+        touch_dir(fs, &self.snap).map_err(|error| PrepareError::Fatal {
             message: "failed to create snapshot directory",
-            error: e,
+            error: error.to_string(),
         })?;
         // A killed process may have left unsynced creations or renames in them.
-        for dir in [
-            &self.snap,
-            &self.member,
-            &self.root,
-            &disk::parent(&self.root),
-        ] {
-            disk::sync_dir_if_supported(fs, dir).map_err(|e| {
-                PrepareError::Failed(format!(
-                    "cannot sync directory: {}",
-                    path_error("fsync", dir, &e)
-                ))
-            })?;
+        let parent = disk::parent(&self.root);
+        for dir in [&self.snap, &self.member, &self.root, &parent] {
+            let synced = disk::sync_dir_if_supported(fs, dir).map_err(Error::file("fsync", dir));
+            synced.map_err(|e| PrepareError::Failed(format!("cannot sync directory: {e}")))?;
         }
         Ok(())
     }
 
     /// Removes the temporary files of interrupted snapshot transfers.
     fn remove_partial_snapshots(&self, fs: &dyn Fs) {
-        let Ok(entries) = fs.read_dir(&self.snap) else {
-            return;
-        };
+        let entries = fs.read_dir(&self.snap).unwrap_or_default();
         for entry in entries.iter().filter(|e| e.name.starts_with("tmp")) {
             if let Err(error) = fs.remove_file(&self.snap.join(&entry.name)) {
                 tracing::error!(
@@ -116,56 +101,40 @@ impl DataDir {
 }
 
 /// Creates a directory if necessary and checks, as etcd does, that a file can be written in it.
-fn touch_dir(fs: &dyn Fs, dir: &Path) -> Result<(), String> {
-    match std::fs::metadata(dir) {
-        Ok(metadata) => {
-            let mode = metadata.permissions().mode() & 0o777;
-            if mode != DIR_MODE {
-                let error = format!(
-                    "directory {:?} exist, but the permission is \"{}\". The recommended permission \
-                     is \"-rwx------\" to prevent possible unprivileged access to the data",
-                    dir.display().to_string(),
-                    mode_text(mode)
-                );
-                tracing::warn!(%error, "check file permission");
-            }
+fn touch_dir(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
+    match std::fs::metadata(dir).map(|metadata| metadata.permissions().mode() & 0o777) {
+        Ok(files::DIR_MODE) => {}
+        Ok(mode) => {
+            let error = format!(
+                "directory {:?} exist, but the permission is \"d{}\". The recommended permission \
+                 is \"-rwx------\" to prevent possible unprivileged access to the data",
+                dir.display().to_string(),
+                mode_text(mode)
+            );
+            tracing::warn!(%error, "check file permission");
         }
-        Err(_) => {
-            disk::create_dir_durably(fs, dir, DIR_MODE)
-                .map_err(|e| path_error("mkdir", dir, &e))?;
-        }
+        Err(_) => files::create(fs, dir)?,
     }
     let probe = dir.join(PROBE);
-    fs.open(
-        &probe,
-        OpenOptions {
-            truncate: true,
-            ..OpenOptions::create()
-        },
-    )
-    .map_err(|e| path_error("open", &probe, &e))?;
-    fs.remove_file(&probe)
-        .map_err(|e| path_error("remove", &probe, &e))
+    let options = OpenOptions {
+        truncate: true,
+        ..OpenOptions::create()
+    };
+    fs.open(&probe, options)
+        .map_err(Error::file("open", &probe))?;
+    files::remove(fs, &probe)
 }
 
-/// Formats a directory's mode as `ls` and Go do, for example `drwxr-xr-x`.
+/// Formats permission bits as `ls` and Go do, for example `rwxr-xr-x`.
 fn mode_text(mode: u32) -> String {
-    let mut text = String::from("d");
-    for shift in [6, 3, 0] {
-        for (bit, letter) in [(4, 'r'), (2, 'w'), (1, 'x')] {
-            text.push(if mode >> shift & bit != 0 {
-                letter
-            } else {
-                '-'
-            });
+    let show = |(at, letter): (usize, char)| {
+        if mode & (0o400 >> at) == 0 {
+            '-'
+        } else {
+            letter
         }
-    }
-    text
-}
-
-/// Formats an I/O error as Go does: operation, path, cause.
-fn path_error(operation: &str, path: &Path, error: &io::Error) -> String {
-    format!("{operation} {}: {}", path.display(), os_error(error))
+    };
+    "rwxrwxrwx".char_indices().map(show).collect()
 }
 
 #[cfg(test)]
@@ -214,11 +183,11 @@ mod tests {
 
     #[test]
     fn formats_errors_and_modes_like_go() {
-        let error = io::Error::from_raw_os_error(libc::EACCES);
+        let error = std::io::Error::from_raw_os_error(libc::EACCES);
         assert_eq!(
-            path_error("open", Path::new("/x/.touch"), &error),
+            Error::file("open", Path::new("/x/.touch"))(error).to_string(),
             "open /x/.touch: permission denied"
         );
-        assert_eq!(mode_text(0o755), "drwxr-xr-x");
+        assert_eq!(mode_text(0o755), "rwxr-xr-x");
     }
 }

@@ -54,7 +54,7 @@ impl Member {
     pub(crate) async fn record_first_publication(&self) {
         if self.local_data.is_unpublished {
             let files = self.files.clone();
-            let remove = move || files.save_marker(Marker::Unpublished, None);
+            let remove = move || files.remove_marker(Marker::Unpublished);
             // If the marker stays, the next start waits for a leader, as etcd does.
             let _ = self.runtime.blocking("marker", remove).await;
         }

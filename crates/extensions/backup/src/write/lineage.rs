@@ -52,12 +52,9 @@ pub fn url_id(url: &str) -> Id {
     Id::of(&[url.trim_end_matches('/').as_bytes()])
 }
 
-/// The content of the marker file.
+/// What a member stores about its history, in a [`data_dir::BackupMarker`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
-    /// The inode number of the `member` directory. In a copy of the directory it does not match,
-    /// and `lineage` is then only the parent of a new history.
-    pub directory: u64,
     /// The history.
     pub lineage: Lineage,
     /// The hash of a URL, and the last history that is known to have been written to it.
@@ -68,8 +65,7 @@ pub struct Marker {
 }
 
 impl Marker {
-    /// Returns the marker for a directory that was restored from `manifest` at `url`. It must not
-    /// continue that history.
+    /// Returns the marker for a directory that was restored from `manifest` at `url`.
     pub fn restored_from(url: &str, manifest: &Manifest) -> Self {
         let lineage = Lineage {
             generation: 0,
@@ -78,24 +74,11 @@ impl Marker {
             parent: None,
             secret: Digest::default(),
         };
-        // No file has the inode number 0.
         Self {
-            directory: 0,
             lineage,
             stored: Some((url_id(url), manifest.history)),
             is_encrypted: manifest.encrypted,
         }
-    }
-
-    /// Parses the file. An unreadable one counts as absent, which starts a new history.
-    pub fn decode(content: &[u8]) -> Option<Self> {
-        serde_json::from_slice(content).ok()
-    }
-
-    /// Returns the file's content.
-    pub fn encode(&self) -> Vec<u8> {
-        // Numbers and strings always serialize.
-        serde_json::to_vec(self).unwrap_or_default()
     }
 }
 

@@ -8,10 +8,12 @@ use disk::Fs;
 use super::Kept;
 use crate::layout::LOST_AND_FOUND;
 use crate::paths::{resolve, with_suffix};
-use crate::{DataDir, Error};
+use crate::{DataDir, Error, files};
 
 /// The suffix of staging directories. Only a restore creates or removes them.
 const SUFFIX: &str = ".restoring";
+/// Name of the tree to publish, inside a staging directory.
+const CONTENT: &str = "new";
 
 /// What to do about files next to `member` that neither a member nor a tool has left there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,37 +28,50 @@ pub enum OtherFiles {
 #[derive(Debug)]
 pub(super) struct Target {
     pub dir: PathBuf,
-    /// The directory that the user named: `dir` or one of its ancestors.
-    pub base: PathBuf,
+    /// The outermost directory up to the one that the user named that does not exist yet. A rename
+    /// creates it. `None` if the files move into the existing `dir`.
+    pub missing: Option<PathBuf>,
+    /// The staging directory. It lies next to `missing`, or inside `dir` if that exists: an
+    /// existing directory may be a mount point, or its parent may not be writable.
+    pub staging: PathBuf,
+    /// Every place where an earlier run may have staged, whichever directories existed then.
+    pub possible_stagings: Vec<PathBuf>,
 }
 
 impl Target {
-    /// The outermost directory from `base` down to `dir` that does not exist yet.
-    pub fn first_missing(&self, fs: &dyn Fs) -> Option<&Path> {
-        self.chain().take_while(|dir| !fs.exists(dir)).last()
+    fn new(fs: &dyn Fs, dir: &Path, root: &Path) -> Self {
+        // The directory that the user has named.
+        let base = if dir.starts_with(root) { root } else { dir };
+        let chain = dir.ancestors().take_while(|it| it.starts_with(base));
+        let missing = chain.clone().take_while(|it| !fs.exists(it)).last();
+        let inner = dir.join("files");
+        let places = chain.filter(|it| it.file_name().is_some()).chain([&*inner]);
+        Self {
+            dir: dir.to_owned(),
+            missing: missing.map(Path::to_owned),
+            staging: with_suffix(missing.unwrap_or(&inner), SUFFIX),
+            possible_stagings: places.map(|it| with_suffix(it, SUFFIX)).collect(),
+        }
     }
 
-    /// The staging directory. It lies next to the first missing directory, or inside `dir` if that
-    /// exists: an existing directory may be a mount point, or its parent may not be writable.
-    pub fn staging(&self, fs: &dyn Fs) -> PathBuf {
-        self.first_missing(fs)
-            .map_or_else(|| self.inner_staging(), staging_for)
+    /// Returns where the files are written.
+    pub fn staged(&self) -> PathBuf {
+        let renamed = self.missing.as_ref().unwrap_or(&self.dir);
+        let mut staged = self.staging.join(CONTENT);
+        staged.extend(self.dir.components().skip(renamed.components().count()));
+        staged
     }
 
-    /// Every place where an earlier run may have staged, whichever directories existed then.
-    pub fn possible_stagings(&self) -> impl Iterator<Item = PathBuf> {
-        let named = self.chain().filter(|dir| dir.file_name().is_some());
-        named.map(staging_for).chain([self.inner_staging()])
-    }
-
-    fn inner_staging(&self) -> PathBuf {
-        staging_for(&self.dir.join("files"))
-    }
-
-    /// `dir` and its ancestors up to `base`.
-    fn chain(&self) -> impl Iterator<Item = &Path> {
-        let ancestors = self.dir.ancestors();
-        ancestors.take_while(|dir| dir.starts_with(&self.base))
+    /// Returns the renames that publish the files, the database last.
+    pub fn renames(&self, fs: &dyn Fs) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
+        let content = self.staging.join(CONTENT);
+        if let Some(missing) = &self.missing {
+            return Ok(vec![(content, missing.clone())]);
+        }
+        let mut files = files::list(fs, &content)?;
+        files.sort_by_key(|file| file.name == "db");
+        let paths = |name: &str| (content.join(name), self.dir.join(name));
+        Ok(files.iter().map(|file| paths(&file.name)).collect())
     }
 }
 
@@ -70,29 +85,18 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    pub fn new(dirs: &DataDir, other_files: OtherFiles) -> Self {
-        let target = |dir: &PathBuf| {
-            let base = if dir.starts_with(&dirs.root) {
-                &dirs.root
-            } else {
-                dir
-            };
-            Target {
-                dir: dir.clone(),
-                base: base.clone(),
-            }
-        };
+    pub fn new(fs: &dyn Fs, dirs: &DataDir, other_files: OtherFiles) -> Self {
         Self {
             dirs: dirs.clone(),
             other_files,
-            snap: target(&dirs.snap),
-            wal: target(&dirs.wal),
+            snap: Target::new(fs, &dirs.snap, &dirs.root),
+            wal: Target::new(fs, &dirs.wal, &dirs.root),
         }
     }
 
-    pub fn possible_stagings(&self) -> impl Iterator<Item = PathBuf> {
-        let snap = self.snap.possible_stagings();
-        snap.chain(self.wal.possible_stagings())
+    pub fn possible_stagings(&self) -> impl Iterator<Item = &PathBuf> {
+        let of_snap = self.snap.possible_stagings.iter();
+        of_snap.chain(&self.wal.possible_stagings)
     }
 
     /// Fails unless both directories are missing or hold no data. `leftovers` are files of an
@@ -102,7 +106,7 @@ impl Destination {
         let markers = dirs.markers(fs).into_iter().flatten();
         let mut ignored = vec![dirs.fixtures(), dirs.replacement_dir()];
         ignored.extend(markers.map(|marker| dirs.marker(marker)));
-        ignored.extend(self.possible_stagings().chain(leftovers.iter().cloned()));
+        ignored.extend(self.possible_stagings().chain(leftovers).cloned());
         let ignored: Vec<PathBuf> = ignored.iter().map(|path| resolve(path)).collect();
         let is_free = |dir: &Path| !fs.exists(dir) || self.holds_no_data(dir, &ignored);
         let checked = match self.other_files {
@@ -153,8 +157,4 @@ impl Destination {
             || (is_temporary && own.iter().any(|dir| path.starts_with(dir)))
             || (path.is_dir() && (is_kept || name == LOST_AND_FOUND))
     }
-}
-
-fn staging_for(path: &Path) -> PathBuf {
-    with_suffix(path, SUFFIX)
 }

@@ -5,21 +5,20 @@ mod destination;
 mod replacement;
 mod stage;
 
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use disk::Fs;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::Error;
+use crate::{Error, files};
 pub use destination::OtherFiles;
 pub use replacement::{Kept, Replacement};
 pub use stage::Stage;
 
 /// Creates and locks a staging directory for the data directory `root`.
 fn lock(fs: &dyn Fs, dir: &Path, root: &Path) -> Result<std::fs::File, Error> {
-    create(fs, dir)?;
+    files::create(fs, dir)?;
     let handle = std::fs::File::open(dir).map_err(Error::file("open", dir))?;
     // Other errors are ignored: some network file systems cannot lock directories.
     let is_held = flock(&handle, FlockOperation::NonBlockingLockExclusive)
@@ -33,21 +32,13 @@ fn lock(fs: &dyn Fs, dir: &Path, root: &Path) -> Result<std::fs::File, Error> {
 }
 
 /// Empties a staging directory; the directory itself carries the lock.
-fn clear(fs: &dyn Fs, staging: &Path) -> io::Result<()> {
-    fs.read_dir(staging)?.iter().try_for_each(|entry| {
+fn clear(fs: &dyn Fs, staging: &Path) -> Result<(), Error> {
+    files::list(fs, staging)?.iter().try_for_each(|entry| {
         let path = staging.join(&entry.name);
         if entry.is_dir {
-            fs.remove_dir_all(&path)
+            files::remove_tree(fs, &path)
         } else {
-            fs.remove_file(&path)
+            files::remove(fs, &path)
         }
     })
-}
-
-pub(crate) fn create(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
-    disk::create_dir_durably(fs, dir, 0o700).map_err(Error::file("mkdir", dir))
-}
-
-fn sync(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
-    disk::sync_dir_if_supported(fs, dir).map_err(Error::file("sync", dir))
 }

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use disk::{Fs, LockKind, OpenOptions};
 
-use super::{clear, create, lock, sync};
+use super::{clear, lock};
+use crate::files::{self, create, remove_tree, rename, sync};
 use crate::paths::{first_free, is_unused, resolve, with_suffix};
 use crate::{DataDir, Error, unused_name};
 
@@ -76,15 +77,13 @@ impl<'f> Replacement<'f> {
             member: (kept != Kept::OldLog).then(|| old.member.clone()),
             wal: None,
         };
-        clear(fs, &root).map_err(Error::file("remove", &root))?;
+        clear(fs, &root)?;
         if kept == Kept::OldLog || old.has_separate_wal() {
             // The new WAL must be on the disk that a link leads to.
-            let is_indirect = old.wal.is_symlink() || old.wal.file_name().is_none();
-            let dir = if is_indirect {
-                resolve(&old.wal)
-            } else {
-                old.wal.clone()
-            };
+            let mut dir = old.wal.clone();
+            if dir.is_symlink() || dir.file_name().is_none() {
+                dir = resolve(&dir);
+            }
             replacement.staged.wal = stage_log(fs, &dir)?;
             replacement.wal = Some(dir);
         }
@@ -134,13 +133,8 @@ impl Drop for Replacement<'_> {
 /// point or its parent is not writable. A rename fails in exactly those cases.
 fn stage_log(fs: &dyn Fs, dir: &Path) -> Result<PathBuf, Error> {
     let (inside, beside) = (dir.join("staging.tmp"), with_suffix(dir, ".staging.tmp"));
-    for leftover in [&inside, &beside]
-        .into_iter()
-        .filter(|path| fs.exists(path))
-    {
-        fs.remove_dir_all(leftover)
-            .map_err(Error::file("remove", leftover))?;
-    }
+    remove_tree(fs, &inside)?;
+    remove_tree(fs, &beside)?;
     create(fs, &inside)?;
     if fs.rename(&inside, &beside).is_err() {
         return Ok(inside);
@@ -152,20 +146,19 @@ fn stage_log(fs: &dyn Fs, dir: &Path) -> Result<PathBuf, Error> {
 
 /// Replaces the directory `name` with `new`, and returns the name of its previous content, if any.
 fn swap(fs: &dyn Fs, new: &Path, name: &Path, kept: Kept) -> Result<Option<PathBuf>, Error> {
-    let rename = |from: &Path, to: &Path| fs.rename(from, to).map_err(Error::file("rename", to));
     let old = fs.exists(name).then(|| kept.name_for(name));
     // `name` must exist at all times: a member that starts and finds nothing would bootstrap a new
     // cluster. Renaming `new` to `old` first makes the exchange the last step, so after a crash the
     // previous content already has its final name.
-    rename(new, old.as_deref().unwrap_or(name))?;
+    rename(fs, new, old.as_deref().unwrap_or(name))?;
     sync(fs, &disk::parent(new))?;
     if let Some(old) = &old
         && fs.exchange(old, name).is_err()
     {
         // Not every file system supports an atomic exchange.
-        rename(old, new)?;
-        rename(name, old)?;
-        rename(new, name).inspect_err(|_| drop(rename(old, name)))?;
+        rename(fs, old, new)?;
+        rename(fs, name, old)?;
+        rename(fs, new, name).inspect_err(|_| drop(rename(fs, old, name)))?;
     }
     sync(fs, &disk::parent(name)).map(|()| old)
 }
@@ -178,16 +171,11 @@ fn swap_files(fs: &dyn Fs, new: &Path, dir: &Path) -> Result<PathBuf, Error> {
     let old = first_free(&dir.join(name), '-', is_unused);
     create(fs, &old)?;
     for (from, to) in [(dir, old.as_path()), (new, dir)] {
-        let entries = fs.read_dir(from).map_err(Error::file("open", from))?;
-        for file in entries.iter().filter(|entry| !entry.is_dir) {
-            let target = to.join(&file.name);
-            fs.rename(&from.join(&file.name), &target)
-                .map_err(Error::file("rename", &target))?;
-            sync(fs, to)?;
-            sync(fs, from)?;
+        for file in files::list(fs, from)?.iter().filter(|it| !it.is_dir) {
+            files::move_entry(fs, &file.name, from, to)?;
         }
     }
-    fs.remove_dir_all(new).map_err(Error::file("remove", new))?;
+    remove_tree(fs, new)?;
     Ok(old)
 }
 
@@ -197,12 +185,11 @@ fn ensure_stopped(fs: &dyn Fs, wal_dir: &Path) -> Result<(), Error> {
     if !fs.exists(wal_dir) {
         return Ok(());
     }
-    let entries = fs.read_dir(wal_dir).map_err(Error::file("open", wal_dir))?;
+    let entries = files::list(fs, wal_dir)?;
     let paths = entries.iter().map(|entry| wal_dir.join(&entry.name));
     for path in paths.filter(|path| path.extension().is_some_and(|end| end == "wal")) {
-        let file = fs
-            .open(&path, OpenOptions::write())
-            .map_err(Error::file("open", &path))?;
+        let file = fs.open(&path, OpenOptions::write());
+        let file = file.map_err(Error::file("open", &path))?;
         match file.try_lock(LockKind::OpenFileWrite) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 return Err(Error::Running(path));

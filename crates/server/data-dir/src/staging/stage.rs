@@ -7,14 +7,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use disk::{Fs, OpenOptions};
+use disk::Fs;
 
-use super::destination::{Destination, Target};
-use super::{OtherFiles, clear, create, lock, sync};
-use crate::{DataDir, Error, Marker};
+use super::destination::Destination;
+use super::{OtherFiles, clear, lock};
+use crate::{BackupMarker, DataDir, Error, Marker, files};
 
-/// Name of the tree to publish, inside a staging directory.
-const CONTENT: &str = "new";
 /// Name of the marker in the database's staging directory: a copy of the start of the staged WAL
 /// segment.
 const MARKER: &str = "wal-prefix";
@@ -32,63 +30,18 @@ pub struct Stage<'f> {
     layout: DataDir,
     /// Staging directories with the open handles that hold their locks.
     locked: Vec<(PathBuf, std::fs::File)>,
-    snap: Placement,
-    wal: Placement,
     /// The markers of deleted data that the destination still has.
     stale: Vec<Marker>,
-    /// The markers of the new data, with their content.
-    markers: Vec<(Marker, Vec<u8>)>,
-}
-
-/// How one target gets from its staging directory to its final place.
-#[derive(Debug)]
-struct Placement {
-    staging: PathBuf,
-    /// The directory that is created by a rename; `None` if files move into an existing one.
-    missing: Option<PathBuf>,
-}
-
-impl Placement {
-    fn new(fs: &dyn Fs, target: &Target) -> Self {
-        Self {
-            staging: target.staging(fs),
-            missing: target.first_missing(fs).map(Path::to_path_buf),
-        }
-    }
-
-    /// Where the target's files are written.
-    fn staged(&self, target: &Target) -> PathBuf {
-        let mut staged = self.staging.join(CONTENT);
-        if let Some(missing) = &self.missing {
-            staged.extend(target.dir.components().skip(missing.components().count()));
-        }
-        staged
-    }
-
-    /// The renames that publish the target, in order.
-    fn renames(&self, fs: &dyn Fs, target: &Target) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
-        let content = self.staging.join(CONTENT);
-        if let Some(missing) = &self.missing {
-            return Ok(vec![(content, missing.clone())]);
-        }
-        let listed = fs.read_dir(&content);
-        let mut files = listed.map_err(Error::file("open", &content))?;
-        files.sort_by_key(|file| file.name == "db");
-        let names = files.into_iter().map(|file| file.name);
-        Ok(names
-            .map(|name| (content.join(&name), target.dir.join(&name)))
-            .collect())
-    }
+    /// The content of the new data's [`Marker::BackupHistory`].
+    backup_marker: Option<Vec<u8>>,
 }
 
 impl<'f> Stage<'f> {
     /// Checks that the destination is free and removes what an interrupted restore has left.
     pub fn begin(fs: &'f dyn Fs, dirs: &DataDir, other_files: OtherFiles) -> Result<Self, Error> {
-        let destination = Destination::new(dirs, other_files);
+        let destination = Destination::new(fs, dirs, other_files);
         destination.check_free(fs, &half_published(fs, &destination))?;
-        let snap = Placement::new(fs, &destination.snap);
-        let wal = Placement::new(fs, &destination.wal);
-        let locked = lock_stagings(fs, &destination, [&snap.staging, &wal.staging])?;
+        let locked = lock_stagings(fs, &destination)?;
         // Again under the locks: another restore may have finished meanwhile.
         let leftovers = half_published(fs, &destination);
         destination.check_free(fs, &leftovers)?;
@@ -97,30 +50,27 @@ impl<'f> Stage<'f> {
             tracing::info!(%path, "removing the log of a restore that was cut short");
         }
         for file in &leftovers {
-            fs.remove_file(file).map_err(Error::file("remove", file))?;
-            sync(fs, &disk::parent(file))?;
+            files::remove(fs, file)?;
+            files::sync(fs, &disk::parent(file))?;
         }
-        let stale = dirs.markers_of_old_data(fs)?;
         let stage = Self {
             fs,
+            stale: dirs.markers_of_old_data(fs)?,
             layout: DataDir {
-                root: snap.staging.clone(),
-                member: disk::parent(&snap.staged(&destination.snap)),
-                snap: snap.staged(&destination.snap),
-                wal: wal.staged(&destination.wal),
+                root: destination.snap.staging.clone(),
+                member: disk::parent(&destination.snap.staged()),
+                snap: destination.snap.staged(),
+                wal: destination.wal.staged(),
             },
             destination,
             locked,
-            snap,
-            wal,
-            stale,
-            markers: Vec::new(),
+            backup_marker: None,
         };
         for (staging, _) in &stage.locked {
-            clear(fs, staging).map_err(Error::file("remove", staging))?;
+            clear(fs, staging)?;
         }
-        create(fs, &stage.layout.snap)?;
-        create(fs, &stage.layout.wal)?;
+        files::create(fs, &stage.layout.snap)?;
+        files::create(fs, &stage.layout.wal)?;
         Ok(stage)
     }
 
@@ -129,45 +79,38 @@ impl<'f> Stage<'f> {
         &self.layout
     }
 
-    /// Adds a marker that is in place whenever the data is. A waiting member starts at once.
-    pub fn add_marker(&mut self, marker: Marker, content: Vec<u8>) {
-        self.markers.push((marker, content));
-    }
-
-    /// Writes the markers into the staged `member` directory, or else into the existing one. If the
-    /// data never follows, the next restore discards them.
-    fn write_markers(&self) -> Result<(), Error> {
-        let target = &self.destination.dirs;
-        let is_staged = (self.snap.missing.as_ref()).is_some_and(|dir| *dir != target.snap);
-        let dirs = if is_staged { &self.layout } else { target };
-        self.markers.iter().try_for_each(|(marker, content)| {
-            dirs.write_marker(self.fs, *marker, content)
-                .map_err(Error::file("write", &dirs.marker(*marker)))
-        })
+    /// Records the backup `history` that the data comes from. The marker is in place whenever the
+    /// data is, because a waiting member starts at once.
+    pub fn set_backup_parent(&mut self, history: impl serde::Serialize) {
+        self.backup_marker = Some(BackupMarker::detached(history));
     }
 
     /// Publishes the staged files durably. After an error no data is published.
     pub fn finish(mut self) -> Result<(), Error> {
-        sync(self.fs, &self.layout.snap)?;
+        let (fs, dirs) = (self.fs, &self.destination.dirs);
+        let (snap, wal) = (&self.destination.snap, &self.destination.wal);
+        files::sync(fs, &self.layout.snap)?;
         for marker in &self.stale {
-            self.destination.dirs.discard_marker(self.fs, *marker)?;
+            dirs.remove_marker(fs, *marker)?;
         }
-        self.write_markers()?;
+        if let Some(content) = &self.backup_marker {
+            // If `member` exists and the data never follows, the next restore discards the marker.
+            let is_staged = snap.missing.as_ref().is_some_and(|dir| *dir != dirs.snap);
+            let home = if is_staged { &self.layout } else { dirs };
+            home.write(fs, Marker::BackupHistory, content)?;
+        }
         let mut renames = Vec::new();
-        if self.wal.staging != self.snap.staging {
-            let marker = self.snap.staging.join(MARKER);
-            write_marker(self.fs, &marker, &self.layout.wal)
-                .map_err(Error::file("write", &marker))?;
-            renames = self.wal.renames(self.fs, &self.destination.wal)?;
+        if wal.staging != snap.staging {
+            let marker = snap.staging.join(MARKER);
+            write_marker(fs, &marker, &self.layout.wal).map_err(Error::file("write", &marker))?;
+            renames = wal.renames(fs)?;
         }
-        renames.extend(self.snap.renames(self.fs, &self.destination.snap)?);
+        renames.extend(snap.renames(fs)?);
         let mut done = Vec::new();
         let published = renames.iter().try_for_each(|(from, to)| {
-            self.fs
-                .rename(from, to)
-                .map_err(Error::file("rename", to))?;
+            files::rename(fs, from, to)?;
             done.push((from, to));
-            sync(self.fs, &disk::parent(to))
+            files::sync(fs, &disk::parent(to))
         });
         if published.is_err() {
             let mut undo = done.into_iter().rev();
@@ -191,20 +134,14 @@ impl Drop for Stage<'_> {
     }
 }
 
-/// Creates the `needed` staging directories, and locks them and those of earlier runs.
-fn lock_stagings(
-    fs: &dyn Fs,
-    destination: &Destination,
-    needed: [&PathBuf; 2],
-) -> Result<Vec<(PathBuf, std::fs::File)>, Error> {
-    let existing = destination.possible_stagings().filter(|dir| fs.exists(dir));
-    let existing: Vec<PathBuf> = existing.collect();
+/// Locks the staging directories of earlier runs, and then creates and locks those of this one.
+fn lock_stagings(fs: &dyn Fs, to: &Destination) -> Result<Vec<(PathBuf, std::fs::File)>, Error> {
+    let existing = to.possible_stagings().filter(|dir| fs.exists(dir));
     let mut locked: Vec<(PathBuf, std::fs::File)> = Vec::new();
-    for dir in existing.iter().chain(needed) {
-        if locked.iter().any(|(held, _)| held == dir) {
-            continue;
+    for dir in existing.chain([&to.snap.staging, &to.wal.staging]) {
+        if locked.iter().all(|(held, _)| held != dir) {
+            locked.push((dir.clone(), lock(fs, dir, &to.dirs.root)?));
         }
-        locked.push((dir.clone(), lock(fs, dir, &destination.dirs.root)?));
     }
     Ok(locked)
 }
@@ -212,36 +149,24 @@ fn lock_stagings(
 /// The files that an interrupted restore published before its database, the WAL segment last.
 fn half_published(fs: &dyn Fs, destination: &Destination) -> Vec<PathBuf> {
     let segment = destination.wal.dir.join(FIRST_SEGMENT);
-    let is_marked = read_prefix(fs, &segment).is_ok_and(|prefix| {
-        let mut stagings = destination.snap.possible_stagings();
-        let matches = |marker: Vec<u8>| !marker.is_empty() && marker == prefix;
-        stagings.any(|dir| read_prefix(fs, &dir.join(MARKER)).is_ok_and(matches))
-    });
-    if !is_marked {
+    let read = |path: &Path| files::read(fs, path, MARKER_BYTES).unwrap_or_default();
+    let (prefix, snap) = (read(&segment), &destination.snap);
+    let mut markers = snap.possible_stagings.iter().map(|dir| dir.join(MARKER));
+    if prefix.is_empty() || !markers.any(|marker| read(&marker) == prefix) {
         return Vec::new();
     }
-    let snap = &destination.snap.dir;
-    let files = fs.read_dir(snap).unwrap_or_default().into_iter();
+    let files = fs.read_dir(&snap.dir).unwrap_or_default().into_iter();
     files
-        .map(|file| snap.join(file.name))
+        .map(|file| snap.dir.join(file.name))
         .filter(|file| file.extension().is_some_and(|kind| kind == "snap"))
         .chain([segment])
         .collect()
 }
 
 fn write_marker(fs: &dyn Fs, marker: &Path, wal_dir: &Path) -> io::Result<()> {
-    let prefix = read_prefix(fs, &wal_dir.join(FIRST_SEGMENT))?;
-    let file = fs.open(marker, OpenOptions::create())?;
-    file.write_all_at(&prefix, 0)?;
-    file.sync_all()?;
+    let prefix = files::read(fs, &wal_dir.join(FIRST_SEGMENT), MARKER_BYTES)?;
+    files::write(fs, marker, &prefix)?;
     fs.sync_dir(&disk::parent(marker))
-}
-
-fn read_prefix(fs: &dyn Fs, path: &Path) -> io::Result<Vec<u8>> {
-    let file = fs.open(path, OpenOptions::read())?;
-    let mut prefix = vec![0; file.len()?.min(MARKER_BYTES) as usize];
-    file.read_exact_at(&mut prefix, 0)?;
-    Ok(prefix)
 }
 
 #[cfg(test)]

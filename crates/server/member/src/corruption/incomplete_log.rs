@@ -31,7 +31,7 @@ pub(crate) async fn record(member: &Arc<Member>) {
         .corruption
         .update_findings(|findings| findings.catching_up = true);
     let files = member.files.clone();
-    let save = move || files.save_marker(Marker::IncompleteLog, Some(Gap::LostVolume.content()));
+    let save = move || files.update(|dirs, fs| dirs.record_gap(fs, Gap::LostVolume));
     let _ = member.runtime.blocking("marker", save).await;
     tracing::warn!(
         "the leader counts on entries that are missing here, so the data directory is an old copy; catching up \
@@ -47,7 +47,7 @@ pub(crate) async fn finish_catching_up(member: &Arc<Member>) {
         return;
     }
     let files = member.files.clone();
-    let remove = move || files.save_marker(Marker::IncompleteLog, None);
+    let remove = move || files.remove_marker(Marker::IncompleteLog);
     // If the marker stays, the next start catches up once more, which is safe.
     let _ = member.runtime.blocking("marker", remove).await;
     if member.node.resume_voting().is_ok() {

@@ -11,7 +11,6 @@ mod condition;
 pub(crate) mod hash_check;
 pub(crate) mod incomplete_log;
 pub(crate) mod markers;
-pub(crate) mod received;
 pub(crate) mod records;
 
 use std::sync::Arc;

@@ -4,12 +4,11 @@ use std::error::Error;
 use std::time::Duration;
 
 use backend::SnapshotImage;
-use bootstrap::Marker;
 use bytes::Bytes;
 use go_compat::Hex;
 use mvcc::CorruptRecord;
 
-use super::markers::{add_leases, encode, save_corrupt_list};
+use super::markers::{add_leases, save_corrupt_list};
 use crate::Member;
 
 /// How often a waiting read checks whether the repair is over.
@@ -101,7 +100,7 @@ pub(crate) fn may_fail_entry(member: &Member, index: u64) -> bool {
     !may_have_succeeded
         && member
             .files
-            .save_marker(Marker::FailedEntry, Some(index.to_string().as_bytes()))
+            .update(|dirs, fs| dirs.mark_failed_entry(fs, index))
 }
 
 /// Takes an image, and encodes the list of its corrupt records. Blocks.
@@ -117,7 +116,7 @@ pub(crate) fn image_with_corrupt_records(
         return Ok((image, Bytes::new()));
     }
     let index = image.view()?.position().unwrap_or_default().index;
-    let encoded = encode(&list, index);
+    let encoded = data_dir::encode_corrupt_list(&list, index);
     if encoded.len() > MAX_LIST_BYTES {
         return Err("the list of corrupt records is too long".into());
     }

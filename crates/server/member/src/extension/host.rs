@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use apply::StateMachine;
-use bootstrap::Marker;
 
 use super::{
     AlarmControl, AuthSetup, Compactor, Defragmenter, Extension, Inspector, LeaderTransfer,
@@ -77,10 +76,9 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Returns the handle for one marker file.
-    pub fn marker_file(&self, marker: Marker) -> MarkerFile {
-        let files = self.member.files.clone();
-        MarkerFile { files, marker }
+    /// Returns the handle for the marker file of the backups.
+    pub fn backup_marker(&self) -> MarkerFile {
+        MarkerFile(self.member.files.clone())
     }
 
     /// Returns the peer URLs of the members that `--force-new-cluster` or a recovery has removed.

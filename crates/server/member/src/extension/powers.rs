@@ -1,15 +1,15 @@
 //! The handles that change something, one for each kind of change.
 
 use std::cell::RefCell;
-use std::io;
 use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmMember, AlarmRequest, CompactionRequest, alarm_request::AlarmAction};
 use auth::{AuthOp, AuthResponse, Permissions};
-use bootstrap::{Marker, StartError};
+use bootstrap::StartError;
 use bytes::Bytes;
 use member_api::{Caller, Cluster as _, Maintenance as _};
 use mvcc::CorruptRecord;
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::Findings;
 use crate::corruption::{markers, records};
@@ -148,29 +148,22 @@ impl Reconfigure {
     }
 }
 
-/// Reads and writes one marker file. All methods block.
+/// Reads and writes the marker file of the backups. All methods block.
 #[derive(Clone)]
-pub struct MarkerFile {
-    pub(super) files: Files,
-    pub(super) marker: Marker,
-}
+pub struct MarkerFile(pub(super) Files);
 
 impl MarkerFile {
-    /// Returns the content, or `None` if there is no such file.
-    pub fn read(&self) -> io::Result<Option<Vec<u8>>> {
-        self.files.dirs.read_marker(&*self.files.fs, self.marker)
+    /// Returns the recorded history, and whether this very directory has been writing to it.
+    pub fn read<H: DeserializeOwned>(&self) -> Option<(H, bool)> {
+        let Files { fs, dirs } = &self.0;
+        let marker = dirs.backup_marker(fs.as_ref())?;
+        let is_own = (fs.id(&dirs.member)).is_ok_and(|id| id.inode == marker.directory);
+        Some((marker.history, is_own))
     }
 
-    /// Replaces the content, atomically and durably. Calls must not overlap.
-    pub fn write(&self, content: &[u8]) -> io::Result<()> {
-        self.files
-            .dirs
-            .write_marker(&*self.files.fs, self.marker, content)
-    }
-
-    /// Returns the inode number of the file's directory, which differs in a copy.
-    pub fn directory(&self) -> Option<u64> {
-        Some(self.files.fs.id(&self.files.dirs.member).ok()?.inode)
+    /// Replaces the history, atomically and durably. Calls must not overlap.
+    pub fn write(&self, history: impl Serialize) -> Result<(), data_dir::Error> {
+        self.0.dirs.write_backup_marker(&*self.0.fs, history)
     }
 }
 

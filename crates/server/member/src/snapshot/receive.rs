@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::{Bucket, SnapshotImage, View};
-use bootstrap::{DataDir, Marker};
+use bootstrap::DataDir;
 use bytes::Bytes;
 use disk::Fs;
 use membership::Membership;
@@ -15,9 +15,6 @@ use mvcc::CorruptList;
 use peer_transport::BoxError;
 use primitives::Mutex;
 use wal::snap::{DbReceiver, Snapshotter};
-
-use crate::corruption::markers;
-use crate::corruption::received::ReceivedLists;
 
 /// Bytes of a database that the validation reads before it releases the mapped memory.
 const MAX_MAPPED_BYTES: usize = 64 << 20;
@@ -82,7 +79,7 @@ impl peer_transport::SnapshotFile for Transfer {
         } = &self.receiver;
         let mut corrupt = CorruptList::default();
         if !self.context.is_empty() {
-            let list = markers::decode(&self.context, u64::MAX);
+            let list = data_dir::decode_corrupt_list(&self.context, u64::MAX);
             corrupt = list.ok_or("invalid list of corrupt records")?;
         }
         let index = validate(fs, self.file.path(), self.settings, &corrupt)
@@ -99,11 +96,7 @@ impl peer_transport::SnapshotFile for Transfer {
         // for lost entries.
         if index > self.index {
             let _exclusive = marker.lock();
-            dirs.write_marker(
-                fs.as_ref(),
-                Marker::SnapshotAhead,
-                index.to_string().as_bytes(),
-            )?;
+            dirs.mark_snapshot_ahead(fs.as_ref(), index)?;
         }
         if !corrupt.records.is_empty() {
             tracing::warn!(
@@ -111,8 +104,7 @@ impl peer_transport::SnapshotFile for Transfer {
                 "received a snapshot with corrupt records"
             );
             let _exclusive = marker.lock();
-            let fs = fs.as_ref();
-            ReceivedLists { dirs, fs }.store(index, corrupt)?;
+            dirs.store_received_list(fs.as_ref(), index, corrupt)?;
         }
         Ok(self.file.finish()?)
     }
