@@ -37,6 +37,15 @@ impl Handoff {
         self.state.load(Ordering::Relaxed) == term.max(1)
     }
 
+    /// Lets a proposal that was taken in `term` be submitted or withdrawn again, and returns whether
+    /// it was taken then. The caller must know that its first copy can never commit.
+    pub fn release(&self, term: u64) -> bool {
+        let order = Ordering::Relaxed;
+        self.state
+            .compare_exchange(term.max(1), UNCLAIMED, order, order)
+            .is_ok()
+    }
+
     pub(crate) fn is_claimed(&self) -> bool {
         self.state.load(Ordering::Relaxed) != UNCLAIMED
     }

@@ -101,6 +101,11 @@ impl Reads {
         self.is_queue_empty() && self.round.is_none()
     }
 
+    /// Returns the ticks since the current round began; 0 without a round.
+    pub fn age(&self, now: u64) -> u64 {
+        self.round.as_ref().map_or(0, |round| now - round.started)
+    }
+
     /// Returns an unused context.
     pub fn context(&mut self) -> u64 {
         const LOW: u64 = (1 << 48) - 1;
@@ -146,14 +151,23 @@ impl Reads {
         if now - round.started >= self.timeout {
             return (None, self.fail(ReadError::TimedOut));
         }
-        if now - round.sent >= self.resend_after {
+        if self.is_warning_due(now) {
             tracing::warn!(
                 "sent-request-id" = round.contexts.last().copied().unwrap_or_default(),
                 "waiting for ReadIndex response took too long, retrying"
             );
+        }
+        if now - round.sent >= self.resend_after {
             return (self.resend(now), None);
         }
         (None, None)
+    }
+
+    /// Returns whether the round has lasted another whole resend interval. Its first tick does not
+    /// count, because the round may have begun just before it.
+    fn is_warning_due(&self, now: u64) -> bool {
+        let whole_ticks = self.age(now).saturating_sub(1);
+        whole_ticks > 0 && whole_ticks.is_multiple_of(self.resend_after)
     }
 
     /// Completes the current round if `context` belongs to it.
@@ -236,6 +250,17 @@ mod tests {
         assert_eq!(reads.tick(9), (None, None));
         assert!(reads.on_response(&first.to_be_bytes(), 9).local.is_some());
         assert!(reads.is_idle());
+    }
+
+    #[test]
+    fn round_that_merely_spans_a_tick_is_not_reported_as_slow() {
+        for (resend_after, expected) in [(1, vec![2, 3, 4, 5, 6, 7]), (3, vec![4, 7])] {
+            let mut reads = Reads::new(1, 7, resend_after, 70);
+            reads.add(&[1]);
+            reads.start(0).unwrap();
+            let warnings: Vec<_> = (1..8).filter(|now| reads.is_warning_due(*now)).collect();
+            assert_eq!(warnings, expected);
+        }
     }
 
     #[test]

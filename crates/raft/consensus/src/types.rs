@@ -69,8 +69,7 @@ pub struct LeadershipChange {
 }
 
 impl LeadershipChange {
-    /// Returns whether a different leader has become known. Pending reads then fail with
-    /// `leader changed`.
+    /// Returns whether a different leader has become known.
     pub fn new_leader(&self) -> bool {
         self.now.leader != 0 && self.now.leader != self.before.leader
     }

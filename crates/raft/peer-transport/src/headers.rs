@@ -15,6 +15,8 @@ pub(crate) const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-
 pub(crate) const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
 pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
+/// In a stream request, states that an early election fails no request of the sender's clients.
+pub(crate) const EARLY_ELECTION: HeaderName = HeaderName::from_static("x-stele-early-election");
 
 /// Response body for a request from an incompatible release.
 pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";

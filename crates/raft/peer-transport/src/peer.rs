@@ -18,6 +18,8 @@ pub(crate) struct Peer {
     pub link: Arc<Link>,
     streams: Streams,
     paused: AtomicBool,
+    /// Whether the member's last stream request had [`crate::headers::EARLY_ELECTION`].
+    allows_early_election: AtomicBool,
 }
 
 impl Peer {
@@ -27,6 +29,7 @@ impl Peer {
             link,
             streams: Streams::default(),
             paused: AtomicBool::new(false),
+            allows_early_election: AtomicBool::new(false),
         });
         let link = &peer.link;
         tracing::info!("remote-peer-id" = %Hex(link.id), "starting remote peer");
@@ -114,6 +117,23 @@ impl Peer {
             .activity
             .deactivate("write", &kind.to_string(), cause);
         self.link.shared.report_unreachable(self.link.id);
+    }
+
+    /// Records whether the member allows an early election to replace it.
+    pub fn allow_early_election(&self, is_allowed: bool) {
+        self.allows_early_election
+            .store(is_allowed, Ordering::Relaxed);
+    }
+
+    /// Reports that the member has no streams and refuses connections. It may be alive, so it counts
+    /// as down only if it allows an early election. An etcd leader would lose its writes in one.
+    pub fn report_down(&self) {
+        // The member's next process may be another release.
+        if self.allows_early_election.swap(false, Ordering::Relaxed) {
+            self.link.shared.report_down(self.link.id);
+        } else {
+            self.link.shared.report_unreachable(self.link.id);
+        }
     }
 
     /// Returns whether messages from and to the member are being discarded, for tests.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use go_compat::Hex;
-use http::{Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use membership::Version;
@@ -88,7 +88,7 @@ async fn attempt(peer: &Peer, kind: StreamKind) -> bool {
             if matches!(&result, Err(SendError::Io(error)) if error.is_refused())
                 && link.activity.refused(url.as_str(), link.picker.count())
             {
-                link.shared.report_down(link.id);
+                peer.report_down();
             }
             result
         }
@@ -115,6 +115,9 @@ async fn stream(peer: &Peer, kind: StreamKind, url: &PeerUrl) -> Result<(), Send
     request
         .headers_mut()
         .insert(headers::RAFT_TO, headers::value(&Hex(peer.link.id)));
+    request
+        .headers_mut()
+        .insert(headers::EARLY_ELECTION, HeaderValue::from_static("1"));
     let path = format!("/raft/stream/{}/{}", kind.name(), shared.config.id_hex());
     client::set_target(&mut request, url, &path).map_err(SendError::Io)?;
 

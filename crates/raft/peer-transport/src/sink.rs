@@ -17,7 +17,8 @@ pub trait Sink: Send + Sync + 'static {
     /// Reports that messages to member `id` are being lost.
     fn report_unreachable(&self, id: u64);
     /// Reports that all streams to and from member `id` have closed, and that it refuses new
-    /// connections. Not repeated until a stream has been open again.
+    /// connections. Not repeated until a stream has been open again. A member that does not allow
+    /// early elections, such as etcd, is reported as unreachable instead.
     fn report_down(&self, _id: u64) {}
     /// Reports the outcome of sending a snapshot to member `id`.
     fn report_snapshot(&self, id: u64, ok: bool);

@@ -105,12 +105,15 @@ impl Member {
     fn on_new_leader(&self, change: &LeadershipChange) {
         let (now, leader) = (self.runtime.now(), change.now.leader);
         let mut times = self.leadership.lock();
-        times.changes += 1;
         if leader == self.id {
             times.elected = Some(now);
         }
         let (former, lost_at) = times.lost.take().unwrap_or((change.before, now));
         let outage = now.saturating_duration_since(lost_at);
+        // etcd would not have given up a leader that is back so soon.
+        let is_back = (former.leader, former.term) == (leader, change.now.term)
+            && outage < self.limits.election_timeout;
+        times.changes += u64::from(!is_back);
         // A longer outage than one repeated election means that the quorum was lost.
         let is_failover = outage <= 2 * self.limits.election_timeout
             && ![0, self.id, leader].contains(&former.leader);

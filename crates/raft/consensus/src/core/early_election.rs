@@ -3,10 +3,10 @@
 //! A voter ignores vote requests for an election timeout after hearing from its leader. Only its own
 //! evidence lifts that, so a leader is deposed only if a quorum has lost it.
 //!
-//! The leader may be alive behind a firewall. Reads are safe, because a quorum confirms each one.
-//! So are Stele's renewals, but an etcd leader renews leases until it steps down, and its successor
-//! must allow for that ([`Core::is_election_early`]). Early votes therefore go only to candidates
-//! that state in their request that they have the evidence too.
+//! The leader may be alive, for example behind a tunnel that restarts, and no follower can tell. Its
+//! clients lose nothing by the election. A quorum confirms each read and each lease renewal, a read
+//! in flight goes to the successor, and the member proposes its overwritten writes again. etcd and
+//! earlier releases do not do all of that, so the transport never reports them as down.
 //!
 //! All voters learn of a crash at the same moment, and would split the vote. Each therefore
 //! supports only the best candidate that it knows of. If that one fails, the usual timer takes over.
@@ -37,8 +37,6 @@ struct Evidence {
     term: u64,
     /// The tick of the finding.
     at: u64,
-    /// The tick until which this member would have ignored vote requests.
-    loyal_until: u64,
 }
 
 /// Orders candidates: the most up-to-date log is best, and then the lowest ID.
@@ -67,8 +65,7 @@ impl Core {
     }
 
     /// Returns whether this member has found its leader to be down within the last election timeout.
-    /// A new leader must then extend all leases by the timeout that it has not waited for.
-    pub fn is_election_early(&self) -> bool {
+    fn is_election_early(&self) -> bool {
         self.early
             .evidence
             .is_some_and(|it| self.ticks - it.at <= self.timeouts(1))
@@ -104,13 +101,9 @@ impl Core {
             leader = %format_args!("{:x}", raft.leader_id),
             "the leader refuses connections; starting an election early"
         );
-        let remaining = self
-            .timeouts(1)
-            .saturating_sub(raft.election_elapsed as u64);
         self.early.evidence = Some(Evidence {
             term: raft.term,
             at: self.ticks,
-            loyal_until: self.ticks + remaining,
         });
         let until_timeout = self
             .election_timeout
@@ -143,14 +136,6 @@ impl Core {
 
     /// Steps a request for a vote or pre-vote in a later term, unless an early election rules it out.
     pub(super) fn step_vote_request(&mut self, request: eraftpb::Message) {
-        let term = self.node.raft.term;
-        let evidence = self
-            .early
-            .evidence
-            .filter(|it| it.term == term && self.is_election_early());
-        if request.context.is_empty() && evidence.is_some_and(|it| self.ticks < it.loyal_until) {
-            return;
-        }
         if request.context != LEADER_DOWN || request.get_msg_type() != Type::MsgRequestPreVote {
             return self.step_raft(request);
         }
@@ -161,7 +146,10 @@ impl Core {
             return;
         }
         self.early.best = Some((request.clone(), self.ticks));
-        if evidence.is_some() && self.node.raft.state == StateRole::PreCandidate {
+        let term = self.node.raft.term;
+        let has_evidence =
+            self.is_election_early() && self.early.evidence.is_some_and(|it| it.term == term);
+        if has_evidence && self.node.raft.state == StateRole::PreCandidate {
             if self.own_rank() > rank(&request) {
                 return;
             }

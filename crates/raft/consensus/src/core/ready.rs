@@ -142,10 +142,12 @@ impl Core {
         self.out.leadership = Some(LeadershipChange { now, before });
     }
 
-    /// Fails in-flight reads on a leader change, as etcd does. Reads issued before the first leader
-    /// was known are resent to it instead.
+    /// Resends the round in flight to a new leader. A round that has lasted an election timeout fails
+    /// instead, as in etcd, unless it was waiting for the first leader. A younger one may have met an
+    /// early election, which etcd would not have held.
     fn redirect_reads_to_new_leader(&mut self) {
-        if std::mem::replace(&mut self.has_seen_leader, true) {
+        let is_old = self.reads.age(self.ticks) >= u64::from(self.config.election_ticks);
+        if std::mem::replace(&mut self.has_seen_leader, true) && is_old {
             let failed = self.reads.fail(ReadError::LeaderChanged);
             self.out.reads.extend(failed);
         } else if let Some(context) = self.reads.resend(self.ticks) {

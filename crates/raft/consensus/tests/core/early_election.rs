@@ -1,7 +1,7 @@
 //! Elections that start because the leader refuses connections.
 
 use api::raftpb::MessageType;
-use consensus::Config;
+use consensus::{Config, ReadOutcome};
 
 use crate::group::{Group, TIMEOUT};
 
@@ -31,9 +31,6 @@ fn one_round_elects_a_leader_in_whatever_order_the_voters_notice() {
         let mut group = Group::new(count);
         lose_leader(&mut group, order);
         assert_eq!(group.leader(), (2, 4), "{order:?}");
-        assert!(group.member(2).core.is_election_early());
-        group.run(TIMEOUT + 1);
-        assert!(!group.member(2).core.is_election_early());
     }
 }
 
@@ -65,23 +62,27 @@ fn one_voter_cannot_depose_the_leader() {
     assert_eq!(group.leader(), (1, 3));
 }
 
-/// Such a candidate would not extend the leases.
+/// Member 1 is the leader, and member 3 a follower.
 #[test]
-fn candidate_without_evidence_gets_no_early_vote() {
+fn read_survives_a_short_break_of_its_members_connections() {
     let mut group = Group::new(3);
-    group.loses = |it| matches!((it.from, it.to), (1, 2) | (2, 1));
-    group.run(2 * TIMEOUT);
-    group.loses = |it| it.from == 1 || (it.from == 3 && it.r#type() == MessageType::MsgPreVote);
+    group.loses = |it| it.from == 3 || it.to == 3;
     group.member(3).core.report_down(1);
-    for _ in 0..TIMEOUT {
-        group.member(2).core.campaign();
-        group.settle();
-        assert_eq!(group.member(2).core.leadership().term, 3);
-        group.member(3).core.tick();
-    }
-    group.member(2).core.campaign();
-    group.settle();
+    assert_read_is_served_after_the_break(&mut group, 3);
+    assert_eq!(group.leader(), (1, 3));
+
+    lose_leader(&mut group, &[&[2, 3]]);
+    assert_read_is_served_after_the_break(&mut group, 1);
     assert_eq!(group.leader(), (2, 4));
+}
+
+fn assert_read_is_served_after_the_break(group: &mut Group, id: u64) {
+    group.member(id).core.read_index(&[7]);
+    group.run(3);
+    group.loses = |_| false;
+    group.run(1);
+    let (ids, result) = (vec![7], Ok(group.member(2).core.committed()));
+    assert_eq!(group.member(id).reads, [ReadOutcome { ids, result }]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A cluster of cores with an instant network, whose disks and links a test can stall.
 
 use api::raftpb::Message;
-use consensus::{ApplySurvey, Config, Core, Persist, Role};
+use consensus::{ApplySurvey, Config, Core, Persist, ReadOutcome, Role};
 
 use crate::{members, persist, proposals, start};
 
@@ -13,6 +13,7 @@ pub struct Member {
     pub wal_hangs: bool,
     pub apply_hangs: bool,
     pub is_defragmenting: bool,
+    pub reads: Vec<ReadOutcome>,
     unsynced: Vec<Persist>,
     delivered: u64,
 }
@@ -36,6 +37,7 @@ impl Group {
             wal_hangs: false,
             apply_hangs: false,
             is_defragmenting: false,
+            reads: Vec::new(),
             unsynced: Vec::new(),
             delivered: 0,
         };
@@ -120,6 +122,7 @@ impl Group {
                 .next_back();
             member.delivered = last.map_or(member.delivered, |entry| entry.index);
             member.unsynced.extend(out.persist);
+            member.reads.extend(out.reads);
             messages.extend(out.messages);
         }
         for message in messages {

@@ -705,13 +705,8 @@ fn reads_share_rounds_and_are_resent_after_first_commit() {
     );
     core.step(message(MessageType::MsgHeartbeat, 2, 4)).unwrap();
     let out = settle(&mut core);
-    assert_eq!(
-        out.reads,
-        [ReadOutcome {
-            ids: vec![3],
-            result: Err(ReadError::LeaderChanged)
-        }]
-    );
+    assert!(out.reads.is_empty());
+    assert_eq!(of_kind(&out, MessageType::MsgReadIndex)[0].to, 2);
     assert!(out.leadership.unwrap().stepped_down());
 }
 
@@ -763,8 +758,12 @@ fn read_before_first_leader_is_served_by_it() {
     let result = Ok(10);
     let ids = vec![7];
     assert_eq!(settle(&mut core).reads, [ReadOutcome { ids, result }]);
-    // A later leader change fails the read.
+    // A later leader change fails a read that has waited for an election timeout.
     core.read_index(&[8]);
+    settle(&mut core);
+    for _ in 0..group::TIMEOUT {
+        core.tick();
+    }
     settle(&mut core);
     core.step(message(MessageType::MsgHeartbeat, 3, 4)).unwrap();
     let (ids, result) = (vec![8], Err(ReadError::LeaderChanged));

@@ -185,6 +185,7 @@ impl PeerServer {
             );
             return reply::error(StatusCode::PRECONDITION_FAILED, "to field mismatch");
         }
+        peer.allow_early_election(request.headers().contains_key(headers::EARLY_ELECTION));
         Reply::new(Body::stream(StreamWriter::attach(peer, kind)))
     }
 }

@@ -23,8 +23,8 @@ use crate::applying::pause::Pause;
 use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
 use crate::extension::Extension;
-use crate::propose::orphans;
 use crate::propose::pending::{ApplyTiming, Completion, Waiter};
+use crate::propose::{orphans, overwritten};
 use crate::snapshot::save::Snapshots;
 use crate::{Member, WakeBatch, snapshot::send as snapshot_sender};
 
@@ -61,6 +61,9 @@ pub(crate) struct Applier {
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
     pacer: CatchUpPacer,
+    /// The term that is being applied, if this member has led it and no snapshot has skipped any of
+    /// its entries.
+    led_term: Option<u64>,
     /// The last index that Raft has handed over, for the assertions.
     last_submitted: Option<u64>,
     /// Set once the member is stopping; nothing is applied after that.
@@ -88,6 +91,7 @@ impl Applier {
             postponed: None,
             pause: None,
             pacer: CatchUpPacer::default(),
+            led_term: None,
             last_submitted: None,
             stopped: false,
             observer,
@@ -218,6 +222,8 @@ impl Applier {
             return Ok(ControlFlow::Continue(()));
         }
         self.log_snapshot("applying snapshot", snapshot);
+        // The snapshot may contain writes that are still pending here.
+        self.led_term = None;
         self.member.metrics.server.snapshot_apply_in_progress.set(1);
         // A database that is ahead of its log may already contain the snapshot.
         if self.machine.position().index < metadata.index {
@@ -353,6 +359,7 @@ impl Applier {
             conf_state: &mut self.conf_state,
             v2_requests: &mut self.v2_requests,
             postponed: &mut self.postponed,
+            led_term: &mut self.led_term,
             op_name: "",
             wakes,
         };
@@ -367,6 +374,7 @@ pub(crate) struct MemberHost<'a> {
     conf_state: &'a mut ConfState,
     v2_requests: &'a mut V2Requests,
     postponed: &'a mut Option<Waiter>,
+    led_term: &'a mut Option<u64>,
     /// Name of the request that is being applied.
     op_name: &'static str,
     wakes: &'a mut WakeBatch,
@@ -395,16 +403,18 @@ impl ApplyHost for MemberHost<'_> {
             self.member
                 .spawn(|member| orphans::fail_after_grace(member, former));
         }
+        if let Some(led) = self.led_term.take_if(|led| *led < term) {
+            self.member
+                .spawn(|member| overwritten::propose_again(member, led));
+        }
         // Check the role under the lessor lock. A loss of leadership is published before the lessor
         // is demoted, so a demotion cannot slip in between the check and the promotion and be
         // undone.
         let mut lessor = self.member.lessor();
         let status = self.member.node.status();
         if status.role == consensus::Role::Leader && status.term == term {
-            // An etcd leader that is cut off renews leases for up to two election timeouts. An
-            // ordinary election has waited for the first.
-            let timeouts = 1 + u32::from(status.is_election_early);
-            let extension = timeouts * self.member.limits.election_timeout;
+            *self.led_term = Some(term);
+            let extension = self.member.limits.election_timeout;
             lessor.promote(term, self.member.now(), extension);
         }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod ids;
 pub(crate) mod orphans;
 pub(crate) mod overload;
+pub(crate) mod overwritten;
 pub(crate) mod pending;
 pub(crate) mod proposer;
 pub(crate) mod read_index;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use apply::{Request, Response};
 use bytes::Bytes;
-use consensus::Handoff;
+use consensus::{Handoff, Proposal};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as Place;
 use primitives::{Mutex, MutexGuard};
@@ -258,6 +258,31 @@ impl Pending {
                 }
             }
         }
+    }
+
+    /// Returns the requests of `term` whose callers still wait, oldest first, for a second proposal.
+    /// Their first copies must be unable to commit. Conf changes are left out, because they were
+    /// checked against the cluster of that term.
+    pub fn release_taken_in(&self, term: u64) -> Vec<Proposal> {
+        let mut proposals = Vec::new();
+        for shard in &self.shards {
+            for (id, entry) in &shard.lock().requests {
+                // Released first, so that a caller that leaves after the check can withdraw it.
+                if let Proposed::Request(data, _) = &entry.proposed
+                    && entry.handoff.release(term)
+                    && entry.slot.is_awaited()
+                {
+                    proposals.push(Proposal {
+                        id: *id,
+                        data: data.clone(),
+                        handoff: entry.handoff.clone(),
+                        term: None,
+                    });
+                }
+            }
+        }
+        proposals.sort_unstable_by_key(|proposal| proposal.id);
+        proposals
     }
 
     /// Fails all current and future requests with `error`, when the member stops.

@@ -157,7 +157,8 @@ impl Proposer {
         };
         let synced = self.metrics.disk.total_sync_time();
         let completion = if term.is_some() {
-            if let Err(error) = submit(handoff) {
+            // A decision ends with its term. With a hand-off of its own, it is never proposed again.
+            if let Err(error) = submit(Handoff::default()) {
                 self.pending.reject(id, error);
             }
             wait.await

@@ -21,5 +21,6 @@ mod sigkill;
 mod slow_commits;
 mod succession;
 mod tight_disks;
+mod tunnels;
 mod upstream_bugs;
 mod watch_memory;

@@ -1,0 +1,28 @@
+//! Overwritten writes: those that this member appended as the leader, and that its successor replaced.
+//!
+//! An early election can depose a leader whose connections were down only for a moment. etcd would
+//! have kept that leader and committed its writes, so the member proposes them again.
+//!
+//! No write applies twice. The leader's entry was the only copy of the write, and terms never decrease
+//! along a log. Once an entry of a later term has committed, no further entry of the old term can. If
+//! the member has applied every entry up to that one and the write is still pending, its copy is
+//! therefore lost for good. A forwarded write has no such proof (see [`super::orphans`]).
+
+use std::sync::Arc;
+
+use crate::Member;
+
+/// Proposes the pending writes of `term` again. This member must have led that term, and must have
+/// applied all its committed entries, none of them through a snapshot, and one of a later term.
+pub(crate) async fn propose_again(member: Arc<Member>, term: u64) {
+    let proposer = &member.proposer;
+    let routed = proposer.wait_until(|| proposer.has_route());
+    let limit = member.limits.request_timeout;
+    if member.runtime.timeout(limit, routed).await.is_none() {
+        return;
+    }
+    for proposal in proposer.pending.release_taken_in(term) {
+        // If the queue is full, the write times out, as it would in etcd after a change of leader.
+        let _ = member.node.propose(vec![proposal]);
+    }
+}
