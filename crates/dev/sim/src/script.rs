@@ -203,6 +203,12 @@ pub enum Action {
     /// For `a` milliseconds, a firewall rejects connections to the current leader, which keeps running.
     /// If `b` is 1, it also blocks those from the leader; if 2, only between it and the member.
     Firewall,
+    /// For `a` milliseconds, a tunnel of the member refuses its peer connections: all of them if `b`
+    /// is 0, those that its peers open if it is 1, and those that it opens if it is 2.
+    Tunnel,
+    /// Trial: the tunnel of the leader restarts, or that of a follower if `b` is odd. `b / 2` selects
+    /// the connections as for [`Action::Tunnel`].
+    TryTunnel,
     /// For `a` milliseconds, loses the large packets from the member, or to it if `b` is 1.
     LargePackets,
     /// Trial: fault number `a` of `trials/failover.rs` strikes a follower, or the leader if `b` is odd.
@@ -286,6 +292,8 @@ const ACTION_NAMES: [(Action, &str); 71] = [
     (Action::TryNoSpace, "try-no-space"),
     (Action::TryFullHistory, "try-full-history"),
     (Action::Firewall, "firewall"),
+    (Action::Tunnel, "tunnel"),
+    (Action::TryTunnel, "try-tunnel"),
     (Action::LargePackets, "large-packets"),
     (Action::TryFailover, "try-failover"),
     (Action::TryBlockedRejoin, "try-blocked-rejoin"),
@@ -320,6 +328,7 @@ impl Action {
             || matches!(
                 self,
                 Self::TryFailover
+                    | Self::TryTunnel
                     | Self::TryBlockedRejoin
                     | Self::TryFullHistory
                     | Self::TryMinimalQuorum

@@ -103,6 +103,7 @@ impl World {
             Action::Cut => self.cut(member, other, now + b * MS),
             Action::Isolate => self.isolate(member, later),
             Action::Firewall => self.wall_off_leader(later, b > 0, (b == 2).then_some(member)),
+            Action::Tunnel => self.stop_tunnel(member, b, later),
             Action::LargePackets => self.network.lose_large_packets(member, b == 1, later),
             Action::Noise => self.network.disturb(a, now + b * MS),
             _ => self.operate(member, other, step),
@@ -152,6 +153,19 @@ impl World {
             self.network.reject(self.now, other, leader, until);
             if is_two_way {
                 self.network.reject(self.now, leader, other, until);
+            }
+        }
+        self.schedule_network_events();
+    }
+
+    /// Refuses a member's peer connections until `until`. [`Action::Tunnel`] explains `kind`.
+    pub fn stop_tunnel(&mut self, member: usize, kind: u64, until: u64) {
+        for peer in 0..self.hosts.len() {
+            if kind != 2 {
+                self.network.stop_tunnel(self.now, peer, member, until);
+            }
+            if kind != 1 {
+                self.network.stop_tunnel(self.now, member, peer, until);
             }
         }
         self.schedule_network_events();

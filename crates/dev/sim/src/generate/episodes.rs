@@ -103,6 +103,22 @@ pub(super) fn firewall(rng: &mut Rng, members: usize) -> Vec<Step> {
     steps
 }
 
+/// Returns, for a third of the seeds, restarts of tunnels with calls at their members around them.
+pub(super) fn tunnel_restarts(seed: u64, members: usize) -> Vec<Step> {
+    let rng = &mut Rng::new(seed ^ 0x0070_22e1);
+    let mut steps = Vec::new();
+    for _ in 0..rng.pick(&[0, 0, 0, 0, 3, 8]) {
+        let restart = fault(rng, Action::Tunnel, members);
+        steps.extend((0..6).map(|_| Step {
+            time: restart.time - 2 + rng.below(restart.a),
+            member: restart.member,
+            ..request(rng, members)
+        }));
+        steps.push(restart);
+    }
+    steps
+}
+
 /// Returns a period in which a member loses large packets, and writes that need them.
 pub(super) fn lost_large_packets(rng: &mut Rng, members: usize) -> Vec<Step> {
     let (time, length) = (fault_time(rng), rng.pick(&[300, 1200, 5000]));

@@ -121,6 +121,7 @@ pub fn failovers(seed: u64) -> Script {
         Action::Firewall,
         Action::LargePackets,
         Action::TryFailover,
+        Action::TryTunnel,
         Action::TryMinimalQuorum,
     ];
     focused_on(Rng::new(seed ^ 0xfa11_07e4).pick(&kinds), seed)
@@ -291,6 +292,7 @@ fn trial(action: Action, seed: u64) -> Script {
         Action::TrySlowDisks => (sync_millis, [0, 3, 1, 3, 2, 3][(seed % 6) as usize]),
         Action::TrySlowElection | Action::TrySlowPartition => (sync_millis, 0),
         Action::TryThinLink => (rng.pick(&[150, 250, 400]), 0),
+        Action::TryTunnel => (0, seed % 6),
         Action::TryFailover => (seed % FAULT_COUNT, seed / FAULT_COUNT % 4),
         Action::TryMinimalQuorum => {
             initial_members = if matches!(seed % 8, 0 | 1 | 3) { 3 } else { 5 };
@@ -364,6 +366,7 @@ fn build(seed: u64, rng: &mut Rng, initial_members: usize, kinds: &[Action]) -> 
         steps.push(fault(rng, action, initial_members));
     }
     steps.extend(episodes::client_habits(seed, initial_members));
+    steps.extend(episodes::tunnel_restarts(seed, initial_members));
     steps.sort_by_key(|step| step.time);
     Script {
         seed,
@@ -439,6 +442,7 @@ fn fault(rng: &mut Rng, action: Action, members: usize) -> Step {
         }
         Action::Cut => (other, time),
         Action::Noise => (rng.between(3, 20), time),
+        Action::Tunnel => (rng.between(5, 90), rng.pick(&[0, 0, 0, 1, 2])),
         Action::Transfer | Action::Remove | Action::Promote => (other, 0),
         Action::AutoDefrag => (rng.pick(&[0, 10, 20, 20, 20, 50, 120]), 0),
         Action::Clock => (rng.pick(&[20, 3_000, 40_000_000]), rng.between(0, 1)),

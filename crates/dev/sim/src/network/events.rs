@@ -264,7 +264,8 @@ impl Network {
                 response_at = response_at.max(arrival + 40);
                 self.pending_events.push((arrival, Event::Arrive(parcel)));
             }
-        } else {
+        } else if !self.is_rejected(now, from, to) {
+            // Only a refused connection is sure to fail at once.
             response_at += self.rng.pick(&[0, 0, 50_000, 500_000]);
         }
         // The response can be lost too.

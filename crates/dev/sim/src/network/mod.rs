@@ -170,6 +170,15 @@ impl Network {
         }
     }
 
+    /// Resets only the streams that `from` has opened to `to`, and refuses its connections until `until`.
+    pub fn stop_tunnel(&mut self, now: u64, from: usize, to: usize, until: u64) {
+        let rejected = &mut self.rejected[from * MAX_MEMBERS + to];
+        *rejected = until.max(*rejected);
+        for kind in StreamKind::ALL {
+            self.break_stream(now, (to, from), kind, true);
+        }
+    }
+
     /// Returns whether a firewall refuses the connections that `from` opens to `to`.
     pub fn is_rejected(&self, now: u64, from: usize, to: usize) -> bool {
         now < self.rejected[from * MAX_MEMBERS + to]

@@ -13,6 +13,7 @@ mod link;
 mod load;
 mod reads;
 mod space;
+mod tunnel;
 mod volume;
 
 use member_api::State as _;
@@ -95,6 +96,7 @@ impl World {
             Action::TryFullHistory => {
                 self.try_full_history(roles, step.member % self.initial_members, b)
             }
+            Action::TryTunnel => self.try_tunnel(roles, b),
             Action::TryFailover => self.try_failover(roles, a, b),
             Action::TryMinimalQuorum if b == 3 => self.try_slow_minimal_quorum(roles),
             Action::TryMinimalQuorum if b == 4 => self.try_slow_cut_off_leader(roles, a * MS),

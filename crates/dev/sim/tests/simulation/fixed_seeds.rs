@@ -260,6 +260,12 @@ fn reads_and_leases_stay_safe_beside_a_live_leader_behind_a_firewall() {
 }
 
 #[test]
+fn tunnel_that_restarts_fails_no_call_and_repeats_no_write() {
+    pass(Action::TryTunnel, 12);
+    pass(Action::Tunnel, 6);
+}
+
+#[test]
 fn clusters_survive_lost_large_packets_among_other_faults() {
     pass(Action::LargePackets, 6);
 }
