@@ -15,7 +15,8 @@ pub(crate) const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-
 pub(crate) const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
 pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
-/// In a stream request, states that an early election fails no request of the sender's clients.
+/// States that an early election fails no request of the sender's clients. A stream request has it,
+/// and so has the response to such a request.
 pub(crate) const EARLY_ELECTION: HeaderName = HeaderName::from_static("x-stele-early-election");
 
 /// Response body for a request from an incompatible release.
@@ -40,6 +41,10 @@ pub(crate) fn for_requests(config: &Config) -> HeaderMap {
     headers.insert(CLUSTER_ID, value(&config.cluster_id_hex()));
     headers.insert(PEER_URLS, value(&config.peer_urls.join(",")));
     headers
+}
+
+pub(crate) fn allow_early_election(headers: &mut HeaderMap) {
+    headers.insert(EARLY_ELECTION, HeaderValue::from_static("1"));
 }
 
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {

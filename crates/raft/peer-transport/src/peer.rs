@@ -6,19 +6,20 @@ use std::time::Instant;
 
 use api::raftpb::Message;
 use go_compat::Hex;
+use http::HeaderMap;
 
 use crate::kind::StreamKind;
 use crate::link::Link;
 use crate::outbox::Outbox;
 use crate::streams::{Sent, Streams};
-use crate::{probe, reader};
+use crate::{headers, probe, reader};
 
 /// Another cluster member and the streams to and from it.
 pub(crate) struct Peer {
     pub link: Arc<Link>,
     streams: Streams,
     paused: AtomicBool,
-    /// Whether the member's last stream request had [`crate::headers::EARLY_ELECTION`].
+    /// Whether the member's last stream was opened with [`headers::EARLY_ELECTION`].
     allows_early_election: AtomicBool,
 }
 
@@ -119,8 +120,9 @@ impl Peer {
         self.link.shared.report_unreachable(self.link.id);
     }
 
-    /// Records whether the member allows an early election to replace it.
-    pub fn allow_early_election(&self, is_allowed: bool) {
+    /// Records from the headers of a new stream whether an early election may replace the member.
+    pub fn note_early_election(&self, received: &HeaderMap) {
+        let is_allowed = received.contains_key(headers::EARLY_ELECTION);
         self.allows_early_election
             .store(is_allowed, Ordering::Relaxed);
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use go_compat::Hex;
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use membership::Version;
@@ -115,9 +115,7 @@ async fn stream(peer: &Peer, kind: StreamKind, url: &PeerUrl) -> Result<(), Send
     request
         .headers_mut()
         .insert(headers::RAFT_TO, headers::value(&Hex(peer.link.id)));
-    request
-        .headers_mut()
-        .insert(headers::EARLY_ELECTION, HeaderValue::from_static("1"));
+    headers::allow_early_election(request.headers_mut());
     let path = format!("/raft/stream/{}/{}", kind.name(), shared.config.id_hex());
     client::set_target(&mut request, url, &path).map_err(SendError::Io)?;
 
@@ -154,7 +152,10 @@ async fn accept(peer: &Peer, response: Response<Incoming>) -> Result<Incoming, S
         return Err(SendError::UnsupportedStream);
     }
     match head.status {
-        StatusCode::OK => return Ok(body),
+        StatusCode::OK => {
+            peer.note_early_election(&head.headers);
+            return Ok(body);
+        }
         StatusCode::GONE => return Err(SendError::Removed),
         StatusCode::NOT_FOUND => {
             return Err(SendError::UnknownToPeer(format!(

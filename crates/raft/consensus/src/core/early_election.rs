@@ -65,7 +65,9 @@ impl Core {
     }
 
     /// Returns whether this member has found its leader to be down within the last election timeout.
-    fn is_election_early(&self) -> bool {
+    /// A new leader then extends all leases by the timeout that it has not waited for, so that their
+    /// holders have as long to reconnect as with etcd.
+    pub fn is_election_early(&self) -> bool {
         self.early
             .evidence
             .is_some_and(|it| self.ticks - it.at <= self.timeouts(1))

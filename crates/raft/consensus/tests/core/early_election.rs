@@ -31,6 +31,9 @@ fn one_round_elects_a_leader_in_whatever_order_the_voters_notice() {
         let mut group = Group::new(count);
         lose_leader(&mut group, order);
         assert_eq!(group.leader(), (2, 4), "{order:?}");
+        assert!(group.member(2).core.is_election_early());
+        group.run(TIMEOUT + 1);
+        assert!(!group.member(2).core.is_election_early());
     }
 }
 

@@ -185,7 +185,11 @@ impl PeerServer {
             );
             return reply::error(StatusCode::PRECONDITION_FAILED, "to field mismatch");
         }
-        peer.allow_early_election(request.headers().contains_key(headers::EARLY_ELECTION));
-        Reply::new(Body::stream(StreamWriter::attach(peer, kind)))
+        peer.note_early_election(request.headers());
+        let mut reply = Reply::new(Body::stream(StreamWriter::attach(peer, kind)));
+        if request.headers().contains_key(headers::EARLY_ELECTION) {
+            headers::allow_early_election(reply.headers_mut());
+        }
+        reply
     }
 }

@@ -414,7 +414,9 @@ impl ApplyHost for MemberHost<'_> {
         let status = self.member.node.status();
         if status.role == consensus::Role::Leader && status.term == term {
             *self.led_term = Some(term);
-            let extension = self.member.limits.election_timeout;
+            // As in etcd, leases get two election timeouts. An ordinary election has taken the first.
+            let timeouts = 1 + u32::from(status.is_election_early);
+            let extension = timeouts * self.member.limits.election_timeout;
             lessor.promote(term, self.member.now(), extension);
         }
     }

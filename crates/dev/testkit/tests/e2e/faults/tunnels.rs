@@ -19,7 +19,7 @@ async fn start(first: PathBuf) -> Cluster {
     cluster.move_leader(0).await;
     for server in &cluster.servers[1..] {
         put(&mut clients(server), "k", "v").await;
-        // A peer states in its stream requests whether it allows early elections.
+        // A peer counts as down only after its streams have been open.
         until(async || count_streams(server) >= 4).await;
     }
     cluster
