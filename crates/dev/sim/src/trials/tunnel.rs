@@ -4,8 +4,9 @@ use super::Roles;
 use super::load::{ELECTION, Load, Meter, REQUEST_TIMEOUT};
 use crate::world::{MS, World};
 
-/// How long the tunnel is down, in microseconds.
-const DOWNTIME: u64 = ELECTION * 3 / 10;
+/// How long the tunnel is down, in microseconds. It outlasts an early election, which a leader that
+/// returns between the pre-vote and the vote would spoil.
+const DOWNTIME: u64 = ELECTION * 6 / 10;
 
 impl World {
     /// Every call that etcd would serve at the member with the tunnel succeeds.
@@ -25,10 +26,10 @@ impl World {
         };
         self.clients.impatient_percent = Some(0);
         let mut meter = Meter::start(self);
-        meter.drive(self, &load, DOWNTIME);
+        meter.drive(self, &load, DOWNTIME / 3);
         let stopped = self.now;
         self.stop_tunnel(member, variant / 2, stopped + DOWNTIME);
-        meter.drive(self, &load, 3 * DOWNTIME);
+        meter.drive(self, &load, 2 * DOWNTIME);
         self.run_until(self.now + REQUEST_TIMEOUT);
         let (served, sent) = (meter.served(self), meter.sent);
         if served < sent {
