@@ -31,18 +31,35 @@ fn vacancy(number: u64) -> Vacancy {
 }
 
 fn empty(number: u64) -> Option<Status> {
-    vacancy(number).into()
+    vacancy(number).status()
 }
 
-impl From<Vacancy> for Option<Status> {
-    fn from(vacancy: Vacancy) -> Self {
-        Some(Status::Empty(vacancy))
+/// What a test lets a peer respond.
+trait Reply {
+    fn status(self) -> Option<Status>;
+}
+
+impl Reply for Option<Status> {
+    fn status(self) -> Option<Status> {
+        self
     }
 }
 
-impl From<View> for Option<Status> {
-    fn from(view: View) -> Self {
-        Some(Status::Running(view))
+impl Reply for Status {
+    fn status(self) -> Option<Status> {
+        Some(self)
+    }
+}
+
+impl Reply for Vacancy {
+    fn status(self) -> Option<Status> {
+        Some(Status::Empty(self))
+    }
+}
+
+impl Reply for View {
+    fn status(self) -> Option<Status> {
+        Some(Status::Running(self))
     }
 }
 
@@ -58,8 +75,8 @@ fn view(id: u64) -> View {
 }
 
 /// Decides for m1, which has reserved ID 101. `None` is a peer that does not respond.
-fn decide(m2: impl Into<Option<Status>>, m3: impl Into<Option<Status>>) -> Step {
-    decide_at(0, [empty(1), m2.into(), m3.into()])
+fn decide(m2: impl Reply, m3: impl Reply) -> Step {
+    decide_at(0, [empty(1), m2.status(), m3.status()])
 }
 
 fn decide_at(position: usize, statuses: [Option<Status>; 3]) -> Step {
@@ -107,7 +124,7 @@ fn only_the_first_member_forms_a_cluster_from_the_reserved_ids() {
         ..View::default()
     };
     assert_eq!(
-        decide_at(1, [first.into(), empty(2), None]),
+        decide_at(1, [first.status(), empty(2), None]),
         Step::Start(Placement::Initial(plan))
     );
 }
@@ -160,7 +177,7 @@ fn all_members_name_the_same_one_to_restore_on() {
         objecting(3, Some("three")),
     ];
     for position in 0..3 {
-        let obstacle = waits(decide_at(position, all.clone().map(Into::into)), "m2");
+        let obstacle = waits(decide_at(position, all.clone().map(Reply::status)), "m2");
         assert_eq!(obstacle.restore, Some(("m2".to_owned(), "two".to_owned())));
     }
 }

@@ -308,8 +308,11 @@ fn every_step_has_its_precondition() {
                 let is_safe = has_leader && !(has_newer && is_forced(9));
                 (8, *id == 1 && (survey.is_empty && is_marked || is_safe))
             }
-            // Without its WAL, a member does not know its cluster ID.
-            Err(Refusal::Forked { .. }) => (9, is_forced(9) || survey.ids.is_none()),
+            Err(Refusal::Forked { fork, .. }) => {
+                let is_own = state.forks.iter().any(|it| it.index == *fork);
+                // Without its WAL, a member does not know its cluster ID.
+                (9, is_own || is_forced(*fork) || survey.ids.is_none())
+            }
             Err(Refusal::OtherMember { owner, .. }) => (10, owner == "other"),
             Err(Refusal::ShortLog) => (0, false),
         };

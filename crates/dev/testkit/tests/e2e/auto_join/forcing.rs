@@ -7,11 +7,11 @@ use testkit::{Builder, Cluster, Server, own, web};
 
 use super::{Site, WAITING, eventually, form, has_key, log_line, members, retry, wipe};
 
-const FLAG: &str = "--force-new-cluster";
+pub const FLAG: &str = "--force-new-cluster";
 const IGNORING: &str = "ignoring --force-new-cluster";
 
 /// Kills and restarts a member, and returns whether it has forced a new cluster.
-fn restart_forces(server: &mut Server) -> bool {
+pub fn restart_forces(server: &mut Server) -> bool {
     server.kill();
     server.respawn();
     log_line(server, &["serving peer traffic"]);
@@ -123,29 +123,6 @@ fn a_member_that_moves_with_the_flag_left_on_stays_in_its_cluster() {
     let moved = site.spawn(0, &[FLAG, &dir]);
     has_key(&moved);
     assert_eq!(members(&moved).len(), 3);
-}
-
-#[test]
-fn a_member_that_the_forced_survivor_never_knew_sets_its_data_aside() {
-    let mut site = Site::new(4, "http");
-    let three = site.list(3);
-    let lax = "--strict-reconfig-check=false";
-    let mut servers: Vec<Server> = (0..3).map(|at| site.spawn(at, &[&three, lax])).collect();
-    retry(&servers[0], &["put", "k", "v"]);
-    servers[0].stop();
-    let mut late = site.spawn(3, &[]);
-    has_key(&late);
-    late.kill();
-    servers[1..].iter_mut().for_each(Server::kill);
-    servers[0].add_arg(FLAG);
-    assert!(restart_forces(&mut servers[0]));
-    has_key(&servers[0]);
-    // On a busy machine, the survivor may respond too late for a start.
-    eventually("the member notices", || {
-        restart_forces(&mut late);
-        late.log().contains("set aside the data").then_some(())
-    });
-    has_key(&late);
 }
 
 #[test]

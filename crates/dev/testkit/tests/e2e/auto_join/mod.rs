@@ -2,6 +2,7 @@
 //! scaling and load.
 
 mod forcing;
+mod forks;
 mod forming;
 mod maintenance;
 mod removal;

@@ -31,17 +31,19 @@ fn a_removed_member_idles_and_its_next_start_sets_its_data_aside_and_joins() {
     );
     assert!(data.join("member/snap/db").exists());
 
-    // It knows of its removal without a peer, and then objects to a new cluster.
+    // It knows of its removal without a peer, and keeps its data until it can join.
     servers[2].stop();
     servers[0].stop();
     servers[1].stop();
     servers[2].respawn();
-    log_line(&servers[2], &[WAITING, "has set data aside"]);
-    assert!(data.join(format!("member.removed-{id}/snap/db")).exists());
-    assert!(home.join(format!("log.removed-{id}")).exists());
+    log_line(&servers[2], &[WAITING, "keeps its data"]);
+    assert_alive_and_unready(&servers[2]);
+    assert!(data.join("member/snap/db").exists());
 
     servers[..2].iter_mut().for_each(Server::respawn);
     has_key(&servers[2]);
+    assert!(data.join(format!("member.removed-{id}/snap/db")).exists());
+    assert!(home.join(format!("log.removed-{id}")).exists());
     assert_ne!(members(&servers[2])[2].1, id);
 }
 
@@ -104,8 +106,22 @@ fn linked_directories_stay_in_place_and_a_restore_accepts_what_was_set_aside() {
     retry(&servers[2], &["snapshot", "save", &path("snapshot")]);
     let id = remove(&servers, 2);
     log_line(&servers[2], &["stays idle"]);
+    // With the only learner slot taken, the member sets its data aside and cannot join.
+    let learner = [
+        "member",
+        "add",
+        "other",
+        "--learner",
+        "--peer-urls=http://127.0.0.1:1",
+    ];
+    eventually("the slot is taken", || {
+        etcdctl(&servers[0]).run(learner);
+        (members(&servers[0]).len() == 3).then_some(())
+    });
+    servers[2].respawn();
+    log_line(&servers[2], &["no learner slot is free"]);
     servers[..2].iter_mut().for_each(wipe);
-    servers.iter_mut().for_each(Server::respawn);
+    servers[..2].iter_mut().for_each(Server::respawn);
     log_line(
         &servers[0],
         &[WAITING, "m2 does not form", "has set data aside"],
