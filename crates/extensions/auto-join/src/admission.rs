@@ -23,15 +23,15 @@ pub(crate) struct Admission {
 
 /// The members that matter to a joiner.
 #[derive(Debug, PartialEq, Eq)]
-struct Plan {
+pub(crate) struct Plan {
     /// The member that the joiner replaces.
-    old: Option<Member>,
+    pub old: Option<Member>,
     /// The other learners.
     learners: Vec<Member>,
 }
 
 /// Checks that the membership has room for a joiner.
-fn plan(membership: &Membership, joiner: &JoinRequest) -> Result<Plan, String> {
+pub(crate) fn plan(membership: &Membership, joiner: &JoinRequest) -> Result<Plan, String> {
     let mut old = None;
     for member in membership.members() {
         let (id, has_name) = (Hex(member.id), member.name == joiner.name);

@@ -13,6 +13,8 @@ mod decision;
 mod extension;
 mod gather;
 mod inquiry;
+#[cfg(test)]
+mod model;
 mod objection;
 mod placing;
 mod protocol;

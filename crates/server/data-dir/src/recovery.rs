@@ -70,9 +70,14 @@ pub fn best_method(remnants: &[Remnant], backup: Option<u64>) -> Option<Method> 
     let kept = |method: Method| method.kept(remnants, backup);
     let usable = remnants.iter().enumerate().filter(|(_, it)| it.is_usable());
     // Forcing wins a tie, because it needs no revision bump, and a complete log is preferred for it.
+    // So is a voter, because the voters could elect a leader beside a forced learner.
     let ranked = usable.rev().map(|(at, it)| {
         if it.can_force {
-            (Method::Force(at), Some(it.vote == Some(Vote::Allowed)))
+            let is_complete = it.vote == Some(Vote::Allowed);
+            (
+                Method::Force(at),
+                Some((is_complete, it.voters.contains(&it.member_id))),
+            )
         } else {
             (Method::Database(at), None)
         }
@@ -192,6 +197,12 @@ mod tests {
         let copies = [voter(1, 10), voter(1, 12)];
         assert_eq!(startable(&copies), [1]);
         assert_eq!(best_method(&copies, Some(12)), Some(Method::Force(1)));
+    }
+
+    #[test]
+    fn a_voter_is_forced_rather_than_a_learner_with_the_same_entries() {
+        let copies = [voter(4, 10), voter(2, 10)];
+        assert_eq!(best_method(&copies, None), Some(Method::Force(1)));
     }
 
     #[test]
