@@ -108,7 +108,7 @@ impl World {
             Some((Ok(arrival), flags)) => {
                 self.hosts[member].waiting = None;
                 let joins = matches!(
-                    arrival.placement,
+                    arrival.grounds.placement,
                     Some(bootstrap::Placement::Existing { .. })
                 );
                 self.report.joins += usize::from(joins);
