@@ -1,9 +1,9 @@
 //! Simulator binary: runs new seeds until one fails, then shrinks its script.
 //!
 //! Usage: `sim [seconds] [first seed] [runs] [fault]`. `runs` limits the runs spent on shrinking.
-//! Each seed gives a general run, a degraded one, one with mishaps, one with failovers and one with
-//! `--auto-join`. `fault` instead focuses every run on one kind of fault or trial,
-//! by its name in scripts. `sim --play FILE` replays a script.
+//! Each seed gives a general run, a degraded one, one with mishaps, one with failovers, one with
+//! stalled disks in partitions and one with `--auto-join`. `fault` instead focuses every run on one
+//! kind of fault or trial, by its name in scripts. `sim --play FILE` replays a script.
 
 // The time limit and the default first seed come from the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -66,6 +66,7 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
             generate::degraded(seed),
             generate::mishaps(seed),
             generate::failovers(seed),
+            generate::stalls(seed),
             generate::focused_on(Action::AutoJoin, seed),
         ],
     });

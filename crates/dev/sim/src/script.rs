@@ -220,7 +220,7 @@ pub enum Action {
     /// in one direction if `b` is 0, and otherwise in both. If `b` is 2, the disk is a follower's.
     /// If it is 3, the others are down, and the leader's disk is only slow. If it is 4, they are
     /// cut off from the leader, whose syncs take `a` ms. If it is 5, the followers are cut off from
-    /// each other instead, and the leader's disk stalls once.
+    /// each other instead. If it is 6, no link fails, but a follower's database hangs.
     TryMinimalQuorum,
 }
 

@@ -14,10 +14,11 @@ mod early_election;
 mod flow;
 mod inbound;
 mod invariants;
+mod monitor;
 mod propose;
 mod ready;
 mod responses;
-mod stall;
+mod stalls;
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,9 +30,9 @@ use self::catch_up::CatchUp;
 use self::compaction::Retention;
 use self::early_election::EarlyElection;
 use self::flow::Flow;
+pub use self::monitor::ApplySurvey;
+use self::monitor::Monitor;
 use self::responses::Responses;
-pub use self::stall::ApplySurvey;
-use self::stall::{Replicated, Stall};
 use self::timers::Extension;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
@@ -61,10 +62,20 @@ struct Unpersisted {
     bytes: usize,
     /// The tick at which the job was submitted.
     submitted_at: u64,
-    /// The last index of the log at that time.
-    last_index: u64,
-    /// On a leader, the other voters that have made the entries durable.
-    replicated: Vec<Replicated>,
+}
+
+/// The state that only a leader has. It ends with the leadership.
+#[derive(Debug, Default)]
+struct LeaderState {
+    /// The followers that are catching up after a snapshot.
+    retained: BTreeMap<u64, Retention>,
+    /// The flow control state of each follower.
+    flows: BTreeMap<u64, Flow>,
+    /// The context of the read that the leader awaits, and the tick at which it stops waiting; see
+    /// [`Core::doubt_leadership`].
+    confirmation: Option<(u64, u64)>,
+    /// See [`Core::is_paused`].
+    is_paused: bool,
 }
 
 /// The Raft state machine of one member.
@@ -85,7 +96,9 @@ pub struct Core {
     commit_saved_at: u64,
     unpersisted: VecDeque<Unpersisted>,
     unpersisted_bytes: usize,
-    stall: Stall,
+    monitor: Monitor,
+    /// Set while this member is the leader.
+    leader: Option<LeaderState>,
     early: EarlyElection,
     extension: Extension,
     /// A durable Ready that could not be acknowledged yet; see [`Core::removed_leader`].
@@ -98,9 +111,6 @@ pub struct Core {
     voters_at_hold: Option<BTreeSet<u64>>,
     /// The tick before which a follower forwards nothing; see [`Core::resumed`].
     forward_at: u64,
-    /// The context of the read that a leader awaits, and the tick at which it stops waiting; see
-    /// [`Core::doubt_leadership`].
-    confirmation: Option<(u64, u64)>,
     /// See [`Core::transfer_term`].
     transfer_term: u64,
     /// The tick until which [`Core::has_or_expects_leader`] holds without a leader.
@@ -115,10 +125,6 @@ pub struct Core {
     /// Index of the last applied conf change, or of the snapshot that set the current
     /// configuration.
     conf_index: u64,
-    /// On a leader, the followers that are catching up after a snapshot.
-    retained: BTreeMap<u64, Retention>,
-    /// On a leader, the flow control state of each follower.
-    flows: BTreeMap<u64, Flow>,
     /// The tick from which entries to apply may be read back; `u64::MAX` while a read is in flight.
     read_back_at: u64,
     /// For each follower whose entries are being read back, the tick from which that read counts as
@@ -180,7 +186,8 @@ impl Core {
             commit_saved_at: 0,
             unpersisted: VecDeque::new(),
             unpersisted_bytes: 0,
-            stall: Stall::default(),
+            monitor: Monitor::default(),
+            leader: None,
             early: EarlyElection::default(),
             extension: Extension::default(),
             unacknowledged: None,
@@ -199,15 +206,12 @@ impl Core {
                 config.ticks(config.read_timeout),
             ),
             forward_at: 0,
-            confirmation: None,
             transfer_term: 0,
             expects_leader_until: 0,
             unreachable_leader: 0,
             has_seen_leader: false,
             committed_term: 0,
             conf_index: start.conf_index.max(start.snapshot.index),
-            retained: BTreeMap::new(),
-            flows: BTreeMap::new(),
             read_back_at: 0,
             read_deadlines: BTreeMap::new(),
             campaign_wanted: false,
@@ -239,13 +243,19 @@ impl Core {
     /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         self.ticks += 1;
-        if !self.is_silent() && (self.node.raft.state == StateRole::Leader || self.may_campaign()) {
+        // The monitor comes first, so that a pause begins and ends with this tick's heartbeats.
+        self.tick_monitor();
+        if !self.is_paused() && (self.node.raft.state == StateRole::Leader || self.may_campaign()) {
             self.extend_timer();
             self.node.tick();
+            self.track_role();
         }
-        self.confirmation.take_if(|(_, until)| self.ticks >= *until);
+        if let Some(leader) = &mut self.leader {
+            leader
+                .confirmation
+                .take_if(|(_, until)| self.ticks >= *until);
+        }
         self.tick_catch_up();
-        self.check_stalls();
         self.update_retained();
         self.limit_inflight_bytes();
         self.proposals.expire(self.ticks, &mut self.out.dropped);
@@ -299,7 +309,7 @@ impl Core {
         if id == self.node.raft.leader_id {
             self.unreachable_leader = id;
         }
-        self.observe_break(id);
+        self.monitor.lost(id, self.ticks);
         self.node.report_unreachable(id);
     }
 
@@ -567,6 +577,19 @@ impl Core {
             || self.window.delivered() < self.committable()
     }
 
+    /// Creates or drops the leader's state, after anything that can change the role.
+    fn track_role(&mut self) {
+        let leads = self.node.raft.state == StateRole::Leader;
+        if leads != self.leader.is_some() {
+            self.leader = leads.then(LeaderState::default);
+        }
+    }
+
+    /// Converts election timeouts to ticks.
+    fn timeouts(&self, count: u64) -> u64 {
+        count * u64::from(self.config.election_ticks)
+    }
+
     /// Returns whether the log must not grow until the disk has caught up.
     fn is_backlogged(&self) -> bool {
         self.unpersisted_bytes >= self.config.max_unpersisted_bytes
@@ -642,13 +665,12 @@ impl Core {
             }
             self.mark_vote_request(&mut message);
             self.mark_early_request(&mut message);
-            self.observe_sent(&message);
             if message.get_msg_type() == eraftpb::MessageType::MsgAppendResponse && !message.reject
             {
                 self.acknowledged_term = self.acknowledged_term.max(message.term);
             }
             let mut message = translate::message_out(message);
-            self.report_to_leader(&mut message);
+            self.monitor.sending(&mut message);
             transitions::log_sent(self.config.id, &message);
             if message.r#type == api::raftpb::MessageType::MsgSnap as i32 {
                 self.request_snapshot_send(message);

@@ -189,8 +189,8 @@ pub struct Output {
     pub is_log_incomplete: bool,
     /// The new value of [`crate::Core::is_stuck`], if it changed.
     pub stuck: Option<bool>,
-    /// Apply has stalled. The caller should ask the peers whether theirs has too, and report that
-    /// with [`crate::Core::apply_surveyed`].
+    /// Apply or a leader's WAL has stalled. The caller should ask the peers whether they apply, and
+    /// report that with [`crate::Core::apply_surveyed`].
     pub wants_apply_survey: bool,
     /// IDs of dropped proposals.
     pub dropped: Vec<u64>,

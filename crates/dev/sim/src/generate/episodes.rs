@@ -3,7 +3,7 @@
 
 use primitives::Rng;
 
-use super::{FIRST_FAULT_MILLIS, RUN_MILLIS, fault, request};
+use super::{FIRST_FAULT_MILLIS, KEY_COUNT, RUN_MILLIS, fault, request};
 use crate::clients::BURST_TTL_MILLIS;
 use crate::network::MAX_SMALL_PACKET_BYTES;
 use crate::script::{Action, Step};
@@ -12,6 +12,10 @@ use crate::script::{Action, Step};
 const SCAN_MILLIS: u64 = 500;
 /// Within this time, members notice that they have no leader.
 const DETECTION_MILLIS: u64 = 300;
+/// Time allowed for a leadership transfer.
+const TRANSFER_MILLIS: u64 = 60;
+/// Average time between two calls during a stall.
+const WRITE_INTERVAL_MILLIS: u64 = 30;
 
 fn fault_time(rng: &mut Rng) -> u64 {
     rng.between(FIRST_FAULT_MILLIS as i64, RUN_MILLIS as i64) as u64
@@ -168,6 +172,85 @@ pub(super) fn hung_reads(rng: &mut Rng, members: usize) -> Vec<Step> {
         ));
     }
     steps
+}
+
+/// Returns slow or hung WALs and databases on the leader and up to two other members, together with a
+/// partial partition. Calls arrive meanwhile.
+pub(super) fn stalls_in_a_partition(rng: &mut Rng, members: usize) -> Vec<Step> {
+    let (time, leader) = (fault_time(rng), rng.below(members));
+    let length = rng.pick(&[150, 300, 700, 1600]);
+    // Whichever member leads moves the leadership there first.
+    let transfer = |from| {
+        Step::new(
+            time - TRANSFER_MILLIS,
+            Action::Transfer,
+            from,
+            leader as u64,
+            0,
+        )
+    };
+    let mut steps: Vec<Step> = (0..members).map(transfer).collect();
+    steps.extend(stall(rng, time, leader, length));
+    for _ in 0..rng.pick(&[0, 0, 1, 1, 2]) {
+        let (time, member) = (time - rng.below(DETECTION_MILLIS), rng.below(members));
+        steps.extend(stall(rng, time, member, length + DETECTION_MILLIS));
+    }
+    let cut_time = time - TRANSFER_MILLIS / 2 + rng.pick(&[0, 0, length / 2]);
+    let cut_length = rng.pick(&[length / 2, length, 2 * length]);
+    for (from, to) in partition(rng, members, leader) {
+        steps.push(Step::new(
+            cut_time,
+            Action::Cut,
+            from,
+            to as u64,
+            cut_length,
+        ));
+    }
+    for _ in 0..length / WRITE_INTERVAL_MILLIS {
+        let (time, key) = (time + rng.below(length), rng.below(KEY_COUNT) as u64);
+        // Small entries bypass an idle apply thread, but a range deletion does not.
+        let action = rng.pick(&[Action::Put, Action::Put, Action::Delete, Action::Read]);
+        steps.push(Step::new(time, action, rng.below(members), key, 0));
+    }
+    steps
+}
+
+/// Returns a slow disk, a hung WAL, a hung database or a slow one, for `length` milliseconds.
+fn stall(rng: &mut Rng, time: u64, member: usize, length: u64) -> Vec<Step> {
+    // From below the election timeout to beyond the longest one.
+    let millis = rng.pick(&[65, 110, 150, 250, 390]);
+    let step = |time, action, a, b| Step::new(time, action, member, a, b);
+    match rng.below(6_usize) {
+        0 | 1 => vec![step(time, Action::SlowDisk, millis, length)],
+        2 | 3 => vec![step(time, Action::SlowLog, length, 0)],
+        4 => vec![step(time, Action::SlowApply, length, 0)],
+        _ => (0..length.div_ceil(millis))
+            .map(|round| step(time + round * (millis + 5), Action::SlowApply, millis, 0))
+            .collect(),
+    }
+}
+
+/// Returns the directed links that a partial partition cuts. Some links fail in one direction only.
+fn partition(rng: &mut Rng, members: usize, leader: usize) -> Vec<(usize, usize)> {
+    let follower = (leader + 1 + rng.below(members - 1)) % members;
+    let (shape, one_way_percent) = (rng.below(5_usize), rng.pick(&[0, 0, 50, 100]));
+    let mut links = Vec::new();
+    for (a, b) in (0..members).flat_map(|a| (0..a).map(move |b| (a, b))) {
+        let has = |member| a == member || b == member;
+        let is_cut = match shape {
+            0 => !has(leader),
+            1 => !has(leader) && has(follower),
+            2 => has(leader) && has(follower),
+            3 => has(follower),
+            _ => rng.chance(40),
+        };
+        if is_cut && rng.chance(one_way_percent) {
+            links.push(rng.pick(&[(a, b), (b, a)]));
+        } else if is_cut {
+            links.extend([(a, b), (b, a)]);
+        }
+    }
+    links
 }
 
 /// Returns copies of volumes and their later returns. A fault follows each, which may cause an

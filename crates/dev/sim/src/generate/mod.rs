@@ -37,6 +37,7 @@ pub fn focused_on(action: Action, seed: u64) -> Script {
         Action::LoseQuorum | Action::LeaseBurst | Action::GoClients => with_lost_quorums(seed),
         Action::CopyVolume | Action::OldVolume => with_old_volumes(seed),
         Action::Firewall | Action::LargePackets => with_gray_failures(action, seed),
+        Action::SlowLog => stalls(seed),
         Action::Wipe => with_wipes(seed),
         Action::LargePut => with_large_values(seed),
         Action::SlowRead => with_hung_reads(seed),
@@ -125,6 +126,25 @@ pub fn failovers(seed: u64) -> Script {
         Action::TryMinimalQuorum,
     ];
     focused_on(Rng::new(seed ^ 0xfa11_07e4).pick(&kinds), seed)
+}
+
+/// Returns a script for `seed` in which WALs and databases are slow or hang during partial partitions,
+/// among a few other faults.
+pub fn stalls(seed: u64) -> Script {
+    use Action::{Isolate, Kill, Noise, Pause, Power, Stop, ThinLink, Transfer};
+    let mut rng = Rng::new(seed ^ 0x0057_a115);
+    let members = rng.pick(&[3, 3, 3, 4, 5]);
+    let other = rng.pick(&[Isolate, Kill, Noise, Pause, Power, Stop, ThinLink, Transfer]);
+    let mut script = build(seed, &mut rng, members, &[]);
+    for _ in 0..rng.pick(&[0, 2, 6]) {
+        script.steps.push(fault(&mut rng, other, members));
+    }
+    for _ in 0..rng.between(2, 5) {
+        let episode = episodes::stalls_in_a_partition(&mut rng, members);
+        script.steps.extend(episode);
+    }
+    script.steps.sort_by_key(|step| step.time);
+    script
 }
 
 /// Returns a script with firewalls around live leaders or with lost large packets, among other faults.
@@ -296,12 +316,11 @@ fn trial(action: Action, seed: u64) -> Script {
         Action::TryFailover => (seed % FAULT_COUNT, seed / FAULT_COUNT % 4),
         Action::TryMinimalQuorum => {
             initial_members = if matches!(seed % 8, 0 | 1 | 3) { 3 } else { 5 };
-            if seed % 12 < 8 {
-                (0, seed % 4)
-            } else if seed % 12 == 11 {
-                (0, 5)
-            } else {
-                (rng.pick(&[150, 220, 270]), 4)
+            match seed % 16 {
+                0..8 => (0, seed % 4),
+                8..11 => (rng.pick(&[150, 220, 270]), 4),
+                11..14 => (rng.pick(&[150, 250, 500]), 5),
+                _ => (rng.pick(&[150, 250, 500]), 6),
             }
         }
         Action::TryStalledApply | Action::TryFullHistory => (0, seed % 3),

@@ -14,7 +14,7 @@ const CLUSTER_STALL_TIME: u64 = 60 * ELECTION;
 
 impl World {
     /// Stalls apply on `members` for `duration` microseconds.
-    fn stall_apply(&mut self, roles: &Roles, members: &[usize], duration: u64) {
+    pub(super) fn stall_apply(&mut self, roles: &Roles, members: &[usize], duration: u64) {
         for member in members {
             self.hosts[*member].apply_until = self.now + duration;
         }

@@ -123,20 +123,45 @@ impl World {
         self.require_write_within(&load, MAX_REPLACEMENT_TIME)
     }
 
-    /// The only member that reaches all others leads again after one stall of its disk.
-    pub(super) fn try_separated_followers(&mut self, roles: &Roles) -> Result<(), String> {
-        let until = self.now + MAX_REPLACEMENT_TIME + ELECTION;
+    /// The only member that reaches all others keeps leading, however slow its disk is.
+    pub(super) fn try_separated_followers(
+        &mut self,
+        roles: &Roles,
+        sync_time: u64,
+    ) -> Result<(), String> {
+        let until = self.now + LOAD_TIME + REQUEST_TIMEOUT;
         for from in &roles.followers {
             for to in roles.followers.iter().filter(|to| *to != from) {
                 self.cut(*from, *to, until);
             }
         }
-        self.hosts[roles.leader].log_until = self.now + 2 * ELECTION;
-        Meter::start(self).drive(self, &Load::light(), MAX_REPLACEMENT_TIME);
-        if self.leader() != Some(roles.leader) {
-            return Err("a handover has left a voter without a leader".to_owned());
+        self.slow_down(&[roles.leader], sync_time);
+        let load = Load {
+            members: roles.followers.clone(),
+            ..Load::light()
+        };
+        let mut meter = Meter::start(self);
+        meter.drive(self, &load, LOAD_TIME);
+        meter.limit_terms(self, 0)?;
+        meter.require_service(self)
+    }
+
+    /// A slow leader is replaced in one step, by a member whose database works.
+    pub(super) fn try_hung_successor(
+        &mut self,
+        roles: &Roles,
+        sync_time: u64,
+    ) -> Result<(), String> {
+        let (hung, load) = (roles.followers[0], Load::light());
+        self.stall_apply(roles, &[hung], MAX_REPLACEMENT_TIME + ELECTION);
+        let mut meter = Meter::start(self);
+        meter.drive(self, &load, ELECTION);
+        self.slow_down(&[roles.leader], sync_time);
+        meter.drive(self, &load, MAX_REPLACEMENT_TIME - ELECTION);
+        match self.leader() {
+            Some(leader) if leader != roles.leader && leader != hung => meter.limit_terms(self, 1),
+            leader => Err(format!("{leader:?} leads while member {hung} hangs")),
         }
-        Ok(())
     }
 
     /// The leader stays, because its vote would take longer than any successor waits.

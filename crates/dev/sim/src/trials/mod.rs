@@ -100,7 +100,8 @@ impl World {
             Action::TryFailover => self.try_failover(roles, a, b),
             Action::TryMinimalQuorum if b == 3 => self.try_slow_minimal_quorum(roles),
             Action::TryMinimalQuorum if b == 4 => self.try_slow_cut_off_leader(roles, a * MS),
-            Action::TryMinimalQuorum if b == 5 => self.try_separated_followers(roles),
+            Action::TryMinimalQuorum if b == 5 => self.try_separated_followers(roles, a * MS),
+            Action::TryMinimalQuorum if b == 6 => self.try_hung_successor(roles, a * MS),
             Action::TryMinimalQuorum => self.try_hung_minimal_quorum(roles, b),
             action => Err(format!("{action:?} is not a trial")),
         }

@@ -250,7 +250,13 @@ fn one_failing_member_fails_no_call_and_loses_no_lease() {
 
 #[test]
 fn leader_that_needs_a_stalled_disk_is_replaced_only_if_the_others_form_a_quorum() {
-    pass(Action::TryMinimalQuorum, 12);
+    pass(Action::TryMinimalQuorum, 16);
+}
+
+#[test]
+fn clusters_survive_stalled_disks_in_partial_partitions() {
+    let reports = pass(Action::SlowLog, 8);
+    assert!(reports.iter().any(|report| report.elections > 1));
 }
 
 #[test]

@@ -68,11 +68,7 @@ impl Core {
         }
         self.offer_snapshot(applied);
         let usual = applied.saturating_sub(self.config.catchup_entries);
-        let target = self
-            .retained
-            .values()
-            .map(|it| it.after)
-            .fold(usual, u64::min);
+        let target = self.retained_after().fold(usual, u64::min);
         self.node.mut_store().compact(target);
     }
 
@@ -93,12 +89,18 @@ impl Core {
         let (raft, log) = (&self.node.raft, self.node.store());
         let base = log.first() - 1;
         // A member that has acknowledged nothing in this term needs the term's first entry.
-        let is_unknown = (raft.prs().iter())
-            .any(|(id, progress)| progress.matched == 0 && !self.retained.contains_key(id));
+        let is_retained = |id| self.leader.iter().any(|it| it.retained.contains_key(id));
+        let is_unknown = (raft.prs().iter()).any(|(id, it)| it.matched == 0 && !is_retained(id));
         let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
-        let known = matched.chain(self.retained.values().map(|it| it.after));
+        let known = matched.chain(self.retained_after());
         let unknown = (is_unknown && log.term_at(base) < Some(raft.term)).then_some(base);
         known.filter(move |index| *index >= base).chain(unknown)
+    }
+
+    /// Returns the indexes after which entries are kept for followers that have needed a snapshot.
+    fn retained_after(&self) -> impl Iterator<Item = u64> {
+        let retained = self.leader.iter().flat_map(|it| it.retained.values());
+        retained.map(|it| it.after)
     }
 
     /// Keeps the entries after the snapshot that `message` requests.
@@ -106,28 +108,31 @@ impl Core {
     /// A transfer outlasts an election, and its end is then taken for that of the next one. That
     /// starts a further transfer, and so on, unless the follower can continue from an earlier one.
     pub(super) fn retain_for(&mut self, message: &Message) {
-        let Some(snapshot) = &message.snapshot else {
+        let (Some(leader), Some(snapshot)) = (&mut self.leader, &message.snapshot) else {
             return;
         };
         let (index, first) = (snapshot.metadata.index, self.node.store().first());
-        let earlier = (self.retained.get(&message.to))
+        let earlier = (leader.retained.get(&message.to))
             .filter(|it| it.snapshots < MAX_OVERLAPPING_SNAPSHOTS && it.after + 1 >= first);
         let retention = Retention {
             after: earlier.map_or(index, |it| it.after.min(index)),
             advanced_at: self.ticks,
             snapshots: earlier.map_or(1, |it| it.snapshots + 1),
         };
-        self.retained.insert(message.to, retention);
+        leader.retained.insert(message.to, retention);
     }
 
     /// Releases the entries that followers have acknowledged, and ends the retention for those that
     /// have caught up or stopped.
     pub(super) fn update_retained(&mut self) {
+        let Some(leader) = &mut self.leader else {
+            return;
+        };
         let raft = &self.node.raft;
         // Half of the usual entries are a margin for the next delay.
         let caught_up = (raft.raft_log.applied).saturating_sub(self.config.catchup_entries / 2);
         let timeout = self.config.ticks(RETENTION_TIMEOUT);
-        self.retained.retain(|id, retention| {
+        leader.retained.retain(|id, retention| {
             let Some(progress) = raft.prs().get(*id) else {
                 return false;
             };

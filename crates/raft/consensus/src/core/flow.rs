@@ -40,7 +40,8 @@ impl Core {
     /// because a probe can be acknowledged while an earlier window is still in transit. Each such
     /// response sends the window again, and a large one would occupy a thin link for seconds.
     fn full_appends(&self, follower: u64) -> usize {
-        let acknowledged = self.flows.get(&follower).map_or(0, |it| it.acknowledged);
+        let flow = self.leader.as_ref().and_then(|it| it.flows.get(&follower));
+        let acknowledged = flow.map_or(0, |it| it.acknowledged);
         (INITIAL_FULL_APPENDS + acknowledged).min(self.max_full_appends())
     }
 
@@ -77,10 +78,11 @@ impl Core {
     /// Updates a follower's window for its acknowledgement of `index`, before `raft` sees that.
     pub(super) fn on_acknowledged(&mut self, follower: u64, index: u64) {
         let max_appends = self.max_full_appends();
-        let Some(progress) = self.node.raft.prs().get(follower) else {
+        let (Some(leader), Some(progress)) = (&mut self.leader, self.node.raft.prs().get(follower))
+        else {
             return;
         };
-        let flow = self.flows.entry(follower).or_default();
+        let flow = leader.flows.entry(follower).or_default();
         // The follower has responded to a probe, so the next one need not be delayed.
         flow.resend_at = flow.resend_at.min(self.ticks + 1);
         if progress.state != ProgressState::Replicate {
@@ -97,11 +99,11 @@ impl Core {
     /// tick. A probe can be large, so it is repeated at most twice per election timeout.
     pub(super) fn step_heartbeat_response(&mut self, message: eraftpb::Message) {
         let (raft, from) = (&mut self.node.raft, message.from);
-        let is_leader = raft.state == StateRole::Leader;
-        let Some(progress) = raft.mut_prs().get_mut(from).filter(|_| is_leader) else {
+        let (Some(leader), Some(progress)) = (&mut self.leader, raft.mut_prs().get_mut(from))
+        else {
             return self.step_raft(message);
         };
-        let flow = self.flows.entry(from).or_default();
+        let flow = leader.flows.entry(from).or_default();
         let is_due = self.ticks >= flow.resend_at;
         if is_due {
             let is_probing = progress.state == ProgressState::Probe;

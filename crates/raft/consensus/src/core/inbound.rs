@@ -6,6 +6,7 @@ use raft::{ProgressState, StateRole};
 
 use super::Core;
 use super::catch_up::is_recovery_request;
+use super::monitor::Hint;
 use crate::reads::RemoteRead;
 use crate::{StepError, transitions, translate};
 
@@ -13,7 +14,7 @@ impl Core {
     /// Steps a message from a peer. An error means that the message was rejected without being
     /// stepped.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
-        let vote = message.vote;
+        let hint = Hint::read(&message);
         let message = translate::message_in(message, self.config.id)?;
         // A forwarded proposal can return with this member as its sender.
         if message.from != self.config.id && self.forced_out.contains(&message.from) {
@@ -25,7 +26,9 @@ impl Core {
         if !self.admit_while_catching_up(&message) {
             return Ok(());
         }
-        self.observe_received(&message, vote);
+        if message.term >= self.node.raft.term {
+            self.monitor.received(&message, hint, self.ticks);
+        }
         self.note_transfer(&message);
         match message.get_msg_type() {
             Type::MsgPropose => {
@@ -88,6 +91,7 @@ impl Core {
         if let Err(error) = self.node.step(message) {
             tracing::debug!(target: "raft", %error, "message dropped");
         }
+        self.track_role();
         self.redraw_election_timeout();
     }
 

@@ -72,17 +72,15 @@ impl Core {
     /// until a quorum confirms it: appended in an old term they would be lost, while held ones reach its
     /// successor.
     pub fn doubt_leadership(&mut self) {
-        let raft = &self.node.raft;
         // `raft` drops a read before the first commit of a term. Otherwise every heartbeat repeats it.
-        if raft.state == StateRole::Leader
-            && raft.commit_to_current_term()
-            && self.confirmation.is_none()
+        if self.node.raft.commit_to_current_term()
             && self.is_dispensable()
+            && let Some(leader) = self.leader.as_mut().filter(|it| it.confirmation.is_none())
         {
             let context = self.reads.context();
             // Followers before etcd 3.1 confirm no read. Without a quorum, the leader has stepped down by then.
             let until = self.ticks + 2 * u64::from(self.config.election_ticks);
-            self.confirmation = Some((context, until));
+            leader.confirmation = Some((context, until));
             self.send_read_index(context);
         }
     }
@@ -107,10 +105,11 @@ impl Core {
         }
     }
 
-    /// Returns whether this member is a leader that `raft` lets append entries.
+    /// Returns whether this member is a leader that may append entries.
     fn can_append(&self) -> bool {
         let raft = &self.node.raft;
-        raft.state == StateRole::Leader && raft.lead_transferee.is_none() && !self.removed_leader()
+        let is_active = raft.state == StateRole::Leader && !self.is_paused();
+        is_active && raft.lead_transferee.is_none() && !self.removed_leader()
     }
 
     /// Returns whether `raft` would accept a proposal now. Proposals that it would drop are held
@@ -119,7 +118,9 @@ impl Core {
         let raft = &self.node.raft;
         match raft.state {
             StateRole::Leader => {
-                self.can_append() && !self.is_backlogged() && self.confirmation.is_none()
+                let is_confirmed =
+                    (self.leader.as_ref()).is_some_and(|it| it.confirmation.is_none());
+                is_confirmed && self.can_append() && !self.is_backlogged()
             }
             // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
             StateRole::Follower => {
@@ -198,7 +199,7 @@ impl Core {
 
     /// Describes a voter, which counts as started and connected if it responds to this leader.
     fn observed_voter(&self, id: u64) -> Voter {
-        let responds = id == self.config.id || self.responsive_progress().any(|(it, _)| it == id);
+        let responds = id == self.config.id || self.monitor.has_heard(id, self.timeouts(1));
         Voter {
             id,
             is_started: responds,

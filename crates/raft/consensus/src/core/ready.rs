@@ -64,6 +64,7 @@ impl Core {
             if let Err(error) = self.node.campaign() {
                 tracing::debug!(target: "raft", %error, "campaign refused");
             }
+            self.track_role();
             self.redraw_election_timeout();
         }
     }
@@ -110,6 +111,7 @@ impl Core {
     }
 
     fn update_leadership(&mut self) {
+        self.track_role();
         let raft = &self.node.raft;
         let now = Leadership {
             role: transitions::role(raft.state),
@@ -129,10 +131,7 @@ impl Core {
             before: self.leadership,
         };
         if now.role != Role::Leader {
-            self.confirmation = None;
             self.reads.drop_remote();
-            self.retained.clear();
-            self.flows.clear();
         }
         if step.new_leader() {
             self.expects_leader_until = 0;
@@ -198,8 +197,9 @@ impl Core {
         );
 
         for state in ready.take_read_states() {
-            self.confirmation
-                .take_if(|(context, _)| state.request_ctx == context.to_be_bytes());
+            if let Some(leader) = &mut self.leader {
+                (leader.confirmation).take_if(|(it, _)| state.request_ctx == it.to_be_bytes());
+            }
             let completed = self.reads.on_response(&state.request_ctx, state.index);
             self.out.reads.extend(completed.local);
             self.respond_to_remote_reads(completed.remote, state.index);
@@ -212,6 +212,8 @@ impl Core {
         // lose. A sole voter wins its election before its vote is on disk.
         if vote_changed || self.vote_unsynced() {
             later.append(&mut now);
+            // A proposal has no term. A former leader whose disk hangs passes on those that it held.
+            now.extend(later.extract_if(.., |it| it.msg_type == eraftpb::MessageType::MsgPropose));
         } else {
             now.extend(later.extract_if(.., |message| is_independent_of_log(message)));
         }
@@ -220,30 +222,21 @@ impl Core {
             self.commit_unsaved = false;
             self.commit_saved_at = self.ticks;
             self.unpersisted_bytes += bytes;
-            self.out.persist.extend(
-                snapshot
-                    .clone()
-                    .map(|snapshot| self.persist_snapshot(snapshot)),
-            );
+            let received = snapshot.clone().map(|it| self.persist_snapshot(it));
+            self.out.persist.extend(received);
             self.out.persist.push(Persist {
-                epoch: self.epoch,
                 number,
-                snapshot: None,
                 entries: written,
-                hard_state: Some(self.hard_state),
-                sync: true,
+                ..self.persist_hard_state(true)
             });
-            let messages = later;
             let job = Unpersisted {
                 number,
                 ready: number,
-                messages,
+                messages: later,
                 snapshot,
                 vote_changed,
                 bytes,
                 submitted_at: self.ticks,
-                last_index: self.node.store().last(),
-                replicated: Vec::new(),
             };
             self.unpersisted.push_back(job);
         } else if let Some(last) = self.unpersisted.back_mut() {
@@ -267,12 +260,19 @@ impl Core {
             ..self.hard_state
         };
         Persist {
-            epoch: self.epoch,
-            number: 0,
             snapshot: Some(snapshot),
-            entries: Vec::new(),
             hard_state: Some(hard_state),
-            sync: true,
+            ..self.persist_hard_state(true)
+        }
+    }
+
+    /// Returns a persist job that writes only the hard state, and needs no report.
+    fn persist_hard_state(&self, sync: bool) -> Persist {
+        Persist {
+            epoch: self.epoch,
+            hard_state: Some(self.hard_state),
+            sync,
+            ..Persist::default()
         }
     }
 
@@ -307,13 +307,6 @@ impl Core {
         }
         self.commit_unsaved = false;
         self.commit_saved_at = self.ticks;
-        self.out.persist.push(Persist {
-            epoch: self.epoch,
-            number: 0,
-            snapshot: None,
-            entries: Vec::new(),
-            hard_state: Some(self.hard_state),
-            sync: false,
-        });
+        self.out.persist.push(self.persist_hard_state(false));
     }
 }

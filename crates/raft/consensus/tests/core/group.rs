@@ -8,18 +8,49 @@ use crate::{members, persist, proposals, start};
 /// Ticks per election timeout.
 pub const TIMEOUT: u64 = 10;
 
+/// A disk that syncs everything queued when it becomes idle, and takes `ticks` for that.
+#[derive(Default)]
+pub struct Disk {
+    pub ticks: u64,
+    queued: Vec<Persist>,
+    syncing: Vec<Persist>,
+    began_at: u64,
+}
+
+impl Disk {
+    /// Queues `jobs`, and returns those that have become durable.
+    pub fn step(&mut self, now: u64, jobs: Vec<Persist>) -> Vec<Persist> {
+        // Jobs without a number need no sync.
+        self.queued
+            .extend(jobs.into_iter().filter(|it| it.number > 0));
+        if !self.syncing.is_empty() && now < self.began_at + self.ticks {
+            return Vec::new();
+        }
+        let mut done = std::mem::replace(&mut self.syncing, std::mem::take(&mut self.queued));
+        self.began_at = now;
+        if self.ticks == 0 {
+            done.append(&mut self.syncing);
+        }
+        done
+    }
+}
+
 pub struct Member {
     pub core: Core,
     pub wal_hangs: bool,
     pub apply_hangs: bool,
     pub is_defragmenting: bool,
     pub reads: Vec<ReadOutcome>,
+    /// Whether its messages lack hints, as etcd's do.
+    pub is_etcd: bool,
+    pub disk: Disk,
     unsynced: Vec<Persist>,
     delivered: u64,
 }
 
 pub struct Group {
     members: Vec<Member>,
+    now: u64,
     /// Selects the messages that are lost.
     pub loses: fn(&Message) -> bool,
 }
@@ -30,7 +61,7 @@ impl Group {
         Self::with(count, Config::new)
     }
 
-    pub fn with(count: u64, config: fn(u64) -> Config) -> Self {
+    pub fn with(count: u64, config: impl Fn(u64) -> Config) -> Self {
         let voters: Vec<u64> = (1..=count).collect();
         let member = |id| Member {
             core: Core::new(config(id), start(members(&voters, &[])), 1).unwrap(),
@@ -38,11 +69,14 @@ impl Group {
             apply_hangs: false,
             is_defragmenting: false,
             reads: Vec::new(),
+            is_etcd: false,
+            disk: Disk::default(),
             unsynced: Vec::new(),
             delivered: 0,
         };
         let mut group = Self {
             members: (1..=count).map(member).collect(),
+            now: 0,
             loses: |_| false,
         };
         group.member(1).core.campaign();
@@ -66,6 +100,11 @@ impl Group {
         self.ids(Core::is_stuck)
     }
 
+    /// Returns the members that know no leader.
+    pub fn leaderless(&self) -> Vec<u64> {
+        self.ids(|core| core.leadership().leader == 0)
+    }
+
     /// Returns the leader with the highest term, and that term.
     pub fn leader(&self) -> (u64, u64) {
         let all = self.members.iter().map(|it| it.core.leadership());
@@ -83,6 +122,7 @@ impl Group {
 
     pub fn run(&mut self, ticks: u64) {
         for _ in 0..ticks {
+            self.now += 1;
             for member in &mut self.members {
                 member.core.tick();
             }
@@ -98,10 +138,12 @@ impl Group {
     /// Polls all members, and then delivers their messages. Returns whether any had output.
     fn exchange(&mut self) -> bool {
         let up_to_date = self.ids(|core| core.applied_index() == core.committed());
+        let behind = self.ids(|core| core.applied_index() < core.committed());
         let (mut messages, mut is_busy) = (Vec::new(), false);
         for member in &mut self.members {
             if !member.wal_hangs {
-                persist(&mut member.core, &std::mem::take(&mut member.unsynced));
+                let jobs = std::mem::take(&mut member.unsynced);
+                persist(&mut member.core, &member.disk.step(self.now, jobs));
             }
             if !member.apply_hangs {
                 member.core.applied(member.delivered);
@@ -112,6 +154,7 @@ impl Group {
                 member.core.apply_surveyed(&ApplySurvey {
                     applied: member.core.applied_index(),
                     up_to_date: up_to_date.clone(),
+                    behind: behind.clone(),
                     is_defragmenting: member.is_defragmenting,
                 });
             }
@@ -123,7 +166,10 @@ impl Group {
             member.delivered = last.map_or(member.delivered, |entry| entry.index);
             member.unsynced.extend(out.persist);
             member.reads.extend(out.reads);
-            messages.extend(out.messages);
+            messages.extend(out.messages.into_iter().map(|it| Message {
+                vote: if member.is_etcd { 0 } else { it.vote },
+                ..it
+            }));
         }
         for message in messages {
             if !(self.loses)(&message) {

@@ -8,6 +8,7 @@ mod incomplete_log;
 mod lagging;
 mod responses;
 mod slow_disks;
+mod slow_leader;
 mod stalls;
 
 use api::raftpb::{

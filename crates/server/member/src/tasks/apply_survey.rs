@@ -1,5 +1,5 @@
-//! Apply survey: finds out whether the peers still apply while this member does not. Consensus
-//! draws the conclusions.
+//! Apply survey: finds out whether the peers still apply while this member's apply, or its WAL as
+//! the leader, has stalled. Consensus draws the conclusions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,16 @@ pub(super) async fn run(member: Arc<Member>) {
         let queries = peers
             .iter()
             .map(|peer| is_up_to_date(&member, peer, timeout));
-        let responses = peers.iter().zip(join_all(queries).await);
+        let responses = join_all(queries).await;
+        let peers_with = |wanted| {
+            let all = peers.iter().zip(&responses);
+            all.filter_map(|(peer, is)| (*is == Some(wanted)).then_some(peer.id))
+                .collect()
+        };
         let survey = ApplySurvey {
             applied,
-            up_to_date: responses
-                .filter_map(|(peer, is)| is.then_some(peer.id))
-                .collect(),
+            up_to_date: peers_with(true),
+            behind: peers_with(false),
             is_defragmenting: *member.space.defrags.lock() > 0,
         };
         if member.node.apply_surveyed(survey).is_err() {
@@ -36,18 +40,23 @@ pub(super) async fn run(member: Arc<Member>) {
     }
 }
 
-/// Returns whether a peer has applied everything that it knows to be committed.
+/// Returns whether a peer has applied everything that it knows to be committed, or `None` if it does
+/// not say.
 ///
 /// Any member, etcd's too, waits up to a second for that before it looks up a lease. No lease has ID 0.
-pub(crate) async fn is_up_to_date(member: &Member, peer: &Peer, timeout: Duration) -> bool {
+pub(crate) async fn is_up_to_date(member: &Member, peer: &Peer, timeout: Duration) -> Option<bool> {
     let (request, mut queries) = (LeaseTimeToLiveRequest::default(), FuturesUnordered::new());
     for url in &peer.urls {
         queries.push(member.network.lease_time_to_live(url, request, timeout));
     }
     while let Some(response) = queries.next().await {
         if let Err(ForwardError::Remote(error)) = response {
-            return matches!(error, LeaseError::NotFound | LeaseError::NotPrimary);
+            return match error {
+                LeaseError::NotFound | LeaseError::NotPrimary => Some(true),
+                LeaseError::CatchUpTimeout => Some(false),
+                LeaseError::Other(_) => None,
+            };
         }
     }
-    false
+    None
 }

@@ -11,9 +11,9 @@ fn start(members: usize) -> Cluster {
     Cluster::start_with(&vec![own::etcd(); members], &[], Builder::syncs)
 }
 
-/// A leader with a very slow disk transfers leadership, and the load continues.
+/// A leader with a very slow disk is replaced, and the load continues.
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_with_slow_disk_transfers_leadership() {
+async fn leader_with_slow_disk_is_replaced() {
     let cluster = start(3);
     let load = CheckedLoad::start(&cluster, Config::default()).await;
     load.wait_for_responses(200).await;

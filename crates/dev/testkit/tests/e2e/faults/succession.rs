@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use testkit::grpc::Clients;
-use testkit::{Builder, Cluster, own, wait};
+use testkit::interop::{self, Version};
+use testkit::{Builder, Cluster, Server, need, own, wait};
 
 /// The election timeout of the tests in which it must not expire.
 const ELECTION_SECONDS: i64 = 10;
@@ -52,6 +53,36 @@ async fn leader_whose_database_hangs_yields_without_load() {
     cluster.servers[old].wait_for_log("this member is stuck");
     cluster.servers[old].syncs().clear();
     cluster.servers[old].wait_for_log("this member is no longer stuck");
+}
+
+/// An etcd member does not report its stalled apply, and would win every other election.
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_leader_passes_over_an_etcd_member_whose_database_hangs() {
+    let etcd = need!(interop::etcd(Version::V37));
+    let binaries = [own::etcd(), etcd.clone(), etcd];
+    // The leader must finish its survey before a follower times out, on a busy machine too.
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=4000"], Builder::syncs);
+    // Setting the storage version makes apply wait for the database.
+    cluster
+        .servers
+        .iter()
+        .for_each(Server::wait_storage_version);
+    cluster.move_leader(0).await;
+    let (hung, healthy) = (1, 2);
+    hang_apply(&cluster, hung).await;
+    cluster.servers[0].syncs().hang("/member/wal");
+    let mut clients = Clients::new(&cluster.servers[healthy].url());
+    clients.put("k", "v").await.unwrap();
+    let (id, began) = (cluster.member_id(healthy).await, Instant::now());
+    cluster.servers[0].wait_for_log(&format!(r#""to":"{id:x}""#));
+    loop {
+        let status = clients.maintenance.status(pb::StatusRequest {}).await;
+        if status.unwrap().into_inner().leader == id {
+            break;
+        }
+        assert!(began.elapsed() < wait::TIMEOUT, "it does not lead");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
