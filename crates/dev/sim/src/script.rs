@@ -224,7 +224,7 @@ pub enum Action {
     TryMinimalQuorum,
 }
 
-const ACTION_NAMES: [(Action, &str); 71] = [
+const ACTION_NAMES: [(Action, &str); 73] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
