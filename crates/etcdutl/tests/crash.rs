@@ -309,7 +309,8 @@ fn crash_during_wal_replacement(scenario: Scenario) {
         // With the trailing slash that shell completion adds.
         let log = scenario.wal_dir.map(|_| home.join("log/"));
         let (data, log) = (home.join("data"), log.as_deref());
-        check::repair_on(fs, &small_wal(), &data, log, None, &interrupt).unwrap()
+        let check = || check::check(&data, log, None, &interrupt).unwrap();
+        (check().repair(fs, &small_wal()).unwrap(), check())
     };
     let recorder = RecordingFs::new(root.path()).unwrap();
     let fs: Arc<dyn Fs> = Arc::new(recorder.clone());
@@ -360,14 +361,15 @@ fn a_start_without_the_flag_completes_a_forced_cluster() {
     let mut restore = scenario.restore(root.path());
     restore.initial_cluster += ",lost=http://localhost:2381";
     restore.run_on(&real(), small_wal(), &interrupt).unwrap();
-    let survivor = check::Survivor::read(&restore.data_dir, None, None, &interrupt).unwrap();
+    let survivor = check::Inspection::read(&restore.data_dir, None, None, &interrupt).unwrap();
     let lost = survivor
         .members
-        .iter()
+        .members()
         .find(|member| member.name == "lost")
         .unwrap()
         .id;
-    let recovery = Recovery::assess(vec![survivor], None, Identity::default()).unwrap();
+    let mut recovery =
+        Recovery::assess(vec![survivor], None, Identity::default(), &interrupt).unwrap();
     recovery.apply(&interrupt).unwrap();
     let boot = scenario.boot(root.path()).unwrap();
     assert!(boot.is_sole_voter);

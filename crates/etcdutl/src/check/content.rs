@@ -1,9 +1,11 @@
 //! Database summary for `check`.
 
 use backend::{Bucket, Position};
-use membership::Version;
+use data_dir::snapshot_members;
+use membership::{Evidence, Membership, Review, StoredMembers, Version};
 use mvcc::{FINISHED_COMPACTION, Revision, SCHEDULED_COMPACTION};
 
+use super::Inspection;
 use crate::files::Database;
 use crate::live_keys::LiveKeys;
 use crate::restrictions::{Login, Restrictions};
@@ -13,13 +15,15 @@ use crate::{Error, Interrupt};
 const RELEASE_INTERVAL_RECORDS: u64 = 50_000;
 
 /// Summary of a database's content.
-#[derive(Clone, Debug)]
-pub(super) struct Content {
+#[derive(Debug)]
+pub(crate) struct Content {
     pub position: Position,
-    /// The stored or inferred storage version.
+    /// The stored or inferred storage version. 3.5 stands for all older releases too.
     pub release: Version,
-    /// Whether `release` is only an upper bound.
-    is_upper_bound: bool,
+    /// The membership in the database.
+    pub stored: StoredMembers,
+    /// The stored membership compared with the snapshot and the WAL.
+    pub review: Review,
     size: u64,
     revision: i64,
     keys: u64,
@@ -32,7 +36,13 @@ pub(super) struct Content {
 }
 
 impl Content {
-    pub fn read(database: &Database, interrupt: &Interrupt) -> Result<Self, Error> {
+    /// Reads a database that has these `members`, and belongs to the log that was `found`.
+    pub fn read(
+        database: &Database,
+        members: Membership,
+        found: &Inspection,
+        interrupt: &Interrupt,
+    ) -> Result<Self, Error> {
         let (mut live, mut revision, mut records) = (LiveKeys::new(), 0, 0);
         database.visit(Bucket::Key, &mut |key, value| {
             let (at, deleted) = Revision::parse(key)?;
@@ -58,13 +68,13 @@ impl Content {
             let revision = value.map(Revision::parse).transpose()?;
             Ok::<_, Error>(revision.map(|(revision, _)| revision.main))
         };
-        let detected = membership::detect_storage_version(database);
+        let position = backend::read_position(&database.tx)?.unwrap_or_default();
+        let stored = StoredMembers::read(members, position.index, database);
         Ok(Self {
-            position: backend::read_position(&database.tx)?.unwrap_or_default(),
-            is_upper_bound: detected
-                .as_ref()
-                .map_or(true, |version| *version == Version::V3_5),
-            release: detected.unwrap_or(Version::V3_5),
+            position,
+            release: membership::detect_storage_version(database).unwrap_or(Version::V3_5),
+            review: review(&stored, found),
+            stored,
             size: database.tx.size(),
             revision,
             keys: live.count(),
@@ -82,23 +92,10 @@ impl Content {
         self.revision.max(self.scheduled.unwrap_or(0)).max(1)
     }
 
-    /// Whether the database predates 3.6, so that its v2 store is still relevant.
-    pub fn is_before_3_6(&self) -> bool {
-        self.is_upper_bound
-    }
-
-    /// Returns the release if the database proves it. Only 3.5 and later store the term.
-    pub fn recorded_release(&self) -> Option<Version> {
-        Some(self.release).filter(|_| self.position.term > 0)
-    }
-
-    pub fn release_text(&self) -> String {
-        let version = self.release.short();
-        if self.is_upper_bound {
-            format!("{version} or older")
-        } else {
-            version
-        }
+    /// Returns whether a start corrects the voters or the learners in the database.
+    pub fn has_repaired_members(&self) -> bool {
+        let is_reviewed = self.position.index > 0 && self.review.startup_error().is_none();
+        is_reviewed && self.review.members.conf_state() != self.stored.members.conf_state()
     }
 
     pub fn describe(&self) -> String {
@@ -120,15 +117,34 @@ impl Content {
 
     /// Returns notes that are worth reporting but are not problems.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        let compaction = self
-            .scheduled
-            .filter(|at| Some(*at) > self.compacted)
-            .map(|at| {
-                format!("the compaction at revision {at} was interrupted and resumes at startup")
-            });
+        let unfinished = self.scheduled.filter(|at| Some(*at) > self.compacted);
+        let compaction = unfinished.map(|at| {
+            format!("the compaction at revision {at} was interrupted and resumes at startup")
+        });
         let alarms = self.restrictions.alarms().map(str::to_owned);
         let auth = (self.restrictions.login != Login::None)
             .then(|| "authentication is enabled".to_owned());
         compaction.into_iter().chain(alarms).chain(auth)
     }
+}
+
+/// Compares the database with the snapshot and the WAL, as the server does at startup. Without a
+/// usable WAL, the database is accepted as it is.
+fn review(stored: &StoredMembers, found: &Inspection) -> Review {
+    let (log, at) = (&found.log, found.log.snapshot());
+    // A received database that is not installed yet leaves a gap between the old database and the log.
+    if log.corruption.is_some() || at.index > stored.index {
+        return Review {
+            members: stored.members.clone(),
+            disputed: Vec::new(),
+            lost_voters: Vec::new(),
+        };
+    }
+    let evidence = Evidence {
+        stored,
+        snapshot: &snapshot_members(&at, found.file.as_ref(), log.settings()),
+        log: &log.members,
+        end: stored.index.min(log.last_index()),
+    };
+    evidence.review()
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use api::etcdserverpb::Metadata;
+use api::raftpb::HardState;
 use disk::Fs;
 use membership::{MemberLog, Settings, Version};
 use prost::Message as _;
@@ -15,19 +16,16 @@ const INTERRUPT_CHECK_RECORDS: u64 = 10_000;
 
 /// Summary of a WAL, without its entries.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Log {
-    pub member_id: u64,
-    pub cluster_id: u64,
-    /// Term of the last hard state.
-    pub term: u64,
-    /// Vote of the last hard state.
-    pub vote: u64,
-    /// Commit index of the last hard state.
-    pub commit: u64,
+pub(crate) struct Log {
+    /// The member ID and the cluster ID.
+    pub ids: Metadata,
+    /// The last hard state.
+    pub state: HardState,
     /// Whether Stele wrote the last hard state, in a cluster with old members.
     pub is_tagged: bool,
     first: Option<u64>,
-    last: u64,
+    /// The index of the last entry.
+    pub last: u64,
     snapshots: Vec<WalSnapshot>,
     /// The entries that affect the membership.
     pub members: MemberLog,
@@ -41,28 +39,23 @@ impl Log {
     pub fn read(fs: &dyn Fs, dir: &Path, interrupt: &Interrupt) -> Result<Self, Error> {
         let mut log = Self::default();
         let mut scan = Scan::all(fs, dir)?;
-        let mut records = 0;
-        loop {
+        for count in 1_u64.. {
             match scan.next() {
                 Ok(Some(record)) => log.observe(record),
                 Ok(None) => break,
                 Err(error @ wal::Error::Io { .. }) => return Err(error.into()),
-                Err(error) if error.is_unexpected_eof() => {
-                    log.torn = true;
-                    break;
-                }
                 Err(error) => {
-                    log.corruption = Some(error.to_string());
+                    log.torn = error.is_unexpected_eof();
+                    log.corruption = (!log.torn).then(|| error.to_string()).or(log.corruption);
                     break;
                 }
             }
-            records += 1;
-            if records % INTERRUPT_CHECK_RECORDS == 0 {
+            if count % INTERRUPT_CHECK_RECORDS == 0 {
                 interrupt.check()?;
             }
         }
         log.is_tagged = scan.tag().is_some();
-        let commit = log.commit;
+        let commit = log.state.commit;
         log.snapshots.retain(|snapshot| snapshot.index <= commit);
         if log.corruption.is_none()
             && let Err(error) = Scan::from_index(fs, dir, log.snapshot().index)
@@ -76,10 +69,7 @@ impl Log {
         match record {
             LogRecord::Checksum(_) => {}
             LogRecord::Metadata(bytes) => match Metadata::decode(&bytes[..]) {
-                Ok(metadata) => {
-                    self.member_id = metadata.node_id;
-                    self.cluster_id = metadata.cluster_id;
-                }
+                Ok(ids) => self.ids = ids,
                 Err(error) => self.corruption = Some(format!("invalid metadata record: {error}")),
             },
             LogRecord::Entry(entry) => {
@@ -87,9 +77,7 @@ impl Log {
                 self.last = entry.index;
                 self.members.extend([&entry]);
             }
-            LogRecord::State(state) => {
-                (self.term, self.vote, self.commit) = (state.term, state.vote, state.commit);
-            }
+            LogRecord::State(state) => self.state = state,
             LogRecord::Snapshot(snapshot) => self.snapshots.push(snapshot),
         }
     }
@@ -97,8 +85,8 @@ impl Log {
     /// Returns the settings with which to read this member's membership.
     pub fn settings(&self) -> Settings {
         Settings {
-            local_id: self.member_id,
-            cluster_id: self.cluster_id,
+            local_id: self.ids.node_id,
+            cluster_id: self.ids.cluster_id,
             max_learners: usize::MAX,
             // Compatibility is checked separately, using the storage version.
             server_version: Version::new(u32::MAX, 0, 0),
@@ -120,11 +108,9 @@ impl Log {
             Some(first) => format!("entries {first} to {}", self.last),
             None => "no entries".to_owned(),
         };
+        let (HardState { commit, term, .. }, start) = (&self.state, self.snapshot().index);
         format!(
-            "{entries}, committed up to {} in term {}; latest snapshot at entry {}",
-            self.commit,
-            self.term,
-            self.snapshot().index
+            "{entries}, committed up to {commit} in term {term}; latest snapshot at entry {start}"
         )
     }
 }

@@ -1,181 +1,250 @@
-//! Prediction of a start: the members after the log is replayed, and this member's part in an
-//! election. The rules are the server's own, from `data_dir`.
+//! Prediction of a start. Whether the member starts, forces and votes is up to [`data_dir::plan`],
+//! as in the server. This module supplies its inputs, and words its result.
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::raftpb::{Entry, EntryType};
+use data_dir::recovery::Remnant;
 use data_dir::{
-    DataDir, Evidence, Intent, LocalState, LogSurvey, Plan, Refusal, Survey, Vote, members_after,
-    plan,
+    Contents, Evidence, Intent, Listing, LogSurvey, Plan, Refusal, Run, Survey, Vote,
+    members_after, plan, snapshot_members,
 };
 use disk::RealFs;
 use membership::Membership;
 use prost::Message as _;
 
-use super::{Log, Problem, Report};
+use super::{Content, Effect, Inspection, Problem, Repair};
+use crate::restrictions::Login;
 
-/// What a problem means for a start, from the least to the most severe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Effect {
-    /// The start repairs it.
-    Repaired,
-    /// The member withholds some or all of its data.
-    Withholds,
-    /// The member does not vote until it has caught up.
-    CatchesUp,
-    /// Its cluster rejects the member, which can still force a new one.
-    Excluded,
-    /// The member may fail, or run on inconsistent data.
-    Unknown,
-    /// The server exits.
-    Fails,
-}
+impl Inspection {
+    /// Returns the database on which a start replays the log, or `None` if it uses the snapshot.
+    fn replay_base(&self) -> Option<&Content> {
+        // The database that came with the snapshot may not be installed yet.
+        let is_replaced = self.applied() < self.log.snapshot().index && self.file.is_some();
+        (self.content.as_ref()).filter(|_| self.applied() > 0 && !is_replaced)
+    }
 
-/// The state after the entries that a start replays. A killed member has not saved its last changes
-/// in the database.
-pub(super) struct Replayed {
-    /// The members after the committed entries.
-    pub members: Membership,
-    /// The members after all entries, if a conf change is not known to be committed.
-    pub pending: Option<Membership>,
-    /// The number of committed entries.
-    pub count: u64,
-    /// Whether one of them enables authentication.
-    pub enables_auth: bool,
-}
+    /// Returns the index after which a start replays the log.
+    fn replay_start(&self) -> u64 {
+        (self.replay_base()).map_or(self.log.snapshot().index, |it| it.position.index)
+    }
 
-impl Replayed {
-    /// Replays `log` on the `members` after entry `applied`.
-    pub fn read(dirs: &DataDir, log: &Log, members: &Membership, applied: u64) -> Self {
-        let commit = log.commit.max(applied);
-        let entries = if log.last_index() > applied {
-            relevant_entries(dirs, applied)
-        } else {
-            Vec::new()
-        };
-        let (committed, rest) =
-            entries.split_at(entries.partition_point(|entry| entry.index <= commit));
-        let is_changing = rest
-            .iter()
-            .any(|entry| entry.r#type != EntryType::Normal as i32);
-        Self {
-            members: members_after(members, &entries, applied, commit),
-            pending: is_changing.then(|| members_after(members, &entries, applied, u64::MAX)),
-            count: commit - applied,
-            enables_auth: committed.iter().any(enables_auth),
+    /// Adds the effect of the entries that a start replays. A killed member has not saved its last
+    /// changes in the database.
+    pub(super) fn replay(&mut self) {
+        let (log, start) = (&self.log, self.replay_start());
+        let snapshot = || snapshot_members(&log.snapshot(), self.file.as_ref(), log.settings());
+        let stored = self.replay_base().map(|it| it.review.members.clone());
+        let base = stored.or_else(|| snapshot().document);
+        let base = base.unwrap_or_else(|| Membership::new(log.settings()));
+        let (entries, _) = self.dirs.scan_log(&RealFs, start, |entry| {
+            entry.index > start && (membership::is_read_at_startup(entry) || enables_auth(entry))
+        });
+        let commit = log.state.commit;
+        let (committed, rest) = entries.split_at(entries.partition_point(|it| it.index <= commit));
+        let is_changing = rest.iter().any(|it| it.r#type != EntryType::Normal as i32);
+        self.members = members_after(&base, &entries, start, commit);
+        self.pending = is_changing.then(|| members_after(&base, &entries, start, u64::MAX));
+        if let Some(login) = self.content.as_mut().map(|it| &mut it.restrictions.login)
+            && *login == Login::None
+            && committed.iter().any(enables_auth)
+        {
+            *login = Login::Password;
         }
     }
 
-    fn is_sole_voter(&self) -> bool {
-        self.members.is_last_voter(self.members.local_id())
+    /// Returns the step that a start with `--auto-join` takes while no peer responds, if the
+    /// directory has had that flag.
+    pub(crate) fn auto_join_step(&self, force: bool) -> Option<Plan> {
+        let listing = Listing {
+            name: self.state.join.as_ref()?.name.clone(),
+            ..Listing::default()
+        };
+        let survey = Survey {
+            ids: Some((self.log.ids.node_id, self.log.ids.cluster_id)),
+            contents: Some(Contents::default()),
+            ..Survey::of(self.state.clone(), LogSurvey::Unread)
+        };
+        let silence = Evidence {
+            statuses: Some(Vec::new()),
+            is_overdue: true,
+        };
+        plan(&survey, &intent(force, Some(listing)), &silence).ok()
+    }
+
+    /// Returns whether the member waits for its peers instead of running, because they have removed it.
+    fn is_excluded(&self) -> bool {
+        matches!(self.auto_join_step(false), Some(Plan::Ask(_)))
+    }
+
+    /// Returns whether the member has committed its own removal.
+    pub(super) fn is_removed(&self) -> bool {
+        self.members.is_removed(self.members.local_id())
+    }
+
+    /// Returns how the member runs once it has opened its files. Like the server, it asks for the
+    /// plan at each stage of opening the log.
+    fn run(&self, force: bool) -> Result<Run, Refusal> {
+        let (mut survey, intent) = (Survey::default(), intent(force, None));
+        survey.state = self.state.clone();
+        let mut ask = |log| {
+            survey.log = log;
+            let Plan::Run(run) = plan(&survey, &intent, &Evidence::default())? else {
+                unreachable!("without --auto-join, the only step is the run");
+            };
+            survey.state.gap = survey.state.gap.max(run.found);
+            Ok(run)
+        };
+        let is_readable = self.has_wal && self.log.corruption.is_none();
+        let found = match &self.content {
+            Some(it) if is_readable && self.applied() > self.log.last_index() => {
+                ask(LogSurvey::ends_early(&it.stored.members, self.applied()))?.found
+            }
+            _ => None,
+        };
+        let run = ask(LogSurvey::Open {
+            is_sole_voter: self.members.is_last_voter(self.members.local_id()),
+            logged: self.pending.as_ref().unwrap_or(&self.members).clone(),
+        })?;
+        Ok(Run { found, ..run })
+    }
+
+    /// Returns what keeps the member from running or voting, other than damage.
+    pub(super) fn planned_problems(&self) -> Vec<Problem> {
+        if !self.has_wal {
+            return Vec::new();
+        }
+        let run = self.run(false);
+        let mut problems = Vec::from_iter(self.short_log(&run));
+        if self.is_removed() {
+            let text = "This member was removed from its cluster. Its data can no longer be used.";
+            problems.push(Effect::Unknown.of(text));
+        } else if self.is_excluded() {
+            let text = "This member was removed from its cluster. A start with --auto-join sets its data aside. It waits instead \
+                        while its peers have no leader, or if they are a forced cluster that lacks its writes; then see etcdutl recover.";
+            problems.push(Effect::Planned.of(text));
+        }
+        if self.state.gap.is_some() && run.is_ok_and(|it| it.vote == Vote::AfterCatchUp) {
+            let text = "This member may have lost acknowledged entries, so it does not vote until it has caught up. Start it with the \
+                        other members; if they cannot elect a leader, see etcdutl recover.";
+            problems.push(Effect::Planned.of(text));
+        }
+        problems
+    }
+
+    /// Returns the problem of a log that ends before the database, if the plan has found one.
+    fn short_log(&self, run: &Result<Run, Refusal>) -> Option<Problem> {
+        let (applied, last) = (self.applied(), self.log.last_index());
+        let with = |advice: &str| {
+            Effect::Planned.of(format!(
+                "The WAL ends at entry {last}, before the database, which ends at entry {applied}. {advice}"
+            ))
+        };
+        Some(match run {
+            Ok(Run { found: None, .. }) | Err(Refusal::Diverged(_)) => return None,
+            _ if self.is_single_member() => Problem {
+                repair: Some(Repair::NewWal),
+                effect: Effect::Fails,
+                ..with(
+                    "This member is the only voter, so --repair can start a new WAL where the database ends.",
+                )
+            },
+            Err(_) => with(
+                "No other voter has the missing entries. Restore the newest WAL, or see etcdutl recover.",
+            ),
+            Ok(_) => with(
+                "The member starts, but does not vote until a leader has sent it the missing entries. If the other members \
+                 cannot elect one, see etcdutl recover.",
+            ),
+        })
+    }
+
+    fn worst_effect(&self) -> Option<Effect> {
+        self.problems.iter().map(|problem| problem.effect).max()
+    }
+
+    /// Describes what a member would do if it were started on the directory.
+    pub fn start(&self) -> String {
+        const ADVICE: &str = "do not start this member until it is repaired";
+        let (effect, run) = (self.worst_effect(), self.run(false));
+        let first = match (effect, run, self.v2_start()) {
+            (Some(Effect::Fails), ..) | (_, Err(_), _) => return format!("fails; {ADVICE}"),
+            (Some(Effect::Unknown), ..) => {
+                return format!("fails or runs on inconsistent data; {ADVICE}");
+            }
+            (.., Some(start)) => return start,
+            _ if self.is_excluded() => return "is rejected by the other members".to_owned(),
+            (_, Ok(run), _) if run.vote == Vote::AfterCatchUp => {
+                return "waits for a leader without voting".to_owned();
+            }
+            (Some(Effect::Withholds), ..) => "keeps the corrupt data",
+            (Some(Effect::Repaired), ..) => "truncates the WAL after its last complete record",
+            _ if self.content.is_none() => "rebuilds the database from the WAL",
+            _ => match self.log.state.commit.saturating_sub(self.replay_start()) {
+                0 => "has no entries to replay",
+                1 => "replays one entry",
+                count => &format!("replays {count} entries"),
+            },
+        };
+        format!("{first}, then {}", self.election())
+    }
+
+    /// Describes a start on the data of the v2 API, if the member has been serving that.
+    fn v2_start(&self) -> Option<String> {
+        // If Stele ran here last, the member has not been serving these keys.
+        let is_served = self.is_before_v3() || self.content.is_some() && !self.log.is_tagged;
+        match self.v2.as_ref().filter(|_| is_served)?.keys {
+            0 => (self.is_before_v3()).then(|| {
+                "creates an empty database, since there are no keys to migrate".to_owned()
+            }),
+            keys => Some(format!(
+                "is refused, since 3.6 and later do not serve the {keys} keys of the v2 API: 'etcdutl migrate-v2 {}' converts them \
+                 to v3, --v2-deprecation=write-only-drop-data drops them",
+                self.dirs.root.display()
+            )),
+        }
     }
 
     /// Describes how a member that may vote gets a leader.
     fn election(&self) -> String {
         let is_voter = self.members.local().is_some_and(|own| !own.is_learner);
-        let pending = self
-            .pending
-            .as_ref()
-            .map_or(0, |members| members.voters().count());
+        let pending = self.pending.iter().flat_map(Membership::voters).count();
         match self.members.voters().count().max(pending) {
             _ if !is_voter => "waits for a leader".to_owned(),
             1 => "becomes the leader".to_owned(),
             n => format!("needs {} of {n} voters to elect a leader", n / 2 + 1),
         }
     }
+
+    /// Returns the facts that decide the method of a recovery.
+    pub fn remnant(&self) -> Remnant {
+        let is_intact = self.has_wal && self.worst_effect() < Some(Effect::Unknown);
+        let starts = is_intact && !self.is_excluded() && !self.is_set_aside();
+        let members = self.members.conf_state();
+        Remnant {
+            member_id: self.log.ids.node_id,
+            last: self.applied().max(self.log.last_index()),
+            committed: self.committed(),
+            applied: self.applied(),
+            voters: members.voters,
+            learners: members.learners,
+            pending_voters: self.pending.as_ref().map(|it| it.conf_state().voters),
+            vote: self.run(false).ok().filter(|_| starts).map(|it| it.vote),
+            can_force: is_intact && self.run(true).is_ok(),
+            is_suspect: !self.marked_corruption().is_empty(),
+        }
+    }
 }
 
-/// Returns the entries after `applied` that change the members or enable authentication.
-fn relevant_entries(dirs: &DataDir, applied: u64) -> Vec<Entry> {
-    // The report names a WAL that cannot be read.
-    let (entries, _) = dirs.scan_log(&RealFs, applied, |entry| {
-        entry.index > applied && (membership::is_read_at_startup(entry) || enables_auth(entry))
-    });
-    entries
+fn intent(force: bool, auto_join: Option<Listing>) -> Intent {
+    Intent {
+        force,
+        auto_join,
+        report_only: false,
+    }
 }
 
 fn enables_auth(entry: &Entry) -> bool {
     entry.r#type == EntryType::Normal as i32
         && InternalRaftRequest::decode(entry.data.clone())
             .is_ok_and(|request| request.auth_enable.is_some())
-}
-
-/// Returns the corruption that the member has recorded in marker files, for a database that has
-/// `applied` entries.
-pub(super) fn marked_corruption(state: &LocalState, applied: u64) -> Vec<Problem> {
-    let stopped = state.diverged.as_ref().map(|reason| {
-        let text = format!("This member shut down because its data is corrupt, and refuses to restart: {reason}. Remove it and re-add it.");
-        Problem::new(Effect::Fails, text)
-    });
-    let quarantined = state.quarantined.as_ref().map(|reason| {
-        let text = format!("This member is quarantined, so it votes but serves no data: {reason}. Remove it and re-add it.");
-        Problem::new(Effect::Withholds, text)
-    });
-    let corrupt = state.is_corrupt(applied).then(|| {
-        let text = "The database has corrupt records. Start the member so that a peer can repair them, or overwrite their keys \
-                    and compact. etcd, and a restore from this database, would accept the corrupt bytes.";
-        Problem::new(Effect::Withholds, text)
-    });
-    stopped.or(quarantined).into_iter().chain(corrupt).collect()
-}
-
-/// Returns the plan of a start without special flags.
-pub(super) fn plain_start(state: &LocalState, log: LogSurvey) -> Result<Plan, Refusal> {
-    let survey = Survey::of(state.clone(), log);
-    plan(&survey, &Intent::default(), &Evidence::default())
-}
-
-impl Report {
-    /// Adds what keeps the member out of elections.
-    pub(super) fn check_vote(&mut self, state: &LocalState, replayed: &Replayed) {
-        let own = replayed.members.local_id();
-        if replayed.members.is_removed(own) {
-            self.add(
-                Effect::Unknown,
-                "This member was removed from its cluster. Its data can no longer be used.",
-            );
-        } else if state.removed_id() == Some(own) {
-            self.add(Effect::Excluded, "This member was removed from its cluster. A start with --auto-join sets its data aside.");
-        }
-        let log = LogSurvey::Open {
-            is_sole_voter: replayed.is_sole_voter(),
-            logged: (replayed.pending.as_ref().unwrap_or(&replayed.members)).clone(),
-        };
-        // The cause of a refusal is a problem of its own.
-        if matches!(plain_start(state, log), Ok(Plan::Run(run)) if run.vote == Vote::AfterCatchUp) {
-            self.add(
-                Effect::CatchesUp,
-                "This member may have lost acknowledged entries, so it does not vote until it has caught up. Start it with the \
-                 other members; if they cannot elect a leader, see etcdutl recover.",
-            );
-        }
-    }
-
-    pub(super) fn worst_effect(&self) -> Option<Effect> {
-        self.problems.iter().map(|problem| problem.effect).max()
-    }
-
-    /// Describes a start, unless v2 keys already prevent it.
-    pub(super) fn predict_start(&mut self, replayed: Option<&Replayed>, has_database: bool) {
-        const ADVICE: &str = "do not start this member until it is repaired";
-        self.start = match (self.worst_effect(), replayed) {
-            (Some(Effect::Fails), _) => format!("fails; {ADVICE}"),
-            (Some(Effect::Unknown), _) | (_, None) => {
-                format!("fails or runs on inconsistent data; {ADVICE}")
-            }
-            _ if !self.start.is_empty() => return,
-            (Some(Effect::Excluded), _) => "is rejected by the other members".to_owned(),
-            (Some(Effect::CatchesUp), _) => "waits for a leader without voting".to_owned(),
-            (effect, Some(replayed)) => {
-                let first = match (effect, replayed.count) {
-                    (Some(Effect::Withholds), _) => "keeps the corrupt data".to_owned(),
-                    (Some(_), _) => "truncates the WAL after its last complete record".to_owned(),
-                    _ if !has_database => "rebuilds the database from the WAL".to_owned(),
-                    (None, 0) => "has no entries to replay".to_owned(),
-                    (None, 1) => "replays one entry".to_owned(),
-                    (None, n) => format!("replays {n} entries"),
-                };
-                format!("{first}, then {}", replayed.election())
-            }
-        };
-    }
 }

@@ -2,8 +2,8 @@
 //! membership.
 
 use data_dir::DataDir;
-use disk::Fs;
-use membership::{StoredMembers, Version};
+use disk::RealFs;
+use membership::StoredMembers;
 use v2store::{Cluster, Store};
 
 use crate::Error;
@@ -24,37 +24,21 @@ pub(super) struct V2Summary {
 impl V2Summary {
     /// Replays the WAL on top of its `.snap` file. `stored` comes from the database, if there is
     /// one.
-    pub fn read(
-        fs: &dyn Fs,
-        dirs: &DataDir,
-        stored: Option<&StoredMembers>,
-    ) -> Result<Self, Error> {
-        let store = History::read(fs, dirs)?.store(stored)?;
+    pub fn read(dirs: &DataDir, stored: Option<&StoredMembers>) -> Result<Self, Error> {
+        let store = History::read(&RealFs, dirs)?.store(stored)?;
         Self::at(&store, crate::clock::now())
     }
 
     /// Summarizes `store` at `now`, in nanoseconds since the Unix epoch.
     fn at(store: &Store, now: i64) -> Result<Self, Error> {
-        let cluster = store.cluster()?;
-        let unexpired = || {
-            store
-                .keys()
-                .filter(|key| key.expires.is_none_or(|expiry| expiry > now))
-        };
+        let expiries = store.keys().map(|key| key.expires);
+        let unexpired: Vec<_> = expiries.filter(|it| it.is_none_or(|at| at > now)).collect();
         Ok(Self {
-            cluster,
-            keys: unexpired().count(),
-            with_ttl: unexpired().filter(|key| key.expires.is_some()).count(),
+            cluster: store.cluster()?,
+            keys: unexpired.len(),
+            with_ttl: unexpired.iter().flatten().count(),
             users: store.users(),
         })
-    }
-
-    /// Returns the newest release that must have written the directory. `version` is the release
-    /// that the database records, if any. Returns `None` if the WAL has no cluster version, as
-    /// after a restore.
-    pub fn release(&self, version: Option<Version>) -> Option<Version> {
-        let cluster = self.cluster.version?;
-        Some(version.map_or(cluster, |version| version.max(cluster)))
     }
 
     /// Describes the v2 keys and users; `None` if there are none.
@@ -81,7 +65,7 @@ mod tests {
     fn a_key_counts_until_it_expires() {
         let unpacked = testkit::old::unpack("3.4.15-mixed");
         let dirs = DataDir::new(&unpacked.member("m1"), None);
-        let history = History::read(&disk::RealFs, &dirs).unwrap();
+        let history = History::read(&RealFs, &dirs).unwrap();
         let store = history.store(None).unwrap();
         let expiry = store.keys().find_map(|key| key.expires).unwrap();
         let describe = |now| V2Summary::at(&store, now).unwrap().describe().unwrap();

@@ -43,16 +43,19 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     let timeout = lock_timeout(call);
     let wants_repair = call.flags.get(&REPAIR);
     let (done, report) = interruptible(|interrupt| {
-        if wants_repair {
-            check::repair(dir, wal_dir, timeout, interrupt)
-        } else {
-            Ok((Vec::new(), check::check(dir, wal_dir, timeout, interrupt)?))
+        let check = || check::check(dir, wal_dir, timeout, interrupt);
+        let found = check()?;
+        if !wants_repair {
+            return Ok((Vec::new(), found));
         }
+        let done = found.repair(&found.dirs.file_system(), &wal::Options::for_tools())?;
+        let found = if done.is_empty() { found } else { check()? };
+        Ok((done, found))
     })?;
     for line in done {
         writeln!(call.out, "{:<12}{line}", "Repaired")?;
     }
-    for (heading, text) in &report.facts {
+    for (heading, text) in report.facts() {
         writeln!(call.out, "{heading:<12}{text}")?;
     }
     for warning in &report.warnings {
@@ -61,7 +64,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     for problem in &report.problems {
         writeln!(call.out, "{:<12}{}", "PROBLEM", problem.description)?;
     }
-    writeln!(call.out, "{:<12}{}", "A start", report.start)?;
+    writeln!(call.out, "{:<12}{}", "A start", report.start())?;
     if report.problems.is_empty() {
         writeln!(call.out, "{:<12}{SCOPE}", "Scope")?;
         writeln!(call.out, "{:<12}sound", "Verdict")?;

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::backups::{HISTORY, IDENTITY, is_json, print_json, source};
 use super::{interruptible, lock_timeout};
 use crate::Error;
-use crate::check::Survivor;
+use crate::check::{Content, Inspection};
 use crate::recover::{BackupEnd, Identity, Method, Recovery};
 
 const BACKUP: Flag<String> = Flag::text(
@@ -90,13 +90,17 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
             let (dir, wal_dir) = (Path::new(dir), wal_dir.map(Path::new));
             if may_be_missing && matches!(DataDir::new(dir, None).root.try_exists(), Ok(false)) {
-                return Ok(Survivor::missing(dir, wal_dir));
+                let mut missing = Inspection::vacant(dir, wal_dir);
+                missing
+                    .summary
+                    .push("The directory does not exist".to_owned());
+                return Ok(missing);
             }
-            Survivor::read(dir, wal_dir, timeout, interrupt)
+            Inspection::read(dir, wal_dir, timeout, interrupt)
         });
         let survivors = survivors.collect::<Result<Vec<_>, Error>>()?;
         let backup = backup.map(|source| BackupEnd::find(source, &survivors, interrupt));
-        let recovery = Recovery::assess(survivors, backup.transpose()?, identity)?;
+        let mut recovery = Recovery::assess(survivors, backup.transpose()?, identity, interrupt)?;
         let applies = wants_apply && recovery.method != Method::Restart;
         let kept = applies.then(|| recovery.apply(interrupt)).transpose()?;
         Ok((recovery, kept.map(|kept| Applied { kept })))
@@ -122,19 +126,27 @@ struct Applied {
     kept: Option<PathBuf>,
 }
 
-fn describe(survivor: &Survivor) -> String {
+fn describe(survivor: &Inspection) -> String {
     let dir = survivor.dir.display();
-    let Some(data) = &survivor.data else {
+    let (Some(content), remnant) = (&survivor.content, survivor.remnant()) else {
         return format!("{dir}: no usable data");
     };
     format!(
         "{dir}: member {}, revision {} at entry {}; committed up to entry {} of {}",
-        Hex(survivor.member_id),
-        data.revision,
-        data.applied,
-        data.committed,
-        survivor.last
+        Hex(remnant.member_id),
+        content.revision(),
+        remnant.applied,
+        remnant.committed,
+        remnant.last
     )
+}
+
+/// Returns the data directory of the first member.
+fn data_dir(recovery: &Recovery) -> &Path {
+    match recovery.home() {
+        home if home.is_set_aside() => &home.live.root,
+        home => &home.dir,
+    }
 }
 
 fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, String)> {
@@ -143,7 +155,7 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
         facts.push(("Directory", describe(survivor)));
         facts.extend(
             survivor
-                .problems
+                .summary
                 .iter()
                 .map(|problem| ("PROBLEM", problem.clone())),
         );
@@ -162,11 +174,12 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     facts.extend(problem.map(|problem| ("PROBLEM", problem)));
     let newer = recovery.newer().iter();
     facts.extend(newer.map(|newer| ("NEWER", newer.to_string())));
-    facts.extend([("Best", recovery.choice()), ("Lost", recovery.loss())]);
+    facts.extend([("Best", recovery.choice()), ("Lost", recovery.lost.clone())]);
+    let set_aside = recovery.set_aside.iter();
+    facts.extend(set_aside.map(|data| ("Set aside", data.to_string())));
     facts.extend(recovery.notes().into_iter().map(|note| ("Note", note)));
-    let home = &recovery.survivors[recovery.home()];
-    let can_apply = recovery.method != Method::Restart && !home.dirs().has_separate_wal();
-    let home = home.dir.display();
+    let can_apply = recovery.method != Method::Restart && !recovery.home().live.has_separate_wal();
+    let home = data_dir(recovery).display();
     facts.push((
         "Changed",
         match applied {
@@ -183,18 +196,22 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
 }
 
 fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
-    let directory = |survivor: &Survivor| {
-        let data = survivor.data.as_ref();
+    let directory = |survivor: &Inspection| {
+        let (content, remnant) = (survivor.content.as_ref(), survivor.remnant());
         json!({
             "path": survivor.dir.to_string_lossy(),
-            "member_id": survivor.has_wal.then_some(survivor.member_id),
-            "revision": data.map(|data| data.revision),
-            "applied_index": data.map(|data| data.applied),
-            "committed_index": data.map(|data| data.committed),
-            "last_index": (survivor.has_wal || data.is_some()).then_some(survivor.last),
-            "problems": survivor.problems,
+            "member_id": survivor.has_wal.then_some(remnant.member_id),
+            "revision": content.map(Content::revision),
+            "applied_index": content.map(|_| remnant.applied),
+            "committed_index": content.map(|_| remnant.committed),
+            "last_index": (survivor.has_wal || content.is_some()).then_some(remnant.last),
+            "problems": survivor.summary,
         })
     };
+    let set_aside = recovery.set_aside.iter().map(|data| {
+        let (path, found) = (data.dir.to_string_lossy(), data.has_lost_entries.as_ref());
+        json!({ "path": path, "has_lost_entries": found.ok(), "problem": found.err(), "command": data.command() })
+    });
     let backup = recovery.backup.as_ref().map(|BackupEnd { manifest, problem, .. }| {
         let (end, time) = (manifest.end, format_time(manifest.time));
         json!({ "history": manifest.history, "revision": end.revision, "index": end.index, "time": time, "problem": problem })
@@ -209,6 +226,7 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
         .map(|step| json!({ "text": step.text, "commands": step.commands }));
     json!({
         "directories": recovery.survivors.iter().map(directory).collect::<Vec<_>>(),
+        "set_aside": set_aside.collect::<Vec<_>>(),
         "backup": backup,
         "newer_histories": newer.collect::<Vec<_>>(),
         "method": match recovery.method {
@@ -217,9 +235,9 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
             Method::Database(_) => "restore-database",
             Method::Backup => "restore-backup",
         },
-        "data_dir": recovery.survivors[recovery.home()].dir.to_string_lossy(),
+        "data_dir": data_dir(recovery).to_string_lossy(),
         "discarded_entries": recovery.discarded_entries(),
-        "lost": recovery.loss(),
+        "lost": recovery.lost,
         "notes": recovery.notes(),
         "applied": applied.is_some(),
         "kept": applied.and_then(|applied| applied.kept.as_ref()).map(|kept| kept.to_string_lossy()),

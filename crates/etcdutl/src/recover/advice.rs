@@ -1,17 +1,18 @@
 //! The commands that lead to a working cluster.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::PathBuf;
 
 use backup::format_time;
-use data_dir::{DataDir, Marker};
+use data_dir::peer::shares_url;
+use data_dir::recovery::startable;
+use data_dir::{DataDir, Marker, Plan};
 use go_compat::{Url, join_host_port, shell_word};
 use membership::Member;
 
 use super::identity::named;
-use super::keep::{self, Staging, path_word};
+use super::keep::{self, path_word, wal_flag};
 use super::{BackupEnd, Method, Recovery};
-use crate::check::Survivor;
 use crate::restrictions::Login;
 
 /// The bump of a restored database, which etcd's documentation advises.
@@ -43,22 +44,20 @@ impl Recovery {
     /// Returns the steps that remain. `is_applied` means that the first member's directory is
     /// ready.
     pub fn steps(&self, is_applied: bool) -> Vec<Step> {
-        let choices = self.newer().iter().map(|newer| {
-            let id = newer.history.id;
+        let mut steps = Vec::new();
+        for id in self.newer().iter().map(|newer| newer.history.id) {
             let text = format!(
                 "If history {id} is your cluster's and not a drill's, stop here and run recover again with --history {id}."
             );
-            step(text, [])
-        });
-        let mut steps: Vec<Step> = choices.collect();
+            steps.push(step(text, []));
+        }
         if self.method == Method::Restart {
-            let members = self
-                .startable()
-                .filter_map(|survivor| Some(start(survivor, &self.member_of(survivor)?)));
-            steps.push(step(
-                "Start these members, each on its host and with its other usual flags.",
-                members,
-            ));
+            let dirs = startable(&self.remnants)
+                .into_iter()
+                .map(|at| &self.survivors[at]);
+            let starts = dirs.filter_map(|it| Some(start(&it.live, &self.member_of(it)?)));
+            let text = "Start these members, each on its host and with its other usual flags.";
+            steps.push(step(text, starts));
         } else if let Some(first) = self.first_member() {
             steps.extend(self.first_steps(&first, is_applied));
             steps.extend(self.later_steps(&first));
@@ -73,11 +72,9 @@ impl Recovery {
         }
         steps.extend(self.client_restart());
         if self.method != Method::Restart {
-            steps.push(step(
-                "Set --data-dir in each member's service or manifest to the absolute path of the directory used above. \
-                 Otherwise its next start uses the old path, which can lose the quorum or create an empty cluster.",
-                [],
-            ));
+            let text = "Set --data-dir in each member's service or manifest to the absolute path of the directory used above. \
+                        Otherwise its next start uses the old path, which can lose the quorum or create an empty cluster.";
+            steps.push(step(text, []));
         }
         steps
     }
@@ -118,69 +115,79 @@ impl Recovery {
 
     /// Returns the steps to a single-member cluster.
     fn first_steps(&self, first: &Member, is_applied: bool) -> Vec<Step> {
-        let (home, name) = (&self.survivors[self.home()], &first.name);
-        let mut steps = vec![step(
-            "Make sure that no other member of the old cluster can start again.",
-            [],
-        )];
-        let usual = "with its other usual flags";
+        let (home, name) = (self.home(), &first.name);
+        let text = "Make sure that no other member of the old cluster can start again.";
+        let mut steps = vec![step(text, [])];
+        let (mut command, usual) = (start(&home.live, first), "with its other usual flags");
+        let mut text = format!("Start {name}, {usual}.");
         if matches!(self.method, Method::Force(_)) && !is_applied {
-            steps.push(step("Keep a copy.", keep::copy(home)));
-            steps.extend(rearm_force(&home.dirs()));
-            steps.push(step(
-                format!("Start {name} as a single-member cluster, {usual}. Remove --force-new-cluster before its next start."),
-                [format!("{} --force-new-cluster", start(home, first))],
-            ));
-            return steps;
-        }
-        if !is_applied {
+            steps.extend(self.forcing_preparations());
+            text = format!(
+                "Start {name} as a single-member cluster, {usual}. Remove --force-new-cluster before its next start."
+            );
+            command.push_str(" --force-new-cluster");
+        } else if !is_applied {
             let aside = keep::move_aside(home);
             let text = match aside {
                 Some(_) => "Move the old data aside, and restore.".to_owned(),
                 None => format!("Restore on the host of {name}; --name selects another member."),
             };
-            let restore = self.restore_command(home, first);
+            let restore = self.restore_command(first);
             steps.push(step(text, aside.into_iter().chain([restore])));
         }
         // The files do not show whether the WAL is lost, or `--wal-dir` was forgotten.
-        let text = if home.lacks_wal && home.wal_dir.is_none() {
-            format!(
+        if home.lacks_wal && wal_flag(&home.live).is_empty() {
+            text = format!(
                 "Start {name}, {usual} except --wal-dir. If such a WAL still exists, it may hold newer writes: \
                  put the old data back instead, and run recover again with --wal-dir."
-            )
-        } else {
-            format!("Start {name}, {usual}.")
-        };
-        steps.push(step(text, [start(home, first)]));
+            );
+        }
+        steps.push(step(text, [command]));
         steps
     }
 
-    fn restore_command(&self, home: &Survivor, first: &Member) -> String {
+    /// Returns the steps after which the first member obeys `--force-new-cluster`.
+    fn forcing_preparations(&self) -> Vec<Step> {
+        let home = self.home();
+        let mut steps = vec![if home.is_set_aside() {
+            let text = "Move any current data aside, and put a copy of the old data in its place.";
+            step(text, [keep::put_back(home)])
+        } else {
+            step("Keep a copy.", keep::copy(home))
+        }];
+        if let Some(Plan::IgnoreForce(_)) = home.auto_join_step(true) {
+            let text =
+                "Delete the record that makes --auto-join ignore a repeated --force-new-cluster.";
+            let record = path_word(&home.live.marker(Marker::AutoJoin));
+            steps.push(step(text, [format!("rm -f {record}")]));
+        }
+        steps
+    }
+
+    fn restore_command(&self, first: &Member) -> String {
+        let home = self.home();
+        let db = if home.is_set_aside() {
+            home.dirs.db()
+        } else {
+            keep::place(&home.live).db()
+        };
         let restore = match self.restored() {
-            Some(backup) => restore_backup(backup, home),
+            Some(backup) => restore_backup(backup, &home.live),
             None => format!(
-                "etcdutl snapshot restore {} --skip-hash-check --bump-revision {DATABASE_BUMP} \
-                 --mark-compacted",
-                path_word(&DataDir::new(&keep::place(home), None).db())
+                "etcdutl snapshot restore {} --skip-hash-check --bump-revision {DATABASE_BUMP} --mark-compacted",
+                path_word(&db)
             ),
         };
-        let into = |place: &Survivor| {
-            format!(
-                "{restore} {} --initial-cluster {} --initial-cluster-token {}",
-                identity_flags(place, first),
-                shell_word(&initial_cluster([first])),
-                self.token()
-            )
-        };
-        match Staging::new(home) {
-            Some(staging) => [staging.create, into(&staging.place), staging.finish].join(" && "),
-            None => into(home),
-        }
+        let (cluster, token) = (shell_word(&initial_cluster([first])), self.token());
+        keep::restore_into(home, |dirs| {
+            let flags = identity_flags(dirs, first);
+            format!("{restore} {flags} --initial-cluster {cluster} --initial-cluster-token {token}")
+        })
     }
 
     /// Returns a cluster token that differs from the old one, so that old members are rejected.
     pub(super) fn token(&self) -> String {
-        format!("recovered-at-{}", self.kept_by(self.method).0)
+        format!("recovered-at-{}", self.kept)
     }
 
     /// Returns the steps that need the first member to run.
@@ -189,10 +196,9 @@ impl Recovery {
         let mut steps = Vec::new();
         // The command disarms all alarms, and a CORRUPT alarm needs the operator's judgment.
         if restrictions.no_space && !restrictions.corrupt {
-            steps.push(step(
-                "Disarm the NOSPACE alarm. It returns if the database still exceeds its quota.",
-                [self.etcdctl(first, "alarm disarm")],
-            ));
+            let text =
+                "Disarm the NOSPACE alarm. It returns if the database still exceeds its quota.";
+            steps.push(step(text, [self.etcdctl(first, "alarm disarm")]));
         }
         steps.extend(self.additions(first));
         let mut needs = Vec::new();
@@ -217,15 +223,10 @@ impl Recovery {
     /// Returns one step for each other member.
     fn additions(&self, first: &Member) -> Vec<Step> {
         // A member that has got other URLs keeps its ID.
-        let is_first = |member: &Member| {
-            member.id == first.id
-                || member.name == first.name
-                || member
-                    .peer_urls
-                    .iter()
-                    .any(|url| first.peer_urls.contains(url))
+        let is_first = |it: &Member| {
+            it.id == first.id || it.name == first.name || shares_url(it, &first.peer_urls)
         };
-        let mut others: Vec<&Member> = self.old_members().iter().collect();
+        let mut others = self.old_members();
         others.retain(|member| !is_first(member));
         others.sort_by_key(|member| (member.name.is_empty(), member.is_learner, &member.name));
         let mut cluster = vec![first.clone()];
@@ -242,20 +243,21 @@ impl Recovery {
         // The addition of a voter that never starts may be what has cost the quorum.
         let has_started = !old.name.is_empty();
         let is_learner = member.is_learner || !has_started;
-        let add = format!(
-            "member add {} --peer-urls {}{}",
+        let (name, urls) = (
             shell_word(&member.name),
             shell_word(&member.peer_urls.join(",")),
-            if is_learner { " --learner" } else { "" }
         );
-        let mut commands = Vec::new();
-        if cluster.len() > 2 {
-            commands.push(format!("sleep {STABLE_CONNECTION_SECONDS}"));
-        }
+        let role = if is_learner { " --learner" } else { "" };
+        let add = format!("member add {name} --peer-urls {urls}{role}");
+        let pause = (cluster.len() > 2).then(|| format!("sleep {STABLE_CONNECTION_SECONDS}"));
+        let mut commands = Vec::from_iter(pause);
         commands.push(self.etcdctl(first, &add));
         commands.push(format!(
             "{} --initial-cluster {} --initial-cluster-state existing",
-            start(&self.new_directory(&member.name), &member),
+            start(
+                &DataDir::new(&self.new_directory(&member.name), None),
+                &member
+            ),
             shell_word(&initial_cluster(cluster))
         ));
         // The list is a linearizable read, which works also while an alarm fails a health check.
@@ -296,91 +298,65 @@ impl Recovery {
     }
 }
 
-/// Returns the step that lets a member force a cluster although its last start had the same flag.
-fn rearm_force(dirs: &DataDir) -> Option<Step> {
-    let text = "Delete the record that makes --auto-join ignore a repeated --force-new-cluster.";
-    let command = format!("rm -f {}", path_word(&dirs.marker(Marker::AutoJoin)));
-    dirs.local_state(&disk::RealFs)
-        .is_force_spent()
-        .then(|| step(text, [command]))
-}
-
-/// Returns the command that restores `backup` after the data of `home` has been moved aside.
-fn restore_backup(backup: &BackupEnd, home: &Survivor) -> String {
+/// Returns the command that restores `backup` after the data in `live` has been moved aside.
+fn restore_backup(backup: &BackupEnd, live: &DataDir) -> String {
     let source = &backup.source;
-    let key = |path: &String| {
-        let moved = keep::moved(home, Path::new(path));
-        moved.map_or_else(|| shell_word(path), |path| path_word(&path))
+    let word = |text: &str, path: Option<PathBuf>| {
+        let moved = path.and_then(|path| keep::moved(live, &path));
+        moved.map_or_else(|| shell_word(text), |path| path_word(&path))
     };
-    let mut keys: Vec<String> = source.identities.iter().map(key).collect();
-    keys.extend(backup.lacks_key().then(|| "KEY_FILE".to_owned()));
-    let keys: String = keys.iter().flat_map(|key| [" --identity ", key]).collect();
-    let moved = source.directory().and_then(|dir| keep::moved(home, &dir));
-    format!(
-        "etcdutl backup restore {} --history {} --to-time {}{keys}",
-        moved.map_or_else(|| shell_word(&source.url), |dir| path_word(&dir)),
+    let keys = source.identities.iter().map(|it| word(it, Some(it.into())));
+    let keys = keys.chain(backup.lacks_key().then(|| "KEY_FILE".to_owned()));
+    let keys: String = keys.flat_map(|key| [" --identity ".into(), key]).collect();
+    let (url, history) = (
+        word(&source.url, source.directory()),
         shell_word(&source.history),
-        format_time(backup.manifest.time)
-    )
+    );
+    let time = format_time(backup.manifest.time);
+    format!("etcdutl backup restore {url} --history {history} --to-time {time}{keys}")
 }
 
 pub(super) fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {
-    let urls = |member: &'m Member| {
-        member
-            .peer_urls
-            .iter()
-            .map(move |url| format!("{}={url}", member.name))
-    };
-    members
-        .into_iter()
-        .flat_map(urls)
-        .collect::<Vec<_>>()
-        .join(",")
+    let mut pairs = Vec::new();
+    for Member {
+        name, peer_urls, ..
+    } in members
+    {
+        pairs.extend(peer_urls.iter().map(|url| format!("{name}={url}")));
+    }
+    pairs.join(",")
 }
 
 /// Returns the flags that the server and a restore have in common.
-fn identity_flags(place: &Survivor, member: &Member) -> String {
-    let wal_dir = place
-        .wal_dir
-        .as_ref()
-        .map(|dir| format!(" --wal-dir {}", path_word(dir)));
-    format!(
-        "--name {} --data-dir {}{} --initial-advertise-peer-urls {}",
+fn identity_flags(dirs: &DataDir, member: &Member) -> String {
+    let (name, dir, wal) = (
         shell_word(&member.name),
-        path_word(&place.dir),
-        wal_dir.unwrap_or_default(),
-        shell_word(&member.peer_urls.join(","))
-    )
+        path_word(&dirs.root),
+        wal_flag(dirs),
+    );
+    let urls = shell_word(&member.peer_urls.join(","));
+    format!("--name {name} --data-dir {dir}{wal} --initial-advertise-peer-urls {urls}")
 }
 
 /// Returns the command that starts a member.
-fn start(place: &Survivor, member: &Member) -> String {
-    let (flags, peers) = (
-        identity_flags(place, member),
-        listen_urls(&member.peer_urls),
-    );
+fn start(dirs: &DataDir, member: &Member) -> String {
+    let (flags, peers) = (identity_flags(dirs, member), listen_urls(&member.peer_urls));
+    let command = format!("etcd {flags} --listen-peer-urls {peers}");
     if member.client_urls.is_empty() {
-        return format!("etcd {flags} --listen-peer-urls {peers}");
+        return command;
     }
-    let (advertised, clients) = (
-        shell_word(&member.client_urls.join(",")),
-        listen_urls(&member.client_urls),
-    );
-    format!(
-        "etcd {flags} --listen-peer-urls {peers} --advertise-client-urls {advertised} --listen-client-urls {clients}"
-    )
+    let advertised = shell_word(&member.client_urls.join(","));
+    let clients = listen_urls(&member.client_urls);
+    format!("{command} --advertise-client-urls {advertised} --listen-client-urls {clients}")
 }
 
 /// Returns the URLs on which to listen for advertised ones. A listener needs an address, not a
 /// name.
 fn listen_urls(advertised: &[String]) -> String {
+    let is_name =
+        |host: &str| !["", "localhost"].contains(&host) && host.parse::<IpAddr>().is_err();
     let listen = |text: &String| match Url::parse(text) {
-        Ok(url)
-            if !url.is_unix()
-                && !url.hostname().is_empty()
-                && url.hostname() != "localhost"
-                && url.hostname().parse::<IpAddr>().is_err() =>
-        {
+        Ok(url) if !url.is_unix() && is_name(url.hostname()) => {
             format!("{}://{}", url.scheme, join_host_port("0.0.0.0", url.port()))
         }
         _ => text.clone(),

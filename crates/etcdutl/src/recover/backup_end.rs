@@ -1,12 +1,12 @@
 //! What a continuous backup offers to a recovery.
 
 use backend::{Bucket, Source as _};
-use backup::{Id, Manifest, Target};
+use backup::{History, Id, Manifest, Span, Target};
 use membership::Member;
 
 use super::origin::own_history;
 use crate::backups::{Backups, Source, ends};
-use crate::check::Survivor;
+use crate::check::Inspection;
 use crate::lineage::{Lineage, Outline};
 use crate::restrictions::Restrictions;
 use crate::{Error, Interrupt};
@@ -51,7 +51,7 @@ impl BackupEnd {
     /// wrote to.
     pub fn find(
         mut source: Source,
-        survivors: &[Survivor],
+        survivors: &[Inspection],
         interrupt: &Interrupt,
     ) -> Result<Self, Error> {
         let mut backups = Backups::open(&source, interrupt)?;
@@ -59,7 +59,7 @@ impl BackupEnd {
         let own: Vec<Id> = survivors.iter().filter_map(own_history).collect();
         let lineage = if source.history.is_empty() {
             let lineage = Lineage::read(&backups)?;
-            narrow(&mut backups, &own, &lineage, &source)?;
+            narrow(&mut backups, &own, &lineage, &source.url)?;
             Some(lineage)
         } else {
             read_other_histories(&source, interrupt)?
@@ -67,18 +67,15 @@ impl BackupEnd {
         let (knows_others, lineage) = (lineage.is_some(), lineage.unwrap_or_default());
         let at = backups.select(&[Target::Latest])?;
         let (history, id) = (&backups.histories[at], backups.histories[at].id);
-        if own.is_empty() && survivors.iter().any(|survivor| survivor.data.is_some()) {
+        if own.is_empty() && survivors.iter().any(|it| it.content.is_some()) {
             tracing::warn!(
                 history = %id,
                 "no directory names this history as its own; the comparison is wrong if the cluster was restored since"
             );
         }
         let line = backups.line(history)?;
-        let Some(end) = line.spans().last().map(|span| span.last) else {
-            return Err(Error::Other(format!(
-                "history {id} has no complete full copy"
-            )));
-        };
+        let incomplete = || Error::Other(format!("history {id} has no complete full copy"));
+        let end = line.spans().last().ok_or_else(incomplete)?.last;
         if source.history.is_empty() {
             source.history = id.to_string();
         }
@@ -136,25 +133,19 @@ fn narrow(
     backups: &mut Backups<'_>,
     own: &[Id],
     lineage: &Lineage,
-    source: &Source,
+    url: &str,
 ) -> Result<(), Error> {
-    let Some(first) = own.first() else {
+    let is_own = |history: &History| own.is_empty() || own.contains(&history.id);
+    backups.histories.retain(is_own);
+    let (Some(missing), []) = (own.first(), &backups.histories[..]) else {
         return Ok(());
     };
-    backups
-        .histories
-        .retain(|history| own.contains(&history.id));
-    if !backups.histories.is_empty() {
-        return Ok(());
-    }
-    let choices = lineage.0.iter().map(
-        |&Outline {
-             id, first, last, ..
-         }| { format!("\n  --history {id}   {}", backup::Span { first, last }) },
-    );
+    let choices = lineage.0.iter().map(|it| {
+        let (first, last) = (it.first, it.last);
+        format!("\n  --history {}   {}", it.id, Span { first, last })
+    });
     Err(Error::Other(format!(
-        "{} does not have history {first}, which the data directories belong to; to recover from another one instead, choose it:{}",
-        source.url,
+        "{url} does not have history {missing}, which the data directories belong to; to recover from another one instead, choose it:{}",
         choices.collect::<String>()
     )))
 }

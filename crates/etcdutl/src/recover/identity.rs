@@ -1,12 +1,13 @@
 //! The first member of the recovered cluster: its directory, its name and its URLs.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use data_dir::recovery::best_informed;
 use membership::Member;
 
 use super::{Method, Recovery};
 use crate::Error;
-use crate::check::Survivor;
+use crate::check::Inspection;
 
 /// The flags that describe the first member. Both may be empty.
 #[derive(Clone, Debug, Default)]
@@ -19,51 +20,36 @@ pub struct Identity {
 
 impl Recovery {
     /// Returns the members according to the newest copy that lists them.
-    pub(super) fn old_members(&self) -> &[Member] {
-        match (self.restored(), self.best_informed()) {
-            (Some(end), _) if !end.members.is_empty() => &end.members,
-            (_, Some(survivor)) => &survivor.members,
-            _ => &[],
+    pub(super) fn old_members(&self) -> Vec<&Member> {
+        match (self.restored(), best_informed(&self.remnants)) {
+            (Some(end), _) if !end.members.is_empty() => end.members.iter().collect(),
+            (_, Some(at)) => self.survivors[at].members.members().collect(),
+            _ => Vec::new(),
         }
     }
 
     /// Returns the member that a directory belongs to, if the files show that.
-    pub(super) fn member_of(&self, survivor: &Survivor) -> Option<Member> {
-        let own = &survivor.members[..];
-        let found = match own {
-            [only] if !survivor.has_wal => Some(only),
-            _ => own
-                .iter()
-                .chain(self.old_members())
-                .find(|member| member.id == survivor.member_id),
-        };
-        found.map(named)
+    pub(super) fn member_of(&self, survivor: &Inspection) -> Option<Member> {
+        let is_only = !survivor.has_wal && survivor.members.len() == 1;
+        let mut known = survivor.members.members().chain(self.old_members());
+        (known.find(|it| is_only || it.id == survivor.log.ids.node_id)).map(named)
     }
 
-    /// Returns the position of the directory in which the first member runs.
-    pub fn home(&self) -> usize {
-        match self.method {
-            Method::Force(at) | Method::Database(at) => at,
-            Method::Restart | Method::Backup => {
-                let is_named = |survivor: &Survivor| {
-                    self.member_of(survivor)
-                        .is_some_and(|member| member.name == self.identity.name)
-                };
-                let is_known = |survivor: &Survivor| self.member_of(survivor).is_some();
-                let position =
-                    |is_it: &dyn Fn(&Survivor) -> bool| self.survivors.iter().position(is_it);
-                position(&is_named)
-                    .or_else(|| position(&is_known))
-                    .unwrap_or(0)
-            }
+    /// Returns the directory from which the first member comes.
+    pub fn home(&self) -> &Inspection {
+        if let Method::Force(at) | Method::Database(at) = self.method {
+            return &self.survivors[at];
         }
+        let known = || (self.survivors.iter()).filter_map(|it| Some((it, self.member_of(it)?)));
+        let named = known().find(|(_, member)| member.name == self.identity.name);
+        (named.or_else(|| known().next())).map_or(&self.survivors[0], |(it, _)| it)
     }
 
     /// Returns the first member, unless neither the files nor the flags say who it is.
     pub(super) fn first_member(&self) -> Option<Member> {
         let Identity { name, peer_urls } = &self.identity;
         let is_meant = |member: &Member| member.name == *name || member.peer_urls == *peer_urls;
-        let old = self.old_members().iter().map(named).find(is_meant);
+        let old = self.old_members().into_iter().map(named).find(is_meant);
         let mut member = old.or_else(|| self.default_member()).unwrap_or_default();
         if !name.is_empty() {
             member.name.clone_from(name);
@@ -77,7 +63,7 @@ impl Recovery {
     /// Returns the member that the home directory belongs to. A backup can start as any of its
     /// members, so without a directory or a flag that names one, its writer does.
     fn default_member(&self) -> Option<Member> {
-        let home = self.survivors.get(self.home());
+        let home = (!self.survivors.is_empty()).then(|| self.home());
         let own = home.and_then(|home| self.member_of(home));
         let Some(end) = self.restored() else {
             return own;
@@ -91,7 +77,7 @@ impl Recovery {
         if is_described && end.members.len() > 1 {
             return None;
         }
-        let dir_name = home.and_then(|home| home.dir.file_stem()?.to_str());
+        let dir_name = home.and_then(|home| home.live.root.file_stem()?.to_str());
         find(&|member| Some(member.name.as_str()) == dir_name)
             .or_else(|| find(&|member| member.id == end.manifest.member.0))
             .or_else(|| find(&Member::is_started))
@@ -102,35 +88,30 @@ impl Recovery {
     pub(super) fn add_new_directory(&mut self) {
         let name = self.first_member().map(|first| first.name);
         let place = self.new_directory(name.as_deref().unwrap_or("default"));
-        self.survivors.push(place);
+        self.survivors.push(Inspection::vacant(&place, None));
     }
 
     /// Returns a directory for a member that starts empty. The token makes it differ from what an
     /// earlier recovery has left on the member's host.
-    pub(super) fn new_directory(&self, name: &str) -> Survivor {
+    pub(super) fn new_directory(&self, name: &str) -> PathBuf {
         let stem = format!("{}.{}", name.replace('/', "_"), self.token());
-        Survivor {
-            dir: data_dir::unused_name(Path::new(&stem), ".etcd"),
-            ..Survivor::default()
-        }
+        data_dir::unused_name(Path::new(&stem), ".etcd")
     }
 
     /// Fails if the flags contradict a directory that keeps its member.
     pub(super) fn check_identity(&self) -> Result<(), Error> {
-        let home = &self.survivors[self.home()];
-        match (self.method, self.member_of(home), self.first_member()) {
-            (Method::Force(_), Some(own), Some(first))
-                if own.name != first.name || own.peer_urls != first.peer_urls =>
-            {
-                Err(Error::Other(format!(
-                    "{} keeps its member {} at {}; leave out --name and --initial-advertise-peer-urls",
-                    home.dir.display(),
-                    own.name,
-                    go_compat::quote(&own.peer_urls.join(","))
-                )))
-            }
-            _ => Ok(()),
-        }
+        let home = self.home();
+        let kept = (self.member_of(home)).filter(|_| matches!(self.method, Method::Force(_)));
+        let differs = |(a, b): &(Member, Member)| a.name != b.name || a.peer_urls != b.peer_urls;
+        let Some((own, _)) = kept.zip(self.first_member()).filter(differs) else {
+            return Ok(());
+        };
+        Err(Error::Other(format!(
+            "{} keeps its member {} at {}; leave out --name and --initial-advertise-peer-urls",
+            home.dir.display(),
+            own.name,
+            go_compat::quote(&own.peer_urls.join(","))
+        )))
     }
 }
 

@@ -6,10 +6,10 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use data_dir::{Kept, unused_name};
+use data_dir::{DataDir, Kept, unused_name};
 use go_compat::shell_word;
 
-use crate::check::Survivor;
+use crate::check::Inspection;
 
 /// The data directory, inside the real one, in which a new `member` directory is built.
 const STAGING_DIR: &str = "recovering";
@@ -24,97 +24,112 @@ pub(super) fn path_word(path: &Path) -> String {
     shell_word(&text)
 }
 
-/// Returns an unused directory outside a survivor's own.
-pub(super) fn place(survivor: &Survivor) -> PathBuf {
-    let dir = survivor.dirs().root;
-    // `.` and `..` have no name to extend.
-    match dir.file_name() {
-        Some(_) => Kept::BeforeRecovery.name_for(&dir),
-        None => Kept::BeforeRecovery.name_for(&dir.canonicalize().unwrap_or(dir)),
+/// Returns ` --wal-dir PATH`, unless the WAL is in its default place.
+pub(super) fn wal_flag(dirs: &DataDir) -> String {
+    if dirs.wal == DataDir::new(&dirs.root, None).wal {
+        return String::new();
     }
+    format!(" --wal-dir {}", path_word(&dirs.wal))
+}
+
+/// Returns an unused data directory outside `live`.
+pub(super) fn place(live: &DataDir) -> DataDir {
+    // `.` and `..` have no name to extend.
+    let resolved = (live.root.canonicalize().ok()).filter(|_| live.root.file_name().is_none());
+    let root = resolved.as_ref().unwrap_or(&live.root);
+    DataDir::new(&Kept::BeforeRecovery.name_for(root), None)
 }
 
 /// Returns the command that copies a survivor's data to its [`place`].
-pub(super) fn copy(survivor: &Survivor) -> Option<String> {
-    command(survivor, "cp -aL", &[survivor.dirs().member])
+pub(super) fn copy(home: &Inspection) -> Option<String> {
+    command(home, "cp -aL")
 }
 
-/// Returns the command that moves a survivor's data to its [`place`], if it has any. Everything
-/// else stays where it is: backups, keys and certificates are often kept in a data directory.
-pub(super) fn move_aside(survivor: &Survivor) -> Option<String> {
-    let member = Some(survivor.dirs().member);
-    let member = member.filter(|path| path.symlink_metadata().is_ok());
-    command(survivor, "mv", member.as_slice())
+/// Returns the command that moves the data with which a survivor's member would start to its
+/// [`place`], if there is any. Everything else stays where it is: backups, keys and certificates
+/// are often kept in a data directory.
+pub(super) fn move_aside(home: &Inspection) -> Option<String> {
+    command(home, "mv")
+}
+
+/// Returns the command that replaces a member's data with a copy of what it has set aside.
+pub(super) fn put_back(home: &Inspection) -> String {
+    let copy = |from: &Path, to: &Path, stays: bool| {
+        let files = if stays { "/*" } else { "" };
+        format!("cp -a {}{files} {}", path_word(from), path_word(to))
+    };
+    let (old, live) = (&home.dirs, &home.live);
+    let mut commands = Vec::from_iter(move_aside(home));
+    commands.push(copy(&old.member, &live.member, member_stays(home)));
+    let wal = live
+        .has_separate_wal()
+        .then(|| copy(&old.wal, &live.wal, live.wal.exists()));
+    commands.extend(wal);
+    commands.join(" && ")
+}
+
+/// Returns whether the data was set aside inside `member`, which is then a link or a mount point.
+fn member_stays(home: &Inspection) -> bool {
+    home.dirs.member.parent() == Some(&home.live.member)
 }
 
 /// Returns where `path` is after [`move_aside`], if that moves it.
-pub(super) fn moved(survivor: &Survivor, path: &Path) -> Option<PathBuf> {
-    let member = survivor.dirs().member.canonicalize().ok()?;
-    let path = path.canonicalize().ok()?;
-    let rest = path.strip_prefix(member).ok()?;
-    Some(survivor.dirs().moved_to(&place(survivor)).member.join(rest))
+pub(super) fn moved(live: &DataDir, path: &Path) -> Option<PathBuf> {
+    let (member, path) = (live.member.canonicalize().ok()?, path.canonicalize().ok()?);
+    Some(place(live).member.join(path.strip_prefix(member).ok()?))
 }
 
-/// An empty directory inside a survivor's own, for a restore that cannot write to that directly.
-pub(super) struct Staging {
-    /// The directories to restore into.
-    pub place: Survivor,
-    /// The command that creates it.
-    pub create: String,
-    /// The command that moves the result into the survivor's directory.
-    pub finish: String,
-}
-
-impl Staging {
-    /// Returns `None` if the directory is empty after [`move_aside`], and gives restored files the
-    /// right owner.
-    pub fn new(survivor: &Survivor) -> Option<Self> {
-        let (dir, wal_dir) = (&survivor.dir, survivor.wal_dir.as_ref());
-        let member = survivor.dirs().member;
-        let is_foreign = |path: PathBuf| {
-            path != member && !path.ends_with("lost+found") && Some(&path) != wal_dir
-        };
-        let mut entries = std::fs::read_dir(dir).ok()?.flatten();
-        let owner = |path: &Path| path.metadata().ok().map(|file| (file.uid(), file.gid()));
-        let (uid, gid) = owner(&member).or_else(|| owner(dir))?;
-        let needs_chown = uid != 0 && rustix::process::geteuid().is_root();
-        let loses_owner = needs_chown && owner(dir) != Some((uid, gid));
-        if !loses_owner && !entries.any(|entry| is_foreign(entry.path())) {
-            return None;
-        }
-        let staging = unused_name(&dir.join(STAGING_DIR), "");
-        let word = path_word(&staging);
-        let chown = needs_chown.then(|| format!(" && chown {uid}:{gid} {word}"));
-        Some(Self {
-            create: format!("mkdir -m 700 {word}{}", chown.unwrap_or_default()),
-            finish: format!("mv {word}/member {}/ && rmdir {word}", path_word(dir)),
-            place: Survivor {
-                wal_dir: wal_dir.map(|_| survivor.dirs().moved_to(&staging).wal),
-                dir: staging,
-                ..Survivor::default()
-            },
-        })
+/// Returns the command that runs the `restore` for some directory so that the result ends up in
+/// `home`. It uses a staging directory, unless `home` is empty after [`move_aside`] and gives
+/// restored files the right owner.
+pub(super) fn restore_into(home: &Inspection, restore: impl Fn(&DataDir) -> String) -> String {
+    let live = &home.live;
+    let is_foreign =
+        |path: PathBuf| path != live.member && path != live.wal && !path.ends_with("lost+found");
+    let mut entries = std::fs::read_dir(&live.root)
+        .into_iter()
+        .flatten()
+        .flatten();
+    let owner = |path: &Path| path.metadata().ok().map(|file| (file.uid(), file.gid()));
+    let user = owner(&live.member).or_else(|| owner(&live.root));
+    let user = user.filter(|(uid, _)| *uid != 0 && rustix::process::geteuid().is_root());
+    let loses_owner = user.is_some() && owner(&live.root) != user;
+    if !loses_owner && !entries.any(|entry| is_foreign(entry.path())) {
+        return restore(live);
     }
+    let staging = live.moved_to(&unused_name(&live.root.join(STAGING_DIR), ""));
+    let (from, to) = (path_word(&staging.root), path_word(&live.root));
+    let mut parts = vec![format!("mkdir -m 700 {from}")];
+    parts.extend(user.map(|(uid, gid)| format!("chown {uid}:{gid} {from}")));
+    parts.push(restore(&staging));
+    parts.push(if member_stays(home) {
+        format!("mv {from}/member/* {to}/member/ && rmdir {from}/member {from}")
+    } else {
+        format!("mv {from}/member {to}/ && rmdir {from}")
+    });
+    parts.join(" && ")
 }
 
 /// If the place exists by the time that the command runs, `mkdir` fails and nothing else happens.
-fn command(survivor: &Survivor, verb: &str, paths: &[PathBuf]) -> Option<String> {
-    let (member, place) = (survivor.dirs().member, place(survivor));
-    let (kept, kept_wal) = (path_word(&place), path_word(&place.join("wal")));
-    let mut parts = vec![format!("mkdir -m 700 {kept}")];
-    if !paths.is_empty() {
-        let words: Vec<String> = paths.iter().map(|path| path_word(path)).collect();
-        parts.push(format!("{verb} {} {kept}/", words.join(" ")));
+fn command(home: &Inspection, verb: &str) -> Option<String> {
+    let (live, kept) = (&home.live, place(&home.live));
+    let contents = |from: &Path, test: &str, to: &Path| {
+        let (from, to) = (path_word(from), path_word(to));
+        format!("mkdir {to} && find {from}/ {test} -exec {verb} -t {to} {{}} +")
+    };
+    let (member, root) = (path_word(&live.member), path_word(&kept.root));
+    let mut parts = vec![format!("mkdir -m 700 {root}")];
+    if member_stays(home) {
+        let test = "-mindepth 1 -maxdepth 1 ! -name 'removed-*' ! -name lost+found";
+        parts.push(contents(&live.member, test, &kept.member));
+    } else if live.member.symlink_metadata().is_ok() {
+        parts.push(format!("{verb} {member} {root}/"));
     }
-    let wal_dir = survivor
-        .wal_dir
-        .as_ref()
-        .filter(|dir| dir.exists() && !dir.starts_with(&member));
-    if let Some(dir) = wal_dir {
-        let dir = path_word(dir);
-        parts.push(format!("mkdir {kept_wal}"));
-        parts.push(format!(
-            "find {dir}/ -maxdepth 1 -type f -exec {verb} -t {kept_wal} {{}} +"
+    if live.has_separate_wal() && live.wal.exists() {
+        parts.push(contents(
+            &live.wal,
+            "-maxdepth 1 -type f",
+            &kept.root.join("wal"),
         ));
     }
     (parts.len() > 1).then(|| parts.join(" && "))

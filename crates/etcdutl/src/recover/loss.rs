@@ -1,28 +1,21 @@
 //! The account of a recovery: which copy holds the most, and what is lost.
 
 use backup::format_time;
+use disk::RealFs;
 
-use super::{BackupEnd, Method, Newer, Recovery, own_history};
-use crate::check::Survivor;
+use super::origin::own_history;
+use super::{Method, Newer, Recovery};
 
 impl Recovery {
     /// Returns which copy holds the most.
     pub fn choice(&self) -> String {
-        let dir = |at: usize| self.survivors[at].dir.display();
-        let (index, revision) = self.kept_by(self.method);
+        let (dir, index, revision) = (self.home().dir.display(), self.kept, self.revision());
+        let most = format!("holds the most: entries up to {index}, revision {revision}");
         let choice = match self.method {
             Method::Restart => "the directories form a quorum; start their members".to_owned(),
-            Method::Force(at) => format!(
-                "{} holds the most: entries up to {index}, revision {revision} or later",
-                dir(at)
-            ),
-            Method::Database(at) => format!(
-                "the database in {} holds the most: entries up to {index}, revision {revision}",
-                dir(at)
-            ),
-            Method::Backup => {
-                format!("the backup holds the most: entries up to {index}, revision {revision}")
-            }
+            Method::Force(_) => format!("{dir} {most} or later"),
+            Method::Database(_) => format!("the database in {dir} {most}"),
+            Method::Backup => format!("the backup {most}"),
         };
         match self.newer() {
             [] => choice,
@@ -36,10 +29,13 @@ impl Recovery {
     }
 
     /// Returns what the recovery loses.
-    pub fn loss(&self) -> String {
-        let (index, _) = self.kept_by(self.method);
+    pub(super) fn loss(&self) -> String {
+        let index = self.kept;
         let mut parts = self.lost_in_backups();
         parts.extend(self.lost_in_directories());
+        if (self.set_aside.iter()).any(|it| it.has_lost_entries != Ok(false)) {
+            parts.push("any writes that only the data that was set aside has".to_owned());
+        }
         let later = format!("any writes that the lost members took after entry {index}");
         match (self.method, parts.is_empty()) {
             (Method::Restart, true) => "nothing".to_owned(),
@@ -49,91 +45,78 @@ impl Recovery {
         }
     }
 
-    /// Returns the backups that may hold more, but were not read.
-    fn uncompared_backups(&self) -> Option<String> {
-        let Some(backup) = &self.backup else {
-            let history = self.survivors.iter().find_map(own_history)?;
-            return Some(format!(
-                "any later writes in the backups of history {history}, which were not compared (pass --backup)"
-            ));
-        };
-        let unlisted = "any later writes in the other histories, which could not be listed";
-        (!backup.knows_others).then(|| unlisted.to_owned())
-    }
-
     fn lost_in_backups(&self) -> Vec<String> {
-        let newer = self.newer().iter().map(|Newer { history, .. }| {
-            format!(
-                "the writes in history {} up to revision {}",
-                history.id, history.last.revision
-            )
-        });
-        let mut parts: Vec<String> = newer.chain(self.uncompared_backups()).collect();
-        let (_, kept) = self.kept_by(self.method);
-        let is_damaged =
-            |backup: &&BackupEnd| backup.last_revision > backup.manifest.end.revision.max(kept);
-        // A directory's revision does not count the entries that are only in its WAL.
-        let verb = match self.method {
-            Method::Restart | Method::Force(_) => "possibly ",
-            Method::Database(_) | Method::Backup => "",
+        let Some(backup) = &self.backup else {
+            return Vec::from_iter(self.survivors.iter().find_map(own_history).map(|id| {
+                format!("any later writes in the backups of history {id}, which were not compared (pass --backup)")
+            }));
         };
-        parts.extend(self.backup.iter().filter(is_damaged).map(|backup| {
-            format!(
-                "{verb}revisions {} to {}, which are in a damaged part of the backup",
-                kept + 1,
-                backup.last_revision
-            )
-        }));
+        let mut parts = Vec::new();
+        for Newer { history, .. } in &backup.newer {
+            let (id, last) = (history.id, history.last.revision);
+            parts.push(format!("the writes in history {id} up to revision {last}"));
+        }
+        if !backup.knows_others {
+            parts.push("any later writes in the other histories, which could not be listed".into());
+        }
+        let (first, last) = (self.revision() + 1, backup.last_revision);
+        if last >= first && last > backup.manifest.end.revision {
+            // A directory's revision does not count the entries that are only in its WAL.
+            let verb = match self.method {
+                Method::Restart | Method::Force(_) => "possibly ",
+                Method::Database(_) | Method::Backup => "",
+            };
+            parts.push(format!(
+                "{verb}revisions {first} to {last}, which are in a damaged part of the backup"
+            ));
+        }
         parts
     }
 
     pub(super) fn lost_in_directories(&self) -> Vec<String> {
-        let (index, _) = self.kept_by(self.method);
         let mut parts = Vec::new();
         if self.is_superseded() {
             parts.push("any writes in the directories that this history did not inherit".into());
         }
         // A quorum that lacks an uncommitted entry proves that it was never acknowledged.
         let count = match self.method {
-            Method::Restart => self.count_after_kept(|survivor| survivor.committed),
+            Method::Restart => self.count_after_kept(|remnant| remnant.committed),
             _ => self.discarded_entries(),
         };
         if count > 0 {
+            let (first, last) = (self.kept + 1, self.kept + count);
             parts.push(format!(
-                "entries {} to {}, which may have been acknowledged but are uncommitted or unreadable here",
-                index + 1,
-                index + count
+                "entries {first} to {last}, which may have been acknowledged but are uncommitted or unreadable here"
             ));
         }
         if self.method == Method::Restart {
             return parts;
         }
-        let lacks_wal = |survivor: &&Survivor| survivor.lacks_wal;
-        parts.extend(self.survivors.iter().filter(lacks_wal).map(|survivor| {
-            format!(
-                "any later entries in the WAL of {}, which was not found (if it is elsewhere, pass --wal-dir)",
-                survivor.dir.display()
-            )
-        }));
-        let nested = self.survivors.iter().flat_map(|survivor| &survivor.nested);
-        parts.extend(nested.map(|dir| {
-            format!(
-                "any later entries in {}, which was not compared (pass it instead of its parent)",
-                dir.display()
-            )
-        }));
+        for survivor in &self.survivors {
+            let (dir, live) = (survivor.dir.display(), &survivor.live);
+            parts.extend(survivor.lacks_wal.then(|| {
+                format!("any later entries in the WAL of {dir}, which was not found (if it is elsewhere, pass --wal-dir)")
+            }));
+            parts.extend(survivor.nested().iter().map(|dir| {
+                format!("any later entries in {}, which was not compared (pass it instead of its parent)", dir.display())
+            }));
+            let is_compared = (self.survivors.iter()).any(|it| it.dirs.member == live.member);
+            if !is_compared && live.has_database(&RealFs) {
+                let member = live.member.display();
+                parts.push(format!(
+                    "any writes that only {member} has, which was not compared"
+                ));
+            }
+        }
         parts
     }
 
     /// Returns what else the operator should know.
     pub fn notes(&self) -> Vec<String> {
-        let locked = self.backup.iter().filter(|backup| backup.lacks_key());
-        let locked = locked.filter(|_| self.method == Method::Backup).map(|_| {
-            "the backup is encrypted; pass --identity to read its members, its users and its alarms"
-                .to_owned()
-        });
-        let alarms = self.restrictions().alarms().map(str::to_owned);
-        locked.chain(alarms).collect()
+        let note = "the backup is encrypted; pass --identity to read its members, its users and its alarms";
+        let locked = self.restored().filter(|end| end.lacks_key()).map(|_| note);
+        let notes = locked.into_iter().chain(self.restrictions().alarms());
+        notes.map(str::to_owned).collect()
     }
 }
 

@@ -6,186 +6,244 @@ use std::collections::BTreeSet;
 
 use backup::Id;
 use backup::write::Marker;
-use data_dir::BackupMarker;
 use go_compat::Hex;
+use membership::{Change, Membership};
 
 use super::BackupEnd;
 use crate::Error;
-use crate::check::Survivor;
+use crate::check::Inspection;
 
-/// The end of the errors about copies from different logs.
-const ADVICE: &str = "their entries cannot be compared, as after a restore. Pass only the copies from after the restore";
+/// What a directory or the backup shows of the log that it comes from.
+pub(super) struct Origin {
+    name: String,
+    /// The cluster ID, or 0 if it is unknown.
+    cluster_id: u64,
+    /// Its backup history, and whether it has only been restored from that.
+    history: Option<(Id, bool)>,
+    /// An index and the revision at that index.
+    position: Option<(u64, i64)>,
+}
 
-/// Returns what a directory knows about its backups.
-pub(super) fn marker(survivor: &Survivor) -> Option<BackupMarker<Marker>> {
-    survivor.dirs().backup_marker(&disk::RealFs)
+/// Returns the backup history that a directory names, and whether it was only restored from it.
+fn history(survivor: &Inspection) -> Option<(Id, bool)> {
+    let marker = survivor.dirs.backup_marker::<Marker>(&disk::RealFs)?;
+    Some((marker.history.lineage.history, marker.directory == 0))
 }
 
 /// Returns the history that a directory's cluster has written to.
-pub(super) fn own_history(survivor: &Survivor) -> Option<Id> {
-    // Otherwise it only names the history that the directory was restored from.
-    let marker = marker(survivor).filter(|marker| marker.directory != 0)?;
-    Some(marker.history.lineage.history)
+pub(super) fn own_history(survivor: &Inspection) -> Option<Id> {
+    history(survivor).and_then(|(id, is_restored)| (!is_restored).then_some(id))
+}
+
+pub(super) fn copies<'a>(
+    survivors: impl IntoIterator<Item = &'a Inspection>,
+    backup: Option<&BackupEnd>,
+) -> Vec<Origin> {
+    let directories = survivors.into_iter().map(|it| {
+        let content = it.content.as_ref().filter(|_| it.remnant().is_usable());
+        Origin {
+            name: it.dir.display().to_string(),
+            cluster_id: it.log.ids.cluster_id,
+            history: history(it),
+            position: content.map(|content| (it.applied(), content.revision())),
+        }
+    });
+    let backup = backup.map(|BackupEnd { manifest, .. }| Origin {
+        name: "the backup".to_owned(),
+        cluster_id: manifest.cluster.0,
+        history: Some((manifest.history, false)),
+        position: Some((manifest.end.index, manifest.end.revision)),
+    });
+    directories.chain(backup).collect()
 }
 
 /// Fails unless the indexes of all copies can be compared.
 pub(super) fn check_comparable(
-    survivors: &[Survivor],
+    all: &[Inspection],
     backup: Option<&BackupEnd>,
 ) -> Result<(), Error> {
-    let clusters = survivors.iter().map(|survivor| survivor.cluster_id);
-    let clusters = clusters.chain(backup.map(|backup| backup.manifest.cluster.0));
-    let clusters: BTreeSet<u64> = clusters.filter(|id| *id != 0).collect();
-    if clusters.len() > 1 {
-        let ids: Vec<String> = clusters.iter().map(|id| Hex(*id).to_string()).collect();
+    let copies = copies(all, backup);
+    check_clusters(&copies)?;
+    check_histories(&copies)?;
+    // A fork can contradict the revisions too, but needs other advice than a restore.
+    let mut pairs = (all.iter()).flat_map(|one| all.iter().map(move |other| (one, other)));
+    if let Some((_, facts)) = pairs.find_map(|(one, other)| missed_change(one, other)) {
         return Err(Error::Other(format!(
-            "the copies belong to different clusters: {}",
-            ids.join(", ")
+            "{facts}; their logs have diverged, as after --force-new-cluster, and cannot be merged. Pass only the copies \
+             of one side; the writes that only the other side has are lost"
         )));
     }
-    check_histories(survivors, backup)?;
-    // A fork can contradict the revisions too, but needs other advice than a restore.
-    check_members(survivors)?;
-    check_revisions(survivors, backup)
+    check_revisions(&copies)
 }
 
-/// In one log, a copy that has committed a conf change shows its effect.
-fn check_members(survivors: &[Survivor]) -> Result<(), Error> {
-    let informed = || survivors.iter().filter(|it| !it.standings.is_empty());
-    let mut pairs = informed().flat_map(|one| informed().map(move |other| (one, other)));
-    let Some(facts) = pairs.find_map(|(one, other)| missed_change(one, other)) else {
-        return Ok(());
-    };
-    Err(Error::Other(format!(
-        "{facts}; their logs have diverged, as after --force-new-cluster, and cannot be merged. Pass only the copies \
-         of one side; the writes that only the other side has are lost"
-    )))
-}
-
-/// Describes a conf change of `one` that `other` lacks, although it has committed that index.
-fn missed_change(one: &Survivor, other: &Survivor) -> Option<String> {
-    let mut due = one
-        .standings
-        .iter()
-        .filter(|(_, it)| it.since <= other.committed);
-    due.find_map(|(id, standing)| {
-        let is_removed_there = other.standings.get(id).map(|it| it.is_removed);
-        let (verb, state) = match (standing.is_removed, is_removed_there) {
-            (true, Some(false)) => ("removed", "still has it"),
-            (false, None) => ("added", "does not know it"),
-            _ => return None,
-        };
-        Some(format!(
-            "{} has {verb} member {} by entry {}, but {} {state} at entry {}",
-            one.dir.display(),
-            Hex(*id),
-            standing.since,
-            other.dir.display(),
-            other.committed
-        ))
-    })
-}
-
-fn check_histories(survivors: &[Survivor], backup: Option<&BackupEnd>) -> Result<(), Error> {
-    let of_directory = |survivor: &Survivor| {
-        let marker = marker(survivor)?;
-        let relation = if marker.directory == 0 {
-            "was restored from"
-        } else {
-            "belongs to"
-        };
-        Some((
-            survivor.dir.display().to_string(),
-            (relation, marker.history.lineage.history),
-        ))
-    };
-    let of_backup = backup.map(|backup| {
-        (
-            "the backup".to_owned(),
-            ("belongs to", backup.manifest.history),
-        )
-    });
-    let all: Vec<_> = survivors
-        .iter()
-        .filter_map(of_directory)
-        .chain(of_backup)
-        .collect();
-    if all.windows(2).all(|two| two[0].1 == two[1].1) {
+pub(super) fn check_clusters(copies: &[Origin]) -> Result<(), Error> {
+    let mut ids: BTreeSet<u64> = copies.iter().map(|it| it.cluster_id).collect();
+    ids.remove(&0);
+    let ids: Vec<String> = ids.into_iter().map(|id| Hex(id).to_string()).collect();
+    if ids.len() < 2 {
         return Ok(());
     }
-    let facts = all
-        .iter()
-        .map(|(copy, (relation, history))| format!("{copy} {relation} history {history}"));
-    Err(Error::Other(format!(
-        "{}; {ADVICE}",
-        facts.collect::<Vec<_>>().join(", ")
-    )))
+    let message = format!(
+        "the copies belong to different clusters: {}",
+        ids.join(", ")
+    );
+    Err(Error::Other(message))
+}
+
+/// Returns the members of a directory, unless entries between its database and its WAL are missing.
+fn exact_members(it: &Inspection) -> Option<&Membership> {
+    let is_exact = it.applied() >= it.log.snapshot().index && !it.members.is_empty();
+    is_exact.then_some(&it.members)
+}
+
+/// Returns the index and a description of the first conf change of `one` that `other` lacks,
+/// although it has committed that index. In one log, there is none.
+pub(super) fn missed_change(one: &Inspection, other: &Inspection) -> Option<(u64, String)> {
+    let (ours, theirs) = (exact_members(one)?, exact_members(other)?);
+    let removed = ours.removed().filter(|id| theirs.member(*id).is_some());
+    let is_unknown = |id: &u64| theirs.member(*id).is_none() && !theirs.is_removed(*id);
+    let added = ours.members().map(|it| it.id).filter(is_unknown);
+    let (index, id) = (removed.chain(added).map(|id| (changed_by(one, id), id))).min()?;
+    let (verb, state) = if ours.is_removed(id) {
+        ("removed", "still has it")
+    } else {
+        ("added", "does not know it")
+    };
+    let (end, one, other, id) = (
+        other.committed(),
+        one.dir.display(),
+        other.dir.display(),
+        Hex(id),
+    );
+    let facts = format!(
+        "{one} has {verb} member {id} by entry {index}, but {other} {state} at entry {end}"
+    );
+    (index <= end).then_some((index, facts))
+}
+
+/// Returns the index at which a directory has removed member `id`, or else added it. Without the
+/// entry and without a record of a fork, the result is a later index.
+fn changed_by(it: &Inspection, id: u64) -> u64 {
+    let (is_removed, end) = (it.members.is_removed(id), it.committed());
+    let logged = it.log.members.last_change(end, |change| match change {
+        Change::Add { member, .. } => member.id == id && !is_removed,
+        Change::Remove(removed) => *removed == id && is_removed,
+        Change::Promote(_) | Change::Update { .. } => false,
+    });
+    let mut forks = it.state.forks.iter().filter(|_| is_removed);
+    let fork =
+        forks.rfind(|fork| fork.removed.contains(&id) && fork.has_happened(&it.members, end));
+    (logged.or(fork.map(|fork| fork.index.saturating_add(1)))).unwrap_or(end)
+}
+
+fn check_histories(copies: &[Origin]) -> Result<(), Error> {
+    let known = || copies.iter().filter_map(|it| Some((it.history?, &it.name)));
+    if known().all(|(one, _)| known().all(|(other, _)| one == other)) {
+        return Ok(());
+    }
+    let facts = known().map(|(history, copy)| match history {
+        (id, true) => format!("{copy} was restored from history {id}"),
+        (id, false) => format!("{copy} belongs to history {id}"),
+    });
+    Err(restored_since(facts, ", "))
 }
 
 /// In one log, the revision grows with the index.
-fn check_revisions(survivors: &[Survivor], backup: Option<&BackupEnd>) -> Result<(), Error> {
-    let of_directory = |survivor: &Survivor| {
-        let data = survivor
-            .data
-            .as_ref()
-            .filter(|data| !data.is_suspect && data.applied > 0)?;
-        Some((
-            data.applied,
-            data.revision,
-            survivor.dir.display().to_string(),
-        ))
-    };
-    let of_backup = backup.map(|backup| {
-        let end = backup.manifest.end;
-        (end.index, end.revision, "the backup".to_owned())
-    });
-    let mut all: Vec<_> = survivors
+pub(super) fn check_revisions(copies: &[Origin]) -> Result<(), Error> {
+    let known = copies
         .iter()
-        .filter_map(of_directory)
-        .chain(of_backup)
-        .collect();
-    all.sort_unstable();
-    let contradicts = |two: &&[(u64, i64, String)]| {
-        two[0].1 > two[1].1 || two[0].0 == two[1].0 && two[0].1 != two[1].1
-    };
-    let Some(two) = all.windows(2).find(contradicts) else {
+        .filter_map(|it| Some((it.position?, &it.name)));
+    let mut known: Vec<_> = known.collect();
+    known.sort_unstable();
+    let contradiction = known.windows(2).find(|two| {
+        let ((index, revision), (next_index, next_revision)) = (two[0].0, two[1].0);
+        revision > next_revision || index == next_index && revision != next_revision
+    });
+    let Some(two) = contradiction else {
         return Ok(());
     };
-    let facts = two
-        .iter()
-        .map(|(index, revision, copy)| format!("{copy} has revision {revision} at entry {index}"));
-    Err(Error::Other(format!(
-        "{}; {ADVICE}",
-        facts.collect::<Vec<_>>().join(", but ")
-    )))
+    let facts = (two.iter())
+        .map(|((at, revision), copy)| format!("{copy} has revision {revision} at entry {at}"));
+    Err(restored_since(facts, ", but "))
+}
+
+/// Returns the error for `facts` that show copies from different logs.
+fn restored_since(facts: impl Iterator<Item = String>, separator: &str) -> Error {
+    Error::Other(format!(
+        "{}; their entries cannot be compared, as after a restore. Pass only the copies from after the restore",
+        facts.collect::<Vec<_>>().join(separator)
+    ))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::check::Standing;
+    use std::path::Path;
 
-    /// Returns a copy with member 1, whose member 2 has this standing.
-    fn copy(committed: u64, second: Option<(bool, u64)>) -> Survivor {
-        let standing = |(is_removed, since)| Standing { is_removed, since };
-        let second = second.map(|it| (2, standing(it)));
-        Survivor {
-            committed,
-            standings: second
-                .into_iter()
-                .chain([(1, standing((false, 1)))])
-                .collect(),
-            ..Survivor::default()
+    use api::raftpb::{Entry, EntryType};
+    use data_dir::Fork;
+    use membership::Member;
+    use prost::Message as _;
+
+    use super::*;
+
+    fn member(id: u64) -> Member {
+        Member {
+            id,
+            ..Member::default()
+        }
+    }
+
+    /// Returns a copy that has these members after entry `committed`, and `change` as entry 20.
+    fn copy(
+        committed: u64,
+        members: &[u64],
+        removed: &[u64],
+        change: Option<Change>,
+    ) -> Inspection {
+        let mut copy = Inspection::vacant(Path::new("copy"), None);
+        let members = members.iter().copied().map(member);
+        copy.members = Membership::of(copy.log.settings(), members, removed.to_vec(), None);
+        let change = change.map(|change| Entry {
+            index: 20,
+            r#type: EntryType::ConfChange as i32,
+            data: change.encode(0).encode_to_vec().into(),
+            ..Entry::default()
+        });
+        copy.log.members.extend(&change);
+        (copy.log.last, copy.log.state.commit) = (committed, committed);
+        copy
+    }
+
+    /// Asserts that a copy with the members `before` entry 20 of `newer` must end before that entry.
+    fn assert_diverges_at_20(before: &[u64], newer: impl Fn() -> Inspection) {
+        for (committed, is_comparable) in [(19, true), (20, false), (90, false)] {
+            let copies = [copy(committed, before, &[], None), newer()];
+            let result = check_comparable(&copies, None);
+            assert_eq!(result.is_ok(), is_comparable, "{committed}: {result:?}");
         }
     }
 
     #[test]
     fn a_copy_that_lacks_a_conf_change_is_comparable_only_if_it_ends_before_it() {
-        for (before, after) in [(None, (false, 20)), (Some((false, 2)), (true, 20))] {
-            for (committed, is_comparable) in [(19, true), (20, false), (90, false)] {
-                let copies = [copy(committed, before), copy(50, Some(after))];
-                assert_eq!(check_members(&copies).is_ok(), is_comparable, "{copies:?}");
-            }
-        }
+        let add = || Change::Add {
+            member: member(2),
+            as_learner: false,
+        };
+        assert_diverges_at_20(&[1], || copy(50, &[1, 2], &[], Some(add())));
+        assert_diverges_at_20(&[1, 2], || copy(50, &[1], &[2], Some(Change::Remove(2))));
+    }
+
+    #[test]
+    fn the_record_of_a_fork_outlasts_the_forced_entries() {
+        assert_diverges_at_20(&[1, 2], || {
+            let mut forced = copy(50, &[1], &[2], None);
+            forced.state.forks.push(Fork {
+                index: 19,
+                by: 1,
+                removed: vec![2],
+                ..Fork::default()
+            });
+            forced
+        });
     }
 }

@@ -13,6 +13,7 @@ mod fork;
 mod join_record;
 mod layout;
 mod local_state;
+mod locate;
 mod markers;
 mod members;
 mod owner;

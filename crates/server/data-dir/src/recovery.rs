@@ -86,10 +86,10 @@ pub fn best_method(remnants: &[Remnant], backup: Option<u64>) -> Option<Method> 
     let best = ranked.max_by_key(|(method, tie_break)| (kept(*method), *tie_break));
     let best = best.map(|(method, _)| method);
     // A quorum has every committed entry, unless its directories are old copies.
-    if has_quorum(remnants) && kept(Method::Restart) >= best.map_or(0, kept) {
-        return Some(Method::Restart);
+    match leader(remnants) {
+        Some(leader) if leader.last >= best.map_or(0, kept) => Some(Method::Restart),
+        _ => best,
     }
-    best
 }
 
 /// Returns the position of the directory that knows the newest membership.
@@ -113,34 +113,23 @@ pub fn startable(remnants: &[Remnant]) -> Vec<usize> {
     newest
 }
 
-fn voters(remnants: &[Remnant]) -> &[u64] {
-    best_informed(remnants).map_or(&[], |at| &remnants[at].voters)
-}
-
-/// Returns the directories whose members campaign.
-fn candidates(remnants: &[Remnant]) -> impl Iterator<Item = &Remnant> {
-    let started = startable(remnants).into_iter().map(|at| &remnants[at]);
-    started.filter(|it| it.vote == Some(Vote::Allowed) && voters(remnants).contains(&it.member_id))
-}
-
-/// Returns the candidate with the longest log.
+/// Returns the member that a restart makes the leader, if it gives a quorum with a voter whose data
+/// can be trusted.
 fn leader(remnants: &[Remnant]) -> Option<&Remnant> {
-    candidates(remnants).max_by_key(|it| (it.last, it.committed))
-}
-
-/// Returns whether a restart gives a leader, and a voter whose data can be trusted.
-fn has_quorum(remnants: &[Remnant]) -> bool {
-    let Some(leader) = leader(remnants) else {
-        return false;
-    };
+    let voters = &remnants[best_informed(remnants)?].voters;
     let started = startable(remnants).into_iter().map(|at| &remnants[at]);
+    let campaigns =
+        |it: &&Remnant| it.vote == Some(Vote::Allowed) && voters.contains(&it.member_id);
+    let mut candidates = started.clone().filter(campaigns);
+    let leader = candidates
+        .clone()
+        .max_by_key(|it| (it.last, it.committed))?;
     // No member votes for a shorter log.
     let running = started.filter(|it| it.last <= leader.last);
-    let running: Vec<_> = running
-        .filter_map(|it| Some((it.member_id, it.vote?)))
-        .collect();
-    can_elect(voters(remnants), leader.pending_voters.as_deref(), &running)
-        && candidates(remnants).any(|it| !it.is_suspect)
+    let running = running.filter_map(|it| Some((it.member_id, it.vote?)));
+    let running: Vec<_> = running.collect();
+    let is_elected = can_elect(voters, leader.pending_voters.as_deref(), &running);
+    (is_elected && candidates.any(|it| !it.is_suspect)).then_some(leader)
 }
 
 /// Returns whether the `running` members elect a leader and keep it. `voters` are those after the

@@ -8,6 +8,7 @@ mod load;
 mod prediction;
 mod prune;
 mod recover;
+mod recover_forks;
 mod recover_steps;
 mod secrets;
 mod stores;

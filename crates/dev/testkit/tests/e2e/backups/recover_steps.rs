@@ -9,7 +9,7 @@ use testkit::{Cluster, Etcdctl, Server, files, guard, own, wait};
 use super::{Backup, back_up, ctl, value};
 
 /// The members that the printed commands have started. They are killed on drop.
-struct Started(Vec<Child>);
+pub(super) struct Started(Vec<Child>);
 
 impl Drop for Started {
     fn drop(&mut self) {
@@ -21,19 +21,19 @@ impl Drop for Started {
     }
 }
 
-fn plan(backup: &Backup, args: &[&str]) -> Value {
+pub(super) fn plan(backup: &Backup, args: &[&str]) -> Value {
     let args = [&["recover", "-w=json"], args].concat();
     serde_json::from_str(&backup.etcdutl().ok(&args)).unwrap()
 }
 
 /// Runs every command of `plan` without a pause, in the shell of an operator who has exported the
 /// variables of `etcdctl`.
-fn follow(backup: &Backup, plan: &Value) -> Started {
+pub(super) fn follow(backup: &Backup, plan: &Value) -> Started {
     follow_with(backup, plan, ("ETCDCTL_PASSWORD", "secret"))
 }
 
-/// Like [`follow`], with this variable for the login.
-fn follow_with(backup: &Backup, plan: &Value, login: (&str, &str)) -> Started {
+/// Returns a shell that finds the three programs, and runs in the scratch directory.
+pub(super) fn operator_shell(backup: &Backup) -> Etcdctl {
     let dirs = [own::etcd(), own::etcdctl(), own::etcdutl()];
     let dirs = dirs.map(|binary| binary.parent().unwrap().display().to_string());
     let path = format!("{}:{}", dirs.join(":"), std::env::var("PATH").unwrap());
@@ -42,8 +42,14 @@ fn follow_with(backup: &Backup, plan: &Value, login: (&str, &str)) -> Started {
     sh.env = vec![
         ("PATH".into(), path),
         ("ETCDCTL_ENDPOINTS".into(), "unused.invalid:1".into()),
-        (login.0.into(), login.1.into()),
     ];
+    sh
+}
+
+/// Like [`follow`], with this variable for the login.
+fn follow_with(backup: &Backup, plan: &Value, login: (&str, &str)) -> Started {
+    let mut sh = operator_shell(backup);
+    sh.env.push((login.0.into(), login.1.into()));
     let steps = plan["steps"].as_array().unwrap().iter();
     let mut started = Started(Vec::new());
     for command in steps.flat_map(|step| step["commands"].as_array().unwrap()) {
@@ -62,7 +68,7 @@ fn follow_with(backup: &Backup, plan: &Value, login: (&str, &str)) -> Started {
 }
 
 /// Runs `etcdctl` until it succeeds, and returns its output.
-fn eventually(server: &Server, args: &[&str]) -> String {
+pub(super) fn eventually(server: &Server, args: &[&str]) -> String {
     let run = || Some(ctl(server).run(args.iter().copied())).filter(|output| output.code == 0);
     wait::until(wait::TIMEOUT, run).unwrap().out()
 }
@@ -75,7 +81,7 @@ fn cluster(members: usize, url: &str) -> Cluster {
     cluster
 }
 
-fn text(path: &Path) -> &str {
+pub(super) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
