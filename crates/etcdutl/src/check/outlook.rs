@@ -230,7 +230,7 @@ impl Inspection {
             pending_voters: self.pending.as_ref().map(|it| it.conf_state().voters),
             vote: self.run(false).ok().filter(|_| starts).map(|it| it.vote),
             can_force: is_intact && self.run(true).is_ok(),
-            is_suspect: !self.marked_corruption().is_empty(),
+            is_suspect: self.content.is_some() && !self.marked_corruption().is_empty(),
         }
     }
 }
