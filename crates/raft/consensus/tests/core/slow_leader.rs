@@ -127,7 +127,8 @@ fn leader_whose_wal_stays_hung_after_a_shared_stall_is_replaced() {
         group.run(20 * TIMEOUT);
         (2..=3).for_each(|id| group.member(id).wal_hangs = false);
         if has_writes {
-            load(&mut group, ELECTION);
+            group.write(2);
+            group.run(ELECTION);
         } else {
             group.run(12 * TIMEOUT + ELECTION);
         }

@@ -84,6 +84,8 @@ enum Stall {
 pub(super) struct Leader {
     pub term: u64,
     wal: Wait,
+    /// The last index of the log at the previous tick.
+    last_index: u64,
     voters: BTreeMap<u64, Voter>,
     /// During a pause, the tick at which it has failed.
     pub paused_until: Option<u64>,
@@ -175,12 +177,17 @@ impl Leader {
             let (voter, lacks) = (self.voters.entry(*id).or_default(), progress.matched < last);
             let is_due = lacks && progress.state == ProgressState::Replicate;
             voter.wal.tick(progress.matched, is_due);
+            if progress.matched > self.last_index {
+                // It has synced an entry within this tick, so any earlier stall is over.
+                voter.wal.previous = 0;
+            }
             voter.quiet = voter.quiet.map(|ticks| ticks + u64::from(!is_paused));
             voter.failed_survey &= is_surveying;
             if !lacks || !voter.is_heard(view) {
                 voter.breaks = None;
             }
         }
+        self.last_index = last;
     }
 
     /// Returns the IDs of the voters that this leader hears and that pass `filter`.
