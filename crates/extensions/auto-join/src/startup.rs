@@ -20,7 +20,8 @@ use crate::objection::BackupStore;
 use crate::protocol::Announcement;
 use crate::wait_log::{WaitLog, log_fork};
 
-/// Interval between two log lines of a member that waits because of a fork.
+/// Interval between two log lines of a member that waits because of a fork. A member that has just
+/// been removed also looks for a fork for this long.
 const FORK_REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Requests to peers from a process that runs no member.
@@ -113,11 +114,14 @@ pub async fn explain_removal(config: Config, env: Environment) {
         return;
     };
     startup.grounds.intent.force = false;
-    loop {
+    let deadline = startup.env.runtime.now() + FORK_REMINDER_INTERVAL;
+    while startup.env.runtime.now() < deadline {
         match startup.plan() {
             Ok(Plan::ReadContents) => startup.read_contents(),
             Ok(Plan::Ask(question)) => drop(startup.ask(&question).await),
             Err(refusal @ Refusal::Forked { .. }) => startup.await_operator(&refusal).await,
+            // Its own side may still have a leader, while the forced member has not responded yet.
+            Ok(Plan::SetAside(_)) if startup.grounds.evidence.statuses.take().is_some() => {}
             _ => return,
         }
     }
