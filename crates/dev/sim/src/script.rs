@@ -101,7 +101,8 @@ pub enum Action {
     FailSync,
     /// Fails one write halfway, after `a` successful ones.
     FailWrite,
-    /// Makes the disk full for `a` milliseconds.
+    /// Makes the disk full for `a` milliseconds, and nearly full during the next start. That start
+    /// loses power after `b` mutating disk calls, unless `b` is 0.
     Full,
     /// Transfers leadership to member `a`, if the member is the leader.
     Transfer,

@@ -98,6 +98,10 @@ impl World {
             }),
             Action::Full => {
                 host.disk.fill();
+                host.starts_nearly_full = true;
+                if b > 0 {
+                    host.loses_power_at_start = Some(b);
+                }
                 self.schedule(later, Event::FreeSpace(member));
             }
             Action::Cut => self.cut(member, other, now + b * MS),

@@ -113,6 +113,8 @@ pub struct Report {
     pub repaired: usize,
     /// Number of times that an older log was restored.
     pub old_logs: usize,
+    /// Number of snapshots that starts on a nearly full disk have taken.
+    pub snapshots_at_start: usize,
     /// Number of times that an earlier volume was put back.
     pub old_volumes: usize,
     /// Number of requests that reached the second cluster.
@@ -415,6 +417,7 @@ impl World {
             (host.backup_store).get_or_insert_with(|| Arc::new(store.client()));
         }
         self.report.starts += 1;
+        let old_snapshot = host.starts_nearly_full.then(|| host.snapshot_index());
         match host.start(
             self.now,
             &flags,
@@ -426,6 +429,9 @@ impl World {
                 let violation =
                     format!("member {member} starts with data that it had marked as corrupt");
                 self.oracle.report_violation(violation);
+            }
+            Ok(()) if old_snapshot.is_some_and(|old| old < host.snapshot_index()) => {
+                self.report.snapshots_at_start += 1;
             }
             Ok(()) => {}
             Err(StartFailure::MarkedCorrupt) => {

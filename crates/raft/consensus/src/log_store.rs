@@ -74,12 +74,7 @@ impl LogStore for WalStore {
         self.snapshotter.save(snapshot)?;
         // The file is durable, but no WAL record refers to it yet.
         failpoint::pass!(raftBeforeWALSaveSnaphot);
-        let metadata = &snapshot.metadata;
-        Ok(self.wal.save_snapshot(&api::walpb::Snapshot {
-            index: metadata.index,
-            term: metadata.term,
-            conf_state: Some(metadata.conf_state.clone()),
-        })?)
+        Ok(self.wal.save_snapshot(&wal::snap::record_of(snapshot))?)
     }
 
     fn release_to(&mut self, index: u64) -> Result<(), StoreError> {

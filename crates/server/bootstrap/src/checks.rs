@@ -1,12 +1,8 @@
 //! Startup checks that the database and the WAL belong together.
 
-use backend::Backend;
 use data_dir::Refusal;
-use disk::Fs;
 use go_compat::quote;
-use wal::WalSnapshot;
 
-use super::files::applied;
 use super::{DataDir, Marker};
 use crate::StartError;
 
@@ -44,67 +40,58 @@ pub fn refused(dirs: &DataDir, refusal: &Refusal, cause: Option<&wal::Error>) ->
     StartError::Fatal { message, error }
 }
 
-/// Fails if the WAL starts at a snapshot and the database is missing, because only the database has
-/// the earlier state. Must be called before the database file is created.
-pub(super) fn database_exists(
-    fs: &dyn Fs,
-    dirs: &DataDir,
-    snapshot: &WalSnapshot,
-) -> Result<(), StartError> {
-    if snapshot.index == 0 || dirs.has_database(fs) {
+/// Fails if the WAL starts at a `snapshot` other than 0, because only the missing database has the
+/// earlier state. Must be called before the database file is created.
+pub(super) fn needs_no_database(dirs: &DataDir, snapshot: u64) -> Result<(), StartError> {
+    if snapshot == 0 {
         return Ok(());
     }
-    let path = dirs.db();
-    let path = path.display();
     Err(failed(format!(
-        "database file ({path}) of the backend is missing"
+        "database file ({}) of the backend is missing",
+        dirs.db().display()
     )))
 }
 
-/// Fails if the database is older than the snapshot at which the WAL starts, because the entries in
-/// between would be silently lost. Must be called after a received database has replaced the older
-/// one.
-pub(super) fn database_reaches_snapshot(
+/// Fails if the database's `index` is before the `snapshot` at which the WAL starts, because the
+/// entries in between would be silently lost. Must be called after a received database has replaced
+/// the older one.
+pub(super) fn reaches_snapshot(
     dirs: &DataDir,
-    backend: &Backend,
-    snapshot: &WalSnapshot,
+    index: u64,
+    snapshot: u64,
 ) -> Result<(), StartError> {
-    let index = applied(backend);
-    if index >= snapshot.index {
+    if index >= snapshot {
         return Ok(());
     }
     if index == 0 {
         tracing::warn!(
-            "snapshot-index" = snapshot.index,
+            "snapshot-index" = snapshot,
             "consistent index was never saved"
         );
         return Ok(());
     }
     Err(failed(format!(
-        "database file ({} index {index}) does not match with snapshot (index {})",
-        dirs.db().display(),
-        snapshot.index
+        "database file ({} index {index}) does not match with snapshot (index {snapshot})",
+        dirs.db().display()
     )))
 }
 
 /// Fails if the database has applied entries but there is no WAL. A new WAL starts at index 1, so
 /// its entries would be skipped as already applied.
-pub(super) fn no_foreign_database(dirs: &DataDir, backend: &Backend) -> Result<(), StartError> {
-    let Some(position) = backend.position().filter(|p| p.index > 0) else {
+pub(super) fn no_foreign_database(dirs: &DataDir, index: u64) -> Result<(), StartError> {
+    if index == 0 {
         return Ok(());
-    };
+    }
     Err(failed(format!(
-        "database file ({}) holds entries up to {}, but there is no write-ahead log in {}: check --wal-dir, or restore \
+        "database file ({}) holds entries up to {index}, but there is no write-ahead log in {}: check --wal-dir, or restore \
          the database with 'etcdutl snapshot restore'",
         dirs.db().display(),
-        position.index,
         dirs.wal.display()
     )))
 }
 
 /// Returns the error for a member with `--auto-join` that is neither empty nor able to restart.
-pub(super) fn database_without_log(config: &config::Config) -> StartError {
-    let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
+pub(super) fn database_without_log(dirs: &DataDir) -> StartError {
     failed(format!(
         "there is a database file ({}), but no write-ahead log in {}: check --wal-dir, or move {} away to join as a new \
          member",

@@ -41,6 +41,11 @@ pub enum StartError {
 }
 
 impl StartError {
+    pub(crate) fn fatal(message: &'static str, cause: impl std::fmt::Display) -> Self {
+        let error = cause.to_string();
+        Self::Fatal { message, error }
+    }
+
     /// Returns the exit code of the process.
     pub fn exit_code(&self) -> i32 {
         match self {
@@ -77,6 +82,12 @@ impl StartError {
     }
 }
 
+impl From<backend::Error> for StartError {
+    fn from(error: backend::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 impl From<PrepareError> for StartError {
     fn from(error: PrepareError) -> Self {
         match error {
@@ -93,10 +104,9 @@ impl From<PrepareError> for StartError {
 impl From<data_dir::Error> for StartError {
     fn from(error: data_dir::Error) -> Self {
         match error {
-            data_dir::Error::Log(error) => Self::Fatal {
-                message: "failed to save hard state and entries",
-                error: error.to_string(),
-            },
+            data_dir::Error::Log(error) => {
+                Self::fatal("failed to save hard state and entries", error)
+            }
             other => Self::Failed(other.to_string()),
         }
     }

@@ -4,14 +4,14 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use backend::Backend;
-use data_dir::SnapshotFile;
+use config::Config;
+use data_dir::{LocalState, SnapshotFile};
 use disk::Fs;
 use membership::{Membership, Version};
 use process::MemoryBudget;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
-use super::boot::Origin;
 use super::compat::v2_keys::{LastUser, V2Content};
 use super::page_scan::{DeferredScan, MAX_SCAN_AT_OPEN_BYTES, log_recovered, open_failed};
 use super::{Bootstrap, DataDir, Grounds, Marker, checks};
@@ -21,9 +21,14 @@ use crate::StartError;
 const INITIAL_MMAP_BYTES: u64 = 10 << 30;
 const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 
+/// An open database, and its write side.
+pub(super) type Database = (Arc<Backend>, backend::Writer);
+
 /// The files of a starting member.
 pub(super) struct Files<'a> {
     pub bootstrap: &'a Bootstrap<'a>,
+    pub fs: &'a dyn Fs,
+    pub config: &'a Config,
     pub grounds: &'a Grounds,
     /// The release that the member reports.
     pub release: Version,
@@ -35,11 +40,11 @@ pub(super) struct Files<'a> {
     /// The `.snap` file of that snapshot.
     pub file: Option<SnapshotFile>,
     /// Whether a WAL already existed.
-    initialized: bool,
+    pub initialized: bool,
     /// Whether a database already existed.
     had_database: bool,
-    /// Whether an earlier start found that the log ends before the database.
-    had_incomplete_log: bool,
+    /// The markers that earlier runs have left.
+    pub state: LocalState,
 }
 
 impl<'a> Files<'a> {
@@ -60,12 +65,14 @@ impl<'a> Files<'a> {
         };
         let files = Self {
             bootstrap,
+            fs,
+            config: bootstrap.config,
             grounds,
             release: bootstrap.release()?,
             memory: MemoryBudget::new(bootstrap.config.memory_budget_bytes),
             snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
             file: SnapshotFile::read(fs, &dirs, &snapshot),
-            had_incomplete_log: dirs.local_state(fs).gap.is_some(),
+            state: dirs.local_state(fs),
             dirs,
             snapshot,
             initialized,
@@ -73,7 +80,7 @@ impl<'a> Files<'a> {
         };
         if initialized && !had_database {
             if !files.is_before_v3() {
-                checks::database_exists(fs, &files.dirs, &files.snapshot)?;
+                checks::needs_no_database(&files.dirs, files.snapshot.index)?;
             }
             // Check now, before a database is created.
             files.check_v2_keys()?;
@@ -89,33 +96,30 @@ impl<'a> Files<'a> {
     /// Rejects a directory without a database whose WAL or snapshot contains v2 keys.
     fn check_v2_keys(&self) -> Result<(), StartError> {
         // WAL errors are reported when the WAL is opened.
-        let log = wal::read_only(self.bootstrap.fs.as_ref(), &self.dirs.wal, &self.snapshot);
+        let log = wal::read_only(self.fs, &self.dirs.wal, &self.snapshot);
         let log = log.unwrap_or_default();
         let content = V2Content::find(self.file.as_ref(), &log.entries);
-        if content.keys == 0 || self.bootstrap.config.drop_v2_data {
+        if content.keys == 0 || self.config.drop_v2_data {
             return Ok(());
         }
-        content.check(self.bootstrap.config, LastUser::OldRelease)
+        content.check(self.config, LastUser::OldRelease)
     }
 
     /// Opens the database. If the WAL starts at a newer snapshot, installs the database received
-    /// with that snapshot.
-    pub fn open_database(
-        &self,
-        origin: &Origin,
-    ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
+    /// with that snapshot. A new member knows the `oldest_release` in its cluster.
+    pub fn open_database(&self, oldest_release: Option<Version>) -> Result<Database, StartError> {
         let (mut backend, mut db) = self.open_backend(false)?;
-        if !self.initialized {
-            checks::no_foreign_database(&self.dirs, &backend)?;
-        }
         let index = applied(&backend);
+        if !self.initialized {
+            checks::no_foreign_database(&self.dirs, index)?;
+        }
         tracing::info!(index, "restore consistentIndex");
         let snapshot_index = self.snapshot.index;
         let is_from_v2 =
             self.is_before_v3() && index == 0 && self.snapshotter.find_db(snapshot_index).is_err();
         if self.had_database && snapshot_index > index && !is_from_v2 {
-            (backend, db) = self.install_received_database(backend, db)?;
-            checks::database_reaches_snapshot(&self.dirs, &backend, &self.snapshot)?;
+            (backend, db) = self.install_received_database((backend, db))?;
+            checks::reaches_snapshot(&self.dirs, applied(&backend), snapshot_index)?;
         } else if self.initialized {
             tracing::info!(
                 "consistent-index" = index,
@@ -130,10 +134,8 @@ impl<'a> Files<'a> {
         if self.had_database {
             check_storage_version(&backend, self.release)?;
         }
-        if self.needs_freelist(origin, &backend) {
-            let closed = backend.close();
-            closed.map_err(|error| StartError::Failed(error.to_string()))?;
-            drop((backend, db));
+        if self.needs_freelist(oldest_release, &backend) {
+            close((backend, db))?;
             (backend, db) = self.open_backend(true)?;
         }
         tracing::info!("bootstrapping storage");
@@ -142,17 +144,11 @@ impl<'a> Files<'a> {
 
     /// Returns whether the database may reach an etcd release before 3.2.10, through a snapshot or
     /// a rollback. Those releases cannot open a file without a stored freelist.
-    fn needs_freelist(&self, origin: &Origin, backend: &Backend) -> bool {
-        let oldest = match origin {
-            Origin::NewCluster { oldest_release, .. } | Origin::Existing { oldest_release, .. } => {
-                Some(*oldest_release)
-            }
-            Origin::Restart => {
-                let stored = Membership::load(self.settings(0, 0), backend).ok();
-                let is_single = stored.as_ref().is_some_and(|stored| stored.len() == 1);
-                stored.and_then(|s| s.version()).filter(|_| !is_single)
-            }
-        };
+    fn needs_freelist(&self, oldest_release: Option<Version>, backend: &Backend) -> bool {
+        let oldest = oldest_release.or_else(|| {
+            let stored = Membership::load(self.settings(0, 0), backend).ok()?;
+            stored.version().filter(|_| stored.len() != 1)
+        });
         oldest.unwrap_or(self.release).min(self.release) < Version::V3_3
     }
 
@@ -167,11 +163,10 @@ impl<'a> Files<'a> {
     /// Only an ordinary restart defers the scan. The others rewrite a file or may lift the ban on
     /// voting before the index is built, which must not happen on the basis of a corrupt database.
     fn max_scan_at_open_bytes(&self) -> u64 {
-        let options = self.bootstrap.config;
         let is_ordinary_restart = self.initialized
-            && !self.had_incomplete_log
+            && self.state.gap.is_none()
             && !self.grounds.intent.force
-            && options.bootstrap_defrag_threshold_megabytes == 0;
+            && self.config.bootstrap_defrag_threshold_megabytes == 0;
         if is_ordinary_restart {
             MAX_SCAN_AT_OPEN_BYTES
         } else {
@@ -179,11 +174,8 @@ impl<'a> Files<'a> {
         }
     }
 
-    fn open_backend(
-        &self,
-        stores_freelist: bool,
-    ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
-        let options = self.bootstrap.config;
+    fn open_backend(&self, stores_freelist: bool) -> Result<Database, StartError> {
+        let options = self.config;
         let quota = options.quota_backend_bytes;
         let mut config = backend::Config::new(self.dirs.db());
         if options.backend.batch_limit > 0 {
@@ -212,9 +204,7 @@ impl<'a> Files<'a> {
             .bootstrap_defrag_threshold_megabytes
             .saturating_mul(1 << 20);
         if threshold > 0 {
-            backend
-                .defrag_if(threshold)
-                .map_err(|error| StartError::Failed(error.to_string()))?;
+            backend.defrag_if(threshold)?;
         }
         Ok((backend, writer))
     }
@@ -222,12 +212,8 @@ impl<'a> Files<'a> {
     /// Replaces the database with the received one, which must exist if the WAL starts after the
     /// database's consistent index. This happens when the member stopped before it had installed a
     /// snapshot.
-    fn install_received_database(
-        &self,
-        old: Arc<Backend>,
-        old_writer: backend::Writer,
-    ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
-        let index = applied(&old);
+    fn install_received_database(&self, old: Database) -> Result<Database, StartError> {
+        let index = applied(&old.0);
         let snapshot_index = self.snapshot.index;
         let panic = |error: String| {
             tracing::warn!(
@@ -248,14 +234,12 @@ impl<'a> Files<'a> {
             "snapshot-index" = snapshot_index,
             "Recovering from snapshot backend"
         );
-        old.close().map_err(|e| StartError::Failed(e.to_string()))?;
-        drop((old, old_writer));
-        let fs = self.bootstrap.fs;
+        close(old)?;
         for marker in Marker::OF_DATABASE {
-            self.dirs.remove_marker(fs.as_ref(), marker)?;
+            self.dirs.remove_marker(self.fs, marker)?;
         }
-        fs.rename(&received, &self.dirs.db())
-            .and_then(|()| fs.sync_dir(&self.dirs.snap))
+        (self.fs.rename(&received, &self.dirs.db()))
+            .and_then(|()| self.fs.sync_dir(&self.dirs.snap))
             .map_err(|e| panic(e.to_string()))?;
         self.open_backend(false)
     }
@@ -264,6 +248,10 @@ impl<'a> Files<'a> {
 /// Returns the consistent index of the database.
 pub(super) fn applied(backend: &Backend) -> u64 {
     backend.position().map_or(0, |position| position.index)
+}
+
+fn close((backend, _writer): Database) -> Result<(), backend::Error> {
+    backend.close()
 }
 
 fn newest_snapshot(fs: &dyn Fs, dirs: &DataDir) -> Result<WalSnapshot, StartError> {

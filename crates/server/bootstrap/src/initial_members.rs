@@ -5,12 +5,7 @@ use membership::{InitialCluster, Member};
 use resolve::same_urls;
 
 use crate::StartError;
-
-fn failed(error: impl std::fmt::Display) -> StartError {
-    let error = error.to_string();
-    tracing::error!(error, "bootstrap failed");
-    StartError::Failed(error)
-}
+use crate::checks::failed;
 
 /// Returns the members listed in `--initial-cluster`, validated as far as possible without
 /// contacting them.

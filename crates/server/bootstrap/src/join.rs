@@ -1,19 +1,19 @@
-//! Peer queries at startup: whether this member was already bootstrapped, and which cluster it
+//! The place of a member without data: whether it was already bootstrapped, and which cluster it
 //! joins.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::ClusterState;
 use futures_util::future::join_all;
 use go_compat::Hex;
-use membership::{InitialCluster, Version};
+use membership::{InitialCluster, Member, Version};
 use peer_transport::{PeerClient, PeerRuntime};
 use resolve::same_urls;
 
-use super::Bootstrap;
-use super::boot::{Origin, Placement};
-use super::checks::failed;
-use super::wiped::LostVolume;
+use super::checks::{database_without_log, failed};
+use super::wiped::{self, MemberList};
+use super::{Bootstrap, DataDir, Placement};
 use crate::StartError;
 
 /// Per-member timeout for probes, which is short because most members may not be up yet.
@@ -24,6 +24,41 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Bootstrap<'_> {
+    /// Returns the place of a member without a WAL, and the oldest release that a member of its
+    /// cluster may run. A place that `--auto-join` has `agreed` on overrides the flags.
+    pub(super) fn find_place(
+        &self,
+        dirs: &DataDir,
+        agreed: Option<Placement>,
+    ) -> Result<(Placement, Version), StartError> {
+        let (placement, started) = match (agreed, self.config.initial_cluster_state) {
+            (Some(placement), _) => (placement, Vec::new()),
+            _ if self.config.auto_join => return Err(database_without_log(dirs)),
+            (_, ClusterState::Existing) => (self.existing_cluster()?, Vec::new()),
+            _ => {
+                let members = (self.initial_members)()?;
+                let started = self.check_not_bootstrapped(&members)?;
+                (Placement::Initial(members), started)
+            }
+        };
+        let own = self.release()?;
+        let oldest = match &placement {
+            Placement::Initial(_) => self.oldest_peer(started.iter(), false)?,
+            Placement::Existing {
+                cluster_id,
+                members,
+                ..
+            } => self.check_can_join(*cluster_id, members)?,
+        };
+        Ok((placement, oldest.unwrap_or(own).min(own).cluster()))
+    }
+
+    /// Returns this member among the `members` of its place.
+    pub(super) fn own<'m>(&self, members: &'m [Member]) -> &'m Member {
+        let own = members.iter().find(|m| m.name == self.config.name);
+        own.expect("the initial cluster was validated to contain this member")
+    }
+
     /// Runs `query` on a temporary peer runtime.
     pub(super) fn query_peers<T, F: Future<Output = T>>(
         &self,
@@ -42,13 +77,11 @@ impl Bootstrap<'_> {
 
     /// Fails if a peer knows this member as started. A member that lost its data must not bootstrap
     /// again. Returns the initial members that are known to have started without this one.
-    pub(super) fn check_not_bootstrapped(
+    fn check_not_bootstrapped(
         &self,
-        initial_members: &[membership::Member],
-    ) -> Result<Vec<membership::Member>, StartError> {
-        let Some(own) = initial_members.iter().find(|m| m.name == self.config.name) else {
-            return Ok(Vec::new());
-        };
+        initial_members: &[Member],
+    ) -> Result<Vec<Member>, StartError> {
+        let own = self.own(initial_members);
         let urls: Vec<String> = initial_members
             .iter()
             .filter(|m| m.id != own.id)
@@ -61,7 +94,7 @@ impl Bootstrap<'_> {
             client.get_members(&urls, PROBE_TIMEOUT, false).await
         })?;
         let mut started = response.map(|cluster| cluster.members).unwrap_or_default();
-        super::wiped::log_advice(own, &started);
+        wiped::log_advice(own, &started);
         started.retain(|m| !m.client_urls.is_empty());
         if started.iter().any(|m| m.id == own.id) {
             return Err(failed(format!(
@@ -74,21 +107,16 @@ impl Bootstrap<'_> {
     }
 
     /// Fetches the cluster that the listed members belong to, and adopts its member IDs.
-    pub(super) fn existing_cluster(&self) -> Result<Origin, StartError> {
+    fn existing_cluster(&self) -> Result<Placement, StartError> {
+        let (name, urls) = (&self.config.name, &self.config.advertise_peer_urls);
         let listed = InitialCluster::parse(&self.config.initial_cluster).map_err(failed)?;
         let mut same = same_urls();
-        listed
-            .verify_join(
-                &self.config.name,
-                &self.config.advertise_peer_urls,
-                &mut same,
-            )
-            .map_err(failed)?;
+        listed.verify_join(name, urls, &mut same).map_err(failed)?;
         if self.config.discovery.is_used() {
             let error = "discovery URL should not be set when joining existing initial cluster";
             return Err(failed(error));
         }
-        let others = listed.other_urls(&self.config.name);
+        let others = listed.other_urls(name);
         let cluster = self
             .query_peers(
                 |client| async move { client.get_members(&others, JOIN_TIMEOUT, true).await },
@@ -99,36 +127,24 @@ impl Bootstrap<'_> {
             .map_err(failed)?;
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
-        let lost_volume = self.lost_volume(cluster.id, &members, cluster.members)?;
-        self.join(cluster.id, members, lost_volume)
+        let own = self.own(&members);
+        wiped::log_advice(own, &cluster.members);
+        let lists = self.member_lists(cluster.id, &members, cluster.members)?;
+        Ok(Placement::Existing {
+            cluster_id: cluster.id,
+            may_have_run: wiped::has_run(own.id, &lists),
+            other_voter: wiped::other_voter(own.id, &lists),
+            members,
+        })
     }
 
-    /// Returns the origin of a member whose place is agreed.
-    pub(super) fn placed(&self, placement: Placement) -> Result<Origin, StartError> {
-        match placement {
-            Placement::Initial(members) => Ok(Origin::NewCluster {
-                members,
-                oldest_release: self.release()?.cluster(),
-            }),
-            Placement::Existing {
-                cluster_id,
-                members,
-                may_have_run,
-                other_voter,
-            } => {
-                let lost_volume = may_have_run.then_some(LostVolume { other_voter });
-                self.join(cluster_id, members, lost_volume)
-            }
-        }
-    }
-
-    /// Checks that this member can run beside `members`, which include it.
-    fn join(
+    /// Fails unless this member can run beside `members`, which include it. Returns the oldest
+    /// release that one of them may run, if that is known.
+    fn check_can_join(
         &self,
         cluster_id: u64,
-        members: Vec<membership::Member>,
-        lost_volume: Option<LostVolume>,
-    ) -> Result<Origin, StartError> {
+        members: &[Member],
+    ) -> Result<Option<Version>, StartError> {
         let (name, own) = (&self.config.name, self.release()?);
         // With `--auto-join`, a peer has responded a moment ago, and one that hangs must not delay the start.
         let timeout = if self.config.auto_join {
@@ -137,7 +153,7 @@ impl Bootstrap<'_> {
             JOIN_TIMEOUT
         };
         let (compatible, version) = self.query_peers(|client| {
-            check_compatibility(client.for_cluster(cluster_id), name, own, &members, timeout)
+            check_compatibility(client.for_cluster(cluster_id), name, own, members, timeout)
         })?;
         // A cluster that has just formed may need this member's vote to agree on a version.
         let is_undecided = self.config.auto_join && version.is_none();
@@ -152,27 +168,19 @@ impl Bootstrap<'_> {
         if learners > self.config.max_learners {
             return Err(failed(membership::Error::TooManyLearners));
         }
-        Ok(Origin::Existing {
-            cluster_id,
-            members,
-            oldest_release: oldest.unwrap_or(own).min(own).cluster(),
-            lost_volume,
-        })
+        Ok(oldest)
     }
 
-    /// Checks whether this joining member has run before. Every peer is queried, because the one
-    /// that supplied `first_list` may lag.
-    fn lost_volume(
+    /// Returns the member lists of all peers that respond, because the one that has supplied
+    /// `first_list` may lag.
+    fn member_lists(
         &self,
         cluster_id: u64,
-        members: &[membership::Member],
-        first_list: Vec<membership::Member>,
-    ) -> Result<Option<LostVolume>, StartError> {
-        let Some(own) = members.iter().find(|m| m.name == self.config.name) else {
-            return Ok(None);
-        };
-        super::wiped::log_advice(own, &first_list);
-        let lists = self.query_peers(|client| async move {
+        members: &[Member],
+        first_list: Vec<Member>,
+    ) -> Result<Vec<MemberList>, StartError> {
+        let own = self.own(members);
+        self.query_peers(|client| async move {
             let peers: Vec<_> = members.iter().filter(|m| m.id != own.id).collect();
             if let [only] = peers[..] {
                 return vec![(Some(only.id), first_list)];
@@ -184,8 +192,7 @@ impl Bootstrap<'_> {
                 lists.extend(cluster.map(|cluster| (Some(peer.id), cluster.members)));
             }
             lists
-        })?;
-        Ok(LostVolume::detect(own.id, &lists))
+        })
     }
 }
 
@@ -195,7 +202,7 @@ async fn check_compatibility(
     client: PeerClient,
     name: &str,
     own: Version,
-    members: &[membership::Member],
+    members: &[Member],
     timeout: Duration,
 ) -> (bool, Option<Version>) {
     let mut versions = Vec::new();
@@ -204,10 +211,7 @@ async fn check_compatibility(
     for (member, response) in others().zip(join_all(requests).await) {
         match response {
             Ok(response) => {
-                let version = response
-                    .cluster
-                    .and_then(|v| v.parse::<membership::Version>().ok());
-                versions.extend(version);
+                versions.extend(response.cluster.and_then(|v| v.parse::<Version>().ok()));
             }
             Err(error) => tracing::warn!(
                 "remote-member-id" = %Hex(member.id),

@@ -19,6 +19,7 @@ mod members;
 mod page_scan;
 mod planning;
 mod reclaim;
+mod restart;
 mod wiped;
 
 pub use boot::{Boot, Bootstrap, Observers, Placement};

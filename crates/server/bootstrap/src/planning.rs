@@ -10,7 +10,7 @@ use membership::{InitialCluster, Member, Membership};
 use super::checks::failed;
 use super::files::{Files, applied};
 use super::page_scan::open_failed;
-use super::{DataDir, Placement, checks};
+use super::{Boot, DataDir, Placement, checks};
 use crate::StartError;
 
 /// The inputs of the plan. `--auto-join` completes them before the bootstrap, which then adds only
@@ -94,7 +94,7 @@ impl Grounds {
 impl Files<'_> {
     /// Returns how the member runs with this `log`.
     pub(super) fn plan(&self, log: LogSurvey) -> Result<Run, StartError> {
-        (self.grounds).plan(self.bootstrap.fs.as_ref(), &self.dirs, log, None)
+        (self.grounds).plan(self.fs, &self.dirs, log, None)
     }
 
     /// Fails, and changes nothing, unless the member may start although its log ends early.
@@ -106,7 +106,7 @@ impl Files<'_> {
         // The database overrules the log here, so it must have been validated.
         let scanned = backend.scan();
         scanned.map_err(|error| open_failed(&self.dirs.db(), &error))?;
-        let (fs, dirs) = (self.bootstrap.fs.as_ref(), &self.dirs);
+        let (fs, dirs) = (self.fs, &self.dirs);
         let load = |(id, _)| Membership::load(self.settings(id, 0), backend).ok();
         let members = dirs.stored_ids(fs).and_then(load);
         let members = members.unwrap_or_else(|| Membership::new(self.settings(0, 0)));
@@ -114,11 +114,16 @@ impl Files<'_> {
         self.grounds.plan(fs, dirs, log, Some(error)).map(drop)
     }
 
-    /// Takes the last step of a plan. Returns whether the member has to catch up before it votes.
-    pub(super) fn settle_vote(&self, run: Run) -> Result<bool, StartError> {
+    /// Takes the last step of a plan: lets the member vote, or has it catch up first.
+    pub(super) fn settle_vote(&self, mut boot: Boot, run: Run) -> Result<Boot, StartError> {
+        boot.is_forced = run.forces;
+        boot.start.may_be_old_copy = !self.grounds.intent.report_only;
         if run.vote == Vote::Allowed {
-            self.dirs.allow_voting(self.bootstrap.fs.as_ref())?;
+            self.dirs.allow_voting(self.fs)?;
+            boot.is_sole_voter |= boot.start.conf_state.voters == [boot.member_id];
+        } else {
+            (boot.start.incomplete_log, boot.is_sole_voter) = (true, false);
         }
-        Ok(run.vote == Vote::AfterCatchUp)
+        Ok(boot)
     }
 }

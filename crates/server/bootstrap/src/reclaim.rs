@@ -1,17 +1,26 @@
-//! Reclaiming of disk space at startup. Errors are only logged, because the start may succeed anyway.
+//! Reclaiming of disk space at startup, in two steps. The first precedes all other writes, and frees
+//! what no restart needs. The second follows the checks of the files, and takes a snapshot so that
+//! the applied WAL segments can go too.
 
 use std::error::Error;
 use std::sync::Arc;
 
+use api::raftpb::{Snapshot, SnapshotMetadata};
+use data_dir::{AppliedLog, Run};
+use wal::Recovered;
+
+use crate::files::Files;
 use crate::lock::HANDOVER_TIMEOUT;
-use crate::{Bootstrap, DataDir};
+use crate::page_scan::open_failed;
+use crate::{Boot, Bootstrap, DataDir, StartError};
 
 /// Free disk space below which a start may fail before it reaches the WAL.
 const MIN_FREE_BYTES: u64 = 16 << 20;
 
 impl Bootstrap<'_> {
     /// Frees what a restart does not need, if the disk is full. This must precede all writes: a full
-    /// XFS cannot create an empty file, and a full Btrfs cannot overwrite a page.
+    /// XFS cannot create an empty file, and a full Btrfs cannot overwrite a page. Errors are
+    /// only logged, because the start may succeed anyway.
     pub(super) fn reclaim_if_full(&self, dirs: &DataDir, forces: bool) {
         let fs = self.fs.as_ref();
         if wal::purge::is_short(fs, &dirs.snap, MIN_FREE_BYTES)
@@ -59,4 +68,57 @@ impl Bootstrap<'_> {
             tracing::error!(%error, "failed to remove orphaned .snap.db file");
         }
     }
+}
+
+impl Files<'_> {
+    /// Takes a snapshot now if [`data_dir::snapshots_before_raft`] says so, and schedules one for the
+    /// running member if the log is still too long.
+    pub(super) fn shorten_log(
+        &self,
+        boot: &mut Boot,
+        log: &mut Recovered,
+        run: Run,
+        has_v2_keys: bool,
+    ) -> Result<(), StartError> {
+        let applied = boot.backend.position().unwrap_or_default();
+        let survey = AppliedLog {
+            applied,
+            frees_segment_at: boot.wal.frees_segment_at(),
+            has_file: self.file.is_some(),
+            oldest_release: boot.oldest_release,
+            has_v2_keys,
+        };
+        if data_dir::snapshots_before_raft(&survey, log, &self.state, run) {
+            save_snapshot(boot, applied)?;
+            log.hard_state.commit = log.hard_state.commit.max(applied.index);
+        } else if log.discarded_bytes > self.memory.raft_log() {
+            // A snapshot keeps the next start from reading a long log again.
+            boot.snapshot_at.get_or_insert(applied.index);
+        }
+        let next = applied.index.saturating_add(1);
+        let wanted = boot.wal.wants_snapshot_at().map(|index| index.max(next));
+        boot.snapshot_at = boot.snapshot_at.or(wanted);
+        Ok(())
+    }
+}
+
+/// Saves a snapshot at the database's position, which opening the database has made durable. Raft
+/// keeps the earlier entries that are in memory, so that followers need no snapshot for them.
+fn save_snapshot(boot: &mut Boot, at: backend::Position) -> Result<(), StartError> {
+    // The database replaces the log here, so it must have been validated.
+    let scanned = boot.backend.scan();
+    scanned.map_err(|error| open_failed(&boot.dirs.db(), &error))?;
+    let members = v2store::Cluster::from(&boot.membership);
+    let snapshot = Snapshot {
+        data: members.to_document().into(),
+        metadata: SnapshotMetadata {
+            conf_state: boot.membership.conf_state(),
+            index: at.index,
+            term: at.term,
+        },
+    };
+    let saved = (boot.wal).save_snapshot_on_full_disk(&snapshot, &boot.snapshotter);
+    saved.map_err(|error| StartError::fatal("failed to save snapshot", error))?;
+    tracing::info!("snapshot-index" = at.index, "saved snapshot to disk");
+    Ok(())
 }

@@ -6,26 +6,22 @@
 use go_compat::{Hex, shell_word};
 use membership::Member;
 
-/// A joining member that the cluster knows as started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LostVolume {
-    /// The other voter, if it lists only itself and this member as voters.
-    pub other_voter: Option<u64>,
+/// The member list of a peer, with the peer's ID if it is known.
+pub(super) type MemberList = (Option<u64>, Vec<Member>);
+
+/// Returns whether any peer knows member `own` as started.
+pub(super) fn has_run(own: u64, lists: &[MemberList]) -> bool {
+    let mut listed = lists.iter().flat_map(|(_, members)| members);
+    listed.any(|m| m.id == own && !m.client_urls.is_empty())
 }
 
-impl LostVolume {
-    /// Returns `Some` if any peer knows member `own` as started. `lists` has the member list of each
-    /// peer that responded, with the peer's ID if it is known.
-    pub fn detect(own: u64, lists: &[(Option<u64>, Vec<Member>)]) -> Option<Self> {
-        let mut listed = lists.iter().flat_map(|(_, members)| members);
-        let has_started = listed.any(|m| m.id == own && !m.client_urls.is_empty());
-        let other_voter = lists.iter().find_map(|(peer, members)| {
-            let voters = members.iter().filter(|m| !m.is_learner);
-            let voters: Vec<u64> = voters.map(|m| m.id).collect();
-            peer.filter(|peer| voters == [own, *peer] || voters == [*peer, own])
-        });
-        has_started.then_some(Self { other_voter })
-    }
+/// Returns the peer that lists only itself and member `own` as voters, if there is one.
+pub(super) fn other_voter(own: u64, lists: &[MemberList]) -> Option<u64> {
+    lists.iter().find_map(|(peer, members)| {
+        let voters = members.iter().filter(|m| !m.is_learner);
+        let voters: Vec<u64> = voters.map(|m| m.id).collect();
+        peer.filter(|peer| voters == [own, *peer] || voters == [*peer, own])
+    })
 }
 
 /// Logs the commands that re-add the member that the flags describe, if `cluster` knows it as

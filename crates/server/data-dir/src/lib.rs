@@ -6,6 +6,7 @@
 
 mod backup_marker;
 mod corrupt_records;
+mod early_snapshot;
 mod error;
 mod files;
 mod force;
@@ -28,6 +29,7 @@ mod survey;
 
 pub use backup_marker::BackupMarker;
 pub use corrupt_records::{decode_corrupt_list, encode_corrupt_list};
+pub use early_snapshot::{AppliedLog, snapshots_before_raft};
 pub use error::Error;
 pub use fork::{Fork, forks_after_forcing};
 pub use join_record::{JoinRecord, JoinStage, member_list};

@@ -116,13 +116,12 @@ fn touch_dir(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
         Err(_) => files::create(fs, dir)?,
     }
     let probe = dir.join(PROBE);
-    let options = OpenOptions {
-        truncate: true,
-        ..OpenOptions::create()
-    };
-    fs.open(&probe, options)
-        .map_err(Error::file("open", &probe))?;
-    files::remove(fs, &probe)
+    match fs.open(&probe, OpenOptions::create()) {
+        Ok(_) => files::remove(fs, &probe),
+        // A full XFS cannot create even an empty file, and the start may yet free WAL segments.
+        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => Ok(()),
+        Err(error) => Err(Error::file("open", &probe)(error)),
+    }
 }
 
 /// Formats permission bits as `ls` and Go do, for example `rwxr-xr-x`.

@@ -1,5 +1,7 @@
 //! Startup tests on data directories left by a crash, an operator or another release.
 
+mod full_volume;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -72,10 +74,19 @@ fn dialer() -> Arc<dyn Dialer> {
 }
 
 fn boot(fs: &Arc<dyn Fs>, config: &Config, observers: &Observers) -> Result<Boot, StartError> {
+    boot_with(fs, config, observers, wal::Options::default())
+}
+
+fn boot_with(
+    fs: &Arc<dyn Fs>,
+    config: &Config,
+    observers: &Observers,
+    log: wal::Options,
+) -> Result<Boot, StartError> {
     let start = Bootstrap {
         fs,
         config,
-        log: wal::Options::default(),
+        log,
         dialer: &dialer(),
         observers,
         initial_members: &|| configured_initial_members(config),
@@ -120,6 +131,10 @@ fn start_observed(
     events: Receiver<Event>,
 ) -> Started {
     let boot = boot(&real_fs(), config, observers).unwrap();
+    launch(config, boot, sender, events)
+}
+
+fn launch(config: &Config, boot: Boot, sender: &Sender<Event>, events: Receiver<Event>) -> Started {
     let metrics = Arc::new(Metrics::new(api::RELEASE, boot.member_id));
     let inputs = Inputs {
         config,

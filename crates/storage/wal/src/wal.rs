@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use api::raftpb::{Entry, HardState};
+use api::raftpb::{Entry, HardState, Snapshot};
 use disk::{DirEntry, File, Fs, LockKind, OpenOptions};
 use primitives::Mutex;
 use prost::Message;
@@ -18,6 +18,7 @@ use crate::names::{SegmentName, is_preallocated, was_interrupted};
 use crate::pipeline::{Pipeline, can_preallocate, preallocate};
 use crate::reader::{Decoder, Source};
 use crate::replay::{OpenSegment, Recovered, Replay, TailPolicy, open_segments};
+use crate::snap::{self, Snapshotter};
 use crate::{Error, Options, Reader, WalSnapshot, purge, repair};
 
 /// Free disk space, in segments, that [`Wal::retain_after`] leaves in addition to as much as it
@@ -321,6 +322,46 @@ impl Wal {
             return Err(Error::MissingConfState { index, term });
         }
         self.repeat_snapshot(snapshot)
+    }
+
+    /// Saves a local `snapshot` with its file, and releases the segments before it, on a disk that
+    /// may have no free block. The log must have the snapshot's entry, and the database must have
+    /// durably applied it. Later hard states must not have a lower commit index.
+    ///
+    /// Only the hard state and the record must fit before segments can be deleted, so no segment is
+    /// cut. If the file does not fit either, it is written afterwards: only etcd before 3.7 needs it
+    /// to start.
+    pub fn save_snapshot_on_full_disk(
+        &mut self,
+        snapshot: &Snapshot,
+        files: &Snapshotter,
+    ) -> Result<(), Error> {
+        let index = snapshot.metadata.index;
+        let save_file = || match files.save(snapshot) {
+            Err(error) if error.is_storage_full() => Ok(false),
+            saved => saved.map(|()| true),
+        };
+        let has_file = save_file()?;
+        // Replay ignores a record above the commit index.
+        self.state.commit = self.state.commit.max(index);
+        self.appender.put_state(&self.state);
+        self.save_snapshot(&snap::record_of(snapshot))?;
+        // Replay opens the segment that has the snapshot's entry, even if that is its first one.
+        self.release_to(index.saturating_add(1));
+        if !has_file && !save_file()? {
+            tracing::warn!(
+                "snapshot-index" = index,
+                "no disk space for the snap file; etcd 3.6 cannot start on this directory until the next snapshot"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the lowest index at which [`Self::save_snapshot_on_full_disk`] deletes a segment. There
+    /// is none while the disk has room, or without [`Options::makes_room`].
+    pub fn frees_segment_at(&self) -> Option<u64> {
+        let second = self.segments.get(1)?.name.index;
+        purge::is_short(self.fs.as_ref(), &self.dir, self.min_free_bytes()).then_some(second)
     }
 
     /// Like [`Self::save_snapshot`], for a record that the log already has. That of an old release

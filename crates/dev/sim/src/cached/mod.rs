@@ -59,6 +59,8 @@ struct State {
     /// Whether syncs report success without doing anything.
     ignores_syncs: bool,
     full: bool,
+    /// Whether no free space is reported, although writes succeed.
+    is_nearly_full: bool,
 }
 
 impl CachedFs {
@@ -79,6 +81,7 @@ impl CachedFs {
             failures: 0,
             ignores_syncs: false,
             full: false,
+            is_nearly_full: false,
         };
         Ok(Self {
             shared: Arc::new(FsInner {
@@ -153,6 +156,11 @@ impl CachedFs {
     /// Makes the disk full: writes beyond a file's allocated space fail.
     pub fn fill(&self) {
         self.shared.lock().full = true;
+    }
+
+    /// Sets whether the disk reports no free space although writes succeed.
+    pub fn set_nearly_full(&self, is_nearly_full: bool) {
+        self.shared.lock().is_nearly_full = is_nearly_full;
     }
 
     /// Makes syncs report success without doing anything. Used to verify that the simulator detects
@@ -326,7 +334,8 @@ impl Fs for CachedFs {
     }
 
     fn free_space(&self, path: &Path) -> io::Result<u64> {
-        if self.shared.lock().full {
+        let state = self.shared.lock();
+        if state.full || state.is_nearly_full {
             return Ok(0);
         }
         RealFs.free_space(path)

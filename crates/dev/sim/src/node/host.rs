@@ -95,6 +95,8 @@ pub struct Host {
     pub misdirected_until: u64,
     /// The next start ends in a power failure after this many mutating disk calls.
     pub loses_power_at_start: Option<u64>,
+    /// Whether the disk is nearly full during every start, until one succeeds.
+    pub starts_nearly_full: bool,
     /// The members that the database file lists as started.
     pub stored_members: Vec<u64>,
     /// The voters that the database file lists.
@@ -203,6 +205,7 @@ impl Host {
             forces_new_cluster: false,
             misdirected_until: 0,
             loses_power_at_start: None,
+            starts_nearly_full: false,
             stored_members: Vec::new(),
             stored_voters: Vec::new(),
             gone: false,
@@ -325,6 +328,12 @@ impl Host {
         self.dirs.stored_ids(&disk::RealFs)
     }
 
+    /// Returns the index of the newest snapshot in the WAL, or 0 if none can be read.
+    pub fn snapshot_index(&self) -> u64 {
+        let newest = wal::newest_snapshot(&disk::RealFs, &self.dirs.wal);
+        newest.ok().flatten().map_or(0, |snapshot| snapshot.index)
+    }
+
     /// Injects `bug` if it concerns the host's disk or clocks.
     pub fn inject_bug(&mut self, bug: InjectedBug) {
         match bug {
@@ -385,9 +394,12 @@ impl Host {
         self.faults = self.disk.failures();
         let fs: Arc<dyn Fs> = Arc::new(self.disk.clone());
         let start = self.start_params(now, flags, bug);
-        match start::start(&fs, &start, &Arc::new(probe), (peers, arrival)) {
+        self.disk.set_nearly_full(self.starts_nearly_full);
+        let started = start::start(&fs, &start, &Arc::new(probe), (peers, arrival));
+        self.disk.set_nearly_full(false);
+        match started {
             Ok(process) => {
-                self.process = Some(process);
+                (self.process, self.starts_nearly_full) = (Some(process), false);
                 Ok(())
             }
             Err(_) if self.disk.killed() || self.has_hit_faults() => Err(StartFailure::Fault),

@@ -124,6 +124,21 @@ fn diverged_members_never_stop_at_the_cost_of_the_quorum() {
 }
 
 #[test]
+fn members_on_full_disks_take_a_snapshot_before_raft_starts() {
+    /// A start makes about this many mutating disk calls.
+    const CALLS_PER_START: u64 = 60;
+    let scripts = |seed| {
+        let mut script = generate::focused_on(Action::Full, seed);
+        let steps = script.steps.iter_mut();
+        for step in steps.filter(|step| step.action == Action::Full && seed % 2 == 1) {
+            step.b = step.time % CALLS_PER_START;
+        }
+        script
+    };
+    assert!(survive(scripts, |report| report.snapshots_at_start) > 0);
+}
+
+#[test]
 fn members_with_an_older_log_catch_up_safely() {
     let scripts = |seed| {
         generate::with_many_faults(

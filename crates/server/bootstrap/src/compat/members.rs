@@ -22,8 +22,7 @@ pub(crate) fn tag_log(wal: &mut wal::Wal, oldest: Version) -> Result<(), StartEr
     if oldest >= FIRST_UNTAGGED {
         return Ok(());
     }
-    let tagged = wal.set_tag(oldest.minor);
-    tagged.map_err(|error| failed(error.to_string()))
+    wal.set_tag(oldest.minor).map_err(failed)
 }
 
 /// Returns the members after `log`, and the lowest cluster version that is still in effect in the

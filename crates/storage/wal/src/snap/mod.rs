@@ -229,6 +229,16 @@ pub fn file_name(term: u64, index: u64) -> String {
     format!("{term:016x}-{index:016x}.snap")
 }
 
+/// Returns the WAL record of a snapshot.
+pub fn record_of(snapshot: &Snapshot) -> WalSnapshot {
+    let metadata = &snapshot.metadata;
+    WalSnapshot {
+        index: metadata.index,
+        term: metadata.term,
+        conf_state: Some(metadata.conf_state.clone()),
+    }
+}
+
 /// Reads and verifies one `.snap` file.
 pub fn read(fs: &dyn Fs, path: &Path) -> Result<Snapshot, Error> {
     let content = read_all(fs, path)?;

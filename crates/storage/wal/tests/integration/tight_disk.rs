@@ -3,14 +3,16 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::raftpb::HardState;
+use api::raftpb::{HardState, Snapshot, SnapshotMetadata};
 use disk::testing::{Fault, OpKind, RecordingFs};
 use disk::{Fs as _, OpenOptions};
+use wal::snap::Snapshotter;
 use wal::{Options, Preallocation, Wal};
 
 use crate::common::{METADATA, entry, segment_names, small_segments, snapshot};
 
 const LAST: u64 = 80;
+const ENOSPC: i32 = 28;
 
 fn options(makes_room: bool, applied: u64) -> Options {
     Options {
@@ -86,7 +88,6 @@ fn start_deletes_segments_only_if_space_is_short_and_the_database_covers_them() 
 
 #[test]
 fn segments_grow_if_preallocation_fails() {
-    const ENOSPC: i32 = 28;
     let root = tempfile::tempdir().unwrap();
     let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
     let dir = root.path().join("wal");
@@ -118,4 +119,44 @@ fn received_database_is_kept_if_the_log_has_even_an_uncommitted_record_of_it() {
         paths.map(|path| disk.exists(&path)),
         [true, false, true, false]
     );
+}
+
+#[test]
+fn snapshot_on_a_full_disk_frees_the_promised_segment_even_without_room_for_its_file() {
+    for (fails, forever) in [(false, false), (true, false), (true, true)] {
+        let root = tempfile::tempdir().unwrap();
+        let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
+        let dir = root.path().join("wal");
+        let mut wal = write(&disk, &dir, 0);
+        disk.set_free_space(1 << 20);
+        assert_eq!(wal.frees_segment_at(), None);
+        disk.set_free_space(0);
+        let (index, before) = (wal.frees_segment_at().unwrap(), segment_names(&dir));
+        if fails {
+            disk.fail(Fault {
+                kind: OpKind::Create,
+                skip: 0,
+                errno: ENOSPC,
+                forever,
+            });
+        }
+        let metadata = SnapshotMetadata {
+            conf_state: snapshot(1, index).conf_state.unwrap(),
+            index,
+            term: 1,
+        };
+        let saved = Snapshot {
+            data: "members".into(),
+            metadata,
+        };
+        let files = Snapshotter::new(disk.clone(), root.path(), Arc::new(wal::NoObserver));
+        wal.save_snapshot_on_full_disk(&saved, &files).unwrap();
+        drop(wal);
+        assert_eq!(segment_names(&dir), before[1..]);
+        assert_eq!(files.load().ok(), (!forever).then_some(saved));
+        let start = wal::newest_snapshot(disk.as_ref(), &dir).unwrap().unwrap();
+        let log = wal::read_only(disk.as_ref(), &dir, &start).unwrap();
+        assert_eq!(start.index, index);
+        assert_eq!(log.entries.len() as u64, LAST - index);
+    }
 }

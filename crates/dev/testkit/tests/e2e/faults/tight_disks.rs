@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::process::Command;
 
 use disk::{Fs as _, OpenOptions, RealFs};
@@ -33,6 +34,17 @@ fn leave_free(mount: &Tmpfs, mebibytes: u64) {
     filler.set_len(0).unwrap();
     let free = RealFs.free_space(mount.path()).unwrap();
     filler.allocate(free - (mebibytes << 20)).unwrap();
+}
+
+/// Leaves this many inodes free.
+fn limit_inodes(mount: &Tmpfs, free: u64) {
+    let stats = rustix::fs::statvfs(mount.path()).unwrap();
+    let count = stats.f_files - stats.f_ffree + free;
+    let status = Command::new("mount")
+        .arg(format!("-oremount,nr_inodes={count}"))
+        .arg(mount.path())
+        .status();
+    assert!(status.unwrap().success());
 }
 
 fn segments(server: &Server) -> usize {
@@ -111,29 +123,83 @@ async fn start_on_a_full_volume_frees_segments_unless_all_must_be_kept() {
     assert_written(&server, 141).await;
 }
 
+/// Stops a member with `--max-wals=0` and takes every free block, also those that its next start
+/// would gain from the preallocated space. The start has the default flags.
+fn stop_and_fill(server: &mut Server, mount: &Tmpfs) {
+    server.stop();
+    let (segment, end) = last_segment(&mount.path().join("data"));
+    // The hard state and the snapshot record need part of a block.
+    segment.set_len(end + 4096).unwrap();
+    leave_free(mount, 0);
+    server.remove_arg("--max-wals=0");
+}
+
+/// Adds 8 MB to the database, and waits until they are committed.
+async fn grow_database(server: &Server) {
+    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    for _ in 0..8 {
+        retry(async || clients.put("large", &value).await).await;
+    }
+    // An auth change commits the database.
+    let timeouts = ["--command-timeout=60s", "--dial-timeout=60s"];
+    let etcdctl = server.etcdctl(own::etcdctl());
+    etcdctl.ok(&["role", "add", "any", timeouts[0], timeouts[1]]);
+}
+
 #[tokio::test]
-async fn start_without_room_for_a_snapshot_takes_none() {
+async fn start_without_a_free_block_or_inode_frees_the_applied_segments() {
+    let real = need!(interop::etcd(Version::V37));
     let mount = need!(Tmpfs::mount(300));
     let mut server = start(&mount, &["--max-wals=0"]);
-    server.wait_storage_version();
     write(&server, 0..66).await;
-    server.stop();
-    // The start would gain room from the preallocated space.
-    let (segment, end) = last_segment(&server);
-    segment.set_len(end).unwrap();
-    leave_free(&mount, 0);
-    // Without timed commits, the database needs no room either.
-    server.set_args(&["--backend-batch-interval=1h"]);
-    let filler = File::options()
-        .write(true)
-        .open(mount.path().join("filler"))
-        .unwrap();
-    filler
-        .set_len(filler.metadata().unwrap().len() - (512 << 10))
-        .unwrap();
+    stop_and_fill(&mut server, &mount);
+    limit_inodes(&mount, 0);
     server.restart().unwrap();
+    assert_eq!(segments(&server), 1);
+    limit_inodes(&mount, 100);
+    grow_database(&server).await;
+    server.kill();
+    mount.resize(500);
+    server.restart_as(real).unwrap();
     assert_written(&server, 66).await;
-    assert_eq!(segments(&server), 2);
+}
+
+#[tokio::test]
+async fn start_frees_the_applied_segments_in_a_separate_wal_directory() {
+    let mount = need!(Tmpfs::mount(300));
+    let dir = mount.path().join("data/member/wal");
+    let flags = ["--max-wals=0", &format!("--wal-dir={}", dir.display())];
+    let mut server = Server::builder(own::etcd()).args(&flags).start().unwrap();
+    write(&server, 0..66).await;
+    stop_and_fill(&mut server, &mount);
+    server.restart().unwrap();
+    grow_database(&server).await;
+    assert_written(&server, 66).await;
+}
+
+#[tokio::test]
+async fn cluster_serves_again_after_all_its_volumes_were_full() {
+    let mount = || Tmpfs::mount(220);
+    let mounts = [need!(mount()), need!(mount()), need!(mount())];
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--max-wals=0"]);
+    for (server, mount) in cluster.servers.iter_mut().zip(&mounts) {
+        super::disruptions::move_to(server, mount);
+    }
+    write(&cluster.servers[0], 0..66).await;
+    assert_written(&cluster.servers[2], 66).await;
+    stop_and_fill(&mut cluster.servers[2], &mounts[2]);
+    write(&cluster.servers[0], 66..67).await;
+    assert_written(&cluster.servers[1], 67).await;
+    for (server, mount) in cluster.servers.iter_mut().zip(&mounts).take(2) {
+        stop_and_fill(server, mount);
+    }
+    cluster.servers.iter_mut().for_each(Server::respawn);
+    for server in &mut cluster.servers {
+        server.wait_ready().unwrap();
+        assert_written(server, 67).await;
+    }
+    grow_database(&cluster.servers[0]).await;
+    cluster.assert_same_history().await;
 }
 
 #[tokio::test]
@@ -206,13 +272,7 @@ async fn start_frees_segments_before_it_creates_a_file() {
     write(&server, 0..72).await;
     server.stop();
     leave_free(&mount, 0);
-    let stats = rustix::fs::statvfs(mount.path()).unwrap();
-    let options = format!("-oremount,nr_inodes={}", stats.f_files - stats.f_ffree);
-    let status = Command::new("mount")
-        .arg(options)
-        .arg(mount.path())
-        .status();
-    assert!(status.unwrap().success());
+    limit_inodes(&mount, 0);
     server.set_args(&[]);
     server.restart().unwrap();
     assert_written(&server, 72).await;
@@ -286,8 +346,8 @@ async fn member_with_peers_frees_segments_well_before_its_volume_is_full() {
 }
 
 /// Returns the last segment and the end of its records.
-fn last_segment(server: &Server) -> (File, u64) {
-    let path = files::last_wal(server.data_dir());
+fn last_segment(data_dir: &Path) -> (File, u64) {
+    let path = files::last_wal(data_dir);
     let file = File::options().read(true).write(true).open(path).unwrap();
     let (mut end, mut word) = (0, [0; 8]);
     loop {
@@ -301,7 +361,7 @@ fn last_segment(server: &Server) -> (File, u64) {
 
 /// Appends the first sectors of a record of 8,000 bytes.
 fn tear_tail(server: &Server) {
-    let (file, end) = last_segment(server);
+    let (file, end) = last_segment(server.data_dir());
     let frame = [&8000_u64.to_le_bytes()[..], &[b'x'; 2000]].concat();
     file.write_all_at(&frame, end).unwrap();
 }
