@@ -17,7 +17,7 @@ use crate::{Error, Observer, SnapTimes, WalSnapshot};
 
 pub use receive::DbReceiver;
 
-/// Size of one read from a `.snap` file.
+/// Maximum size of one read from a `.snap` file.
 const READ_CHUNK_BYTES: usize = 1 << 20;
 /// Maximum size of a `.snap` file, thousands of times more than a membership needs. A larger file
 /// is rejected before any memory is allocated for it.
@@ -261,10 +261,11 @@ fn read_all(fs: &dyn Fs, path: &Path) -> Result<Bytes, Error> {
     if length > MAX_SNAP_FILE_BYTES {
         return Err(Error::SnapTooLong(length));
     }
+    let chunk_bytes = (length as usize + 1).min(READ_CHUNK_BYTES);
     let mut content = Vec::new();
     loop {
         let old = content.len();
-        content.resize(old + READ_CHUNK_BYTES, 0);
+        content.resize(old + chunk_bytes, 0);
         let n = file.read_at(&mut content[old..], old as u64).at(path)?;
         content.truncate(old + n);
         if n == 0 {
