@@ -72,14 +72,14 @@ impl Bootstrap<'_> {
 
 impl Files<'_> {
     /// Takes a snapshot now if [`data_dir::snapshots_before_raft`] says so, and schedules one for the
-    /// running member if the log is still too long.
+    /// running member if the log is still too long. Returns whether it has taken one.
     pub(super) fn shorten_log(
         &self,
         boot: &mut Boot,
         log: &mut Recovered,
         run: Run,
         has_v2_keys: bool,
-    ) -> Result<(), StartError> {
+    ) -> Result<bool, StartError> {
         let applied = boot.backend.position().unwrap_or_default();
         let survey = AppliedLog {
             applied,
@@ -88,7 +88,8 @@ impl Files<'_> {
             oldest_release: boot.oldest_release,
             has_v2_keys,
         };
-        if data_dir::snapshots_before_raft(&survey, log, &self.state, run) {
+        let is_due = data_dir::snapshots_before_raft(&survey, log, &self.state, run);
+        if is_due {
             save_snapshot(boot, applied)?;
             log.hard_state.commit = log.hard_state.commit.max(applied.index);
         } else if log.discarded_bytes > self.memory.raft_log() {
@@ -98,7 +99,7 @@ impl Files<'_> {
         let next = applied.index.saturating_add(1);
         let wanted = boot.wal.wants_snapshot_at().map(|index| index.max(next));
         boot.snapshot_at = boot.snapshot_at.or(wanted);
-        Ok(())
+        Ok(is_due)
     }
 }
 

@@ -43,11 +43,15 @@ impl Files<'_> {
             logged: members_after(&boot.membership, &log.entries, index, u64::MAX),
         })?;
         self.force_or_continue(&mut boot, &mut log, run)?;
-        self.shorten_log(&mut boot, &mut log, run, has_v2_keys)?;
+        let has_new_snapshot = self.shorten_log(&mut boot, &mut log, run, has_v2_keys)?;
         tracing::debug!(took = ?began.elapsed(), entries = log.entries.len(), "read WAL");
         boot.membership.log_recovered();
         boot.is_sole_voter = is_sole_voter(&boot, &log);
         boot.start = Start::recovered(log, boot.membership.conf_state(), index);
+        if has_new_snapshot {
+            // The earlier entries are kept only for followers, and cannot be read back any more.
+            boot.start.applied = index;
+        }
         if run.forces {
             boot.start.forced_out = boot.membership.members().map(|it| it.id).collect();
         } else if boot.is_sole_voter {

@@ -110,6 +110,7 @@ impl Original {
 
         let start = boot(&full_disk(dir), |_| ()).expect(context).start;
         assert_eq!(start.hard_state.commit, self.applied, "{context}");
+        assert_eq!(start.applied, self.applied, "{context}");
         assert_eq!(start.entries.last(), Some(&self.unapplied), "{context}");
         // The last entries may lie on both sides of a cut.
         assert!(segment_count(dir) <= 2, "{context}");
