@@ -21,8 +21,7 @@ pub(crate) async fn propose_again(member: Arc<Member>, term: u64) {
     if member.runtime.timeout(limit, routed).await.is_none() {
         return;
     }
-    for proposal in proposer.pending.release_taken_in(term) {
-        // If the queue is full, the write times out, as it would in etcd after a change of leader.
-        let _ = member.node.propose(vec![proposal]);
-    }
+    // One batch shares its messages, whereas one message for each write could overflow the stream.
+    // If the node's queue is full, the writes time out, as they would in etcd after a change of leader.
+    let _ = member.node.propose(proposer.pending.release_taken_in(term));
 }
