@@ -19,7 +19,8 @@ impl World {
         };
         let load = Load {
             members: vec![member],
-            interval: 2 * MS,
+            // The writes of one outage must fit into the small queue of a simulated stream.
+            interval: 5 * MS,
             // A follower can forward a write before it notices the break, and lose it, as in etcd.
             read_percent: if is_leader { 40 } else { 100 },
             ..Load::light()
