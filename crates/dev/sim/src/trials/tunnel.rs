@@ -40,6 +40,7 @@ impl World {
                 "only {served} of {sent} calls are served after a break at {stopped} µs, and not {last:?}"
             ));
         }
-        meter.limit_terms(self, u64::from(is_leader))
+        // An early election can split the vote, and the ordinary one then takes a second term.
+        meter.limit_terms(self, 2 * u64::from(is_leader))
     }
 }
