@@ -188,7 +188,7 @@ impl Monitor {
     pub fn sending(&mut self, message: &mut Message) {
         match (message.r#type(), self.health.hint) {
             (MessageType::MsgProp | MessageType::MsgReadIndex, _) => {
-                self.health.has_requested = true
+                self.health.has_requested = true;
             }
             (MessageType::MsgHeartbeatResp, Some(hint)) => message.vote = hint.vote(message.from),
             _ => {}
