@@ -22,7 +22,7 @@ use crate::wait_log::{WaitLog, log_fork};
 
 /// Interval between two log lines of a member that waits because of a fork. A member that has just
 /// been removed also looks for a fork for this long.
-const FORK_REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+const FORK_REMINDER_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Requests to peers from a process that runs no member.
 pub trait PeerQueries: Send + Sync {

@@ -62,7 +62,7 @@ pub fn log_idle() {
 
 /// Logs that a member waits because of a fork, with the `refusal` of its start and both remedies.
 pub(crate) fn log_fork(dirs: &DataDir, refusal: &StartError) {
-    let word = |dir: &Path| shell_word(&absolute(dir)).to_string();
+    let word = |dir: &Path| shell_word(&absolute(dir));
     let wal = dirs.has_separate_wal().then(|| word(&dirs.wal));
     let wal = wal
         .map(|dir| format!(" --wal-dir {dir}"))

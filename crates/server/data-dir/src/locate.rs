@@ -71,6 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[allow(clippy::disallowed_methods)] // the files need not be durable
     fn everything_that_was_set_aside_is_found_under_each_of_its_names() {
         for (wal_dir, is_linked) in [None, Some("log"), Some("data/log"), Some("data/member/log")]
             .into_iter()

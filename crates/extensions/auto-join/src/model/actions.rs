@@ -83,7 +83,7 @@ impl World {
             Process::Starting { pending, .. } => pending.len().max(1),
             Process::Running { .. } => 1,
         };
-        let mut faults = Vec::from_iter((0..crashes).map(Fault::Crash));
+        let mut faults: Vec<_> = (0..crashes).map(Fault::Crash).collect();
         let has_data = host.volume.id.is_some();
         // A copy matters only if another fault can bring it back.
         let may_copy = has_data && self.faults_left > 1;
@@ -218,7 +218,9 @@ impl World {
     }
 
     fn recover(&mut self, from: usize, sabotage: Option<Sabotage>) {
-        let side = Vec::from_iter((0..self.hosts.len()).filter(|at| self.reaches(from, *at)));
+        let side: Vec<_> = (0..self.hosts.len())
+            .filter(|at| self.reaches(from, *at))
+            .collect();
         for at in &side {
             self.hosts[*at].process = Process::Down;
         }

@@ -15,7 +15,7 @@ pub fn choose(world: &World, side: &[usize]) -> Option<usize> {
     if !logs().all(|log| longest.starts_with(log)) {
         return None;
     }
-    let remnants = Vec::from_iter(side.iter().map(|at| remnant(world, *at)));
+    let remnants: Vec<_> = side.iter().map(|at| remnant(world, *at)).collect();
     match best_method(&remnants, None)? {
         Method::Force(position) => Some(side[position]),
         Method::Restart | Method::Database(_) | Method::Backup => None,

@@ -75,7 +75,7 @@ impl Start<'_> {
         match step {
             Ok(Plan::Ask(question)) if question.announced != Status::Removed => {}
             Ok(Plan::Ask(_)) | Err(Refusal::Forked { .. }) => {
-                self.enter(Announced::Removed, vec![])
+                self.enter(Announced::Removed, Vec::new());
             }
             Ok(Plan::IgnoreForce(_)) => {
                 self.force = false;
@@ -162,7 +162,7 @@ impl Start<'_> {
             listed: listed(it),
             status: self.world.status(self.at, it).ok_or_else(String::new),
         };
-        let responses = Vec::from_iter((0..self.world.hosts.len()).map(response));
+        let responses: Vec<_> = (0..self.world.hosts.len()).map(response).collect();
         let round = Round {
             responses: &responses,
             position: self.at,

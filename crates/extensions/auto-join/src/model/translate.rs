@@ -54,7 +54,7 @@ impl Volume {
             server_version: Version::V3_6,
         };
         let roles = Roles::after(&self.log);
-        let removed = Vec::from_iter(roles.removed.iter().copied().map(wide));
+        let removed: Vec<_> = roles.removed.iter().copied().map(wide).collect();
         Membership::of(settings, members(&roles), removed, None)
     }
 

@@ -215,8 +215,8 @@ impl World {
         let voters = Roles::after(self.log(at)).voters;
         let supporters = (0..self.hosts.len()).filter(|other| self.accepts(*other, at));
         let supporters = supporters.filter_map(|other| self.running(other));
-        let supporters = Vec::from_iter(supporters.map(|(id, vote)| (id.into(), vote)));
-        let ids = Vec::from_iter(voters.iter().copied().map(u64::from));
+        let supporters: Vec<_> = supporters.map(|(id, vote)| (id.into(), vote)).collect();
+        let ids: Vec<_> = voters.iter().copied().map(u64::from).collect();
         voters.contains(&id) && can_elect(&ids, None, &supporters)
     }
 

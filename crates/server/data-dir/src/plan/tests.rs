@@ -205,11 +205,13 @@ fn all_evidence() -> Vec<Evidence> {
 
 /// Calls `check` with every kind of input before the log is opened.
 fn for_all_starts(mut check: impl FnMut(&Survey, &Intent, &Evidence)) {
-    let intents = Vec::from_iter((0..8).map(|bits| Intent {
-        force: bits & 1 != 0,
-        report_only: bits & 2 != 0,
-        auto_join: auto_join().auto_join.filter(|_| bits & 4 != 0),
-    }));
+    let intents: Vec<_> = (0..8)
+        .map(|bits| Intent {
+            force: bits & 1 != 0,
+            report_only: bits & 2 != 0,
+            auto_join: auto_join().auto_join.filter(|_| bits & 4 != 0),
+        })
+        .collect();
     let all_evidence = all_evidence();
     for survey in states().iter().flat_map(unopened) {
         for intent in &intents {
@@ -406,7 +408,7 @@ fn a_forcing_flag_that_is_left_on_displaces_no_fork() {
     for commit in 10..50 {
         forks = crate::forks_after_forcing(forks, &own(&[1], &[2]), commit);
     }
-    assert_eq!(Vec::from_iter(forks.iter().map(|it| it.index)), [4, 49]);
+    assert_eq!(forks.iter().map(|it| it.index).collect::<Vec<_>>(), [4, 49]);
 }
 
 fn is_old_copy(state: &LocalState, logged: Membership, peer: View) -> bool {

@@ -68,19 +68,23 @@ impl Stream {
 
     /// Returns the TTL of the next response, or the encoded trailers.
     fn next(&mut self) -> Result<i64, String> {
+        self.try_next().unwrap()
+    }
+
+    /// Like [`Stream::next`], on a connection that the server may have closed.
+    fn try_next(&mut self) -> std::io::Result<Result<i64, String>> {
         loop {
             let mut head = [0; 9];
-            self.0.read_exact(&mut head).unwrap();
+            self.0.read_exact(&mut head)?;
             let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
-            self.0.read_exact(&mut payload).unwrap();
+            self.0.read_exact(&mut payload)?;
             match head[3] {
                 DATA => {
-                    return Ok(pb::LeaseKeepAliveResponse::decode(&payload[5..])
-                        .unwrap()
-                        .ttl);
+                    let response = pb::LeaseKeepAliveResponse::decode(&payload[5..]);
+                    return Ok(Ok(response.unwrap().ttl));
                 }
                 HEADERS if head[4] & END_STREAM != 0 => {
-                    return Err(String::from_utf8_lossy(&payload).into_owned());
+                    return Ok(Err(String::from_utf8_lossy(&payload).into_owned()));
                 }
                 _ => {}
             }
@@ -150,6 +154,10 @@ fn idle_stream_notices_leader_loss_and_shutdown() {
 }
 
 #[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the frontend uses the real clock"
+)]
 fn new_stream_still_renews_during_a_shutdown() {
     let mut server = TestServer::start();
     let (address, opened) = (server.client, Instant::now());
@@ -161,8 +169,8 @@ fn new_stream_still_renews_during_a_shutdown() {
     }
     // On a slow machine, the stream is no longer new, and its connection may be closed.
     let _ = stream.0.write_all(&frame(DATA, 0, &request(4)));
-    let is_new = || opened.elapsed() < Duration::from_millis(500);
-    assert!(!is_new() || stream.next() == Ok(5) || !is_new());
+    let response = stream.try_next().ok();
+    assert!(response == Some(Ok(5)) || opened.elapsed() >= Duration::from_millis(500));
     drop(stream);
     stopping.join().unwrap();
 }
