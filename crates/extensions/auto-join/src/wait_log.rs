@@ -69,7 +69,7 @@ pub(crate) fn log_fork(dirs: &DataDir, refusal: &StartError) {
         .unwrap_or_default();
     tracing::error!(
         error = %refusal,
-        "keep-these-writes" = "stop all members, recover from the directories of this side with the command in 'recover', and start the members of the other side on empty directories",
+        "keep-these-writes" = "stop all members, empty the directories of the other side, and start all members again; if this side then elects no leader, recover it with the command in 'recover'",
         recover = format!("etcdutl recover {}{wal}", word(&dirs.root)),
         "discard-these-writes" = "stop this member, move its data away, and start it on an empty directory",
         "{}",

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::Metadata;
+use api::etcdserverpb::{InternalRaftRequest, Metadata};
+use api::raftpb::{Entry, EntryType};
 use backend::SnapshotImage;
 use disk::Fs;
-use membership::{Membership, Settings};
+use membership::{Membership, Settings, is_legacy_entry};
 use prost::Message as _;
 
 use crate::{DataDir, JoinRecord, LocalState, members_after};
@@ -33,7 +34,7 @@ pub struct Contents {
     pub members: Option<Membership>,
     /// The index of the last entry that is known to be committed.
     pub committed: u64,
-    /// The same, without the empty entries at the end, which elections append.
+    /// The same, without the entries at the end that change no data.
     pub last_write: u64,
 }
 
@@ -101,6 +102,23 @@ impl Survey {
     }
 }
 
+/// Returns whether nothing that a client has stored is lost with an entry. Elections, restarts, logins
+/// and health checks append such entries, even in an idle cluster.
+fn changes_no_data(entry: &Entry) -> bool {
+    let is_request = entry.r#type == EntryType::Normal as i32 && !is_legacy_entry(&entry.data);
+    let request = InternalRaftRequest::decode(entry.data.clone()).ok();
+    request.filter(|_| is_request).is_some_and(|it| {
+        entry.data.is_empty()
+            || it.alarm.is_some()
+            || it.compaction.is_some()
+            || it.lease_checkpoint.is_some()
+            || it.authenticate.is_some()
+            || it.auth_status.is_some()
+            || it.cluster_version_set.is_some()
+            || it.cluster_member_attr_set.is_some()
+    })
+}
+
 impl DataDir {
     /// Reads the markers and the IDs.
     pub fn survey(&self, fs: &Arc<dyn Fs>) -> Survey {
@@ -127,12 +145,12 @@ impl DataDir {
     pub fn read_contents(&self, fs: &Arc<dyn Fs>, id: u64) -> Contents {
         let (applied, members) = self.read_database(fs, id).unwrap_or_default();
         let (entries, commit) = self.scan_log(fs.as_ref(), applied, |entry| {
-            entry.data.is_empty() || membership::is_read_at_startup(entry)
+            changes_no_data(entry) || membership::is_read_at_startup(entry)
         });
         let committed = commit.max(applied);
         let mut last_write = committed;
         for entry in entries.iter().rev() {
-            if entry.index == last_write && entry.data.is_empty() {
+            if entry.index == last_write && changes_no_data(entry) {
                 last_write = last_write.saturating_sub(1);
             }
         }

@@ -1,9 +1,9 @@
 //! Whether the cluster has removed a member with `--auto-join`, and what then becomes of its data.
 
-use membership::Membership;
+use membership::{Member, Membership};
 
 use super::{Evidence, Listing, Plan, Question, Refusal};
-use crate::peer::{Status, View};
+use crate::peer::{Status, View, shares_url};
 use crate::{Fork, Survey};
 
 /// Returns the next step of a member with data, or `None` if it restarts from that data.
@@ -19,7 +19,7 @@ pub(super) fn step(
         Ok(Some(Plan::Ask(Question {
             peers: listing.peers.clone(),
             announced,
-            reason: "this member was removed, and keeps its data until its peers have a leader"
+            reason: "this member was removed, and keeps its data until a peer with --auto-join has a leader"
                 .to_owned(),
         })))
     };
@@ -50,8 +50,13 @@ pub(super) fn step(
         return Err(Refusal::Forked { fork, last_write });
     }
     // Without a leader the member could not join anyway, and its data may be the best that is left.
-    let has_leader = |peer: &View| peer.lacks_flag || peer.can_admit() && peer.leader != id;
-    if evidence.views().any(has_leader) {
+    // A peer without `--auto-join` admits nobody and reports no forks, so the operator must add the member.
+    let is_added = |it: &Member| it.id != id && shares_url(it, &listing.own_urls);
+    let can_join = |peer: &View| {
+        peer.can_admit() && peer.leader != id
+            || peer.lacks_flag && peer.members.iter().any(is_added)
+    };
+    if evidence.views().any(can_join) {
         return Ok(Some(Plan::SetAside(id)));
     }
     ask(Status::Removed)
@@ -72,8 +77,10 @@ fn fork_between(own: &[Fork], is_own: impl Fn(u64) -> bool, peer: &View) -> Opti
     let cuts_own = |fork: &&Fork| fork.removed.iter().any(|id| is_own(*id));
     let cuts_peer = |fork: &Fork| fork.removed.iter().any(|id| peer.member(*id).is_some());
     let theirs: Vec<&Fork> = peer.forks.iter().filter(cuts_own).collect();
-    // A peer that has joined through an earlier release knows no forks, so its list alone proves nothing.
-    let is_missing = |fork: &&Fork| !theirs.is_empty() || cuts_peer(fork);
+    // A peer that has joined by hand knows no older forks, so its list alone proves nothing. One that
+    // was forced as a member of this side has them all.
+    let is_other_side = theirs.iter().any(|fork| !is_own(fork.by));
+    let is_missing = |fork: &&Fork| is_other_side || cuts_peer(fork);
     let ours = own.iter().filter(|it| !peer.forks.contains(it));
     let all = ours.filter(is_missing).chain(theirs.iter().copied());
     all.map(|fork| fork.index).min()

@@ -361,6 +361,20 @@ fn a_stored_removal_does_not_skip_the_question_to_the_peers() {
 }
 
 #[test]
+fn a_peer_without_the_flag_counts_only_once_the_operator_has_added_the_member_again() {
+    let mut survey = survey(own(&[1, 2, 3], &[]));
+    survey.state.join = Some(record(JoinStage::Removed));
+    let step = |peer: &View| plan(&survey, &auto_join(), &evidence(std::slice::from_ref(peer)));
+    let mut peer = View {
+        lacks_flag: true,
+        ..view(&[2], 0)
+    };
+    assert!(matches!(step(&peer), Ok(Plan::Ask(_))));
+    peer.members.push(Member { id: 4, ..member(1) });
+    assert_eq!(step(&peer), Ok(Plan::SetAside(1)));
+}
+
+#[test]
 fn a_fork_that_both_logs_contain_does_not_hinder_a_replacement() {
     let mut survey = survey(own(&[1, 2], &[3]));
     let shared = vec![fork(4, 2, &[3])];
@@ -374,6 +388,14 @@ fn a_fork_that_both_logs_contain_does_not_hinder_a_replacement() {
         let step = plan(&survey, &auto_join(), &evidence(&[peer]));
         assert_eq!(step, Ok(Plan::SetAside(1)));
     }
+}
+
+#[test]
+fn a_second_recovery_by_a_member_that_was_added_by_hand_does_not_revive_the_first_fork() {
+    let mut survey = survey(own(&[1, 2, 3], &[7, 8]));
+    survey.state.forks = vec![fork(4, 1, &[7, 8])];
+    let step = plan(&survey, &auto_join(), &evidence(&[forced_at(COMMITTED)]));
+    assert_eq!(step, Ok(Plan::SetAside(1)));
 }
 
 #[test]

@@ -104,16 +104,23 @@ fn a_joiner_passes_on_the_fork_that_recover_has_recorded() {
 
 #[test]
 fn members_without_newer_writes_follow_the_forced_one_after_a_restart() {
-    let mut servers = form_with_late_write();
-    servers[1].add_arg(FLAG);
-    assert!(restart_forces(&mut servers[1]));
-    servers[0].respawn();
-    servers[2].respawn();
-    for server in [&servers[0], &servers[2]] {
-        assert_eq!(retry(server, &["get", "late"]), "late\nv\n");
+    let mut servers = form(3, &[]);
+    servers[0].stop();
+    // A restart and a health check commit entries, but no writes.
+    servers[1].stop();
+    servers[1].respawn();
+    retry(&servers[1], &["endpoint", "health"]);
+    for server in &mut servers[1..] {
+        server.stop();
+    }
+    servers[0].add_arg(FLAG);
+    assert!(restart_forces(&mut servers[0]));
+    servers[1..].iter_mut().for_each(Server::respawn);
+    for server in &servers[1..] {
+        has_key(server);
         assert!(has_set_aside(server));
     }
-    assert_eq!(members(&servers[1]).len(), 3);
+    assert_eq!(members(&servers[0]).len(), 3);
 }
 
 #[test]
