@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use api::raftpb::{Snapshot, SnapshotMetadata};
 use data_dir::{AppliedLog, Run};
+use membership::Version;
 use wal::Recovered;
 
 use crate::files::Files;
@@ -81,10 +82,12 @@ impl Files<'_> {
         has_v2_keys: bool,
     ) -> Result<bool, StartError> {
         let applied = boot.backend.position().unwrap_or_default();
+        let name = wal::snap::file_name(log.snapshot.term, log.snapshot.index);
+        let has_file = log.snapshot.index == 0 || self.fs.exists(&self.dirs.snap.join(name));
         let survey = AppliedLog {
             applied,
             frees_segment_at: boot.wal.frees_segment_at(),
-            has_file: self.file.is_some(),
+            has_file,
             oldest_release: boot.oldest_release,
             has_v2_keys,
         };
@@ -97,7 +100,11 @@ impl Files<'_> {
             boot.snapshot_at.get_or_insert(applied.index);
         }
         let next = applied.index.saturating_add(1);
+        // A start on a full volume may have left out the file, without which etcd 3.6 cannot start.
+        let needs_file = !has_file && !is_due && boot.oldest_release <= Version::V3_6;
+        let has_room = || !wal::purge::is_short(self.fs, &self.dirs.snap, MIN_FREE_BYTES);
         let wanted = boot.wal.wants_snapshot_at().map(|index| index.max(next));
+        let wanted = wanted.or((needs_file && has_room()).then_some(next));
         boot.snapshot_at = boot.snapshot_at.or(wanted);
         Ok(is_due)
     }

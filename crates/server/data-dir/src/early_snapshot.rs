@@ -17,7 +17,7 @@ pub struct AppliedLog {
     pub applied: backend::Position,
     /// See [`wal::Wal::frees_segment_at`].
     pub frees_segment_at: Option<u64>,
-    /// Whether the snapshot at which the log starts has a readable `.snap` file.
+    /// Whether the snapshot at which the log starts has its `.snap` file.
     pub has_file: bool,
     /// The oldest release that a member of the cluster may run.
     pub oldest_release: Version,

@@ -188,3 +188,35 @@ fn start_keeps_the_log_if_it_forces_or_all_segments_must_be_kept() {
         assert!(segment_count(dir.path()) >= segment_count(original.home.path()));
     }
 }
+
+#[test]
+fn missing_snap_file_of_a_3_6_cluster_is_replaced_once_there_is_room() {
+    let home = tempfile::tempdir().unwrap();
+    let as_3_6: fn(&mut Config) = |config| config.act_as_release = "3.6".to_owned();
+    let config = config_with(home.path(), as_3_6);
+    let run = || {
+        let (sender, events) = channel();
+        let boot = super::boot(&real_fs(), &config, &observers(&sender)).unwrap();
+        launch(&config, boot, &sender, events).stop();
+    };
+    let open = || super::boot(&real_fs(), &config, &observers(&channel().0)).unwrap();
+    run();
+    let mut first = open();
+    assert_eq!(first.snapshot_at, None);
+    let at = first.backend.position().unwrap();
+    let record = wal::WalSnapshot {
+        index: at.index,
+        term: at.term,
+        conf_state: Some(first.membership.conf_state()),
+    };
+    first.wal.save_snapshot(&record).unwrap();
+    drop(first);
+    // This start writes the file. After it, the database is beyond the snapshot.
+    run();
+    let name = wal::snap::file_name(at.term, at.index);
+    std::fs::remove_file(DataDir::new(home.path(), None).snap.join(name)).unwrap();
+
+    let without_room = boot(&full_disk(home.path()), as_3_6).unwrap().snapshot_at;
+    assert_eq!(without_room, None);
+    assert!(open().snapshot_at > Some(at.index));
+}
