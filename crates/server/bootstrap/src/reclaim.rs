@@ -3,10 +3,12 @@
 //! the applied WAL segments can go too.
 
 use std::error::Error;
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use api::raftpb::{Snapshot, SnapshotMetadata};
 use data_dir::{AppliedLog, Run};
+use disk::OpenOptions;
 use membership::Version;
 use wal::Recovered;
 
@@ -82,8 +84,7 @@ impl Files<'_> {
         has_v2_keys: bool,
     ) -> Result<bool, StartError> {
         let applied = boot.backend.position().unwrap_or_default();
-        let name = wal::snap::file_name(log.snapshot.term, log.snapshot.index);
-        let has_file = log.snapshot.index == 0 || self.fs.exists(&self.dirs.snap.join(name));
+        let has_file = self.has_snap_file();
         let survey = AppliedLog {
             applied,
             frees_segment_at: boot.wal.frees_segment_at(),
@@ -107,6 +108,19 @@ impl Files<'_> {
         let wanted = wanted.or((needs_file && has_room()).then_some(next));
         boot.snapshot_at = boot.snapshot_at.or(wanted);
         Ok(is_due)
+    }
+
+    /// Returns whether the log's snapshot needs no new file. One that this user may not read cannot
+    /// be rewritten either, whereas one that a crash has torn can.
+    fn has_snap_file(&self) -> bool {
+        let name = wal::snap::file_name(self.snapshot.term, self.snapshot.index);
+        let open = || {
+            self.fs
+                .open(&self.dirs.snap.join(name), OpenOptions::read())
+        };
+        self.snapshot.index == 0
+            || self.file.is_some()
+            || open().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     }
 }
 
