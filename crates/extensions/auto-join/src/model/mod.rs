@@ -58,17 +58,20 @@ impl Starts {
 
     /// Returns whether a member leads in the end, if the partition heals and the hosts take turns.
     fn serves_again(&self, world: &World) -> bool {
-        let (mut world, mut visited) = (world.clone(), Vec::new());
+        let (mut world, mut visited) = (world.clone(), Vec::<(u64, bool)>::new());
         (world.faults_left, world.writes_left, world.is_excused) = (0, 0, false);
         world.apply(Action::Heal, self.sabotage);
         let outcome = loop {
             let hash = self.hasher.hash_one(&world);
             if let Some(outcome) = self.outcomes.lock().get(&hash) {
                 break *outcome;
-            } else if visited.contains(&hash) || visited.len() == MAX_TURNS {
-                break visited.last() == Some(&hash) && world.leaders().next().is_some();
+            } else if let Some(first) = visited.iter().position(|(it, _)| *it == hash) {
+                // A member that exits at every start goes round in circles, and must disturb no other.
+                break visited[first..].iter().all(|(_, has_leader)| *has_leader);
+            } else if visited.len() == MAX_TURNS {
+                break false;
             }
-            visited.push(hash);
+            visited.push((hash, world.leaders().next().is_some()));
             for at in 0..world.hosts.len() {
                 // The process of a refused start exits, and its supervisor starts it again.
                 let was_down = world.hosts[at].process == Process::Down;
@@ -79,7 +82,7 @@ impl Starts {
                 }
             }
         };
-        (self.outcomes.lock()).extend(visited.into_iter().map(|hash| (hash, outcome)));
+        (self.outcomes.lock()).extend(visited.into_iter().map(|(hash, _)| (hash, outcome)));
         outcome
     }
 }
