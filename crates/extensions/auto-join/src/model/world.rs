@@ -197,6 +197,7 @@ impl World {
         let is_member = |(id, _)| self.log(leader).iter().any(|it| it.adds(id));
         self.running(at).is_some_and(is_member)
             && self.reaches(leader, at)
+            && (at == leader || !self.is_leader(at))
             && self.log(leader).starts_with(self.log(at))
     }
 
