@@ -249,7 +249,9 @@ fn reveals_old_copy(peer: &View, own: &Membership, survey: &Survey) -> bool {
     // A peer that names a removed member lags, or was left behind by a forced cluster.
     let members = peer.members.iter().map(|it| it.id);
     let mut named = members.chain([peer.id, peer.leader]);
-    if !own.is_last_voter(local) || named.any(|id| own.is_removed(id)) {
+    // One that knows only other members was forced before it had received the log.
+    let is_stranger = !peer.members.is_empty() && peer.member(local).is_none();
+    if !own.is_last_voter(local) || is_stranger || named.any(|id| own.is_removed(id)) {
         return false;
     }
     // A forcing that has removed nobody leaves no trace in the log.

@@ -460,6 +460,8 @@ fn a_sole_voter_is_no_old_copy_beside_learners_and_stale_peers() {
         // The promotion is in the log, but its commit index was not synced.
         (own(&[1, 2], &[]), view(&[1, 2], 0)),
         (own(&[1], &[2, 3]), view(&[1, 2, 3], 2)),
+        // Member 4 was forced while its log was still empty.
+        (own(&[1], &[]), view(&[4], 4)),
         // Member 1 was forced before it had learned of member 4.
         (own(&[1], &[2, 3]), view(&[1, 2, 3, 4], 4)),
     ] {
