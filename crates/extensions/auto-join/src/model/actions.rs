@@ -204,6 +204,8 @@ impl World {
             Fault::RestoreOldVolume => {
                 host.volume = host.old_volume.take().unwrap();
                 (host.volume.is_old, self.is_excused) = (true, true);
+                self.is_rolled_back |=
+                    (host.volume.id).is_some_and(|id| !self.removed.contains(&id));
             }
             Fault::ShortenLog => host.volume.ends_early = true,
             Fault::Force => {

@@ -152,7 +152,7 @@ impl Model for Starts {
         vec![
             Property::always(NO_VOTE_WITH_GAP, |_, world| !votes_with_gap(world)),
             Property::<Self>::always(NO_LAST_COPY_SET_ASIDE, |_, world| {
-                !world.has_dropped_last_copy
+                world.is_rolled_back || !world.has_dropped_last_copy
             }),
             Property::<Self>::always(ONE_CLUSTER, |_, world| {
                 world.is_excused || !has_two_clusters(world)

@@ -131,6 +131,8 @@ pub struct World {
     pub faults_left: u8,
     /// Whether the operator has done something against which the manual warns.
     pub is_excused: bool,
+    /// Whether an old copy of a current member has come back. Its peers cannot see what it has lost.
+    pub is_rolled_back: bool,
     /// Whether a member has decided to set aside a write that no other directory has.
     pub has_dropped_last_copy: bool,
 }
@@ -164,6 +166,7 @@ impl World {
             writes_left,
             faults_left,
             is_excused: false,
+            is_rolled_back: false,
             has_dropped_last_copy: false,
         }
     }
