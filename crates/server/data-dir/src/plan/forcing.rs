@@ -15,6 +15,10 @@ pub(super) fn step(survey: &Survey, listing: &Listing, evidence: &Evidence) -> O
     let Some(contents) = &survey.contents else {
         return Some(Plan::ReadContents);
     };
+    // It would become an empty cluster that knows none of the members with data.
+    if contents.committed == 0 {
+        return Some(Plan::IgnoreForce("this member has received no entries yet"));
+    }
     let own = Survivor {
         cluster_id,
         id,

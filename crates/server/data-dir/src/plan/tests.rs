@@ -425,6 +425,18 @@ fn a_forcing_that_a_crash_has_prevented_is_no_fork() {
 }
 
 #[test]
+fn a_joiner_that_has_received_nothing_is_not_forced() {
+    let mut survey = survey(own(&[], &[]));
+    survey.contents.as_mut().unwrap().committed = 0;
+    let intent = Intent {
+        force: true,
+        ..auto_join()
+    };
+    let step = plan(&survey, &intent, &evidence(&[]));
+    assert!(matches!(step, Ok(Plan::IgnoreForce(_))));
+}
+
+#[test]
 fn a_forcing_flag_that_is_left_on_displaces_no_fork() {
     let mut forks = crate::forks_after_forcing(Vec::new(), &own(&[1, 2], &[]), 4);
     for commit in 10..50 {
