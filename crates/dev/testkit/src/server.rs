@@ -23,6 +23,10 @@ use crate::wait;
 /// serving.
 const READY_MESSAGE: &str = "ready to serve client requests";
 
+/// The start of the message that follows [`READY_MESSAGE`] once a TLS listener has read its files.
+/// Until then, etcd exits if it finds a certificate and a key that do not match.
+const TLS_READY_MESSAGE: &str = "serving client ";
+
 /// The peer address that standalone test servers advertise. It is the same for all, so that they
 /// get the same member and cluster IDs. A single member never dials itself.
 const PEER_ADDRESS: &str = "127.0.0.1:2380";
@@ -385,7 +389,12 @@ impl Server {
         let start = Instant::now();
         loop {
             let log = self.log();
-            if log.contains(READY_MESSAGE) || !self.config.secure_clients && self.serves_reads() {
+            let is_ready = if self.config.secure_clients {
+                log.contains(READY_MESSAGE) && log.contains(TLS_READY_MESSAGE)
+            } else {
+                log.contains(READY_MESSAGE) || self.serves_reads()
+            };
+            if is_ready {
                 return Ok(());
             }
             if let Some(status) = self.exited() {
