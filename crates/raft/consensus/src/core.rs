@@ -538,6 +538,11 @@ impl Core {
         self.node.raft.lead_transferee.unwrap_or(0)
     }
 
+    /// Returns the term of an entry, unless it is compacted or beyond the end of the log.
+    pub fn term_at(&self, index: u64) -> Option<u64> {
+        self.node.store().term_at(index)
+    }
+
     /// Returns the replication progress of all members. Empty unless this member is the leader.
     pub fn progress(&self) -> Vec<MemberProgress> {
         if self.node.raft.state != StateRole::Leader {

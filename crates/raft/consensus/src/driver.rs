@@ -302,6 +302,9 @@ impl Driver {
             Control::Progress(reply) => {
                 let _ = reply.try_send(self.core.progress());
             }
+            Control::TermAt(index, reply) => {
+                let _ = reply.try_send(self.core.term_at(index));
+            }
             Control::Stop => {}
         }
     }

@@ -40,6 +40,7 @@ pub(crate) enum Control {
         ok: bool,
     },
     Progress(SyncSender<Vec<MemberProgress>>),
+    TermAt(u64, SyncSender<Option<u64>>),
     Stop,
 }
 

@@ -492,6 +492,14 @@ impl Node {
         self.wait_for(&result)
     }
 
+    /// Returns the term of an entry, or `None` if the log does not have it. Waits for the consensus
+    /// thread.
+    pub fn term_at(&self, index: u64) -> Result<Option<u64>, Stopped> {
+        let (reply, result) = sync_channel(1);
+        self.control(Control::TermAt(index, reply))?;
+        self.wait_for(&result)
+    }
+
     /// Returns the number of peer messages rejected as malformed. Correct peers never send one.
     pub fn malformed_messages(&self) -> u64 {
         self.inner.shared.malformed.load(Ordering::Relaxed)

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
+use api::raftpb::{ConfChange, ConfState, Entry, Snapshot};
 use apply::{
     Applied, ApplyHost, ConfChangeOutcome, Effect, Fatal, Op, Request, Response, StateMachine,
 };
@@ -159,7 +159,7 @@ impl Applier {
             return Ok(ControlFlow::Break(()));
         }
         for message in batch.send_snapshots {
-            self.send_snapshot(message);
+            snapshot_sender::start(&self.member, message);
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -304,18 +304,6 @@ impl Applier {
             "incoming-leader-snapshot-term" = snapshot.metadata.term,
             "{message}"
         );
-    }
-
-    /// Starts sending a snapshot to a member that lags too far to catch up from the log.
-    fn send_snapshot(&self, message: Message) {
-        // The database may be ahead of the replayed log, whose next commit may need this receiver.
-        // Databases written before 3.5 record no term.
-        if self.machine.position().term != 0 {
-            snapshot_sender::start(&self.member, message);
-        } else {
-            // A stopped node sends no snapshots, so it needs no report.
-            let _ = self.member.node.report_snapshot(message.to, false);
-        }
     }
 
     /// Publishes `index` as the applied index and wakes the requests and watchers that were

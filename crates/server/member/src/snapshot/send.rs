@@ -2,7 +2,8 @@
 //!
 //! Taking an image waits for a commit and verifies the record checksums, so it runs on its own
 //! thread while apply continues. The image may therefore be newer than the request, so its log
-//! position and membership are read from the image itself.
+//! index and membership are read from the image itself. The term of that index comes from the log,
+//! because releases before 3.5 do not keep it in the database.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -68,7 +69,8 @@ fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(
     };
     check_data(member, is_last_resort)?;
     let settings = member.membership().settings();
-    message.snapshot = Some(describe(&image.view()?, settings, message.term)?);
+    let term_at = |index| member.node.term_at(index).ok().flatten();
+    message.snapshot = Some(describe(&image.view()?, settings, message.term, term_at)?);
     if !message.context.is_empty() {
         tracing::warn!(
             "remote-peer-id" = %go_compat::Hex(message.to),
@@ -94,11 +96,16 @@ fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(
     Ok(())
 }
 
-/// Builds the Raft snapshot for an image, from its log position and membership. `term` is the term
-/// of the message.
-fn describe(content: &View, settings: Settings, term: u64) -> Result<Snapshot, Box<dyn Error>> {
-    let position = content.position().ok_or("the database is empty")?;
-    if position.term > term {
+/// Builds the Raft snapshot for an image, from its log index and membership.
+fn describe(
+    content: &View,
+    settings: Settings,
+    message_term: u64,
+    term_at: impl FnOnce(u64) -> Option<u64>,
+) -> Result<Snapshot, Box<dyn Error>> {
+    let index = content.position().ok_or("the database is empty")?.index;
+    let term = term_at(index).ok_or("the log does not have the database's last entry")?;
+    if term > message_term {
         // The member lost leadership and applied its successor's entries while the image was taken.
         return Err("the database is newer than the term in which it was requested".into());
     }
@@ -107,8 +114,8 @@ fn describe(content: &View, settings: Settings, term: u64) -> Result<Snapshot, B
         data: v2store::Cluster::from(&membership).to_document().into(),
         metadata: SnapshotMetadata {
             conf_state: membership.conf_state(),
-            index: position.index,
-            term: position.term,
+            index,
+            term,
         },
     })
 }
@@ -134,7 +141,8 @@ mod tests {
 
     use super::*;
 
-    /// Describes an image of entry 5 in term 3, taken before another member was added.
+    /// Describes an image of entry 5 in term 3, taken before another member was added. The database
+    /// has a stale term, as etcd 3.4 leaves it.
     fn describe_in(term: u64) -> Result<Snapshot, Box<dyn Error>> {
         let dir = tempfile::tempdir().unwrap();
         let config = backend::Config::new(dir.path().join("db"));
@@ -146,7 +154,7 @@ mod tests {
             };
             let key = go_compat::Hex(id).to_string();
             writer.put(Bucket::Members, key, member.to_json().into());
-            writer.end_entry(Position { index, term: 3 });
+            writer.end_entry(Position { index, term: 1 });
         };
         add(7, 5);
         let image = backend.snapshot().unwrap();
@@ -157,7 +165,8 @@ mod tests {
             max_learners: 1,
             server_version: membership::Version::RELEASE,
         };
-        describe(&image.view().unwrap(), settings, term)
+        let term_at = |index| (index == 5).then_some(3);
+        describe(&image.view().unwrap(), settings, term, term_at)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::old::{self, OldDirectory};
 use testkit::ports::Port;
-use testkit::{Server, need, own, wait};
+use testkit::{Cluster, Server, need, own, wait};
 
 /// The peer ports that are recorded in the archives.
 const PEER_PORTS: [u16; 2] = [24621, 24622];
@@ -142,4 +142,30 @@ async fn members_of_3_4_are_replaced_one_by_one() {
         clients.auth.user_add(request).await.unwrap();
         assert_healthy(&mut servers, &format!("with a user {at}")).await;
     }
+}
+
+/// Below cluster version 3.5, a restarted member does not know the term of its database until it
+/// applies a new entry. Here that entry can be committed only after a snapshot has been sent.
+#[tokio::test(flavor = "multi_thread")]
+async fn restarted_leader_of_a_3_4_cluster_sends_the_snapshot_that_its_quorum_needs() {
+    let old_release = need!(interop::etcd(Version::V34));
+    let binaries = [own::etcd(), own::etcd(), old_release];
+    let mut cluster = Cluster::start(&binaries, &["--snapshot-count=10"]);
+    let [leader, lagging, old] = &mut cluster.servers[..] else {
+        unreachable!("there are three members");
+    };
+    lagging.stop();
+    leader.stop();
+    leader.add_arg("--snapshot-catchup-entries=1");
+    leader.restart().unwrap();
+    let mut clients = Clients::new(&leader.url());
+    for number in 0..50 {
+        put(&mut clients, &format!("k{number}")).await;
+    }
+    old.kill();
+    leader.stop();
+    leader.respawn();
+    lagging.respawn();
+    lagging.wait_for_log("applied snapshot");
+    put(&mut Clients::new(&lagging.url()), "after").await;
 }
