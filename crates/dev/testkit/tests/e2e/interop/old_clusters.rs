@@ -149,15 +149,14 @@ async fn members_of_3_4_are_replaced_one_by_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_leader_of_a_3_4_cluster_sends_the_snapshot_that_its_quorum_needs() {
     let old_release = need!(interop::etcd(Version::V34));
-    let binaries = [own::etcd(), own::etcd(), old_release];
-    let mut cluster = Cluster::start(&binaries, &["--snapshot-count=10"]);
+    let mut cluster = Cluster::start(&[&old_release; 3], &["--snapshot-count=10"]);
     let [leader, lagging, old] = &mut cluster.servers[..] else {
         unreachable!("there are three members");
     };
-    lagging.stop();
     leader.stop();
     leader.add_arg("--snapshot-catchup-entries=1");
-    leader.restart().unwrap();
+    leader.restart_as(own::etcd()).unwrap();
+    lagging.stop();
     let mut clients = Clients::new(&leader.url());
     for number in 0..50 {
         put(&mut clients, &format!("k{number}")).await;
@@ -165,7 +164,7 @@ async fn restarted_leader_of_a_3_4_cluster_sends_the_snapshot_that_its_quorum_ne
     old.kill();
     leader.stop();
     leader.respawn();
-    lagging.respawn();
+    lagging.respawn_as(own::etcd());
     lagging.wait_for_log("applied snapshot");
     put(&mut Clients::new(&lagging.url()), "after").await;
 }
