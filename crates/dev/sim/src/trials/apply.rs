@@ -34,7 +34,7 @@ impl World {
         if self.leader() == Some(roles.leader) {
             return Err("the only member that applies nothing still leads".to_owned());
         }
-        meter.limit_terms(self, 1)?;
+        meter.limit_elections(self, 1)?;
         meter.require_service(self)
     }
 
@@ -45,7 +45,7 @@ impl World {
         self.stall_apply(roles, &needed[..1], LOAD_TIME + REQUEST_TIMEOUT);
         let mut meter = Meter::start(self);
         meter.drive(self, &Load::heavy(), LOAD_TIME);
-        meter.limit_terms(self, 0)?;
+        meter.limit_elections(self, 0)?;
         meter.require_service(self)
     }
 
@@ -57,6 +57,6 @@ impl World {
         meter.drive(self, &Load::heavy(), LOAD_TIME);
         meter.drive(self, &Load::light(), CLUSTER_STALL_TIME - LOAD_TIME);
         // A leader cannot see whether its followers apply, so each member may have to try.
-        meter.limit_terms(self, 2 * members.len() as u64)
+        meter.limit_elections(self, 2 * members.len())
     }
 }

@@ -38,7 +38,7 @@ impl World {
         variant: u64,
     ) -> Result<(), String> {
         let (leader, follower) = (roles.leader, roles.followers[0]);
-        let (slow, max_terms) = match variant {
+        let (slow, max_elections) = match variant {
             0 => (vec![leader], 1),
             1 => (vec![follower], 0),
             2 => (vec![leader, follower], 1),
@@ -51,7 +51,7 @@ impl World {
         }
         let mut meter = Meter::start(self);
         meter.drive(self, &load, LOAD_TIME);
-        meter.limit_terms(self, max_terms)?;
+        meter.limit_elections(self, max_elections)?;
         meter.require_service(self)?;
         let must_move = variant == 0 && sync_time >= STALLED_SYNC_TIME && roles.followers.len() > 1;
         if must_move && self.leader() == Some(leader) {
@@ -75,7 +75,7 @@ impl World {
         Meter::start(self).drive(self, &load, REQUEST_TIMEOUT);
         let mut meter = Meter::start(self);
         meter.drive(self, &load, LOAD_TIME / 2);
-        meter.limit_terms(self, 0)?;
+        meter.limit_elections(self, 0)?;
         meter.require_service(self)
     }
 
@@ -142,7 +142,7 @@ impl World {
         };
         let mut meter = Meter::start(self);
         meter.drive(self, &load, LOAD_TIME);
-        meter.limit_terms(self, 0)?;
+        meter.limit_elections(self, 0)?;
         meter.require_service(self)
     }
 
@@ -159,7 +159,9 @@ impl World {
         self.slow_down(&[roles.leader], sync_time);
         meter.drive(self, &load, MAX_REPLACEMENT_TIME - ELECTION);
         match self.leader() {
-            Some(leader) if leader != roles.leader && leader != hung => meter.limit_terms(self, 1),
+            Some(leader) if leader != roles.leader && leader != hung => {
+                meter.limit_elections(self, 1)
+            }
             leader => Err(format!("{leader:?} leads while member {hung} hangs")),
         }
     }
@@ -170,7 +172,7 @@ impl World {
         self.slow_down(&[roles.leader], 5 * ELECTION);
         let mut meter = Meter::start(self);
         meter.drive(self, &Load::light(), LOAD_TIME);
-        meter.limit_terms(self, 0)
+        meter.limit_elections(self, 0)
     }
 
     /// The leader steps down although it is always syncing, and the others replace it.

@@ -144,7 +144,7 @@ impl World {
         }
         let leader = self.leader().and_then(|it| self.hosts[it].process.as_ref());
         match leader.map(|process| process.member.lessor().len()) {
-            Some(1) => meter.limit_terms(self, 0),
+            Some(1) => meter.limit_elections(self, 0),
             count => Err(format!(
                 "one lease is renewed, but the leader has {count:?}"
             )),

@@ -52,6 +52,7 @@ pub(super) struct Meter {
     /// Includes the requests for which no member was available.
     pub sent: usize,
     term: u64,
+    elections: usize,
 }
 
 impl Meter {
@@ -60,6 +61,7 @@ impl Meter {
             first: world.clients.history.ops.len(),
             sent: 0,
             term: world.term(),
+            elections: world.oracle.elections(),
         }
     }
 
@@ -135,12 +137,19 @@ impl Meter {
         world.term().saturating_sub(self.term)
     }
 
-    /// Fails if more than `max` terms have begun.
-    pub fn limit_terms(&self, world: &World, max: u64) -> Result<(), String> {
-        match self.new_terms(world) {
-            terms if terms > max => Err(format!("{terms} new terms, where {max} are allowed")),
-            _ => Ok(()),
+    /// Fails if more than `max` leaders have been elected. An election can take several terms,
+    /// because random timeouts can split the vote. If `max` is 0, no term may begin at all.
+    pub fn limit_elections(&self, world: &World, max: usize) -> Result<(), String> {
+        let (won, terms) = (
+            world.oracle.elections() - self.elections,
+            self.new_terms(world),
+        );
+        if won > max || max == 0 && terms > 0 {
+            return Err(format!(
+                "{won} leaders are elected in {terms} new terms, where {max} are allowed"
+            ));
         }
+        Ok(())
     }
 }
 

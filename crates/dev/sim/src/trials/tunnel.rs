@@ -40,7 +40,6 @@ impl World {
                 "only {served} of {sent} calls are served after a break at {stopped} µs, and not {last:?}"
             ));
         }
-        // An early election can split the vote, and the ordinary one then takes a second term.
-        meter.limit_terms(self, 2 * u64::from(is_leader))
+        meter.limit_elections(self, usize::from(is_leader))
     }
 }
