@@ -57,7 +57,7 @@ func connectKinds(o options) ([]*kind, error) {
 	}{
 		{"leases", o.nodes, 480, 10 * time.Second},
 		{"minions", o.nodes, 7000, 5 * time.Minute},
-		{"pods", 10 * o.nodes, 4500, 5 * time.Minute},
+		{"pods", 10 * o.nodes, o.podBytes, 5 * time.Minute},
 		{"events", 10 * o.nodes, 700, 5 * time.Minute},
 	} {
 		if !slices.Contains(o.kinds, spec.name) {
@@ -180,6 +180,20 @@ func (k *kind) list(ctx context.Context, limit int64, visit func(*clientv3.GetRe
 		}
 		from = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
 	}
+}
+
+// stream reads all objects with RangeStream.
+func (k *kind) stream(ctx context.Context) error {
+	responses, err := k.clients[0].GetStream(ctx, k.prefix, clientv3.WithPrefix())
+	if err != nil {
+		return err
+	}
+	for response := range responses {
+		if err := response.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // update rewrites an object as the API server does: it compares the mod revision, and retries after a conflict.

@@ -24,6 +24,7 @@ const (
 	// How long responses and events may arrive after the end of a period.
 	drainTimeout = time.Minute
 	podsPerPage  = 500
+	compactions  = 3
 )
 
 // result describes a measured period. Latencies count from the time at which a write was due, in milliseconds.
@@ -37,6 +38,7 @@ type result struct {
 	EventP99 float64 `json:"event_p99"`
 	ReadP50  float64 `json:"read_p50,omitzero"`
 	ReadP99  float64 `json:"read_p99,omitzero"`
+	ListTime float64 `json:"list_seconds,omitzero"`
 }
 
 // period describes a phase of the load.
@@ -46,8 +48,8 @@ type period struct {
 	speed    float64
 	writers  int
 	// reads is the number of consistent reads per second.
-	reads         float64
-	list, compact bool
+	reads                float64
+	list, paged, compact bool
 }
 
 type latencies struct {
@@ -126,14 +128,20 @@ func (l *load) measure(ctx context.Context, p period) (result, error) {
 	for range p.writers {
 		writing.Go(func() { l.send(ctx, queue) })
 	}
-	if p.list || p.compact {
-		running.Go(func() { l.maintain(ctx, p) })
-	}
 	start := time.Now()
+	var listTime time.Duration
+	var listing sync.WaitGroup
+	if p.list {
+		listing.Go(func() { listTime = l.listPods(ctx, p) })
+	}
+	if p.compact {
+		running.Go(func() { l.compact(ctx, start, p, &listing) })
+	}
 	running.Go(func() { l.readAtRate(ctx, start, p) })
 	l.schedule(queue, start, p)
 	writing.Wait()
 	elapsed := time.Since(start)
+	listing.Wait()
 	running.Wait()
 	for l.events.count() < apiServers*l.writes.count() && l.failure.Load() == nil {
 		if ctx.Err() != nil {
@@ -150,6 +158,7 @@ func (l *load) measure(ctx context.Context, p period) (result, error) {
 		P50: quantile(writes, 0.5), P99: quantile(writes, 0.99), P999: quantile(writes, 0.999),
 		EventP50: quantile(events, 0.5), EventP99: quantile(events, 0.99),
 		ReadP50: quantile(reads, 0.5), ReadP99: quantile(reads, 0.99),
+		ListTime: listTime.Seconds(),
 	}, nil
 }
 
@@ -186,20 +195,43 @@ func (l *load) send(ctx context.Context, queue <-chan write) {
 	}
 }
 
-// maintain lists the pods after a third of the period, and after two thirds compacts what preceded the list,
-// except for the retained revisions. The compaction thus removes as much with a history as without one.
-func (l *load) maintain(ctx context.Context, p period) {
-	start := time.Now()
-	time.Sleep(p.duration / 3)
-	revision := l.revision.Load() - l.retained
-	for _, k := range l.kinds {
-		if p.list && k.name == "pods" {
-			l.check(k.list(ctx, podsPerPage, func(*clientv3.GetResponse) {}))
-		}
+// interval returns the time between two compactions. Half as much time follows the last one.
+func (p period) interval() time.Duration {
+	return 2 * p.duration / (2*compactions + 1)
+}
+
+// listPods lists the pods at the time of the first compaction, and returns how long that took.
+func (l *load) listPods(ctx context.Context, p period) time.Duration {
+	pods := slices.IndexFunc(l.kinds, func(k *kind) bool { return k.name == "pods" })
+	if pods < 0 {
+		return 0
 	}
-	time.Sleep(time.Until(start.Add(2 * p.duration / 3)))
-	if p.compact {
-		_, err := l.kinds[0].clients[0].Compact(ctx, revision, clientv3.WithCompactPhysical())
-		l.check(err)
+	time.Sleep(p.interval())
+	start := time.Now()
+	if p.paged {
+		l.check(l.kinds[pods].list(ctx, podsPerPage, func(*clientv3.GetResponse) {}))
+	} else {
+		l.check(l.kinds[pods].stream(ctx))
+	}
+	return time.Since(start)
+}
+
+// compact compacts as an API server does: up to the revision that was current one interval earlier. It keeps the
+// retained revisions too, and thus removes as much with a history as without one.
+func (l *load) compact(ctx context.Context, start time.Time, p period, listing *sync.WaitGroup) {
+	previous := l.revision.Load()
+	for number := range time.Duration(compactions) {
+		time.Sleep(time.Until(start.Add((number + 1) * p.interval())))
+		if number == compactions-1 {
+			// This compaction removes the revision of the list, for which a real API server has five minutes.
+			listing.Wait()
+		}
+		current := max(previous, l.revision.Load())
+		// Without a write in the interval, the next compaction would repeat this one and fail.
+		if current > previous {
+			_, err := l.kinds[0].clients[0].Compact(ctx, previous-l.retained, clientv3.WithCompactPhysical())
+			l.check(err)
+		}
+		previous = current
 	}
 }

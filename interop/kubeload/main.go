@@ -1,9 +1,8 @@
 // Kubeload sends the requests of a Kubernetes cluster to etcd at a fixed rate, with etcd's own client.
 //
-// It acts as three API servers. Each has one connection per kind of object and watches that kind with prev_kv.
-// Every write is a compare-and-put transaction. During a run, the pods are listed in pages once and the history is
-// compacted once. With --prev-kv=false and --reads it acts as Kubernetes 1.38, which watches without prev_kv and serves
-// consistent reads from its watch cache.
+// It acts as three API servers. Each has one connection per kind of object, watches that kind, and serves consistent
+// reads from its watch cache. Every write is a compare-and-put transaction. During a run, the pods are listed once and
+// the history is compacted three times. With --prev-kv, --paged and --reads=0 it acts as Kubernetes 1.36.
 //
 // The program prints the line "start" when the measured period begins, and the result as one line of JSON when it
 // ends. It fails if a watcher misses an event.
@@ -27,7 +26,9 @@ type options struct {
 	tls       transport.TLSInfo
 	nodes     int
 	kinds     []string
+	podBytes  int
 	prevKV    bool
+	paged     bool
 	reads     float64
 	history   time.Duration
 	warmup    time.Duration
@@ -44,13 +45,15 @@ func parseOptions() options {
 	flag.StringVar(&o.tls.CertFile, "cert", "", "client certificate")
 	flag.StringVar(&o.tls.KeyFile, "key", "", "key of the client certificate")
 	flag.IntVar(&o.nodes, "nodes", 5000, "number of nodes")
-	flag.BoolVar(&o.prevKV, "prev-kv", true, "watch with prev_kv")
-	flag.Float64Var(&o.reads, "reads", 0, "consistent reads per second")
-	flag.DurationVar(&o.history, "history", 0, "writes of this much time come first, at a higher rate; the compaction keeps as many")
+	flag.IntVar(&o.podBytes, "pod-bytes", 15000, "size of a pod")
+	flag.BoolVar(&o.prevKV, "prev-kv", false, "watch with prev_kv")
+	flag.BoolVar(&o.paged, "paged", false, "list in pages instead of with RangeStream")
+	flag.Float64Var(&o.reads, "reads", 0.1, "consistent reads per second and node")
+	flag.DurationVar(&o.history, "history", 0, "writes of this much time come first, at a higher rate; each compaction keeps as many")
 	flag.DurationVar(&o.warmup, "warmup", 2*time.Second, "time under load before the measured period")
 	flag.DurationVar(&o.duration, "duration", 30*time.Second, "length of the measured period")
 	flag.BoolVar(&o.list, "list", true, "list the pods once")
-	flag.BoolVar(&o.compact, "compact", true, "compact the history once")
+	flag.BoolVar(&o.compact, "compact", true, "compact the history three times")
 	flag.Parse()
 	o.endpoints, o.kinds = strings.Split(*endpoints, ","), strings.Split(*kinds, ",")
 	return o
@@ -84,7 +87,7 @@ func run(ctx context.Context, o options) error {
 		return fmt.Errorf("writing the history: %w", err)
 	}
 	l.retained = int64(history.Writes)
-	p := period{duration: o.warmup, speed: 1, writers: writers, reads: o.reads}
+	p := period{duration: o.warmup, speed: 1, writers: writers, reads: o.reads * float64(o.nodes), paged: o.paged}
 	if _, err := l.measure(ctx, p); err != nil {
 		return err
 	}

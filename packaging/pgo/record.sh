@@ -20,7 +20,7 @@ train() {
 }
 
 train steady --only kubernetes --history 0 --seconds 40 --filter '1,500 nodes'
-train other --only kubernetes --history 0 --seconds 5 --max-nodes 1500 --filter 'TLS|1.38, three members$'
+train other --only kubernetes --history 0 --seconds 5 --max-nodes 1500 --filter TLS
 train other --only light,restart --seconds 1 --restart-keys 50000
 train other --only throughput --seconds 1 --filter list
 

@@ -54,9 +54,13 @@ pub struct Args {
     /// Seconds of writes that precede a run of the kubernetes section, at ten times their rate.
     #[arg(long)]
     pub history: Option<u64>,
-    /// Maximum number of nodes in the kubernetes section, whatever a row's name says.
+    /// Maximum number of nodes in the kubernetes section, whatever a row's name says, and in the
+    /// capacity section.
     #[arg(long)]
     pub max_nodes: Option<u32>,
+    /// The number of nodes at which the capacity section begins.
+    #[arg(long, default_value_t = 0)]
+    pub min_nodes: u32,
     /// Puts per second in the tails section.
     #[arg(long, default_value_t = 3000)]
     pub rate: u32,
@@ -66,7 +70,7 @@ pub struct Args {
     /// The smaller number of keys, revisions and leases in the growth section.
     #[arg(long, default_value_t = 30_000)]
     pub growth_size: usize,
-    /// Number of 15 KB values in the scale section.
+    /// Number of 15 KB values in the scale and history sections.
     #[arg(long, default_value_t = 1_000_000)]
     pub large_values: usize,
     /// Number of keys with small values in the scale section.
@@ -85,8 +89,8 @@ pub struct Args {
     /// Keep the members' logs of the degraded section in this directory.
     #[arg(long)]
     pub keep_logs: Option<PathBuf>,
-    /// Do not measure etcd in the kubernetes, idle, memory, fairness, growth and scale sections, and in
-    /// failovers.
+    /// Do not measure etcd in the kubernetes, capacity, idle, memory, fairness, growth and scale
+    /// sections, and in failovers.
     #[arg(long)]
     pub ours_only: bool,
     /// Sections to run. `scale` needs about 60 GB of disk space and runs only on request.
@@ -113,6 +117,9 @@ pub enum Command {
 pub enum Section {
     /// The requests of a Kubernetes cluster at their real rate, with etcd's Go client.
     Kubernetes,
+    /// The largest Kubernetes cluster that each server can serve. It is not among the default
+    /// sections.
+    Capacity,
     /// Maximum throughput in a closed loop, with etcd's `benchmark` tool.
     Throughput,
     /// Maximum throughput in a closed loop, with a lightweight load generator.
@@ -144,6 +151,9 @@ pub enum Section {
     Growth,
     /// Loading, maintaining and restarting a very large database.
     Scale,
+    /// Repeated compactions of a very large database under saturating writes. It needs 42 GB of disk
+    /// space, and is not among the default sections.
+    History,
 }
 
 impl Args {
@@ -191,6 +201,20 @@ impl Args {
     /// Returns the duration of an open-loop run.
     pub fn tail_time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick { 4.0 } else { 20.0 }))
+    }
+
+    /// Returns the duration of one size in the capacity section. The default puts the three
+    /// compactions 20 seconds apart.
+    pub fn capacity_time(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds.unwrap_or(70.0))
+    }
+
+    /// Returns the numbers of nodes that the capacity section tries.
+    pub fn capacity_sizes(&self) -> impl Iterator<Item = u32> {
+        let sizes = crate::capacity::SIZES;
+        let max = self.max_nodes.unwrap_or(u32::MAX).max(sizes[0]);
+        let range = self.min_nodes..=max;
+        sizes.into_iter().filter(move |it| range.contains(it))
     }
 
     /// Returns how long a fault of the degraded section lasts.

@@ -9,7 +9,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use testkit::{Server, Skip, guard, interop};
 
-use crate::{Error, process};
+use crate::Error;
+use crate::usage::Usage;
 
 /// Built once, because Go links it again on every build.
 static BINARY: LazyLock<Result<PathBuf, Skip>> =
@@ -28,15 +29,13 @@ pub struct Outcome {
     /// Latencies of consistent reads, if the run had any.
     pub read_p50: Option<f64>,
     pub read_p99: Option<f64>,
-    /// CPU time of all servers.
+    /// The median latency of the last events. Only the light generator measures it.
+    pub final_lag: Option<f64>,
+    /// The duration of the list of all pods, if the run had one.
+    pub list_seconds: Option<f64>,
+    /// What the servers used.
     #[serde(skip)]
-    pub cpu: Duration,
-    /// The median of the servers' total anonymous memory, in bytes.
-    #[serde(skip)]
-    pub steady_heap: u64,
-    /// The maximum of the servers' total anonymous memory, in bytes.
-    #[serde(skip)]
-    pub peak_heap: u64,
+    pub usage: Usage,
 }
 
 /// Runs the load against the members of one cluster.
@@ -70,29 +69,11 @@ fn observe(child: &mut Child, servers: &[Server]) -> Result<Outcome, Error> {
         .into_iter()
         .flat_map(|out| BufReader::new(out).lines());
     let mut next = || {
-        let line = lines
-            .next()
-            .ok_or_else(|| failed("it exited without a result".to_owned()))??;
-        let mut cpu = Duration::ZERO;
-        for server in servers {
-            cpu += process::sample(server.pid())?.cpu;
-        }
-        Ok::<_, Error>((line, cpu))
+        let line = lines.next();
+        Ok(line.ok_or_else(|| failed("it exited without a result".to_owned()))??)
     };
-    let pids: Vec<_> = servers.iter().map(Server::pid).collect();
-    let heap = || {
-        let samples = pids.iter().filter_map(|pid| process::sample(*pid).ok());
-        samples.map(|sample| sample.anonymous).sum()
-    };
-    let (_, before) = next()?;
-    let (end, mut heaps) = process::with_samples(heap, next);
-    let (json, after) = end?;
+    next()?;
+    let (json, usage) = Usage::during(servers, next)?;
     let outcome = serde_json::from_str(&json).map_err(|error| failed(error.to_string()))?;
-    heaps.sort_unstable();
-    Ok(Outcome {
-        cpu: after.saturating_sub(before),
-        steady_heap: heaps.get(heaps.len() / 2).copied().unwrap_or(0),
-        peak_heap: heaps.last().copied().unwrap_or(0),
-        ..outcome
-    })
+    Ok(Outcome { usage, ..outcome })
 }

@@ -7,29 +7,35 @@ use testkit::certs::Ca;
 use testkit::{Builder, Cluster};
 
 use crate::args::Args;
+use crate::kubeload::Outcome;
 use crate::pair::{Binaries, Side};
+use crate::profile::{self, Objects};
 use crate::report::{Column, Table, mib};
 use crate::{Error, kubeload};
 
-const COLUMNS: [Column; 10] = [
+/// The columns of [`values`].
+pub const COLUMNS: [Column; 13] = [
     Column::new("writes/s", 0),
     Column::new("CPU µs/write", 0),
     Column::new("p50 ms", 2),
     Column::new("p99 ms", 2),
     Column::new("p99.9 ms", 2),
     Column::new("event p99 ms", 2),
+    Column::new("final lag ms", 2),
     Column::new("read p50 ms", 2),
     Column::new("read p99 ms", 2),
+    Column::new("list s", 1),
+    Column::new("device MB/s", 1),
     Column::new("steady heap MiB", 0),
     Column::new("peak heap MiB", 0),
 ];
 
-const NOTE: &str = "For N nodes: N keys of 480 B rewritten every 10 s; N of 7 KB, 10 N of 4.5 KB and 10 N of 700 B, \
+const NOTE: &str = "For N nodes: N keys of 480 B rewritten every 10 s; N of 7 KB, 10 N of 15 KB and 10 N of 700 B, \
     each rewritten every 5 minutes. Every write is a compare-and-put transaction at a fixed rate. Three clients watch \
-    each prefix with `prev_kv`. In the rows for Kubernetes 1.38 they watch without it, and serve 500 consistent reads \
-    per second: a linearizable read, a progress request, and the wait until the watch has reached that revision. Each \
-    run has one paged list of the pods and one compaction. CPU and heap are the sums for all members; the steady heap \
-    is the median of the run. Latency counts from when a request was due.";
+    each prefix, and serve N / 10 consistent reads per second: a linearizable read, a progress request, and the wait \
+    until the watch has reached that revision. Each run has one `RangeStream` of the pods and three compactions. The \
+    rows for Kubernetes 1.36 have pods of 4.5 KB, watches with `prev_kv`, a paged list and no reads. CPU and heap are \
+    the sums for all members; the steady heap is the median of the run. Latency counts from when a request was due.";
 
 /// What [`Variant::SlowSyncs`] adds to each sync: about the time that a cloud volume takes.
 const SYNC_DELAY: Duration = Duration::from_millis(2);
@@ -37,9 +43,9 @@ const SYNC_DELAY: Duration = Duration::from_millis(2);
 /// release what they needed for the higher rate.
 const MAX_SETTLE_TIME: Duration = Duration::from_secs(10);
 
-const UNTIL_1_37: &[&str] = &[];
-const SINCE_1_38: &[&str] = &["--prev-kv=false", "--reads=500"];
-const HEARTBEATS: &[&str] = &["--kinds=leases,events"];
+const NEWEST: &[&str] = &[];
+const UNTIL_1_36: &[&str] = &["--pod-bytes=4500", "--prev-kv", "--paged", "--reads=0"];
+const HEARTBEATS: &[&str] = &["--kinds=leases,events", "--reads=0"];
 
 /// A cluster and its load.
 struct Setup {
@@ -50,7 +56,7 @@ struct Setup {
     load: &'static [&'static str],
 }
 
-/// How the members run.
+/// How the members and the load run.
 #[derive(Clone, Copy)]
 enum Variant {
     Plain,
@@ -58,21 +64,22 @@ enum Variant {
     MutualTls,
     /// Every sync takes [`SYNC_DELAY`] longer.
     SlowSyncs,
+    /// The light generator sends the load instead of etcd's Go client, without earlier history.
+    LightGenerator,
 }
 
 #[rustfmt::skip]
-const SETUPS: [Setup; 12] = [
-    Setup::new("1,500 nodes, three members", 1500, 3, Variant::Plain, UNTIL_1_37),
-    Setup::new("5,000 nodes, one member", 5000, 1, Variant::Plain, UNTIL_1_37),
-    Setup::new("5,000 nodes, one member, mutual TLS", 5000, 1, Variant::MutualTls, UNTIL_1_37),
-    Setup::new("5,000 nodes, one member, 2 ms syncs", 5000, 1, Variant::SlowSyncs, UNTIL_1_37),
-    Setup::new("5,000 nodes, three members", 5000, 3, Variant::Plain, UNTIL_1_37),
-    Setup::new("5,000 nodes, three members, mutual TLS", 5000, 3, Variant::MutualTls, UNTIL_1_37),
-    Setup::new("5,000 nodes, three members, 2 ms syncs", 5000, 3, Variant::SlowSyncs, UNTIL_1_37),
-    Setup::new("1.38, one member", 5000, 1, Variant::Plain, SINCE_1_38),
-    Setup::new("1.38, one member, 2 ms syncs", 5000, 1, Variant::SlowSyncs, SINCE_1_38),
-    Setup::new("1.38, three members", 5000, 3, Variant::Plain, SINCE_1_38),
-    Setup::new("1.38, three members, 2 ms syncs", 5000, 3, Variant::SlowSyncs, SINCE_1_38),
+const SETUPS: [Setup; 11] = [
+    Setup::new("1,500 nodes, three members", 1500, 3, Variant::Plain, NEWEST),
+    Setup::new("5,000 nodes, one member", 5000, 1, Variant::Plain, NEWEST),
+    Setup::new("5,000 nodes, one member, mutual TLS", 5000, 1, Variant::MutualTls, NEWEST),
+    Setup::new("5,000 nodes, one member, 2 ms syncs", 5000, 1, Variant::SlowSyncs, NEWEST),
+    Setup::new("5,000 nodes, three members", 5000, 3, Variant::Plain, NEWEST),
+    Setup::new("5,000 nodes, three members, mutual TLS", 5000, 3, Variant::MutualTls, NEWEST),
+    Setup::new("5,000 nodes, three members, 2 ms syncs", 5000, 3, Variant::SlowSyncs, NEWEST),
+    Setup::new("5,000 nodes, one member, light generator", 5000, 1, Variant::LightGenerator, NEWEST),
+    Setup::new("1.36 with 5,000 nodes and one member", 5000, 1, Variant::Plain, UNTIL_1_36),
+    Setup::new("1.36 with 1,500 nodes and three members", 1500, 3, Variant::Plain, UNTIL_1_36),
     Setup::new("100,000 nodes, heartbeats and events", 100_000, 1, Variant::Plain, HEARTBEATS),
 ];
 
@@ -162,7 +169,7 @@ fn measure(
         load.push(format!("--warmup={}ms", settle_time.as_millis()));
     }
     let cluster = match setup.variant {
-        Variant::Plain => Cluster::start(&paths, &flags),
+        Variant::Plain | Variant::LightGenerator => Cluster::start(&paths, &flags),
         Variant::MutualTls => {
             flags.extend(tls.server.iter().map(String::as_str));
             load.extend_from_slice(&tls.client);
@@ -172,18 +179,35 @@ fn measure(
             Cluster::start_with(&paths, &flags, |member| member.slow_syncs(SYNC_DELAY))
         }
     };
-    let outcome = kubeload::run(&cluster.servers, args.tail_time(), &load)?;
-    let writes = outcome.writes as f64;
-    Ok(vec![
+    let outcome = match setup.variant {
+        Variant::LightGenerator => profile::run(
+            &cluster.servers,
+            &mut Objects::new(),
+            nodes,
+            args.tail_time(),
+        )?,
+        _ => kubeload::run(&cluster.servers, args.tail_time(), &load)?,
+    };
+    Ok(values(&outcome))
+}
+
+/// Returns the values of a run for [`COLUMNS`].
+pub fn values(outcome: &Outcome) -> Vec<Option<f64>> {
+    let (writes, usage) = (outcome.writes as f64, outcome.usage);
+    let device_megabytes = usage.device_bytes.map(|bytes| bytes as f64 / 1e6);
+    vec![
         Some(writes / outcome.seconds),
-        Some(outcome.cpu.as_secs_f64() * 1e6 / writes),
+        Some(usage.cpu.as_secs_f64() * 1e6 / writes),
         Some(outcome.p50),
         Some(outcome.p99),
         Some(outcome.p999),
         Some(outcome.event_p99),
+        outcome.final_lag,
         outcome.read_p50,
         outcome.read_p99,
-        Some(mib(outcome.steady_heap)),
-        Some(mib(outcome.peak_heap)),
-    ])
+        outcome.list_seconds,
+        device_megabytes.map(|megabytes| megabytes / outcome.seconds),
+        Some(mib(usage.steady_heap)),
+        Some(mib(usage.peak_heap)),
+    ]
 }

@@ -7,6 +7,7 @@
 //! Sections:
 //!
 //! * `kubernetes`: the requests of a Kubernetes cluster at their real rate, with etcd's Go client;
+//! * `capacity`: the largest Kubernetes cluster that each server can serve;
 //! * `throughput`: closed loops with etcd's `benchmark` tool;
 //! * `light`: closed loops with a lightweight load generator that leaves the CPU to the server;
 //! * `tails`: 3,000 puts per second in an open loop (latency counts from when a put was *due*)
@@ -23,7 +24,8 @@
 //! * `restore`: time and memory of a restore from a continuous backup;
 //! * `tools`: run time of `etcdctl` and `etcdutl`;
 //! * `growth`: the cost of every request and background job at two sizes;
-//! * `scale`: loading, maintaining and restarting a very large database.
+//! * `scale`: loading, maintaining and restarting a very large database;
+//! * `history`: repeated compactions of a very large database under saturating writes.
 //!
 //! `bench figures` runs a selection of these, and writes the results into the documentation.
 //!
@@ -37,6 +39,7 @@
 
 mod args;
 mod background;
+mod capacity;
 mod cluster;
 mod database;
 mod degraded;
@@ -44,6 +47,7 @@ mod fairness;
 mod figures;
 mod follower;
 mod growth;
+mod history;
 mod idle;
 mod kubeload;
 mod kubernetes;
@@ -54,6 +58,7 @@ mod memory;
 mod pair;
 mod pressure;
 mod process;
+mod profile;
 mod report;
 mod restart;
 mod restore;
@@ -63,6 +68,7 @@ mod tails;
 mod throughput;
 mod tools;
 mod upstream;
+mod usage;
 mod wire;
 mod workload;
 
@@ -134,8 +140,10 @@ fn run(args: &Args) -> Result<(), Error> {
         eprintln!("== {section:?}");
         let tables = match section {
             Section::Kubernetes => kubernetes::run(args, &binaries)?,
+            Section::Capacity => capacity::run(args, &binaries),
             Section::Growth => growth::run(args, &binaries)?,
             Section::Scale => scale::run(args, &binaries)?,
+            Section::History => history::run(args, &binaries)?,
             Section::Throughput => throughput::run(args, &binaries)?,
             Section::Light => light::run(args, &binaries)?,
             Section::Tails => tails::run(args, &binaries)?,

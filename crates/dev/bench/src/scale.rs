@@ -25,7 +25,8 @@ const COLUMNS: [Column; 5] = [
 
 const PREFIX: &str = "/registry/objects/default/";
 const PROFILE_STEP: &str = "Kubernetes profile";
-const QUOTA_FLAG: &str = "--quota-backend-bytes=34359738368";
+/// A quota of 32 GiB.
+pub const QUOTA_FLAG: &str = "--quota-backend-bytes=34359738368";
 /// One in this many keys is rewritten before the compaction.
 const GARBAGE_RATIO: usize = 20;
 const PUTS_PER_SECOND: u32 = 1000;
@@ -74,7 +75,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         );
         let mut table = Table::new(&format!("Scale: {name}"), note, &COLUMNS);
         for side in args.sides() {
-            check_disk_space(keys * (value_bytes + KEY_OVERHEAD_BYTES))?;
+            check_disk_space((keys * (value_bytes + KEY_OVERHEAD_BYTES)) as f64 * DISK_FACTOR)?;
             let subject = Subject::new(binaries, *side, keys, value_bytes, args.tail_time())?;
             run_steps(args, subject, *side, &mut table);
         }
@@ -83,19 +84,17 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     Ok(tables)
 }
 
-fn check_disk_space(database_bytes: usize) -> io::Result<()> {
+/// Fails unless the temporary directory has `needed` bytes free.
+pub fn check_disk_space(needed: f64) -> io::Result<()> {
     let dir = std::env::temp_dir();
     let stats = rustix::fs::statvfs(&dir)?;
-    let (free, needed) = (
-        stats.f_bavail * stats.f_frsize,
-        database_bytes as f64 * DISK_FACTOR,
-    );
+    let free = stats.f_bavail * stats.f_frsize;
     if free as f64 >= needed {
         return Ok(());
     }
     let (free, needed) = (free >> 30, needed as u64 >> 30);
     let problem = format!(
-        "{} has {free} GiB free, and the scale section needs {needed} GiB",
+        "{} has {free} GiB free, and this section needs {needed} GiB",
         dir.display()
     );
     Err(io::Error::new(io::ErrorKind::StorageFull, problem))
@@ -169,7 +168,7 @@ impl Subject {
     }
 
     fn file(&self) -> PathBuf {
-        self.server().data_dir().join("member/snap/db")
+        database_file(self.server())
     }
 
     /// Runs requests on a new connection.
@@ -203,22 +202,13 @@ impl Subject {
         self.write(GARBAGE_RATIO)
     }
 
-    /// Kills the member and drops its files from the page cache.
     fn kill_and_evict(&mut self) -> Result<Tails, Error> {
-        if self.server().pid().is_some() {
-            self.cluster.servers[0].kill();
-        }
-        for dir in ["member/snap", "member/wal"] {
-            for entry in std::fs::read_dir(self.server().data_dir().join(dir))? {
-                evict(&entry?.path())?;
-            }
-        }
+        kill_and_evict(&mut self.cluster.servers[0])?;
         Ok(None)
     }
 
     fn read_file(&self) -> Result<Tails, Error> {
-        let (mut file, mut buffer) = (File::open(self.file())?, vec![0; 1 << 20]);
-        while file.read(&mut buffer)? > 0 {}
+        read_file(&self.file())?;
         Ok(None)
     }
 
@@ -328,6 +318,29 @@ fn under_load(
         });
     }
     Ok(Some((puts.millis(99.0), puts.millis(99.9))))
+}
+
+/// Returns the path of a member's database.
+pub fn database_file(server: &Server) -> PathBuf {
+    server.data_dir().join("member/snap/db")
+}
+
+/// Reads a file from its start to its end.
+pub fn read_file(path: &Path) -> io::Result<()> {
+    let (mut file, mut buffer) = (File::open(path)?, vec![0; 1 << 20]);
+    while file.read(&mut buffer)? > 0 {}
+    Ok(())
+}
+
+/// Kills a member, if it runs, and drops its files from the page cache.
+pub fn kill_and_evict(server: &mut Server) -> io::Result<()> {
+    server.kill();
+    for dir in ["member/snap", "member/wal"] {
+        for entry in std::fs::read_dir(server.data_dir().join(dir))? {
+            evict(&entry?.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// Drops a file from the page cache.

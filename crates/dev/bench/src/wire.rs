@@ -1,18 +1,22 @@
 //! Minimal HTTP/2 client for low-overhead load. It batches many requests into few system calls,
 //! which leaves almost all CPU to the servers.
 
+use std::collections::VecDeque;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::Error;
 
 /// The receive window of the connection and of each stream.
 const RECEIVE_WINDOW_BYTES: u32 = (1 << 31) - 1;
-/// A connection-level `WINDOW_UPDATE` is sent after this many bytes have been received.
+/// A `WINDOW_UPDATE` is sent after the connection or a stream has received this many bytes.
 const WINDOW_UPDATE_BYTES: u32 = 1 << 30;
+/// The most memory that is reserved for the part of a message that has yet to arrive.
+const MAX_RESERVED_BYTES: usize = 4 << 20;
 /// HTTP/2's initial flow control window.
 const INITIAL_WINDOW_BYTES: i64 = 65_535;
 /// The run fails if the server sends nothing for this long.
@@ -31,15 +35,21 @@ const END_HEADERS: u8 = 4;
 
 /// Waits until some connections are readable, and returns their indexes.
 pub fn ready(connections: &[Connection]) -> Result<Vec<usize>, Error> {
+    let ready = ready_within(connections, READ_TIMEOUT)?;
+    if ready.is_empty() {
+        return Err(std::io::Error::from(ErrorKind::TimedOut).into());
+    }
+    Ok(ready)
+}
+
+/// Like [`ready`], but returns no index after `timeout`.
+pub fn ready_within(connections: &[Connection], timeout: Duration) -> Result<Vec<usize>, Error> {
     let mut polled: Vec<PollFd<'_>> = connections
         .iter()
         .map(|connection| PollFd::new(&connection.stream, PollFlags::IN))
         .collect();
-    let limit = Timespec::try_from(READ_TIMEOUT).map_err(std::io::Error::other)?;
-    let count = poll(&mut polled, Some(&limit)).map_err(std::io::Error::from)?;
-    if count == 0 {
-        return Err(std::io::Error::from(ErrorKind::TimedOut).into());
-    }
+    let limit = Timespec::try_from(timeout).map_err(std::io::Error::other)?;
+    poll(&mut polled, Some(&limit)).map_err(std::io::Error::from)?;
     let ready = polled.iter().enumerate();
     Ok(ready
         .filter(|(_, polled)| !polled.revents().is_empty())
@@ -65,12 +75,17 @@ struct Stream {
     prefix: Vec<u8>,
     /// Bytes of the current message that have yet to arrive.
     remaining: usize,
+    /// The received part of the current message, if messages are kept.
+    body: Vec<u8>,
+    /// Bytes received since the stream's last `WINDOW_UPDATE`.
+    received: u32,
     has_response: bool,
 }
 
 impl Stream {
-    /// Consumes a DATA payload and returns the number of messages that it completes.
-    fn consume(&mut self, mut payload: &[u8]) -> usize {
+    /// Consumes a DATA payload and returns the number of messages that it completes. They are
+    /// appended to `kept`, if that is given.
+    fn consume(&mut self, mut payload: &[u8], mut kept: Option<&mut VecDeque<Bytes>>) -> usize {
         let mut messages = 0;
         while !payload.is_empty() {
             if self.prefix.len() < 5 {
@@ -82,12 +97,19 @@ impl Stream {
                 }
             }
             let body = payload.len().min(self.remaining);
+            if kept.is_some() {
+                self.body.reserve(self.remaining.min(MAX_RESERVED_BYTES));
+                self.body.extend_from_slice(&payload[..body]);
+            }
             self.remaining -= body;
             payload = &payload[body..];
             if self.prefix.len() == 5 && self.remaining == 0 {
                 self.prefix.clear();
                 self.has_response = true;
                 messages += 1;
+                if let Some(kept) = &mut kept {
+                    kept.push_back(std::mem::take(&mut self.body).into());
+                }
             }
         }
         messages
@@ -110,6 +132,10 @@ pub struct Connection {
     window: i64,
     /// Bytes received since the last `WINDOW_UPDATE`.
     received: u32,
+    /// Bytes received in all DATA frames.
+    total_received: u64,
+    /// The messages that [`Connection::take_message`] has yet to return, if messages are kept.
+    kept: Option<VecDeque<Bytes>>,
     /// Reusable buffer for encoding a message.
     message: Vec<u8>,
 }
@@ -129,6 +155,8 @@ impl Connection {
             partial_frame: Vec::new(),
             window: INITIAL_WINDOW_BYTES,
             received: 0,
+            total_received: 0,
+            kept: None,
             message: Vec::new(),
         };
         let mut settings = vec![0, 4];
@@ -137,6 +165,22 @@ impl Connection {
         connection.open_window(RECEIVE_WINDOW_BYTES - INITIAL_WINDOW_BYTES as u32);
         connection.flush()?;
         Ok(connection)
+    }
+
+    /// Keeps the received messages instead of only counting them.
+    pub fn keep_messages(&mut self) {
+        self.kept = Some(VecDeque::new());
+    }
+
+    /// Returns the message of the oldest [`Event::Message`] for which this has not been called.
+    pub fn take_message(&mut self) -> Bytes {
+        let message = self.kept.as_mut().and_then(VecDeque::pop_front);
+        message.unwrap_or_default()
+    }
+
+    /// Returns the size of all messages received, with their prefixes.
+    pub fn received_bytes(&self) -> u64 {
+        self.total_received
     }
 
     fn frame(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
@@ -167,6 +211,8 @@ impl Connection {
             sent: Instant::now(),
             prefix: Vec::with_capacity(5),
             remaining: 0,
+            body: Vec::new(),
+            received: 0,
             has_response: false,
         });
         stream
@@ -186,6 +232,13 @@ impl Connection {
         if let Some(call) = self.calls.iter_mut().find(|call| call.id == stream) {
             call.sent = Instant::now();
         }
+    }
+
+    /// Like [`Connection::send`], for a message that is not encoded yet.
+    pub fn send_message(&mut self, stream: u32, last: bool, message: &impl prost::Message) {
+        self.send(stream, last, &mut |out| {
+            message.encode(out).expect("a vector has room");
+        });
     }
 
     /// Writes the queued frames for which the server's window has room.
@@ -247,6 +300,31 @@ impl Connection {
         Ok(())
     }
 
+    fn handle_data(
+        &mut self,
+        stream: u32,
+        payload: &[u8],
+        events: &mut Vec<(u32, Event, Duration)>,
+    ) {
+        self.total_received += payload.len() as u64;
+        self.received += payload.len() as u32;
+        if self.received > WINDOW_UPDATE_BYTES {
+            self.open_window(self.received);
+            self.received = 0;
+        }
+        let Some(call) = self.calls.iter_mut().find(|call| call.id == stream) else {
+            return;
+        };
+        let waited = call.sent.elapsed();
+        let whole = call.consume(payload, self.kept.as_mut());
+        events.extend((0..whole).map(|_| (stream, Event::Message, waited)));
+        call.received += payload.len() as u32;
+        if call.received > WINDOW_UPDATE_BYTES {
+            let bytes = std::mem::take(&mut call.received);
+            self.frame(WINDOW_UPDATE, 0, stream, &bytes.to_be_bytes());
+        }
+    }
+
     fn handle_frame(
         &mut self,
         kind: u8,
@@ -256,18 +334,7 @@ impl Connection {
         events: &mut Vec<(u32, Event, Duration)>,
     ) -> Result<(), Error> {
         match kind {
-            DATA => {
-                self.received += payload.len() as u32;
-                if self.received > WINDOW_UPDATE_BYTES {
-                    self.open_window(self.received);
-                    self.received = 0;
-                }
-                if let Some(call) = self.calls.iter_mut().find(|call| call.id == stream) {
-                    let waited = call.sent.elapsed();
-                    let whole = call.consume(payload);
-                    events.extend((0..whole).map(|_| (stream, Event::Message, waited)));
-                }
-            }
+            DATA => self.handle_data(stream, payload, events),
             SETTINGS if flags & ACK == 0 => self.frame(SETTINGS, ACK, 0, &[]),
             PING if flags & ACK == 0 => self.frame(PING, ACK, 0, payload),
             WINDOW_UPDATE if stream == 0 => {

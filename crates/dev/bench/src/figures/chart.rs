@@ -1,45 +1,76 @@
-//! Bar chart of the CPU time per write in the Kubernetes profile, as SVG.
+//! Line chart of the latency against the size of a Kubernetes cluster, as SVG. Both axes are
+//! logarithmic.
 
-use super::parts::{CPU_PER_WRITE, KUBERNETES};
 use super::regions::number;
-use super::results::{Results, Spread};
+use super::results::Results;
+use crate::capacity::{self, CLUSTERS, LIMIT_MS, SIZES};
 use crate::report::{BASE, OURS};
 
 /// The chart's heading and alternative text.
-pub const TITLE: &str = "CPU time per write under the Kubernetes profile";
+pub const TITLE: &str = "p99 latency against the size of the Kubernetes cluster";
 
-/// The subject, label and colour of each bar of a group.
-const SERIES: [(&str, &str, &str); 2] = [(OURS, "Stele", "#3b8edb"), (BASE, "etcd", "#b6bec7")];
-const WIDTH_PX: usize = 720;
-const HEADER_HEIGHT_PX: usize = 72;
-const GROUP_HEIGHT_PX: usize = 66;
-const BAR_HEIGHT_PX: usize = 22;
-const AXIS_X_PX: f64 = 195.0;
-const MAX_BAR_WIDTH_PX: f64 = 400.0;
+/// The subject, label and colour of each server.
+const SERVERS: [(&str, &str, &str); 2] = [(OURS, "Stele", "#1f6fbf"), (BASE, "etcd", "#7a8591")];
+/// The dash pattern of each of [`CLUSTERS`].
+const DASHES: [&str; 2] = ["none", "6 4"];
+const NODE_TICKS: [f64; 7] = [500., 1000., 2000., 5000., 10_000., 20_000., 60_000.];
+const LATENCY_TICKS_MS: [f64; 5] = [1., 10., LIMIT_MS, 1000., 10_000.];
+/// The edges of the plot, in pixels.
+const LEFT: f64 = 90.0;
+const RIGHT: f64 = 680.0;
+const TOP: f64 = 100.0;
+const BOTTOM: f64 = 380.0;
+
+/// Maps `value` from the range of `ticks` to that from `from` to `to`.
+fn scale(value: f64, ticks: &[f64], from: f64, to: f64) -> f64 {
+    let (low, high) = (ticks[0], ticks[ticks.len() - 1]);
+    from + (to - from) * (value.clamp(low, high) / low).ln() / (high / low).ln()
+}
+
+fn x_of(nodes: f64) -> f64 {
+    scale(nodes, &NODE_TICKS, LEFT, RIGHT)
+}
+
+fn y_of(millis: f64) -> f64 {
+    scale(millis, &LATENCY_TICKS_MS, BOTTOM, TOP)
+}
 
 /// Renders the chart. It has its own background, so that it is legible on dark pages.
 pub fn svg(results: &Results) -> String {
-    let rows = KUBERNETES.rows;
-    let values =
-        |workload| SERIES.map(|(subject, ..)| results.value(workload, subject, CPU_PER_WRITE));
-    let all = rows.iter().flat_map(|row| values(row.1)).flatten();
-    let scale = MAX_BAR_WIDTH_PX / all.map(|value| value.high).fold(1.0, f64::max);
-    let height = HEADER_HEIGHT_PX + rows.len() * GROUP_HEIGHT_PX;
-    let mut elements = Vec::new();
-    for (group, row) in rows.iter().enumerate() {
-        let mut top = HEADER_HEIGHT_PX + group * GROUP_HEIGHT_PX;
-        elements.push(label(16.0, top + BAR_HEIGHT_PX, row.0));
-        for ((_, name, colour), value) in SERIES.into_iter().zip(values(row.1)) {
-            elements.extend(value.map(|value| bar(top, scale, value, name, colour)));
-            top += BAR_HEIGHT_PX + 2;
+    let mut elements = axes();
+    let mut legend_x = LEFT;
+    for (subject, server, colour) in SERVERS {
+        for ((cluster, _), dashes) in CLUSTERS.into_iter().zip(DASHES) {
+            let style =
+                format!(r#"stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}""#);
+            let points = points(results, cluster, subject);
+            let path: Vec<_> = points
+                .iter()
+                .map(|(x, y)| format!("{x:.1},{y:.1}"))
+                .collect();
+            let path = path.join(" ");
+            elements.push(format!(
+                r#"<polyline points="{path}" fill="none" {style}/>"#
+            ));
+            let dot =
+                |(x, y)| format!(r#"<circle cx="{x:.1}" cy="{y:.1}" r="3" fill="{colour}"/>"#);
+            elements.extend(points.into_iter().map(dot));
+            elements.push(format!(r#"<path d="M{legend_x} 74h20" {style}/>"#));
+            elements.push(label(
+                legend_x + 24.0,
+                78.0,
+                "start",
+                &format!("{server}, {cluster}"),
+            ));
+            legend_x += 154.0;
         }
     }
     format!(
-        r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH_PX}" height="{height}"
- viewBox="0 0 {WIDTH_PX} {height}" font-family="sans-serif" font-size="13">
-<rect width="{WIDTH_PX}" height="{height}" fill="white"/>
+        r#"<svg xmlns="http://www.w3.org/2000/svg" width="720" height="430"
+ viewBox="0 0 720 430" font-family="sans-serif" font-size="12">
+<rect width="720" height="430" fill="white"/>
 <text x="16" y="28" font-size="16" font-weight="bold">{TITLE}</text>
-<text x="16" y="49">Sum of all members; less is better. Bars are medians, and lines the range of the runs.</text>
+<text x="16" y="49">The slower of writes and consistent reads; less is better. The red line is the limit.</text>
 {}
 </svg>
 "#,
@@ -47,18 +78,36 @@ pub fn svg(results: &Results) -> String {
     )
 }
 
-fn bar(top: usize, scale: f64, value: Spread, name: &str, colour: &str) -> String {
-    let (width, middle) = (value.median * scale, top + BAR_HEIGHT_PX / 2);
-    let [low, high] = [value.low, value.high].map(|end| AXIS_X_PX + end * scale);
-    let caption = format!("{name} {} µs", number(value.median, 0));
-    format!(
-        r#"<rect x="{AXIS_X_PX}" y="{top}" width="{width:.1}" height="{BAR_HEIGHT_PX}" fill="{colour}"/>
-<path d="M{low:.1} {middle}m0 -4v8m0 -4H{high:.1}m0 -4v8" fill="none" stroke="black"/>
-{}"#,
-        label(high + 8.0, middle, &caption)
-    )
+/// Returns the position of each size that has a result.
+fn points(results: &Results, cluster: &str, subject: &str) -> Vec<(f64, f64)> {
+    let point = |nodes| {
+        let row = capacity::row(cluster, nodes);
+        let value = |column| Some(results.value(&row, subject, column)?.median);
+        let millis = value("p99 ms")?.max(value("read p99 ms")?);
+        Some((x_of(f64::from(nodes)), y_of(millis)))
+    };
+    SIZES.into_iter().filter_map(point).collect()
 }
 
-fn label(left: f64, middle: usize, content: &str) -> String {
-    format!(r#"<text x="{left:.1}" y="{}">{content}</text>"#, middle + 5)
+fn axes() -> Vec<String> {
+    let line = |y: f64, colour| format!(r#"<path d="M{LEFT} {y:.1}H{RIGHT}" stroke="{colour}"/>"#);
+    let mut elements = Vec::new();
+    for millis in LATENCY_TICKS_MS {
+        let (y, text) = (y_of(millis), format!("{} ms", number(millis, 0)));
+        elements.extend([line(y, "#dde1e6"), label(LEFT - 8.0, y + 4.0, "end", &text)]);
+    }
+    elements.push(line(y_of(LIMIT_MS), "#d1242f"));
+    let tick = |nodes| label(x_of(nodes), BOTTOM + 18.0, "middle", &number(nodes, 0));
+    elements.extend(NODE_TICKS.map(tick));
+    elements.push(label(
+        LEFT.midpoint(RIGHT),
+        BOTTOM + 38.0,
+        "middle",
+        "Nodes",
+    ));
+    elements
+}
+
+fn label(x: f64, y: f64, anchor: &str, content: &str) -> String {
+    format!(r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{content}</text>"#)
 }

@@ -24,7 +24,7 @@ use crate::{Error, report};
 
 const README_PATH: &str = "README.md";
 const PAGE_PATH: &str = "docs/reference/performance.md";
-const CHART_PATH: &str = "docs/images/cpu-per-write.svg";
+const CHART_PATH: &str = "docs/images/capacity.svg";
 const END_MARKER: &str = "<!-- end -->";
 
 /// The arguments of `bench figures`.
@@ -137,16 +137,16 @@ fn publish(all: &[Results], dir: &Path) -> Result<(), Error> {
             incomplete.push(part.name);
         }
     }
-    let (kubernetes, heap, throughput) = (&all[0], &all[1], &all[2]);
+    let (capacity, kubernetes, heap, throughput) = (&all[0], &all[1], &all[2], &all[3]);
     let image = format!(
         "![{}]({})",
         chart::TITLE,
         CHART_PATH.replace("docs/", "../")
     );
     page = replace_region(&page, "chart", &image)?;
-    let headline = regions::headline(kubernetes, heap, throughput);
+    let headline = regions::headline(capacity, kubernetes, heap, throughput);
     let readme = replace_region(&fs::read_to_string(README_PATH)?, "headline", &headline)?;
-    write(&dir.join(CHART_PATH), &chart::svg(kubernetes))?;
+    write(&dir.join(CHART_PATH), &chart::svg(capacity))?;
     write(&dir.join(PAGE_PATH), &page)?;
     write(&dir.join(README_PATH), &readme)?;
     if incomplete.is_empty() {

@@ -3,7 +3,7 @@
 //! The prose of `performance.md` states these sizes and durations, so change both together.
 
 use self::Cell::{Ours, Pair, Ratio};
-use crate::workload;
+use crate::{capacity, workload};
 
 /// What a table cell shows.
 #[derive(Clone, Copy)]
@@ -56,26 +56,53 @@ pub const STEADY_HEAP: &str = "steady heap MiB";
 /// The row of a single member under the Kubernetes profile.
 pub const ONE_MEMBER: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
 
-/// All parts. The README's figures come from the first three.
-pub const PARTS: [Part; 11] = [
-    KUBERNETES, HEAP, THROUGHPUT, TAILS, NOISY, PRESSURE, LARGE, DEGRADED, FAILOVER, RESTART, IDLE,
+/// All parts. The README's figures come from the first four.
+pub const PARTS: [Part; 12] = [
+    CAPACITY, KUBERNETES, HEAP, THROUGHPUT, TAILS, NOISY, PRESSURE, LARGE, DEGRADED, FAILOVER,
+    RESTART, IDLE,
 ];
 
 /// The headline, which the README and the chart also show.
+pub const CAPACITY: Part = Part {
+    name: "capacity",
+    args: &["--only=capacity", "--rounds=1"],
+    has_data_in_memory: false,
+    heading: "Members",
+    rows: &[
+        ("1", capacity::CLUSTERS[0].0),
+        ("3", capacity::CLUSTERS[1].0),
+    ],
+    columns: &[(
+        "Largest cluster (nodes), Stele / etcd",
+        capacity::NODES,
+        Pair(0),
+    )],
+};
+
+/// The rows of [`KUBERNETES`] that use etcd's Go client.
+pub const GO_CLIENT_ROWS: [(&str, &str); 2] = [
+    ONE_MEMBER,
+    ("3 members, 1,500 nodes", "1,500 nodes, three members"),
+];
+
+/// The cost of a write at sizes that etcd's Go client can drive.
 pub const KUBERNETES: Part = Part {
     name: "kubernetes",
     args: &[
         "--only=kubernetes",
         "--rounds=3",
         "--seconds=15",
-        "--history=20",
+        "--history=0",
     ],
     has_data_in_memory: false,
     heading: "Cluster",
     rows: &[
-        ONE_MEMBER,
-        ("3 members, 1,500 nodes", "1,500 nodes, three members"),
-        ("3 members, 5,000 nodes", "5,000 nodes, three members"),
+        GO_CLIENT_ROWS[0],
+        GO_CLIENT_ROWS[1],
+        (
+            "1 member, 5,000 nodes, light generator",
+            "5,000 nodes, one member, light generator",
+        ),
     ],
     columns: &[
         ("Writes/s", "writes/s", Pair(0)),
@@ -83,6 +110,7 @@ pub const KUBERNETES: Part = Part {
         ("CPU ratio", CPU_PER_WRITE, Ratio),
         ("p50 (ms)", "p50 ms", Pair(1)),
         ("p99 (ms)", "p99 ms", Pair(1)),
+        ("Written (MB/s)", "device MB/s", Pair(0)),
     ],
 };
 

@@ -1,6 +1,8 @@
 //! Markdown of the generated regions.
 
-use super::parts::{CPU_PER_WRITE, Cell, KUBERNETES, ONE_MEMBER, Part, STEADY_HEAP};
+use super::parts::{
+    CAPACITY, CPU_PER_WRITE, Cell, GO_CLIENT_ROWS, KUBERNETES, ONE_MEMBER, Part, STEADY_HEAP,
+};
 use super::results::{Results, Spread};
 use crate::report::{BASE, OURS};
 use crate::workload;
@@ -39,8 +41,14 @@ fn cell(results: &Results, workload: &str, column: &str, kind: Cell) -> String {
 }
 
 /// Renders the README's figures.
-pub fn headline(kubernetes: &Results, heap: &Results, throughput: &Results) -> String {
+pub fn headline(
+    capacity: &Results,
+    kubernetes: &Results,
+    heap: &Results,
+    throughput: &Results,
+) -> String {
     let summary = Part {
+        rows: &GO_CLIENT_ROWS,
         columns: &[
             (
                 "CPU per write, relative to etcd",
@@ -55,10 +63,11 @@ pub fn headline(kubernetes: &Results, heap: &Results, throughput: &Results) -> S
     let [reads, puts] = [workload::LINEARIZABLE, workload::PUT]
         .map(|load| median(throughput.ratio(load.name, "op/s"), 1));
     format!(
-        "{}\n\n\
+        "{}\n\n{}\n\n\
          At 5,000 nodes, one member has a steady heap of {ours} MiB, against etcd's {base} MiB.\n\
          When etcd's `benchmark` tool saturates one member with 256-byte values,\n\
          Stele serves {reads} times the reads and {puts} times the puts per second.",
+        table(&CAPACITY, capacity),
         table(&summary, kubernetes)
     )
 }
