@@ -33,7 +33,7 @@ use self::flow::Flow;
 pub use self::monitor::ApplySurvey;
 use self::monitor::Monitor;
 use self::responses::Responses;
-use self::timers::Extension;
+use self::timers::{Candidacy, Extension};
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::storage::LogStorage;
@@ -101,6 +101,7 @@ pub struct Core {
     leader: Option<LeaderState>,
     early: EarlyElection,
     extension: Extension,
+    candidacy: Candidacy,
     /// A durable Ready that could not be acknowledged yet; see [`Core::removed_leader`].
     unacknowledged: Option<u64>,
     window: Window,
@@ -190,6 +191,7 @@ impl Core {
             leader: None,
             early: EarlyElection::default(),
             extension: Extension::default(),
+            candidacy: Candidacy::default(),
             unacknowledged: None,
             window: Window::new(
                 start.applied,

@@ -222,6 +222,8 @@ impl Core {
             tracker.record_vote(from, !message.reject);
             let (granted, rejected, _) = tracker.tally_votes();
             transitions::log_votes(self.config.id, pre, from, term, granted, rejected);
+        } else if !pre && raft.state == StateRole::PreCandidate {
+            self.note_late_vote();
         }
         self.step_raft(message);
     }

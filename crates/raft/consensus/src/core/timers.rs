@@ -3,6 +3,9 @@
 //! Members often share their storage, so a member whose syncs are slow must expect its peers to be
 //! slow too. etcd misses its ticks during a sync, which stretches its timers without a limit. Here
 //! ticks and heartbeats continue, and the time in slow syncs extends a timer up to a limit.
+//!
+//! A candidate with a fast disk has no slow sync of its own to go by. If a vote arrives after it has
+//! given up, its next attempt waits longer by the time that this vote took.
 
 use raft::StateRole;
 
@@ -18,21 +21,43 @@ pub(super) struct Extension {
     used: u64,
 }
 
+/// This member's attempts to be elected, since it last knew a leader.
+#[derive(Debug, Default)]
+pub(super) struct Candidacy {
+    /// The tick at which it last asked for votes.
+    began_at: u64,
+    /// The ticks that the last vote took which arrived too late.
+    late_vote_ticks: u64,
+}
+
 impl Core {
+    /// Notes the response to a vote request of this term that this member no longer waits for.
+    pub(super) fn note_late_vote(&mut self) {
+        self.candidacy.late_vote_ticks = self.ticks - self.candidacy.began_at;
+    }
+
     /// Keeps the next tick from expiring the timer, if slow syncs have extended it.
     pub(super) fn extend_timer(&mut self) {
         let raft = &self.node.raft;
         if raft.election_elapsed == 0 {
             self.extension = Extension::default();
         }
+        if raft.leader_id != raft::INVALID_ID {
+            self.candidacy.late_vote_ticks = 0;
+        }
+        let is_candidate = raft.state == StateRole::Candidate;
+        let mut granted = self.extension.granted;
         // A sync that has lasted less than a full tick is not slow.
         let oldest = self.unpersisted.front();
         if oldest.is_some_and(|job| self.ticks - job.submitted_at > 1) {
             // A candidate waits for two syncs in turn: its own vote, then a voter's.
-            let syncs = 1 + u64::from(raft.state == StateRole::Candidate);
-            let limit = MAX_EXTENSION_TIMEOUTS * u64::from(self.config.election_ticks);
-            self.extension.granted = (self.extension.granted + syncs).min(limit);
+            granted += 1 + u64::from(is_candidate);
         }
+        if is_candidate {
+            granted = granted.max(self.candidacy.late_vote_ticks);
+        }
+        let limit = MAX_EXTENSION_TIMEOUTS * u64::from(self.config.election_ticks);
+        self.extension.granted = granted.min(limit);
         if self.extension.used < self.extension_ticks() && self.next_tick_gives_up() {
             self.extension.used += 1;
             let elapsed = &mut self.node.raft.election_elapsed;
@@ -74,6 +99,9 @@ impl Core {
         let raft = &self.node.raft;
         let key = (raft.state, raft.term, raft.leader_id);
         if key != self.election_timeout.1 {
+            if raft.state == StateRole::Candidate {
+                self.candidacy.began_at = self.ticks;
+            }
             let ticks = u64::from(self.config.election_ticks);
             let is_reluctant = raft.state == StateRole::Follower
                 && raft.leader_id == raft::INVALID_ID

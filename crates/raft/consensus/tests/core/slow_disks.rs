@@ -50,6 +50,26 @@ fn election_outlasts_the_syncs_of_both_votes() {
     assert_eq!(core.leadership().role, Role::Leader);
 }
 
+/// Member 2 takes longer for each vote than any election timeout, and member 3 is down.
+#[test]
+fn fast_candidate_waits_for_a_voter_that_has_been_late_once() {
+    let mut core = core(&[1, 2, 3], &[]);
+    core.campaign();
+    for (term, role) in [(3, Role::PreCandidate), (4, Role::Leader)] {
+        settle(&mut core);
+        core.step(message(MessageType::MsgPreVoteResp, 2, term))
+            .unwrap();
+        for _ in 0..5 * TIMEOUT / 2 {
+            settle(&mut core);
+            core.tick();
+        }
+        core.step(message(MessageType::MsgVoteResp, 2, term))
+            .unwrap();
+        core.poll();
+        assert_eq!(core.leadership().role, role);
+    }
+}
+
 /// Runs a leader under writes whose follower responds every `interval` ticks, as an etcd member
 /// does between two syncs. Returns the tick at which it steps down.
 fn steps_down_at(sync_ticks: u64, interval: u64) -> Option<u64> {
