@@ -38,7 +38,7 @@ fn y_of(millis: f64) -> f64 {
 /// Renders the chart. It has its own background, so that it is legible on dark pages.
 pub fn svg(results: &Results) -> String {
     let mut elements = axes();
-    let mut legend_x = LEFT;
+    let mut legend_x = 16.0;
     for (subject, server, colour) in SERVERS {
         for ((cluster, _), dashes) in CLUSTERS.into_iter().zip(DASHES) {
             let style =
@@ -62,7 +62,7 @@ pub fn svg(results: &Results) -> String {
                 "start",
                 &format!("{server}, {cluster}"),
             ));
-            legend_x += 154.0;
+            legend_x += 176.0;
         }
     }
     format!(
