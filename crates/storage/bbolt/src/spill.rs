@@ -113,14 +113,16 @@ impl Merger<'_> {
             return false;
         };
         let node = self.changes.nodes.get(node);
-        let limit = match (node.len(), node.is_leaf()) {
-            (2.., _) => self.page_size / 4,
-            // A larger element would only be split off again.
-            (_, true) => SINGLE_ELEMENT_MIN_PAGES * self.page_size - 1,
+        let limit = self.page_size / 4;
+        match (node.len(), node.is_leaf()) {
+            (2.., _) => node.shrunk && size_of(&node.entries, limit) <= limit,
+            // An element that stands alone would only be split off again.
+            (_, true) => {
+                node.shrunk && !stands_alone(size_of(&node.entries, usize::MAX), self.page_size)
+            }
             // Go's bbolt panics on a branch with one child, so it is merged even if the file had it.
-            (_, false) => return true,
-        };
-        node.shrunk && size_of(&node.entries, limit) <= limit
+            (_, false) => true,
+        }
     }
 
     /// Appends a child to the `children` of a branch at `depth`, and merges the last two for as long
@@ -173,7 +175,11 @@ impl Merger<'_> {
     fn materialize(&mut self, child: Child) -> Result<NodeId, Error> {
         match child {
             Child::Node(node) => Ok(node),
-            Child::Page(page) => self.changes.materialize_page(page),
+            Child::Page(page) => {
+                // Unlike the pages that the transaction has changed, a sibling may not be cached.
+                self.changes.space().requested_page(page)?;
+                self.changes.materialize_page(page)
+            }
         }
     }
 }
@@ -400,10 +406,19 @@ fn split(entries: &Entries, page_size: usize, fill: f64) -> Vec<(usize, usize)> 
     }
 }
 
-/// A leaf with one element of fewer than this many pages gets a second element, even if that needs
-/// more pages. Stored singly, elements slightly larger than a page would waste nearly half of their
-/// space.
+/// A leaf with one element of at least this many pages never gets a second element.
 const SINGLE_ELEMENT_MIN_PAGES: usize = 4;
+
+/// Returns whether an element gets a leaf of `bytes` to itself, so that deleting it rewrites no
+/// neighbor.
+///
+/// That holds for a large element, and for one of which two would need twice as many pages. Any other
+/// gets a second element: stored singly, elements slightly larger than a page would waste nearly half
+/// of their space.
+fn stands_alone(bytes: usize, page_size: usize) -> bool {
+    let waste = bytes.next_multiple_of(page_size) - bytes;
+    bytes >= SINGLE_ELEMENT_MIN_PAGES * page_size || (bytes > page_size && waste < page_size / 2)
+}
 
 /// Splits `count` elements into parts that fill the fraction `fill` of a page, until the remainder
 /// fits into one page. Each part has at least `min_elements` elements if there are that many. The
@@ -421,9 +436,14 @@ fn split_by(
     let mut start = 0;
     while start + min_elements < count && (rest > page_size || count - start > MAX_ELEMENTS) {
         let (mut end, mut used) = (start + 1, PAGE_HEADER_LEN + size(start));
+        let pages = used.div_ceil(page_size);
+        if pages <= SINGLE_ELEMENT_MIN_PAGES && rest <= pages * page_size && count <= MAX_ELEMENTS {
+            // A split would undo the merge of an underfull leaf, and need another page.
+            break;
+        }
         while end < count && end - start < MAX_ELEMENTS {
             let full = if end - start == 1 {
-                min_elements == 1 && used >= SINGLE_ELEMENT_MIN_PAGES * page_size
+                min_elements == 1 && stands_alone(used, page_size)
             } else {
                 used + size(end) > limit
             };
@@ -486,8 +506,13 @@ mod tests {
     }
 
     #[test]
-    fn large_elements_are_stored_singly_and_medium_ones_in_pairs() {
-        assert_eq!(lens(&[20_000; 3], 0.5, 1), [1, 1, 1]);
+    fn elements_that_fill_their_pages_are_stored_singly_and_others_in_pairs() {
+        for size in [7_000, 15_000, 16_400, 20_000] {
+            assert_eq!(lens(&[size; 3], 0.5, 1), [1, 1, 1]);
+        }
+        assert_eq!(lens(&[13_500; 4], 0.5, 1), [2, 2]);
+        assert_eq!(lens(&[15_000, 300, 300], 0.5, 1), [3]);
+        assert_eq!(lens(&[15_000, 300, 15_000], 0.5, 1), [1, 2]);
         assert_eq!(lens(&[5_000; 5], 0.5, 1), [2, 2, 1]);
         assert_eq!(lens(&[100_000], 0.5, 1), [1]);
     }
