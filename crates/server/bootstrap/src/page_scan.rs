@@ -1,6 +1,6 @@
 //! Deferred page scan: validates a large database while the caller builds its index.
 //!
-//! Both visit the whole file in the same order, and the one that is ahead waits for the disk. They
+//! Both read the file from its start to its end, and the one that is ahead waits for the disk. They
 //! therefore usually read it once, even if it exceeds the page cache.
 
 use std::path::{Path, PathBuf};

@@ -78,6 +78,11 @@ impl Backend {
         frozen.get(bucket, key)
     }
 
+    /// Like [`View::request`].
+    pub fn request<K: AsRef<[u8]>>(&self, bucket: Bucket, keys: &[(K, usize)]) {
+        View::new(self.committed(), None).request(bucket, keys);
+    }
+
     /// Returns the latest values of `keys`, in the same order. Like [`Backend::get`] for each key,
     /// but all values come from the same state, and the kernel reads ahead in the file.
     pub fn get_many<K: AsRef<[u8]>>(
@@ -216,7 +221,7 @@ impl Backend {
     /// Returns whether the file fits into the page cache with a wide margin, so that reads rarely
     /// wait for the disk.
     pub fn fits_in_page_cache(&self) -> bool {
-        self.size() <= self.shared.config.bbolt.max_prefetch_bytes / 2
+        self.size() <= self.shared.config.bbolt.max_cached_bytes()
     }
 
     /// Runs the page scan of a file that was opened without it; see [`bbolt::Db::scan`]. Commits

@@ -18,6 +18,7 @@
 #![allow(clippy::disallowed_methods)] // This crate owns a thread and times the batch interval.
 
 mod bucket;
+mod chunks;
 mod committer;
 mod config;
 mod control;
@@ -43,10 +44,12 @@ mod ticket;
 mod view;
 mod writer;
 
+pub use bbolt::Placement;
 pub use bucket::Bucket;
+pub use chunks::Chunks;
 pub use config::{Config, Observer};
 pub use defrag::remove_orphaned_files;
-pub use disk::if_cached;
+pub use disk::{if_cached, may_wait};
 pub use error::Error;
 pub use handle::{Backend, MaintenanceGuard, Op, Visitor};
 pub use hash::hash_database;

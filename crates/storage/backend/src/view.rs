@@ -9,7 +9,7 @@ use crate::layers::Batch;
 use crate::merge::{self, Visit};
 use crate::position::Position;
 use crate::readers::LongRead;
-use crate::{Bucket, Error};
+use crate::{Bucket, Chunks, Error};
 
 /// Sealed batches on top of a committed state of the file.
 #[derive(Debug)]
@@ -125,6 +125,22 @@ impl View {
         (self.frozen).get_many(bucket, keys.map(|key| (key, newer(key))))
     }
 
+    /// Starts the disk reads for [`View::get`] of several keys; see [`bbolt::ReadTx::request`].
+    pub fn request<K: AsRef<[u8]>>(&self, bucket: Bucket, keys: &[(K, usize)]) {
+        self.frozen.base.request(bucket.name().as_bytes(), keys);
+    }
+
+    /// Returns how the file stores each of the ascending `keys`, and reads the pages that their
+    /// deletion needs into the page cache. Uncommitted changes are ignored.
+    pub fn placements<K: AsRef<[u8]>>(
+        &self,
+        bucket: Bucket,
+        keys: &[K],
+    ) -> Result<Vec<bbolt::Placement>, Error> {
+        let name = bucket.name().as_bytes();
+        Ok(self.frozen.base.placements(name, keys)?)
+    }
+
     /// Like [`View::get`], but does not copy the value.
     pub fn borrow(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         let sealed = self.frozen.batches.iter().rev().map(|batch| &batch.layer);
@@ -148,6 +164,21 @@ impl View {
         let sealed = self.frozen.batches.iter().rev().map(|batch| &batch.layer);
         let layers: Vec<&Layer> = current.into_iter().chain(sealed).collect();
         merge::merge(&layers, &self.frozen.base, bucket, start, end, visit)
+    }
+
+    /// Divides a bucket into at most `wanted` chunks, for a reader that needs no order.
+    pub fn chunks(&self, bucket: Bucket, wanted: usize) -> Result<Chunks<'_>, Error> {
+        let sealed = self.frozen.batches.iter().map(|batch| &batch.layer);
+        let mut layers = self.current.as_deref().into_iter().chain(sealed);
+        let is_committed = layers.all(|layer| layer.bucket(bucket).is_empty());
+        let stored = self.frozen.base.bucket(bucket.name().as_bytes())?;
+        let leaves = stored.filter(|_| is_committed).map(|it| it.leaves());
+        Ok(Chunks {
+            view: self,
+            bucket,
+            leaves: leaves.transpose()?,
+            wanted,
+        })
     }
 
     /// Releases the file's mapped pages to the OS. Later reads fault them in again from the page

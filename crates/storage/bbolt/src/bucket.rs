@@ -4,6 +4,7 @@ use crate::changes::{BucketId, Changes};
 use crate::cursor::Cursor;
 use crate::error::{Error, corrupt};
 use crate::format::{BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, MAX_DEPTH};
+use crate::leaves::Leaves;
 use crate::page::{Element, Page};
 use crate::space::{NodeRef, ReadAhead, Space, View};
 
@@ -128,6 +129,11 @@ impl<'a> Bucket<'a> {
     /// Returns a cursor over all keys, including nested buckets.
     pub fn cursor(&self) -> Cursor<'a> {
         Cursor::new(self.space, self.root)
+    }
+
+    /// Returns the leaves in file order. This reads all branches.
+    pub fn leaves(&self) -> Result<Leaves<'a>, Error> {
+        Leaves::new(self.space, self.root)
     }
 
     /// Returns the bucket's application-defined sequence number. etcd leaves it at 0.

@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use crate::error::{Error, corrupt};
 use crate::format::{ELEMENT_BUCKET, MAX_DEPTH};
 use crate::page::Element;
+use crate::prefetch::Prefetcher;
 use crate::space::{NodeRef, Space, View};
 
 /// A key and its value. The value is `None` for a nested bucket.
@@ -20,6 +21,7 @@ pub struct Cursor<'a> {
     space: Space<'a>,
     root: NodeRef<'a>,
     stack: SmallVec<[Frame<'a>; 6]>,
+    prefetcher: Prefetcher,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +43,7 @@ impl<'a> Cursor<'a> {
             space,
             root,
             stack: SmallVec::new(),
+            prefetcher: Prefetcher::default(),
         }
     }
 
@@ -57,9 +60,8 @@ impl<'a> Cursor<'a> {
     /// Moves to the first key that is greater than or equal to `key`.
     pub fn seek(&mut self, key: &[u8]) -> Result<Option<Item<'a>>, Error> {
         self.stack.clear();
-        let mut node = self.root;
+        let mut view = self.space.view(self.root)?;
         loop {
-            let view = self.space.view(node)?;
             if view.is_leaf() {
                 let (index, _) = view.search(key)?;
                 self.push(view, index)?;
@@ -67,7 +69,7 @@ impl<'a> Cursor<'a> {
             }
             let index = view.search_child(key)?;
             self.push(view, index)?;
-            node = child(view, index)?;
+            view = self.child(view, index)?;
         }
         let leaf = self.stack[self.stack.len() - 1];
         if leaf.index < leaf.view.count() {
@@ -156,7 +158,7 @@ impl<'a> Cursor<'a> {
     fn descend(&mut self, edge: Edge) -> Result<(), Error> {
         while let Some(top) = self.stack.last().copied() {
             if !top.view.is_leaf() {
-                let view = self.space.view(child(top.view, top.index)?)?;
+                let view = self.child(top.view, top.index)?;
                 if view.count() == 0 && matches!(view, View::Page(_)) {
                     return Err(corrupt(view.page_id(), "empty page"));
                 }
@@ -180,6 +182,16 @@ impl<'a> Cursor<'a> {
             }
         }
         Ok(())
+    }
+
+    fn child(&mut self, branch: View<'a>, index: usize) -> Result<View<'a>, Error> {
+        if branch.count() == 0 {
+            return Err(corrupt(branch.page_id(), "branch without children"));
+        }
+        match branch {
+            View::Page(page) => (self.prefetcher.child(&self.space, &page, index)).map(View::Page),
+            View::Node(..) => self.space.view(branch.child(index)?),
+        }
     }
 
     fn push_edge(&mut self, view: View<'a>, edge: Edge) -> Result<(), Error> {
@@ -208,13 +220,6 @@ impl<'a> Cursor<'a> {
     fn page_id(&self) -> u64 {
         self.stack.last().map_or(0, |f| f.view.page_id())
     }
-}
-
-fn child(view: View<'_>, index: usize) -> Result<NodeRef<'_>, Error> {
-    if view.count() == 0 {
-        return Err(corrupt(view.page_id(), "branch without children"));
-    }
-    view.child(index)
 }
 
 fn item_of(element: Element<'_>) -> Item<'_> {

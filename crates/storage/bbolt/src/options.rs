@@ -16,8 +16,8 @@ pub struct Options {
     pub no_freelist_sync: bool,
     /// Minimum size of the mapping in bytes. A larger mapping avoids remapping as the file grows.
     pub initial_mmap: u64,
-    /// A file of up to this size is read sequentially before [`crate::Db::scan`] visits its pages
-    /// in tree order. It should fit into the page cache.
+    /// A file of up to this size is read sequentially by several threads before
+    /// [`crate::Db::scan`] visits its pages. It should fit into the page cache.
     pub max_prefetch_bytes: u64,
     /// A larger file is opened without [`crate::Db::scan`], so that the caller can read it during
     /// that scan.
@@ -40,6 +40,14 @@ pub struct Options {
     pub cancel_lock_wait: Option<Arc<AtomicBool>>,
     /// Fill factor (0.1 to 1.0) for pages that are split, unless a bucket sets its own.
     pub fill_percent: f64,
+}
+
+impl Options {
+    /// Returns the size of the largest file that fits into the page cache with a wide margin. A
+    /// larger file is read without the kernel's read-ahead wherever its pages are scattered.
+    pub fn max_cached_bytes(&self) -> u64 {
+        self.max_prefetch_bytes / 2
+    }
 }
 
 impl Default for Options {

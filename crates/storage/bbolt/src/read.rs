@@ -11,6 +11,7 @@ use crate::check::{self, CheckError, Findings};
 use crate::db::DbInner;
 use crate::error::Error;
 use crate::format::{ELEMENT_BUCKET, Meta};
+use crate::lookups::{self, Placement};
 use crate::space::{NodeRef, Space};
 
 /// A read transaction: a state of the database that later commits do not affect. Clones share the
@@ -69,7 +70,9 @@ impl ReadTx {
         // this, and the file is extended before a commit. The pin is registered as a reader for as
         // long as `self` lives, so no page of its state is written.
         let space = unsafe { Space::new(&self.pin.map, meta.page_size, meta.high_water, None) };
-        space.with_checked_reads(self.last_window.as_deref())
+        space
+            .with_cache_size(self.pin.shared.options.max_cached_bytes())
+            .with_checked_reads(self.last_window.as_deref())
     }
 
     fn root(&self) -> Bucket<'_> {
@@ -99,6 +102,28 @@ impl ReadTx {
         let element = Bucket::from_value(self.space(), bucket)?.element_without_read_ahead(key)?;
         let element = element.filter(|it| it.flags & ELEMENT_BUCKET == 0);
         Ok(element.map(|it| it.value))
+    }
+
+    /// Starts the disk reads for [`ReadTx::get_without_read_ahead`] of several keys at once. Each key
+    /// comes with the expected length of its value. Errors are left to those calls. This waits for
+    /// uncached branches, also inside [`disk::if_cached`].
+    pub fn request<K: AsRef<[u8]>>(&self, bucket: &[u8], keys: &[(K, usize)]) {
+        if let Ok(Some(bucket)) = self.bucket(bucket) {
+            let _ = lookups::request(&bucket, keys);
+        }
+    }
+
+    /// Returns the placement of each of the ascending `keys` in a top-level bucket, and reads the
+    /// pages that their deletion needs into the page cache.
+    pub fn placements<K: AsRef<[u8]>>(
+        &self,
+        bucket: &[u8],
+        keys: &[K],
+    ) -> Result<Vec<Placement>, Error> {
+        match self.bucket(bucket)? {
+            Some(bucket) => lookups::placements(&bucket, keys),
+            None => Ok(vec![Placement::Missing; keys.len()]),
+        }
     }
 
     /// Returns the names of the top-level buckets in ascending order.

@@ -27,6 +27,8 @@ pub(crate) struct Space<'a> {
     nodes: Option<&'a Nodes>,
     /// See [`Space::with_checked_reads`].
     last_window: Option<&'a AtomicU64>,
+    /// See [`Space::with_cache_size`].
+    exceeds_cache: bool,
 }
 
 /// Whether the kernel may read the surroundings of the uncached pages that a lookup needs.
@@ -80,7 +82,20 @@ impl<'a> Space<'a> {
             high_water,
             nodes,
             last_window: None,
+            exceeds_cache: false,
         }
+    }
+
+    /// Returns a space whose scans [prefetch](crate::prefetch) if it is larger than `bytes`.
+    pub(crate) fn with_cache_size(self, bytes: u64) -> Self {
+        Self {
+            exceeds_cache: self.high_water.saturating_mul(self.page_size) > bytes,
+            ..self
+        }
+    }
+
+    pub(crate) fn exceeds_cache(&self) -> bool {
+        self.exceeds_cache
     }
 
     /// Returns a space that prefaults each page before accessing it, so that read errors can be
@@ -98,18 +113,20 @@ impl<'a> Space<'a> {
         let Some(last_window) = self.last_window else {
             return Ok(());
         };
-        let window = offset / PREFAULT_WINDOW_BYTES;
-        let begin = window * PREFAULT_WINDOW_BYTES;
+        // A fault on a page that was not requested would start the kernel's read-ahead.
+        let window_bytes = if self.exceeds_cache {
+            self.page_size
+        } else {
+            PREFAULT_WINDOW_BYTES
+        };
+        let window = offset / window_bytes;
+        let begin = window * window_bytes;
         let is_known = last_window.load(Ordering::Relaxed) == window + 1;
-        if is_known && offset + len <= begin + PREFAULT_WINDOW_BYTES {
+        if is_known && offset + len <= begin + window_bytes {
             return Ok(());
         }
         let end = self.high_water.saturating_mul(self.page_size);
-        let end = end.min(
-            offset
-                .saturating_add(len)
-                .max(begin + PREFAULT_WINDOW_BYTES),
-        );
+        let end = end.min(offset.saturating_add(len).max(begin + window_bytes));
         let result = self.map.prefault(begin, end.saturating_sub(begin));
         result.map_err(|source| Error::Io {
             context: "read a page",
@@ -180,6 +197,27 @@ impl<'a> Space<'a> {
             offset: id * self.page_size,
         };
         Page::new(self.page_bytes(header)?, location, header)
+    }
+
+    /// Starts reading `pages` pages from page `id` on into the page cache, as far as they exist.
+    pub(crate) fn request(&self, id: PageId, pages: u64) {
+        if id < self.high_water {
+            let pages = pages.min(self.high_water - id);
+            self.map.advise(id * self.page_size, pages * self.page_size);
+        }
+    }
+
+    /// Like [`Space::page`], but reads nothing around the page from the disk.
+    pub(crate) fn requested_page(&self, id: PageId) -> Result<Page<'a>, Error> {
+        self.request(id, 1);
+        self.page_with_overflow_requested(id)
+    }
+
+    /// Like [`Space::requested_page`], if page `id` itself has been requested already.
+    pub(crate) fn page_with_overflow_requested(&self, id: PageId) -> Result<Page<'a>, Error> {
+        let overflow = self.header(id)?.overflow;
+        self.request(id + 1, overflow.into());
+        self.page(id)
     }
 
     /// Returns the bytes at a location that was obtained from this space.

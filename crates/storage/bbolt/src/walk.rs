@@ -5,6 +5,7 @@ use crate::format::{
     BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, FLAG_FREELIST, Meta, NO_FREELIST, PageId,
 };
 use crate::freelist::{Freelist, Span};
+use crate::leaves::Level;
 use crate::page::Page;
 use crate::space::Space;
 
@@ -86,29 +87,28 @@ pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Erro
         mark(&mut used, span)?;
         freelist_page = Some(span);
     }
-    // In a valid file no page is pushed twice, so the stack length is bounded by the page count.
-    let mut todo = vec![meta.root];
-    while let Some(id) = todo.pop() {
-        let page = space.page(id)?;
-        mark(
-            &mut used,
-            Span {
-                start: id,
-                len: (page.len() / space.page_size()) as u64,
-            },
-        )?;
-        if page.is_leaf() {
-            nested_roots(&page, &mut todo)?;
-            continue;
-        }
-        if page.count() == 0 {
-            return Err(corrupt(id, "branch without children"));
-        }
-        for i in (0..page.count()).rev() {
-            todo.push(page.child(i)?);
-        }
-        if todo.len() as u64 > space.high_water() {
-            return Err(corrupt(id, "multiple references"));
+    let mut roots = vec![meta.root];
+    while let Some(root) = roots.pop() {
+        let mut mark_page = |page: &Page<'_>| {
+            let (start, len) = (page.id(), (page.len() / space.page_size()) as u64);
+            mark(&mut used, Span { start, len })
+        };
+        let mut leaves = Level::lowest(&space, root, &mut mark_page)?.into_pages();
+        // In file order, the disk is read sequentially.
+        leaves.sort_unstable();
+        for id in leaves {
+            let page = space.page(id)?;
+            if page.is_leaf() {
+                mark_page(&page)?;
+                nested_roots(&page, &mut roots)?;
+            } else {
+                // The tree is uneven.
+                roots.push(id);
+            }
+            // In a valid file, no page is pushed twice.
+            if roots.len() as u64 > space.high_water() {
+                return Err(corrupt(id, "multiple references"));
+            }
         }
     }
     let mut freelist = Freelist::default();

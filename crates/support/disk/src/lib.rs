@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use ownership::{for_file, for_member, may_change_owners};
 pub use real::RealFs;
-pub use residency::if_cached;
+pub use residency::{if_cached, may_wait};
 pub use write_behind::WriteBehind;
 
 /// Options for opening a file.
@@ -236,14 +236,18 @@ impl Map {
     /// otherwise read the device's whole read-ahead window around it. Fails only where
     /// [`Map::check`] does.
     pub fn request(&self, offset: u64, len: u64) -> io::Result<()> {
-        if self.is_known_to_be_cached(offset, len)? {
-            return Ok(());
+        if !self.is_known_to_be_cached(offset, len)? {
+            self.advise(offset, len);
         }
+        Ok(())
+    }
+
+    /// Like [`Map::request`], for a range that may not be accessed. It never fails [`if_cached`].
+    pub fn advise(&self, offset: u64, len: u64) {
         if len > 0 && self.requested.insert(offset, len) {
             let advice = rustix::fs::Advice::WillNeed;
             let _ = rustix::fs::fadvise(&**self.file, offset, NonZeroU64::new(len), advice);
         }
-        Ok(())
     }
 
     /// Prefaults a range. An error means that the disk cannot read it, in which case a plain access

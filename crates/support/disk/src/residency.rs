@@ -50,7 +50,7 @@ pub fn if_cached<T>(read: impl FnOnce() -> T) -> Option<T> {
 
 /// Returns whether the calling thread is outside [`if_cached`].
 #[inline]
-pub(crate) fn may_wait() -> bool {
+pub fn may_wait() -> bool {
     MODE.get() == Mode::MayWait
 }
 

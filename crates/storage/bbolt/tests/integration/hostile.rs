@@ -211,14 +211,14 @@ fn reading_terminates_on_shared_pages() {
     #[allow(clippy::disallowed_methods)]
     std::fs::write(&path, &bytes).unwrap();
     let error = Db::open(Arc::new(RealFs), &path, small_pages()).unwrap_err();
-    assert_eq!(error.to_string(), "page 43: multiple references");
+    assert_eq!(error.to_string(), "page 4: multiple references");
     let deferred = Options {
         max_scan_at_open_bytes: 0,
         ..small_pages()
     };
     let db = Db::open(Arc::new(RealFs), &path, deferred).unwrap();
     for error in [db.write().unwrap_err(), db.scan().unwrap_err()] {
-        assert_eq!(error.to_string(), "page 43: multiple references");
+        assert_eq!(error.to_string(), "page 4: multiple references");
     }
     db.close().unwrap();
     let db = Db::open(
@@ -236,7 +236,7 @@ fn reading_terminates_on_shared_pages() {
     assert!(
         findings
             .iter()
-            .any(|text| text == "page 43: multiple references"),
+            .any(|text| text == "page 4: multiple references"),
         "{findings:?}"
     );
 }

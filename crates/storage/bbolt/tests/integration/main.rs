@@ -10,4 +10,5 @@ mod support;
 mod crash;
 mod hostile;
 mod model;
+mod scattered;
 mod shapes;

@@ -162,12 +162,12 @@ fn cold_lookup_reads_a_few_pages() {
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().join("db");
     let open = || {
-        bbolt::Db::open(
-            std::sync::Arc::new(disk::RealFs),
-            &path,
-            bbolt::Options::default(),
-        )
-        .unwrap()
+        // The scan requests the branches, and a page is requested only once in a second.
+        let options = bbolt::Options {
+            max_scan_at_open_bytes: 0,
+            ..bbolt::Options::default()
+        };
+        bbolt::Db::open(std::sync::Arc::new(disk::RealFs), &path, options).unwrap()
     };
     let db = open();
     let mut tx = db.write().unwrap();

@@ -1,0 +1,132 @@
+//! Lookups of many keys, whose leaves are read from the disk concurrently and without read-ahead.
+
+use crate::bucket::Bucket;
+use crate::error::{Error, corrupt};
+use crate::format::{ELEMENT_LEN, MAX_DEPTH, PAGE_HEADER_LEN, PageId};
+use crate::freelist::Span;
+use crate::page::Page;
+use crate::space::{NodeRef, Space, View};
+
+/// Maximum number of bytes in a request for adjacent leaves. The kernel may ignore any more.
+const MAX_REQUEST_BYTES: usize = 128 << 10;
+
+/// Starts reading the leaves of `keys`, each of which comes with the expected length of its value.
+pub(crate) fn request<K: AsRef<[u8]>>(
+    bucket: &Bucket<'_>,
+    keys: &[(K, usize)],
+) -> Result<(), Error> {
+    let space = bucket.space();
+    let (NodeRef::Page(root), Some((first, _))) = (bucket.root(), keys.first()) else {
+        return Ok(());
+    };
+    let (_, _, height) = descend(space, root, first.as_ref(), MAX_DEPTH)?;
+    let mut spans: Vec<Span> = Vec::new();
+    for (key, value_len) in keys {
+        let (start, ..) = descend(space, root, key.as_ref(), height)?;
+        let bytes = PAGE_HEADER_LEN + ELEMENT_LEN + key.as_ref().len() + value_len;
+        let len = bytes.div_ceil(space.page_size()) as u64;
+        spans.push(Span { start, len });
+    }
+    spans.retain(|span| span.start < space.high_water());
+    spans.sort_unstable_by_key(|span| span.start);
+    let max_pages = (MAX_REQUEST_BYTES / space.page_size()) as u64;
+    spans.dedup_by(|next, run| {
+        let len = run.len.max(next.end() - run.start);
+        let is_joined = next.start <= run.end() && len <= max_pages;
+        if is_joined {
+            run.len = len;
+        }
+        is_joined
+    });
+    for span in spans {
+        space.request(span.start, span.len);
+    }
+    Ok(())
+}
+
+/// Where a key is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Placement {
+    /// The bucket does not have the key.
+    Missing,
+    /// The key has a leaf to itself, which its deletion frees without rewriting it.
+    Alone,
+    /// The key shares its leaf with other keys.
+    Shared,
+}
+
+/// Returns the placement of each of the ascending `keys` in a bucket without uncommitted changes.
+/// Afterwards the page cache has what their deletion needs, which excludes a value that is alone.
+pub(crate) fn placements<K: AsRef<[u8]>>(
+    bucket: &Bucket<'_>,
+    keys: &[K],
+) -> Result<Vec<Placement>, Error> {
+    let space = bucket.space();
+    let (NodeRef::Page(root), Some(first)) = (bucket.root(), keys.first()) else {
+        return in_leaf(&space.view(bucket.root())?, keys).collect();
+    };
+    let (_, _, height) = descend(space, root, first.as_ref(), MAX_DEPTH)?;
+    let (mut groups, mut rest) = (Vec::new(), keys);
+    while let [first, others @ ..] = rest {
+        let (leaf, end, _) = descend(space, root, first.as_ref(), height)?;
+        let is_in_leaf = |key: &&K| end.is_none_or(|end| key.as_ref() < end);
+        let (group, after) = rest.split_at(1 + others.iter().take_while(is_in_leaf).count());
+        space.request(leaf, 1);
+        groups.push((leaf, group));
+        rest = after;
+    }
+    for (leaf, _) in &groups {
+        if space.header(*leaf)?.count > 1 {
+            space.page_with_overflow_requested(*leaf)?;
+        }
+    }
+    let mut placements = Vec::with_capacity(keys.len());
+    for (leaf, group) in groups {
+        for placement in in_leaf(&View::Page(space.page(leaf)?), group) {
+            placements.push(placement?);
+        }
+    }
+    Ok(placements)
+}
+
+/// Descends towards `key` until a leaf, but by at most `levels`. Returns that page, the first key
+/// after its range, and the number of levels. A page at the last permitted level is not accessed.
+fn descend<'a>(
+    space: &Space<'a>,
+    mut id: PageId,
+    key: &[u8],
+    levels: usize,
+) -> Result<(PageId, Option<&'a [u8]>, usize), Error> {
+    let mut end = None;
+    for level in 0..levels {
+        let page: Page<'a> = space.requested_page(id)?;
+        if page.is_leaf() {
+            return Ok((id, end, level));
+        }
+        if page.count() == 0 {
+            return Err(corrupt(id, "branch without children"));
+        }
+        let index = View::Page(page).search_child(key)?;
+        if index + 1 < page.count() {
+            end = Some(page.key(index + 1)?.0);
+        }
+        id = page.child(index)?;
+    }
+    Ok((id, end, levels))
+}
+
+/// A branch in place of `leaf` means that the tree is uneven, which no writer produces. Its keys
+/// then count as missing.
+fn in_leaf<K: AsRef<[u8]>>(
+    leaf: &View<'_>,
+    keys: &[K],
+) -> impl Iterator<Item = Result<Placement, Error>> {
+    keys.iter().map(|key| {
+        let is_found = leaf.is_leaf() && leaf.search(key.as_ref())?.1;
+        Ok(match (is_found, leaf.count()) {
+            (false, _) => Placement::Missing,
+            (true, 1) => Placement::Alone,
+            (true, _) => Placement::Shared,
+        })
+    })
+}

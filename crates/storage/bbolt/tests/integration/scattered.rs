@@ -1,0 +1,182 @@
+//! Reads of a cold file whose leaves lie between unused pages.
+
+use std::fs::File;
+use std::path::Path;
+
+use bbolt::{Db, Options, Placement};
+use testkit::Skip;
+
+use crate::support::{assert_valid, open};
+
+const KEYS: u32 = 4000;
+const VALUE: [u8; 15_000] = [7; 15_000];
+/// One in this many keys stays in the file.
+const KEPT_RATIO: u32 = 10;
+const LEAF_BYTES: u64 = 16 << 10;
+
+fn options() -> Options {
+    Options {
+        page_size: 4096,
+        ..Options::default()
+    }
+}
+
+/// Writes the file, and returns its keys and the bytes that the deletions wrote.
+fn write(path: &Path) -> (Vec<[u8; 4]>, u64) {
+    let db = open(path, options());
+    let mut tx = db.write().unwrap();
+    let mut bucket = tx.create_bucket(b"key").unwrap();
+    for number in 0..KEYS {
+        bucket.put(&number.to_be_bytes(), &VALUE).unwrap();
+    }
+    tx.commit().unwrap();
+    let (kept, deleted): (Vec<_>, Vec<_>) = (0..KEYS).partition(|it| it % KEPT_RATIO == 0);
+    let mut tx = db.write().unwrap();
+    let mut bucket = tx.bucket(b"key").unwrap().unwrap();
+    for number in deleted {
+        bucket.delete(&number.to_be_bytes()).unwrap();
+    }
+    let written = tx.commit().unwrap().bytes;
+    assert_valid(&db.read().unwrap());
+    db.close().unwrap();
+    (kept.into_iter().map(u32::to_be_bytes).collect(), written)
+}
+
+fn bytes_read_by_this_thread() -> u64 {
+    let io = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+    let bytes = io
+        .lines()
+        .find_map(|line| line.strip_prefix("read_bytes: "));
+    bytes.map_or(0, |bytes| bytes.parse().unwrap())
+}
+
+/// Asserts that `read` takes at most `max_bytes` of the cold file from the disk.
+fn check(path: &Path, name: &str, max_bytes: u64, read: impl Fn(&Db)) {
+    let mut seen = Vec::new();
+    // The first attempt can also count the test's code.
+    for _ in 0..3 {
+        let file = File::open(path).unwrap();
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        let unscanned = Options {
+            max_scan_at_open_bytes: 0,
+            ..options()
+        };
+        let db = open(path, unscanned);
+        // The roots are read with the device's read-ahead, whose size differs between machines.
+        let tx = db.read().unwrap();
+        tx.bucket(b"key")
+            .unwrap()
+            .unwrap()
+            .cursor()
+            .first()
+            .unwrap();
+        let before = bytes_read_by_this_thread();
+        read(&db);
+        let bytes = bytes_read_by_this_thread() - before;
+        drop(tx);
+        db.close().unwrap();
+        match bytes {
+            0 => return testkit::skip::report(&Skip::new(format!("{name} read no disk"))),
+            bytes if bytes <= max_bytes => return,
+            bytes => seen.push(bytes),
+        }
+    }
+    panic!("{name} read {seen:?} bytes, and may read {max_bytes}");
+}
+
+#[test]
+fn scans_and_deletions_touch_only_the_pages_that_they_need() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = dir.path().join("db");
+    let (keys, written) = write(&path);
+    let leaf_bytes = keys.len() as u64 * LEAF_BYTES;
+    assert!(
+        written < leaf_bytes / 50,
+        "no value is rewritten: {written}"
+    );
+    for is_checked in [false, true] {
+        check(&path, "a cursor", leaf_bytes * 5 / 4, |db| {
+            let tx = db.read().unwrap();
+            let tx = if is_checked {
+                tx.with_checked_reads()
+            } else {
+                tx
+            };
+            let mut cursor = tx.bucket(b"key").unwrap().unwrap().cursor();
+            let mut item = cursor.first().unwrap();
+            for key in &keys {
+                assert!(item == Some((&key[..], Some(&VALUE[..]))));
+                item = cursor.next().unwrap();
+            }
+        });
+    }
+    check(&path, "requested values", leaf_bytes * 5 / 4, |db| {
+        let (tx, with_len) = (db.read().unwrap(), |key| (key, VALUE.len()));
+        tx.request(b"key", &keys.iter().map(with_len).collect::<Vec<_>>());
+        let requested = bytes_read_by_this_thread();
+        for key in &keys {
+            assert!(tx.get_without_read_ahead(b"key", key).unwrap() == Some(&VALUE[..]));
+        }
+        assert!(bytes_read_by_this_thread() - requested < leaf_bytes / 2);
+    });
+    check(&path, "a lookup of placements", leaf_bytes / 2, |db| {
+        let placements = db.read().unwrap().placements(b"key", &keys).unwrap();
+        assert_eq!(placements, vec![Placement::Alone; keys.len()]);
+    });
+}
+
+/// The later keys take the pages that the deletions have freed, at the start of the file.
+#[test]
+fn leaves_have_every_item_once_and_in_file_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let (mut keys, _) = write(&path);
+    let db = open(&path, options());
+    let mut tx = db.write().unwrap();
+    let mut bucket = tx.bucket(b"key").unwrap().unwrap();
+    for key in (KEYS..KEYS + 500).map(u32::to_be_bytes) {
+        bucket.put(&key, &VALUE).unwrap();
+        keys.push(key);
+    }
+    tx.commit().unwrap();
+    let tx = db.read().unwrap();
+    let leaves = tx.bucket(b"key").unwrap().unwrap().leaves().unwrap();
+    let mut found = Vec::new();
+    for numbers in [0..7, 7..leaves.count()] {
+        let visit = |(key, _)| {
+            found.push(key);
+            Ok::<_, bbolt::Error>(())
+        };
+        leaves.try_for_each(numbers, visit).unwrap();
+    }
+    assert!(found.is_sorted_by_key(|key: &&[u8]| key.as_ptr()) && !found.is_sorted());
+    found.sort_unstable();
+    assert_eq!(found, keys);
+}
+
+#[test]
+fn placements_tell_missing_keys_and_shared_leaves() {
+    use Placement::{Alone, Missing, Shared};
+    let dir = tempfile::tempdir().unwrap();
+    let db = open(&dir.path().join("db"), options());
+    let placements = || {
+        let keys = ["", "a", "b", "bb", "c", "d", "e"];
+        db.read().unwrap().placements(b"key", &keys).unwrap()
+    };
+    let put = |keys: [&[u8]; 2], value: &[u8]| {
+        let mut tx = db.write().unwrap();
+        let mut bucket = tx.create_bucket_if_missing(b"key").unwrap();
+        for key in keys {
+            bucket.put(key, value).unwrap();
+        }
+        tx.commit().unwrap();
+    };
+    assert_eq!(placements(), [Missing; 7]);
+    // The bucket is inline.
+    put([b"a", b"b"], b"small");
+    let expected = [Missing, Shared, Shared, Missing, Missing, Missing, Missing];
+    assert_eq!(placements(), expected);
+    put([b"c", b"d"], &VALUE);
+    let expected = [Missing, Shared, Shared, Missing, Alone, Alone, Missing];
+    assert_eq!(placements(), expected);
+}
