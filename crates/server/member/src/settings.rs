@@ -139,6 +139,7 @@ impl Settings {
             compaction_batch_limit: config.compaction_batch_limit,
             compaction_sleep: config.compaction_sleep_interval,
             serve_corrupt: config.integrity_report_only,
+            hashes_stored_bytes: config.feature_gates.is_enabled(Feature::CompactHashCheck),
             ..mvcc::Config::default()
         };
         Self {

@@ -61,10 +61,11 @@ impl Pacer {
         self.neighbors = leaf.min(self.neighbors + bytes);
     }
 
-    /// Accounts for a deleted record. The commit rewrites the live records of its leaf.
-    pub fn deleted(&mut self) {
+    /// Accounts for a deleted record. The commit rewrites the live records that share its leaf.
+    pub fn deleted(&mut self, shares_leaf: bool) {
         self.counted += 1;
-        self.rewritten += std::mem::take(&mut self.neighbors);
+        let neighbors = std::mem::take(&mut self.neighbors);
+        self.rewritten += if shares_leaf { neighbors } else { 0 };
     }
 
     /// Returns whether the batch must be committed before the next record.
@@ -98,7 +99,7 @@ mod tests {
         let (mut batches, mut slept) = (0, Duration::ZERO);
         for record in 1..=100_000 {
             if record % nth == 0 {
-                pacer.deleted();
+                pacer.deleted(true);
             } else {
                 pacer.kept(bytes);
             }

@@ -111,6 +111,8 @@ pub(crate) struct Registry {
     /// Whether any slot is not yet overdue. Read for every watch response with `prev_kv`.
     pending: AtomicBool,
     changes: AtomicU64,
+    /// See [`Registry::was_ever_seen`].
+    was_seen: AtomicBool,
     pub listener: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -128,7 +130,20 @@ impl Registry {
             self.pending.store(pending, Ordering::Release);
             self.changes.fetch_add(1, Ordering::AcqRel);
         }
+        if !slots.is_empty() {
+            self.mark_seen();
+        }
         changed
+    }
+
+    /// Returns whether this process has seen a corrupt or missing record. Even after a repair, the
+    /// file may then have a record at a wrong position, which the index lacks.
+    pub fn was_ever_seen(&self) -> bool {
+        self.was_seen.load(Ordering::Acquire)
+    }
+
+    pub fn mark_seen(&self) {
+        self.was_seen.store(true, Ordering::Release);
     }
 
     /// Replaces the registry's contents with already confirmed records.

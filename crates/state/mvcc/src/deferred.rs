@@ -27,6 +27,8 @@ use crate::{Deferral, Error, RangeOptions, Revision, Store};
 const BATCH_BYTES: usize = 64 << 10;
 /// The same while the memory for responses is exhausted.
 const SMALL_BATCH_BYTES: usize = 8 << 10;
+/// Number of batches that one prefetch reads. Each prefetch costs a handover to a new thread.
+const PREFETCHED_BATCHES: usize = 16;
 /// Maximum number of index leaves that one batch examines.
 const BATCH_LEAVES: usize = 16;
 
@@ -162,8 +164,8 @@ struct Cursor {
     /// The states that compactions have removed from the index before the range could read them.
     superseded: Vec<Arc<superseded::Table>>,
     reservation: Option<Reservation>,
-    /// Whether the next batch was prefetched, which makes its values look recently used.
-    is_prefetched: bool,
+    /// Number of the next pairs that were prefetched, which makes their values look recently used.
+    prefetched: usize,
 }
 
 /// The next rows of a deferred range.
@@ -261,7 +263,9 @@ impl DeferredRange {
     /// Brings the next pairs into the page cache. Leaves errors to [`DeferredRange::read`].
     pub fn prefetch(&self, store: &Store) {
         let cursor = &mut *self.0.cursor.lock();
-        cursor.is_prefetched = self.0.load_batch(store, cursor).is_ok();
+        let max_bytes = PREFETCHED_BATCHES * batch_bytes(&store.config.responses);
+        let batch = self.0.load_batch(store, cursor, max_bytes);
+        cursor.prefetched = batch.map_or(0, |batch| batch.rows.len());
     }
 
     /// Returns the next pairs; none if a filter rejects all keys of this step. After an error the
@@ -271,10 +275,12 @@ impl DeferredRange {
     pub fn read(&self, store: &Store) -> Result<Vec<RawKv>, Error> {
         let range = &*self.0;
         let cursor = &mut *range.cursor.lock();
-        let Batch { rows, loaded, next } = range.load_batch(store, cursor)?;
-        if !std::mem::take(&mut cursor.is_prefetched) {
+        let max_bytes = batch_bytes(&store.config.responses);
+        let Batch { rows, loaded, next } = range.load_batch(store, cursor, max_bytes)?;
+        if cursor.prefetched == 0 {
             store.offer_to_cache(&rows, loaded);
         }
+        cursor.prefetched = cursor.prefetched.saturating_sub(rows.len());
         let read = Extent::of(&rows);
         let pairs = cursor.left.pairs.checked_sub(read.pairs);
         match pairs.zip(cursor.left.bytes.checked_sub(read.bytes)) {
@@ -303,15 +309,22 @@ impl Range {
         }
     }
 
-    /// Loads the next batch without advancing the cursor.
-    fn load_batch(&self, store: &Store, cursor: &mut Cursor) -> Result<Batch, Error> {
+    /// Loads the next rows, up to the one that reaches `max_bytes`, without advancing the cursor.
+    fn load_batch(
+        &self,
+        store: &Store,
+        cursor: &mut Cursor,
+        max_bytes: usize,
+    ) -> Result<Batch, Error> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         if matches!(cursor.source, Source::Unsorted { .. }) {
             self.list(store, cursor, self.options.keys_only)?;
         }
         let (mut rows, next) = match &cursor.source {
-            Source::Scan(start) => self.scan_batch(store, cursor, start, cursor.left.pairs)?,
-            Source::Listed(list) => (list.batch(batch_bytes(&store.config.responses)), None),
+            Source::Scan(start) => {
+                self.scan_batch(store, cursor, start, cursor.left.pairs, max_bytes)?
+            }
+            Source::Listed(list) => (list.batch(max_bytes), None),
             Source::Unsorted { .. } | Source::Closed => return Err(Error::Closed),
         };
         let mut loaded = if rows.iter().any(|row| row.kv.is_none()) {
@@ -377,9 +390,9 @@ impl Range {
         cursor: &Cursor,
         start: &[u8],
         max: usize,
+        max_bytes: usize,
     ) -> Result<(Vec<Row>, Option<Box<[u8]>>), Error> {
-        let (mut rows, mut bytes, max_bytes) =
-            (Vec::new(), 0, batch_bytes(&store.config.responses));
+        let (mut rows, mut bytes) = (Vec::new(), 0);
         let next = self.step(store, cursor, start, |_, meta, row| {
             if rows.len() == max || bytes >= max_bytes {
                 return ControlFlow::Break(());
@@ -431,7 +444,7 @@ impl Range {
                     (new_list(), Some(start.clone()), cursor.left.pairs);
                 while let Some(start) = next.take().filter(|_| left > 0) {
                     let rows;
-                    (rows, next) = self.scan_batch(store, cursor, &start, left)?;
+                    (rows, next) = self.scan_batch(store, cursor, &start, left, BATCH_BYTES)?;
                     list.extend(&rows);
                     left -= rows.len();
                 }

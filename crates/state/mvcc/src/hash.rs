@@ -6,7 +6,8 @@ use std::ops::ControlFlow;
 use backend::{Bucket, View};
 use primitives::Mutex;
 
-use crate::{Error, Revision, Store};
+use crate::index::Stamp;
+use crate::{Error, Revision, Store, crc};
 
 /// The hash starts with the name of the bucket.
 const SEED: &[u8] = b"key";
@@ -77,7 +78,7 @@ impl RecentHashes {
 
 /// The revisions that a compaction keeps, in ascending order.
 #[derive(Debug, Default)]
-pub(crate) struct KeepSet {
+struct KeepSet {
     pub revisions: Vec<Revision>,
     /// Whether any record is kept. May be true with empty `revisions`, which can be limited to the
     /// relevant ones.
@@ -94,7 +95,7 @@ impl KeepSet {
 }
 
 /// Tests membership in a [`KeepSet`] for revisions that are queried in ascending order.
-pub(crate) struct KeepCursor<'k> {
+struct KeepCursor<'k> {
     rest: &'k [Revision],
 }
 
@@ -116,42 +117,43 @@ impl<'k> KeepCursor<'k> {
     }
 }
 
-/// RecentHashes the records of the `key` bucket, which must be added in order.
-pub(crate) struct Hasher<'k> {
+/// Hashes the records of the `key` bucket, which must be added in order.
+pub(crate) struct Hasher {
     crc: u32,
     compacted: i64,
     until: i64,
-    any: bool,
-    keep: KeepCursor<'k>,
+    keeps_any: bool,
 }
 
-impl<'k> Hasher<'k> {
+impl Hasher {
     /// Creates a hasher for the records up to revision `until`. A record at or below `compacted` is
-    /// included only if it is in `keep`, and a tombstone exactly at `compacted` is never included.
-    pub fn new(compacted: i64, until: i64, keep: &'k KeepSet) -> Self {
+    /// included only if a compaction at `until` keeps it, or keeps no record at all. A tombstone
+    /// exactly at `compacted` is never included.
+    pub fn new(compacted: i64, until: i64, keeps_any: bool) -> Self {
         Self {
             crc: crc32c::crc32c(SEED),
             compacted,
             until,
-            any: keep.any,
-            keep: KeepCursor::new(keep),
+            keeps_any,
         }
     }
 
-    pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let (revision, tombstone) = Revision::parse(key)?;
-        if revision.main > self.until {
-            return Ok(());
-        }
-        if revision.main <= self.compacted && self.any && !self.keep.contains(revision) {
-            return Ok(());
-        }
-        if revision.main == self.compacted && tombstone {
-            return Ok(());
-        }
-        self.crc = crc32c::crc32c_append(self.crc, key);
-        self.crc = crc32c::crc32c_append(self.crc, value);
-        Ok(())
+    /// Returns whether a record belongs into the hash.
+    pub fn includes(&self, revision: Revision, tombstone: bool, is_kept: bool) -> bool {
+        revision.main <= self.until
+            && (revision.main > self.compacted || is_kept || !self.keeps_any)
+            && !(revision.main == self.compacted && tombstone)
+    }
+
+    /// Adds a stored record.
+    pub fn append(&mut self, key: &[u8], value: &[u8]) {
+        self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, key), value);
+    }
+
+    /// Like [`Hasher::append`], for a value of which the index has the checksum and the length.
+    pub fn append_indexed(&mut self, key: &[u8], value: Stamp) {
+        let with_key = crc32c::crc32c_append(self.crc, key);
+        self.crc = crc::concatenate(with_key, value.checksum, value.size() as u32);
     }
 
     pub fn finish(&self) -> u32 {
@@ -255,10 +257,15 @@ impl Hashes<'_> {
 }
 
 fn hash_records(view: &View, compacted: i64, until: i64, keep: &KeepSet) -> Result<u32, Error> {
-    let mut hasher = Hasher::new(compacted, until, keep);
+    let mut hasher = Hasher::new(compacted, until, keep.any);
+    let mut keep = KeepCursor::new(keep);
     let mut result = Ok(());
     view.for_each(Bucket::Key, b"", None, &mut |key, value| {
-        result = hasher.add(key, value);
+        result = Revision::parse(key).map(|(revision, tombstone)| {
+            if hasher.includes(revision, tombstone, keep.contains(revision)) {
+                hasher.append(key, value);
+            }
+        });
         if result.is_ok() {
             ControlFlow::Continue(())
         } else {

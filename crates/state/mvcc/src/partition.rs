@@ -8,6 +8,7 @@ use std::hash::BuildHasher;
 use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
+use crate::Revision;
 use crate::index::{Entry, Keyed, LeafRun, Sorted, Stamp};
 use crate::key_order;
 use crate::record::Parsed;
@@ -81,12 +82,69 @@ impl Partitioner {
     }
 }
 
-/// A key being rebuilt.
+/// A record's stamp, and whether it is a tombstone.
+type Change = (Stamp, bool);
+
+/// Returns what sorts changes like their records in the bucket.
+fn position((stamp, tombstone): &Change) -> (Revision, bool) {
+    (stamp.revision(), *tombstone)
+}
+
+/// A key being rebuilt from records that arrive in any order.
 #[derive(Debug)]
 struct RebuiltKey {
-    entry: Entry,
-    /// The lease of the latest record.
+    key: Box<[u8]>,
+    oldest: Change,
+    /// The create revision and the version of the oldest record.
+    origin: (i64, i64),
+    /// The other changes. The newest one is last.
+    later: Vec<Change>,
+    /// The lease of the newest record.
     lease: i64,
+}
+
+impl RebuiltKey {
+    fn new(record: &Record<'_>) -> Self {
+        Self {
+            key: record.parsed.key.into(),
+            oldest: (record.stamp, record.tombstone),
+            origin: (record.parsed.create, record.parsed.version),
+            later: Vec::new(),
+            lease: record.parsed.lease,
+        }
+    }
+
+    fn add(&mut self, record: &Record<'_>) {
+        let mut change = (record.stamp, record.tombstone);
+        if position(&change) > position(self.later.last().unwrap_or(&self.oldest)) {
+            self.lease = record.parsed.lease;
+            return self.later.push(change);
+        }
+        if position(&change) < position(&self.oldest) {
+            self.origin = (record.parsed.create, record.parsed.version);
+            change = std::mem::replace(&mut self.oldest, change);
+        }
+        self.later
+            .insert(self.later.len().saturating_sub(1), change);
+    }
+
+    /// Replays the changes in order.
+    fn into_entry(mut self) -> Entry {
+        let mut entry = match self.oldest {
+            (stamp, true) => Entry::restored_tombstone(self.key, stamp),
+            (stamp, false) => Entry::restored(self.key, stamp, self.origin.0, self.origin.1),
+        };
+        self.later.sort_unstable_by_key(position);
+        for (stamp, tombstone) in self.later {
+            if !tombstone {
+                entry.put(stamp);
+            } else if !entry.tombstone(stamp) {
+                tracing::warn!(revision = ?stamp.revision(), "tombstone encountered error");
+                entry.orphan_tombstone(stamp);
+            }
+        }
+        entry
+    }
 }
 
 /// The keys of one partition with the histories built so far.
@@ -125,33 +183,15 @@ fn locate(number: u32) -> (usize, usize) {
 
 fn key_of(blocks: &[Vec<Option<RebuiltKey>>], number: u32) -> &[u8] {
     let (block, i) = locate(number);
-    blocks[block][i].as_ref().map_or(b"", |key| key.entry.key())
+    blocks[block][i].as_ref().map_or(b"", |key| &key.key)
 }
 
 impl Partition {
-    /// Adds a record. The records of a key must be added in revision order.
+    /// Adds a record. Records may come in any order.
     pub fn add(&mut self, record: &Record<'_>) {
-        let Record {
-            stamp,
-            tombstone,
-            hash,
-            parsed,
-        } = *record;
-        let lease = if tombstone { 0 } else { parsed.lease };
-        let Some(key) = self.find(hash, parsed.key) else {
-            let entry = if tombstone {
-                Entry::restored_tombstone(parsed.key, stamp)
-            } else {
-                Entry::restored(parsed.key, stamp, parsed.create, parsed.version)
-            };
-            return self.insert(hash, RebuiltKey { entry, lease });
-        };
-        key.lease = lease;
-        if !tombstone {
-            key.entry.put(stamp);
-        } else if !key.entry.tombstone(stamp) {
-            tracing::warn!(revision = ?stamp.revision(), "tombstone encountered error");
-            key.entry.orphan_tombstone(stamp);
+        match self.find(record.hash, record.parsed.key) {
+            Some(key) => key.add(record),
+            None => self.insert(record.hash, RebuiltKey::new(record)),
         }
     }
 
@@ -187,7 +227,8 @@ impl Partition {
             .map(locate)
             .filter_map(|(block, i)| blocks[block][i].take());
         let (mut leases, mut revisions, mut live_digest) = (Vec::new(), 0, 0);
-        let leaves = LeafRun::new(keys.map(|RebuiltKey { entry, lease }| {
+        let leaves = LeafRun::new(keys.map(|key| {
+            let (lease, entry) = (key.lease, key.into_entry());
             if lease != 0 && entry.is_live() {
                 leases.push((lease, Bytes::copy_from_slice(entry.key())));
             }
@@ -212,11 +253,31 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::Revision;
     use crate::index::Tree;
     use crate::span::Span;
 
     proptest! {
+        #[test]
+        fn any_order_of_the_records_gives_the_same_entry(
+            tombstones in vec(any::<bool>(), 8),
+            order in Just((0..8_usize).collect::<Vec<_>>()).prop_shuffle(),
+            count in 1..=8_usize,
+        ) {
+            let rebuild = |order: &[usize]| {
+                let mut records = order.iter().filter(|i| **i < count).map(|&i| {
+                    let main = i as i64 + 10;
+                    let parsed = Parsed { key: b"k", create: main - 1, version: main, lease: main };
+                    let stamp = Stamp::new(Revision::new(main, 0), i as u32);
+                    Record { stamp, tombstone: tombstones[i], hash: 0, parsed }
+                });
+                let mut key = RebuiltKey::new(&records.next().unwrap());
+                records.for_each(|record| key.add(&record));
+                (key.lease, format!("{:?}", key.into_entry()))
+            };
+            prop_assert_eq!(rebuild(&order), rebuild(&[0, 1, 2, 3, 4, 5, 6, 7]));
+            prop_assert_eq!(rebuild(&order).0, count as i64 + 9);
+        }
+
         #[test]
         fn any_bounds_give_the_same_index(
             keys in vec(vec(0..12_u8, 1..4), 0..3000),

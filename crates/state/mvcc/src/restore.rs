@@ -1,15 +1,14 @@
 //! Index rebuild from the stored records.
 //!
-//! Records are ordered by revision, whereas the index is ordered by key. Several threads read
-//! chunks of the bucket and partition the records by key range. They then extend the key histories
-//! of one partition each, in revision order. Finally each partition is sorted into leaves. The
-//! chunks are processed in batches, so that only one batch of records is in memory at a time.
+//! Several threads read chunks of the bucket in file order, and partition the records by key range.
+//! They then collect the changes of each key, one partition each. Finally each partition is sorted
+//! into leaves. The chunks are processed in batches, so that only one batch of records is in memory
+//! at a time.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread;
 
-use backend::{Backend, Bucket, View};
+use backend::{Backend, Bucket, Chunks, View};
 use bytes::Bytes;
 use primitives::Mutex;
 
@@ -77,11 +76,7 @@ pub(crate) fn run(
         .clamp(2, MAX_THREADS);
     let compacted = compactions.unfinished().unwrap_or(compactions.finished);
     let corrupt = known.still_corrupt(&view, compacted)?;
-    let source = Source {
-        view: &view,
-        corrupt: &corrupt,
-    };
-    let (partitions, last) = read_partitions(source, threads, backend.size())?;
+    let (partitions, last) = read_partitions(&view, &corrupt, threads, backend.size())?;
     let live_digest = partitions
         .iter()
         .fold(0, |all, part| all ^ part.live_digest);
@@ -117,39 +112,40 @@ fn read_revision(view: &View, key: &[u8]) -> Result<Option<i64>, Error> {
         .transpose()
 }
 
-/// The bucket, and the records in it whose bytes must not be used.
-#[derive(Clone, Copy)]
-struct Source<'v> {
-    view: &'v View,
-    /// Ordered by position.
-    corrupt: &'v [CorruptRecord],
-}
-
 /// The records of one chunk of the bucket, grouped by partition.
 struct PartitionedChunk<'v> {
     partitions: Vec<Vec<Record<'v>>>,
     last: i64,
 }
 
-/// Reads the whole bucket. Returns the partitions in key order, and the last revision.
+/// Reads the whole bucket, except for the `corrupt` records, which are ordered by position. Returns
+/// the partitions in key order, and the last revision.
 fn read_partitions(
-    source: Source<'_>,
+    view: &View,
+    corrupt: &[CorruptRecord],
     threads: usize,
     size: u64,
 ) -> Result<(Vec<Finished>, i64), Error> {
-    let chunks = usize::try_from(size / CHUNK_BYTES)
+    let wanted = usize::try_from(size / CHUNK_BYTES)
         .unwrap_or(usize::MAX)
         .clamp(threads, MAX_CHUNKS);
-    let cuts = source.view.split_keys(Bucket::Key, chunks)?;
-    let starts = std::iter::once(&b""[..]).chain(cuts.iter().map(|cut| &cut[..]));
-    let ends = cuts.iter().map(|cut| Some(&cut[..])).chain([None]);
-    let chunks: Vec<_> = starts.zip(ends).collect();
-    let partitioner = Partitioner::new(sample_keys(source.view, &cuts));
+    let chunks = view.chunks(Bucket::Key, wanted)?;
+    let partitioner = Partitioner::new(sample_keys(view, wanted.min(MAX_PARTITIONS))?);
     let mut partitions = Vec::new();
     partitions.resize_with(partitioner.partitions(), Partition::default);
-    let mut last = 0;
-    for batch in chunks.chunks(threads * CHUNKS_PER_THREAD) {
-        let read = |&(start, end)| read_chunk(source, start, end, &partitioner);
+    let mut expected = PartitionedChunk::new(&partitioner);
+    for record in corrupt {
+        expected.add_expected(&partitioner, record)?;
+    }
+    for (partition, records) in partitions.iter_mut().zip(&expected.partitions) {
+        for record in records {
+            partition.add(record);
+        }
+    }
+    let mut last = expected.last;
+    let numbers: Vec<usize> = (0..chunks.count()).collect();
+    for batch in numbers.chunks(threads * CHUNKS_PER_THREAD) {
+        let read = |&number| read_chunk(&chunks, number, corrupt, &partitioner);
         let batch: Result<Vec<_>, _> = in_parallel(threads, batch, read)?.into_iter().collect();
         let batch = batch?;
         last = batch.iter().map(|chunk| chunk.last).fold(last, i64::max);
@@ -162,19 +158,20 @@ fn read_partitions(
             },
         )?;
     }
+    drop(chunks);
     Ok((in_parallel(threads, partitions, Partition::finish)?, last))
 }
 
-/// Returns the keys of evenly spaced records among those at `positions`. Errors are left to the read
-/// of the whole bucket.
-fn sample_keys(view: &View, positions: &[Bytes]) -> Vec<Vec<u8>> {
+/// Returns the keys of the records that divide the bucket into `parts`. Errors in these records are
+/// left to the read of the whole bucket.
+fn sample_keys(view: &View, parts: usize) -> Result<Vec<Vec<u8>>, Error> {
     let key_at = |position: &Bytes| {
         let record = view.get(Bucket::Key, position).ok()??;
         let key = record::parse(&record).ok()?.key;
         Some(key[..key.len().min(MAX_BOUND_BYTES)].to_vec())
     };
-    let step = positions.len().div_ceil(MAX_PARTITIONS).max(1);
-    positions.iter().step_by(step).filter_map(key_at).collect()
+    let positions = view.split_keys(Bucket::Key, parts)?;
+    Ok(positions.iter().filter_map(key_at).collect())
 }
 
 /// Maps the items on several threads, and returns the results in the order of the items.
@@ -205,53 +202,33 @@ fn in_parallel<T, R: Send>(
 }
 
 fn read_chunk<'v>(
-    source: Source<'v>,
-    start: &[u8],
-    end: Option<&[u8]>,
+    chunks: &Chunks<'v>,
+    number: usize,
+    corrupt: &[CorruptRecord],
     partitioner: &Partitioner,
 ) -> Result<PartitionedChunk<'v>, Error> {
-    let mut partitioned = PartitionedChunk {
-        partitions: (0..partitioner.partitions()).map(|_| Vec::new()).collect(),
-        last: 0,
-    };
-    let is_in_chunk = |record: &&CorruptRecord| {
-        *record.position >= *start && end.is_none_or(|end| *record.position < *end)
-    };
-    let mut corrupt = source.corrupt.iter().filter(is_in_chunk).peekable();
-    let mut take = |key: &[u8], value: &'v [u8]| {
-        let mut is_replaced = false;
-        while let Some(record) = corrupt.next_if(|record| *record.position <= *key) {
-            is_replaced = record.position == key;
-            partitioned.add_expected(partitioner, record)?;
-        }
-        if is_replaced {
+    let mut partitioned = PartitionedChunk::new(partitioner);
+    chunks.try_for_each(number, |key, value| {
+        if corrupt
+            .binary_search_by(|it| it.position[..].cmp(key))
+            .is_ok()
+        {
             return Ok(());
         }
-        partitioned.add(
-            partitioner,
-            key,
-            crc32c::crc32c(value),
-            value.len(),
-            record::parse(value)?,
-        )
-    };
-    let mut result = Ok(());
-    source
-        .view
-        .for_each(Bucket::Key, start, end, &mut |key, value| {
-            result = take(key, value);
-            if result.is_ok() {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        })?;
-    result?;
-    corrupt.try_for_each(|record| partitioned.add_expected(partitioner, record))?;
+        let (checksum, parsed) = (crc32c::crc32c(value), record::parse(value)?);
+        partitioned.add(partitioner, key, checksum, value.len(), parsed)
+    })?;
     Ok(partitioned)
 }
 
 impl<'v> PartitionedChunk<'v> {
+    fn new(partitioner: &Partitioner) -> Self {
+        Self {
+            partitions: (0..partitioner.partitions()).map(|_| Vec::new()).collect(),
+            last: 0,
+        }
+    }
+
     fn add(
         &mut self,
         partitioner: &Partitioner,

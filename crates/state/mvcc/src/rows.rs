@@ -165,6 +165,7 @@ pub(crate) fn load(
     };
     for chunk in missing.chunks(MAX_VALUES_PER_LOOKUP) {
         if is_point_read {
+            request(values, rows, chunk);
             for i in chunk {
                 let value = values.get(rows[*i].meta.modified.key(false))?;
                 fill(&mut rows[*i], value);
@@ -180,10 +181,14 @@ pub(crate) fn load(
             None => values.get_many(&keys),
         };
         let is_long = extent == Extent::Batch || missing.len() > MAX_SCATTERED_READS;
-        let found = if is_long || !is_scattered(rows, chunk) {
+        // Read-ahead pays off for a long read only if the page cache keeps what it brings in.
+        let found = if (is_long && !values.exceeds_page_cache()) || !is_scattered(rows, chunk) {
             together()?
         } else {
-            let one_by_one = || keys.iter().map(|key| values.get(key)).collect();
+            let one_by_one = || {
+                request(values, rows, chunk);
+                keys.iter().map(|key| values.get(key)).collect()
+            };
             backend::if_cached(together).unwrap_or_else(one_by_one)?
         };
         for (i, value) in chunk.iter().zip(found) {
@@ -191,6 +196,14 @@ pub(crate) fn load(
         }
     }
     corrupt.map_or(Ok(missing), |revision| Err(Error::CorruptRecord(revision)))
+}
+
+/// Starts reading the records of the `chosen` rows, so that they do not wait for the disk in turn.
+fn request(values: &ValueSource, rows: &[Row], chosen: &[usize]) {
+    if chosen.len() > 1 && backend::may_wait() {
+        let record = |i: &usize| (rows[*i].meta.modified.key(false), rows[*i].size());
+        values.request(&chosen.iter().map(record).collect::<Vec<_>>());
+    }
 }
 
 /// Returns whether most of the `chosen` rows are far from their predecessors in the file, which is

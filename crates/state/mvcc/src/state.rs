@@ -117,10 +117,23 @@ pub(crate) enum ValueSource {
 }
 
 impl ValueSource {
+    /// Returns whether the file is known to exceed the page cache.
+    pub fn exceeds_page_cache(&self) -> bool {
+        matches!(self, Self::Live(backend) if !backend.fits_in_page_cache())
+    }
+
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, backend::Error> {
         match self {
             Self::Live(backend) => backend.get(Bucket::Key, key.as_ref()),
             Self::Frozen(view) => view.get(Bucket::Key, key.as_ref()),
+        }
+    }
+
+    /// Starts the disk reads for [`ValueSource::get`] of several records, given with their lengths.
+    pub fn request<K: AsRef<[u8]>>(&self, keys: &[(K, usize)]) {
+        match self {
+            Self::Live(backend) => backend.request(Bucket::Key, keys),
+            Self::Frozen(view) => view.request(Bucket::Key, keys),
         }
     }
 

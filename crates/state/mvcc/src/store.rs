@@ -37,6 +37,9 @@ pub struct Config {
     pub known_corrupt: CorruptList,
     /// Serve a record that fails its checksum, as etcd does, and only register it as corrupt.
     pub serve_corrupt: bool,
+    /// Compactions read all records for their hash, as etcd does, so that it reveals corruption in
+    /// the file. Otherwise they derive it from the checksums in the index.
+    pub hashes_stored_bytes: bool,
 }
 
 impl Default for Config {
@@ -49,6 +52,7 @@ impl Default for Config {
             observer: None,
             known_corrupt: CorruptList::default(),
             serve_corrupt: false,
+            hashes_stored_bytes: false,
         }
     }
 }

@@ -99,7 +99,7 @@ impl Entry {
     }
 
     /// Creates the entry for a key whose oldest remaining record is a put.
-    pub fn restored(key: &[u8], head: Stamp, create: i64, version: i64) -> Self {
+    pub fn restored(key: impl Into<Box<[u8]>>, head: Stamp, create: i64, version: i64) -> Self {
         Self {
             key: key.into(),
             head,
@@ -113,7 +113,7 @@ impl Entry {
     }
 
     /// Creates the entry for a key whose oldest remaining record is a tombstone.
-    pub fn restored_tombstone(key: &[u8], head: Stamp) -> Self {
+    pub fn restored_tombstone(key: impl Into<Box<[u8]>>, head: Stamp) -> Self {
         Self {
             deleted: true,
             ..Self::restored(key, head, 0, 1)

@@ -7,6 +7,7 @@
 mod common;
 
 mod browse;
+mod compaction;
 mod model;
 mod ranges;
 mod regressions;

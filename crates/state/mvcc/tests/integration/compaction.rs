@@ -1,0 +1,206 @@
+//! Compactions that derive their hash and their deletions from the index, against those that scan.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use backend::{Backend, Bucket, Op};
+use bytes::Bytes;
+use mvcc::{Config, Observer, RangeOptions, Revision};
+
+use crate::common::{Member, open_backend, real, records};
+
+fn open(dir: &Path, hashes_stored_bytes: bool) -> Member {
+    let config = Config {
+        hashes_stored_bytes,
+        value_cache_bytes: 0,
+        ..Config::default()
+    };
+    Member::open_with(real(), dir, config)
+}
+
+/// Compacts, and returns the compaction's hash.
+fn compact(member: &mut Member, revision: i64) -> u32 {
+    member.compact(revision).unwrap();
+    member.store.hashes().of_compactions().pop().unwrap().hash
+}
+
+/// Replaces the record of revision `from` behind the index's back.
+fn corrupt(member: &Member, from: i64, to: Revision, change: impl FnOnce(&mut Vec<u8>)) {
+    let bucket = Bucket::Key;
+    let position = |at: Revision| Bytes::copy_from_slice(at.key(false).as_ref());
+    let from = Revision::new(from, 0);
+    member.backend.flush().unwrap();
+    let stored = member.backend.get(bucket, &position(from)).unwrap();
+    let mut value = stored.unwrap().to_vec();
+    change(&mut value);
+    let (key, value) = (position(from), value.into());
+    let put = Op::Put {
+        bucket,
+        key: position(to),
+        value,
+    };
+    let ops = vec![Op::Delete { bucket, key }, put];
+    member.backend.background(ops).wait().unwrap();
+}
+
+/// The deletions empty most leaves of the index, which the compaction merges while it sweeps them.
+#[test]
+fn hash_and_deletions_from_the_index_equal_those_of_a_scan() {
+    let [from_index, scanned] = [false, true].map(|hashes_stored_bytes| {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = open(dir.path(), hashes_stored_bytes);
+        let mut results = Vec::new();
+        for round in 0..6_usize {
+            for number in (round..1500).step_by(round + 1) {
+                let len = [0, 300, 5000, 15_000][number % 7 % 4];
+                member.put(&format!("{number:04}"), &"x".repeat(len));
+            }
+            let mut last = 0;
+            for first in (0..1500).step_by(100) {
+                last = member.delete(&format!("{first:04}"), &format!("{:04}", first + 90));
+            }
+            member.put("0000", "again");
+            // This is the revision of a tombstone, or one with later tombstones.
+            let hash = compact(&mut member, last - [0, 3][round % 2]);
+            results.push((hash, records(&member.backend)));
+            if round == 3 {
+                drop(member);
+                member = open(dir.path(), hashes_stored_bytes);
+            }
+        }
+        results
+    });
+    assert!(from_index == scanned);
+}
+
+#[test]
+fn hash_of_stored_bytes_reveals_a_changed_value() {
+    let hash = |hashes_stored_bytes, is_changed: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = open(dir.path(), hashes_stored_bytes);
+        let revision = member.put("a", "value");
+        corrupt(&member, revision, Revision::new(revision, 0), |value| {
+            *value.last_mut().unwrap() ^= u8::from(is_changed);
+        });
+        compact(&mut member, revision)
+    };
+    let intact = hash(true, false);
+    assert_ne!(hash(true, true), intact);
+    assert_eq!(hash(false, true), intact);
+}
+
+/// A put that stayed behind would bring the deleted key back at the next start.
+#[test]
+fn record_at_a_corrupt_position_is_deleted_although_the_index_lacks_it() {
+    // The position is within the first compaction, or only within the second one.
+    for offset in [0, 1] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = open(dir.path(), false);
+        let revision = member.put("deleted", "1");
+        corrupt(
+            &member,
+            revision,
+            Revision::new(revision + 3 * offset, 7),
+            |_| (),
+        );
+        member.delete("deleted", "");
+        let first = member.put("kept", "1");
+        compact(&mut member, first);
+        member.put("kept", "2");
+        let second = member.put("kept", "3");
+        compact(&mut member, second);
+        drop(member);
+        let member = open(dir.path(), false);
+        let options = RangeOptions::default();
+        assert_eq!(member.store.range(b"\0", b"\0", &options).unwrap().count, 1);
+    }
+}
+
+/// Records after each commit of a compaction how many puts and tombstones the file has.
+#[derive(Debug, Default)]
+struct Steps {
+    backend: OnceLock<Arc<Backend>>,
+    counts: Mutex<Vec<[usize; 2]>>,
+}
+
+impl Observer for Steps {
+    fn step(&self, _: Duration, _: usize) {
+        let all = records(self.backend.get().unwrap());
+        let count = |is_tombstone| all.iter().filter(|it| it.2 == is_tombstone).count();
+        self.counts
+            .lock()
+            .unwrap()
+            .push([count(false), count(true)]);
+    }
+}
+
+/// A restart between the two deletions would otherwise bring the key back.
+#[test]
+fn put_at_a_corrupt_position_is_deleted_before_its_tombstone() {
+    let (dir, steps) = (tempfile::tempdir().unwrap(), Arc::new(Steps::default()));
+    let config = Config {
+        compaction_batch_limit: Some(1),
+        observer: Some(steps.clone()),
+        ..Config::default()
+    };
+    let mut member = Member::open_with(real(), dir.path(), config);
+    steps.backend.set(member.backend.clone()).unwrap();
+    let revision = member.put("deleted", "1");
+    corrupt(&member, revision, Revision::new(revision, 4), |_| ());
+    member.delete("deleted", "");
+    let last = member.put("kept", "1");
+    compact(&mut member, last);
+    let mut counts = steps.counts.lock().unwrap().clone();
+    counts.dedup();
+    assert_eq!(counts, [[1, 1], [1, 0]]);
+}
+
+#[test]
+fn record_with_a_corrupt_tombstone_marker_is_compacted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = open(dir.path(), false);
+    member.put("deleted", "1");
+    let position = Revision::new(member.delete("deleted", ""), 0).key(true);
+    let last = member.put("kept", "1");
+    member.backend.flush().unwrap();
+    let (bucket, key) = (Bucket::Key, Bytes::copy_from_slice(position.as_ref()));
+    let put = Op::Put {
+        bucket,
+        key: [&key[..key.len() - 1], b"u"].concat().into(),
+        value: member.backend.get(bucket, &key).unwrap().unwrap(),
+    };
+    let ops = vec![Op::Delete { bucket, key }, put];
+    member.backend.background(ops).wait().unwrap();
+    compact(&mut member, last);
+    assert_eq!(records(&member.backend).len(), 1);
+}
+
+/// The index sorts the changes of a key, so a corrupt revision would decide which one is the latest.
+#[test]
+fn store_does_not_open_with_revisions_out_of_order_in_a_leaf() {
+    // The bucket is inline, has one leaf, or has many.
+    for others in [0, 30, 1000] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = open(dir.path(), false);
+        for number in 0..others {
+            member.put(&number.to_string(), "value");
+        }
+        member.put("deleted", "1");
+        let position = Revision::new(member.delete("deleted", ""), 0).key(true);
+        member.put("kept", "1");
+        drop(member);
+        let (path, position) = (dir.path().join("db"), position.as_ref());
+        let mut bytes = std::fs::read(&path).unwrap();
+        for at in 0..bytes.len() - position.len() {
+            if bytes[at..].starts_with(position) {
+                bytes[at..at + 8].copy_from_slice(&1_i64.to_be_bytes());
+            }
+        }
+        #[allow(clippy::disallowed_methods)]
+        std::fs::write(&path, bytes).unwrap();
+        let (backend, _log) = open_backend(real(), dir.path());
+        let error = mvcc::open(backend, Config::default()).err().unwrap();
+        assert!(error.to_string().contains("keys out of order"), "{error}");
+    }
+}
