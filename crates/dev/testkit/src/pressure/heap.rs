@@ -16,7 +16,7 @@ const SETTLED_BYTES: u64 = 2 << 20;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the heap of a process in bytes, or 0 if it has exited.
-pub(super) fn current(pid: u32) -> u64 {
+pub fn current(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let line = status
         .lines()

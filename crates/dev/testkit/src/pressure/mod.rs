@@ -5,7 +5,7 @@
 //! share this code.
 
 mod connection;
-mod heap;
+pub mod heap;
 mod json;
 mod loads;
 mod modest;

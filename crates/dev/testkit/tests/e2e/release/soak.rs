@@ -16,7 +16,7 @@ use testkit::grpc::{Clients, Credentials};
 use testkit::mocks::tunnel::Tunnels;
 use testkit::{Builder, Cluster, Etcdctl, Server, own, s3};
 use tls::TlsFiles;
-use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{LogCounts, replace, retry, wait_for_voter};
@@ -24,6 +24,8 @@ use crate::backups::{Backup, back_up};
 
 /// Duration of a round's load before its fault, and again after it.
 const CALM_TIME: Duration = Duration::from_secs(12);
+/// Pause between two requests of a client.
+const CLIENT_PAUSE: Duration = Duration::from_millis(300);
 /// Number of rounds whose keys stay in the store, and are compared after each later one.
 const KEPT_ROUNDS: usize = 10;
 /// Rounds between two NOSPACE alarms. Auto-compaction has work only if they are far apart.
@@ -70,6 +72,8 @@ struct Soak {
     logs: LogCounts,
     /// The keys that the kept rounds have left.
     expected: BTreeMap<String, KeyState>,
+    /// By how much the waits of a round are shortened, to reach many rounds sooner.
+    speed: u32,
     _tunnels: Tunnels,
 }
 
@@ -146,6 +150,7 @@ impl Soak {
             root,
             logs: LogCounts::default(),
             expected: BTreeMap::new(),
+            speed: std::env::var("STELE_SOAK_SPEED").map_or(1, |text| text.parse().unwrap()),
             _tunnels: tunnels,
         }
     }
@@ -164,15 +169,15 @@ impl Soak {
     async fn run_round(&mut self, round: usize) -> usize {
         let config = Config {
             prefix: format!("checked/{round}/"),
-            pause: Duration::from_millis(300),
+            pause: CLIENT_PAUSE / self.speed,
             compact: false,
             seed: (u64::from(std::process::id()) << 32) + round as u64 * 100,
             ..Config::default()
         };
         let load = CheckedLoad::start(&self.cluster, config).await;
-        tokio::time::sleep(CALM_TIME).await;
+        tokio::time::sleep(CALM_TIME / self.speed).await;
         self.inject_fault(round).await;
-        tokio::time::sleep(CALM_TIME).await;
+        tokio::time::sleep(CALM_TIME / self.speed).await;
         load.wait_for_responses(101).await;
         let report = load.stop().await;
         report.assert_valid();
@@ -253,8 +258,11 @@ impl Soak {
 /// Renews the lease through each member in turn. A failure matters only if the lease expires.
 async fn keep_lease_alive(members: Vec<Clients>) {
     for mut clients in members.into_iter().cycle() {
-        let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: LEASE_ID });
-        let requests = request.chain(tokio_stream::pending());
+        // The stream ends with the sender. One that stayed open would hold memory on the member.
+        let (sender, requests) = tokio::sync::mpsc::channel(1);
+        let request = pb::LeaseKeepAliveRequest { id: LEASE_ID };
+        sender.send(request).await.unwrap();
+        let requests = ReceiverStream::new(requests);
         let renew = async {
             let responses = clients.lease.lease_keep_alive(requests).await?;
             responses.into_inner().message().await
@@ -287,7 +295,8 @@ fn resource_usage(server: &Server) -> String {
     let pid = server.pid().unwrap();
     let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap();
     format!(
-        "RSS {:.1} MiB, {} descriptors, disk {} KiB",
+        "heap {:.1} MiB, RSS {:.1} MiB, {} descriptors, disk {} KiB",
+        testkit::pressure::heap::current(pid) as f64 / f64::from(1 << 20),
         testkit::well_behaved::resident_mib(pid),
         descriptors.count(),
         disk_kib(server.data_dir())
