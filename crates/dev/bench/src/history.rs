@@ -19,7 +19,8 @@ use crate::report::{Column, OURS, Table, mib};
 use crate::wire::call_error;
 use crate::{Error, database, process, scale};
 
-const CYCLE_COLUMNS: [Column; 7] = [
+const CYCLE_COLUMNS: [Column; 8] = [
+    Column::new("puts/s", 0),
     Column::new("puts/s, compacting", 0),
     Column::new("puts/s, otherwise", 0),
     Column::new("compaction s", 1),
@@ -83,7 +84,7 @@ impl Tally {
     }
 }
 
-/// Runs one cycle, and returns the values of the first four columns.
+/// Runs one cycle, and returns the values of the first five columns.
 fn cycle(
     runtime: &Runtime,
     endpoint: &str,
@@ -105,11 +106,13 @@ fn cycle(
         *tally = Tally(tally.0 + count, tally.1 + start.elapsed());
     }
     let took = compaction.map(|it| runtime.block_on(it).expect("the task does not panic"));
+    let whole = Tally(compacting.0 + otherwise.0, compacting.1 + otherwise.1);
     Ok(vec![
+        whole.rate(),
         compacting.rate(),
         otherwise.rate(),
         took.transpose()?.map(|it| it.as_secs_f64()),
-        Some((compacting.1 + otherwise.1).as_secs_f64()),
+        Some(whole.1.as_secs_f64()),
     ])
 }
 

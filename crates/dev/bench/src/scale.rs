@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{CompactionRequest, DefragmentRequest};
+use api::stelepb::BackupNowRequest;
 use primitives::Mutex;
 use testkit::{Cluster, Etcdctl, Server};
 use tokio::runtime::Runtime;
@@ -15,12 +16,13 @@ use crate::pair::{Binaries, Side};
 use crate::report::{Column, Table};
 use crate::{Error, database, kubeload, load, process};
 
-const COLUMNS: [Column; 5] = [
+const COLUMNS: [Column; 6] = [
     Column::new("seconds", 1),
     Column::new("peak heap MiB", 0),
     Column::new("file MiB", 0),
     Column::new("put p99 ms", 1),
     Column::new("put p99.9 ms", 1),
+    Column::new("failed puts", 0),
 ];
 
 const PREFIX: &str = "/registry/objects/default/";
@@ -36,8 +38,8 @@ const KEY_OVERHEAD_BYTES: usize = 100;
 /// Peak disk use as a multiple of the database: it, its WAL, a snapshot and the restored copy.
 const DISK_FACTOR: f64 = 3.5;
 
-/// The p99 and p99.9 latency of concurrent puts, if there were any.
-type Tails = Option<(f64, f64)>;
+/// The p99 and p99.9 latency of concurrent puts and the number that failed, if there were any.
+type Tails = Option<[f64; 3]>;
 type Step = fn(&mut Subject, &Mutex<Vec<u32>>) -> Result<Tails, Error>;
 
 /// The steps in order. Those without a name prepare the next one and are not measured.
@@ -50,12 +52,19 @@ const STEPS: [(&str, Step); 14] = [
     (PROFILE_STEP, |s, _| s.kubernetes()),
     ("", |s, _| s.make_garbage()),
     ("compaction under load", |s, _| s.compact()),
-    ("snapshot save", |s, _| s.save()),
-    ("snapshot restore", |s, _| s.restore()),
+    ("snapshot save under load", |s, _| s.save()),
+    ("snapshot restore under load", |s, _| s.restore()),
     ("", |s, _| s.remove_copies()),
     ("new member under load", Subject::add_member),
     ("", |s, _| s.remove_copies()),
-    ("defragmentation", |s, _| s.defragment()),
+    ("defragmentation under load", |s, _| s.defragment()),
+];
+
+/// The further steps that only Stele has.
+const BACKUP_STEPS: [(&str, Step); 3] = [
+    ("", |s, _| s.enable_backups()),
+    ("backup under load", |s, _| s.back_up()),
+    ("backup restore under load", |s, _| s.restore_backup()),
 ];
 
 /// Runs all steps with many large values, and with many small keys.
@@ -103,7 +112,8 @@ pub fn check_disk_space(needed: f64) -> io::Result<()> {
 /// Runs the steps until one fails.
 fn run_steps(args: &Args, mut subject: Subject, side: Side, table: &mut Table) {
     const MIB: f64 = (1 << 20) as f64;
-    for (name, step) in STEPS {
+    let backup_steps = BACKUP_STEPS.into_iter().filter(|_| side == Side::Ours);
+    for (name, step) in STEPS.into_iter().chain(backup_steps) {
         if args.skip_profile && name == PROFILE_STEP {
             continue;
         }
@@ -115,8 +125,8 @@ fn run_steps(args: &Args, mut subject: Subject, side: Side, table: &mut Table) {
             .ok()
             .map(|file| file.len() as f64 / MIB);
         let row = result.map(|tails| {
-            let (p99, p999) = tails.unzip();
-            vec![Some(seconds), Some(heap as f64 / MIB), file, p99, p999]
+            let puts = tails.map_or([None; 3], |tails| tails.map(Some));
+            [[Some(seconds), Some(heap as f64 / MIB), file], puts].concat()
         });
         let has_failed = row.is_err();
         if has_failed || !name.is_empty() {
@@ -224,7 +234,7 @@ impl Subject {
     fn kubernetes(&self) -> Result<Tails, Error> {
         let flags = ["--compact=false".to_owned()];
         let outcome = kubeload::run(&self.cluster.servers, self.profile_time, &flags)?;
-        Ok(Some((outcome.p99, outcome.p999)))
+        Ok(Some([outcome.p99, outcome.p999, 0.0]))
     }
 
     fn compact(&self) -> Result<Tails, Error> {
@@ -243,11 +253,47 @@ impl Subject {
     }
 
     fn defragment(&self) -> Result<Tails, Error> {
-        self.call(async |client| Ok(client.defragment(DefragmentRequest {}).await.map(drop)?))
+        under_load(self.server().endpoint(), || {
+            self.call(async |client| Ok(client.defragment(DefragmentRequest {}).await.map(drop)?))
+        })
     }
 
-    /// Runs a tool from the directory of the server's binary, in the directory of the copies.
+    fn backup_url(&self) -> String {
+        format!("file://{}/backups", self.copies.path().display())
+    }
+
+    /// Restarts the member with a backup store. It then begins its first full backup.
+    fn enable_backups(&mut self) -> Result<Tails, Error> {
+        let flag = format!("--backup-url={}", self.backup_url());
+        let server = &mut self.cluster.servers[0];
+        server.stop();
+        server.add_arg(&flag);
+        server.restart()?;
+        Ok(None)
+    }
+
+    /// Waits until the store has a backup of the current revision.
+    fn back_up(&self) -> Result<Tails, Error> {
+        let request = BackupNowRequest { full: false };
+        under_load(self.server().endpoint(), || {
+            self.call(async |client| Ok(client.backup_now(request).await.map(drop)?))
+        })
+    }
+
+    fn restore_backup(&self) -> Result<Tails, Error> {
+        let url = self.backup_url();
+        self.tool(
+            "etcdutl",
+            &["backup", "restore", &url, "--data-dir=restored"],
+        )
+    }
+
+    /// Runs a tool from the directory of the server's binary under load.
     fn tool(&self, name: &str, args: &[&str]) -> Result<Tails, Error> {
+        under_load(self.server().endpoint(), || self.run_tool(name, args))
+    }
+
+    fn run_tool(&self, name: &str, args: &[&str]) -> Result<Tails, Error> {
         let mut command =
             Etcdctl::offline(self.server().binary().with_file_name(name)).command(args);
         let output = command.current_dir(self.copies.path()).output()?;
@@ -310,14 +356,11 @@ fn under_load(
 ) -> Result<Tails, Error> {
     let (result, puts) = load::during(&[endpoint], PUTS_PER_SECOND, step)?;
     result?;
-    if puts.failed > 0 {
-        let problem = format!("{} puts failed", puts.failed);
-        return Err(Error::Tool {
-            args: "load".to_owned(),
-            problem,
-        });
-    }
-    Ok(Some((puts.millis(99.0), puts.millis(99.9))))
+    Ok(Some([
+        puts.millis(99.0),
+        puts.millis(99.9),
+        puts.failed as f64,
+    ]))
 }
 
 /// Returns the path of a member's database.

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
 
-use self::parts::{PARTS, Part};
+use self::parts::{HISTORY, HISTORY_START, PARTS, Part};
 use self::results::Results;
 use crate::args::Args;
 use crate::pair::Binaries;
@@ -130,6 +130,10 @@ fn publish(all: &[Results], dir: &Path) -> Result<(), Error> {
         }
         let table = regions::table(part, results);
         page = replace_region(&page, part.name, &table)?;
+        if part.name == HISTORY.name {
+            let table = regions::table(&HISTORY_START, results);
+            page = replace_region(&page, HISTORY_START.name, &table)?;
+        }
         for problem in results.problems() {
             eprintln!("{}: {problem}", part.name);
         }
@@ -189,7 +193,7 @@ mod tests {
 
     #[test]
     fn every_part_has_valid_arguments_and_a_region() {
-        for part in &PARTS {
+        for part in PARTS.iter().chain([&HISTORY_START]) {
             for is_smoke in [false, true] {
                 let words = std::iter::once("bench".to_owned()).chain(part.arguments(is_smoke));
                 Args::try_parse_from(words).unwrap();

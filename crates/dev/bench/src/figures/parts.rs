@@ -2,7 +2,7 @@
 //!
 //! The prose of `performance.md` states these sizes and durations, so change both together.
 
-use self::Cell::{Ours, Pair, Ratio};
+use self::Cell::{Ours, OursIfAny, Pair, Ratio};
 use crate::{capacity, workload};
 
 /// What a table cell shows.
@@ -10,6 +10,8 @@ use crate::{capacity, workload};
 pub enum Cell {
     /// Stele's median, with this many decimals.
     Ours(usize),
+    /// The same, in a column that does not apply to every row.
+    OursIfAny(usize),
     /// Stele's and etcd's medians, with this many decimals.
     Pair(usize),
     /// The median and the range of the ratios.
@@ -57,9 +59,9 @@ pub const STEADY_HEAP: &str = "steady heap MiB";
 pub const ONE_MEMBER: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
 
 /// All parts. The README's figures come from the first four.
-pub const PARTS: [Part; 12] = [
-    CAPACITY, KUBERNETES, HEAP, THROUGHPUT, TAILS, NOISY, PRESSURE, LARGE, DEGRADED, FAILOVER,
-    RESTART, IDLE,
+pub const PARTS: [Part; 13] = [
+    CAPACITY, KUBERNETES, HEAP, THROUGHPUT, TAILS, NOISY, PRESSURE, HISTORY, LARGE, DEGRADED,
+    FAILOVER, RESTART, IDLE,
 ];
 
 /// The headline, which the README and the chart also show.
@@ -215,28 +217,72 @@ const PRESSURE: Part = Part {
     ],
 };
 
+/// The cycles of the history section. [`HISTORY_START`] shows the rest of its results.
+pub const HISTORY: Part = Part {
+    name: "history",
+    args: &["--only=history"],
+    has_data_in_memory: false,
+    heading: "Cycle",
+    rows: &[
+        ("1", "cycle 1"),
+        ("2", "cycle 2"),
+        ("3", "cycle 3"),
+        ("4", "cycle 4"),
+        ("5", "cycle 5"),
+        ("6", "cycle 6"),
+        ("7", "cycle 7"),
+    ],
+    columns: &[
+        ("Time (s)", "cycle s", Ours(0)),
+        ("Puts/s", "puts/s", Ours(0)),
+        ("Compaction (s)", "compaction s", OursIfAny(0)),
+        ("Puts/s during it", "puts/s, compacting", OursIfAny(0)),
+        ("Puts/s after it", "puts/s, otherwise", OursIfAny(0)),
+        ("File (GB)", "file GB", Ours(1)),
+        ("Peak heap (MiB)", "peak heap MiB", Ours(0)),
+    ],
+};
+
+/// A second table from the results of [`HISTORY`].
+pub const HISTORY_START: Part = Part {
+    name: "history-start",
+    heading: "Step",
+    rows: &[
+        ("Reading the file once", "reading the file once"),
+        ("Cold start", "start"),
+    ],
+    columns: &[
+        ("Time (s)", "seconds", Ours(0)),
+        ("Peak heap (MiB)", "peak heap MiB", OursIfAny(0)),
+    ],
+    ..HISTORY
+};
+
 const LARGE: Part = Part {
     name: "large",
     args: &[
         "--only=scale",
+        "--ours-only",
         "--filter=large values",
-        "--large-values=70000",
+        "--large-values=670000",
         "--skip-profile",
     ],
     has_data_in_memory: false,
     heading: "Step",
     rows: &[
-        ("Load", "load"),
-        ("Cold start after SIGKILL", "cold start after SIGKILL"),
         ("Compaction", "compaction under load"),
-        ("`snapshot save`", "snapshot save"),
-        ("`snapshot restore`", "snapshot restore"),
+        ("`snapshot save`", "snapshot save under load"),
+        ("`snapshot restore`", "snapshot restore under load"),
         ("New member catches up", "new member under load"),
-        ("Defragmentation", "defragmentation"),
+        ("Defragmentation", "defragmentation under load"),
+        ("Full backup", "backup under load"),
+        ("`backup restore`", "backup restore under load"),
     ],
     columns: &[
-        ("Time (s)", "seconds", Pair(1)),
-        ("Peak heap (MiB)", "peak heap MiB", Pair(0)),
+        ("Time (s)", "seconds", Ours(0)),
+        ("Peak heap (MiB)", "peak heap MiB", Ours(0)),
+        ("p99 of puts (ms)", "put p99 ms", Ours(1)),
+        ("Failed puts", "failed puts", Ours(0)),
     ],
 };
 

@@ -32,6 +32,7 @@ fn cell(results: &Results, workload: &str, column: &str, kind: Cell) -> String {
     let value = |subject, digits| median(results.value(workload, subject, column), digits);
     match kind {
         Cell::Ours(digits) => value(OURS, digits),
+        Cell::OursIfAny(digits) => value(OURS, digits).replace(MISSING, ""),
         Cell::Pair(digits) => format!("{} / {}", value(OURS, digits), value(BASE, digits)),
         Cell::Ratio => match results.ratio(workload, column) {
             Some(Spread { median, low, high }) => format!("{median:.2} ({low:.2} to {high:.2})"),

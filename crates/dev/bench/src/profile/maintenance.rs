@@ -39,15 +39,19 @@ pub fn compact(endpoint: &str, start: Instant, length: Duration) -> Result<(), E
     })
 }
 
-/// Lists all pods with `RangeStream` at the time of the first compaction, as fast as the server
-/// sends them, and returns how long that took.
+/// Lists all pods with `RangeStream` just after the first compaction, as fast as the server sends
+/// them, and returns how long that took.
+///
+/// The delay puts the list's revision after that of the second compaction, so that only the third
+/// one ends a slow list.
 pub fn list(
     endpoint: &str,
     nodes: u32,
     start: Instant,
     length: Duration,
 ) -> Result<Duration, Error> {
-    std::thread::sleep((start + interval(length)).saturating_duration_since(Instant::now()));
+    let due = start + interval(length).mul_f64(1.05);
+    std::thread::sleep(due.saturating_duration_since(Instant::now()));
     let (pods, begun) = (&KINDS[PODS], Instant::now());
     let mut connections = [Connection::open(endpoint)?];
     let stream = connections[0].begin("/etcdserverpb.KV/RangeStream");
