@@ -118,7 +118,7 @@ impl State {
 
 /// etcd's name for the component that enforces the quota.
 const QUOTA_NAME: &str = "v3-applier";
-/// The largest supported database. A larger quota is accepted with a warning.
+/// The quota for the largest supported database. A larger one is accepted with a warning.
 const MAX_QUOTA_BYTES: i64 = 32 << 30;
 
 fn log_quota(configured: i64, quota: Quota) {

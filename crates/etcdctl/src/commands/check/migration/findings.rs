@@ -6,8 +6,8 @@ use super::facts::{Acceptance, Certificate, Cluster, History, Quota, Release, Se
 
 /// etcd's quota if `--quota-backend-bytes` is not set.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
-/// The largest database that etcd and Stele recommend.
-const RECOMMENDED_MAX_DB_BYTES: u64 = 32 << 30;
+/// The largest database that Stele supports.
+const RECOMMENDED_MAX_DB_BYTES: u64 = 30 << 30;
 /// The share of the quota at which a database counts as nearly full.
 const NEARLY_FULL_PERCENT: u64 = 80;
 
@@ -437,7 +437,7 @@ fn size_of(name: &str, server: &Server) -> Finding {
         Status::Warning.because(message).advise(FREE_SPACE)
     } else if bytes > RECOMMENDED_MAX_DB_BYTES {
         let finding = Status::Warning.because(message);
-        finding.advise("The database exceeds the supported 32 GiB. Expect slow restarts.")
+        finding.advise("The database exceeds the supported 30 GiB. Expect slow restarts.")
     } else if is_known {
         Status::Passed.because(message)
     } else {
