@@ -2,7 +2,7 @@
 //!
 //! A CRC is the remainder of a polynomial division over GF(2). Appending `n` bytes multiplies the
 //! remainder by x^(8n), and adds their own. The `crc32c` crate has this operation too, but computes
-//! that power anew in each call, which takes longer than reading a record.
+//! that power again in each call, which takes longer than reading a record.
 
 /// The Castagnoli polynomial. As in the CRC itself, the highest bit is the coefficient of x^0.
 const POLYNOMIAL: u32 = 0x82f6_3b78;

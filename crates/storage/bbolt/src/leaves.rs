@@ -131,7 +131,7 @@ impl<'a> Leaves<'a> {
 
     /// Calls `visit` for each item of the leaves with these numbers, until it fails.
     ///
-    /// Fails at a key that is out of order in the bucket, which the caller could not tell. That also
+    /// Fails at a key that is out of order in the bucket, which the caller cannot detect. That also
     /// proves that the tree has each leaf only once.
     pub fn try_for_each<E: From<Error>>(
         &self,
