@@ -43,6 +43,7 @@ impl World {
             "all members serve and have the same applied index",
             Self::has_converged,
         );
+        self.wait_until("the seeding has ended", Self::is_seeded);
         self.require_write();
         self.run_trials();
         self.end_downgrade();

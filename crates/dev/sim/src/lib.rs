@@ -20,12 +20,15 @@
 //!   turns of automatic defragmentation. `backups` disturbs the backup store and restores from it.
 //!   `wipe` takes a member's volume away, and `old_volumes` puts an earlier one back. `deployment`
 //!   scales and wipes a cluster that has `--auto-join`, and `neighbor` runs a second one beside it.
+//!   `access` seeds a cluster with users, and sends requests that lack permissions.
 //! * `trials` hold one fault in place and require progress while it lasts.
 //! * [`network`]: connections break, stall, have little bandwidth or are cut in one direction.
 //!   Messages are delayed, lost, duplicated and reordered.
 //! * [`clients`] send requests and record the responses, and the [`oracle`] records what members
 //!   apply and store. [`testkit::checked::check`] then verifies linearizability, watches and
 //!   leases. Every call must end, and a refused write must never apply.
+//! * [`exercise`] lists the faults and safeguards that a series of runs must reach, and [`garbling`]
+//!   lets a fuzzer edit what the extensions send to each other.
 //!
 //! Each production thread becomes a work item that runs at a random time after it has something to
 //! do. The backend and the store keep their threads, but only get work while the simulator's thread
@@ -36,6 +39,7 @@
 // Test code may use the real clock, which limits the duration of long runs.
 #![allow(clippy::disallowed_methods)]
 
+mod access;
 mod activity;
 mod backups;
 pub mod cached;
@@ -45,8 +49,11 @@ pub mod crash_image;
 mod defrag;
 mod delivery;
 mod deployment;
+pub mod exercise;
 mod finish;
+pub mod garbling;
 pub mod generate;
+mod messages;
 mod neighbor;
 pub mod network;
 pub mod node;

@@ -1,9 +1,8 @@
 //! Simulator binary: runs new seeds until one fails, then shrinks its script.
 //!
 //! Usage: `sim [seconds] [first seed] [runs] [fault]`. `runs` limits the runs spent on shrinking.
-//! Each seed gives a general run, a degraded one, one with mishaps, one with failovers, one with
-//! stalled disks in partitions and one with `--auto-join`. `fault` instead focuses every run on one
-//! kind of fault or trial, by its name in scripts. `sim --play FILE` replays a script.
+//! Each seed gives a run of every family in [`generate::all_families`]. `fault` instead focuses every
+//! run on one kind of fault or trial, by its name in scripts. `sim --play FILE` replays a script.
 
 // The time limit and the default first seed come from the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -11,6 +10,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use sim::exercise::Goal;
 use sim::shrink::{shrink, simulate_catching_panics};
 use sim::{Action, Report, Script, generate};
 
@@ -58,22 +58,16 @@ fn replay_file(file: &str) -> ExitCode {
 fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> ExitCode {
     let (start, mut last_progress) = (Instant::now(), Instant::now());
     let mut total = Report::default();
-    let mut seeds_run = 0;
+    let (mut seeds_run, mut unreached) = (0, Goal::all());
     let scripts = (first..).flat_map(|seed| match fault {
         Some(fault) => vec![generate::focused_on(fault, seed)],
-        None => vec![
-            generate::script(seed),
-            generate::degraded(seed),
-            generate::mishaps(seed),
-            generate::failovers(seed),
-            generate::stalls(seed),
-            generate::focused_on(Action::AutoJoin, seed),
-        ],
+        None => generate::all_families(seed).into(),
     });
     for script in scripts {
         let seed = script.seed;
         let report = simulate_catching_panics(&script);
         seeds_run += 1;
+        unreached.retain(|goal| !goal.is_reached(&report));
         total.completed += report.completed;
         total.changes += report.changes;
         total.faults += report.faults;
@@ -123,6 +117,10 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
         if over {
             break;
         }
+    }
+    if fault.is_none() && !unreached.is_empty() {
+        let names: Vec<String> = unreached.iter().map(Goal::to_string).collect();
+        println!("not exercised in this time: {}", names.join(", "));
     }
     ExitCode::SUCCESS
 }

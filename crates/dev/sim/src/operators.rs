@@ -1,7 +1,7 @@
 //! Simulated operators: they add, promote, remove and replace members through the cluster API, and
 //! choose flags.
 
-use member_api::{Caller, Cluster as _, Maintenance as _, State as _};
+use member_api::{Cluster as _, Maintenance as _, State as _};
 use primitives::Rng;
 
 use crate::clients::Outcome;
@@ -215,8 +215,9 @@ impl World {
             .iter()
             .any(|host| host.id == id && !host.gone && !host.marked_corrupt);
         if is_running {
+            let caller = self.operator();
             self.call(member, async move |member| {
-                drop(member.member_promote(&Caller::Anonymous, id).await);
+                drop(member.member_promote(&caller, id).await);
             });
         }
     }

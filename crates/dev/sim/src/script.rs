@@ -32,9 +32,11 @@ pub enum InjectedBug {
     Claims,
     /// An empty member takes a peer that does not respond for an empty one.
     Silence,
+    /// A member ignores its `--initial-auth-file`.
+    Seeds,
 }
 
-const BUG_NAMES: [(InjectedBug, &str); 12] = [
+const BUG_NAMES: [(InjectedBug, &str); 13] = [
     (InjectedBug::Nothing, "nothing"),
     (InjectedBug::Syncs, "syncs"),
     (InjectedBug::Votes, "votes"),
@@ -47,10 +49,11 @@ const BUG_NAMES: [(InjectedBug, &str); 12] = [
     (InjectedBug::Reads, "reads"),
     (InjectedBug::Claims, "claims"),
     (InjectedBug::Silence, "silence"),
+    (InjectedBug::Seeds, "seeds"),
 ];
 
 /// The action of a [`Step`]. It targets the step's `member`; `a` and `b` are the step's arguments.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
     /// Puts key `a`.
     Put,
@@ -223,9 +226,19 @@ pub enum Action {
     /// cut off from the leader, whose syncs take `a` ms. If it is 5, the followers are cut off from
     /// each other instead. If it is 6, no link fails, but a follower's database hangs.
     TryMinimalQuorum,
+    /// In a script with this step, members have `--initial-auth-file`, except those whose bit is set
+    /// in `a`. If `b` is 1, their files differ.
+    InitialAuth,
+    /// Takes all permissions from guest `a`.
+    Revoke,
+    /// Sends a write (`b` is 0), a serializable read (1) or a linearizable read (2) as guest `a`, or
+    /// anonymously if `a` is 0.
+    Intrude,
+    /// Trial: a follower needs a corrupt record while its requests reach no peer.
+    TryLateRepair,
 }
 
-const ACTION_NAMES: [(Action, &str); 73] = [
+const ACTION_NAMES: [(Action, &str); 77] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -299,6 +312,10 @@ const ACTION_NAMES: [(Action, &str); 73] = [
     (Action::TryFailover, "try-failover"),
     (Action::TryBlockedRejoin, "try-blocked-rejoin"),
     (Action::TryMinimalQuorum, "try-minimal-quorum"),
+    (Action::InitialAuth, "initial-auth"),
+    (Action::Revoke, "revoke"),
+    (Action::Intrude, "intrude"),
+    (Action::TryLateRepair, "try-late-repair"),
 ];
 
 impl Action {
@@ -333,7 +350,13 @@ impl Action {
                     | Self::TryBlockedRejoin
                     | Self::TryFullHistory
                     | Self::TryMinimalQuorum
+                    | Self::TryLateRepair
             )
+    }
+
+    /// Returns all actions.
+    pub fn all() -> impl Iterator<Item = Self> {
+        ACTION_NAMES.into_iter().map(|(action, _)| action)
     }
 
     /// Returns the action with this name in scripts.
@@ -356,6 +379,7 @@ impl Action {
                 | Self::Lease
                 | Self::LeaseBurst
                 | Self::Compact
+                | Self::Intrude
         )
     }
 }

@@ -32,12 +32,17 @@ impl World {
             Action::Compact => self.send_compaction(member),
             Action::Grow => self.grow(step.a),
             Action::Shrink => self.shrink(step.a),
-            _ if !self.hosts[member].is_up() => {}
+            Action::Revoke => self.send_revocation(member, step.a),
+            Action::Intrude => self.send_intrusion(member, step.a, step.b),
+            // These describe the whole run.
+            Action::AutoJoin | Action::ForceFlag | Action::InitialAuth => {}
+            _ if !self.hosts[member].is_up() => return,
             _ => {
                 self.report.faults += 1;
                 self.fault(member, other, step);
             }
         }
+        self.report.actions.insert(step.action);
     }
 
     /// Maps a member number in a script to a host. A number beyond the initial members selects the

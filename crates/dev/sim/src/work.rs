@@ -276,6 +276,7 @@ impl World {
             self.check_reactions(member);
         }
         self.check_defrag(member);
+        self.check_seeding(member);
         self.check_removals(member);
     }
 

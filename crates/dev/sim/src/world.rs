@@ -1,6 +1,6 @@
 //! Simulation core: virtual time, the event queue and the lifecycle of member processes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use auto_join::Arrival;
 use primitives::Rng;
 use tempfile::TempDir;
 
+use crate::access::{Access, has_auth};
 use crate::clients::{Call, CallCounts, Clients};
 use crate::defrag::Defrags;
 use crate::delivery::Transfer;
@@ -111,6 +112,8 @@ pub struct Report {
     pub corruption_shutdowns: usize,
     /// Number of corrupt records repaired.
     pub repaired: usize,
+    /// Number of processes that exited after an injected error of their disk.
+    pub disk_failures: usize,
     /// Number of times that an older log was restored.
     pub old_logs: usize,
     /// Number of snapshots that starts on a nearly full disk have taken.
@@ -135,6 +138,10 @@ pub struct Report {
     pub leader_defrags: usize,
     /// What the backups went through.
     pub backups: crate::backups::BackupCounts,
+    /// The actions of the steps that found their member running.
+    pub actions: BTreeSet<Action>,
+    /// The messages that the members have logged.
+    pub messages: BTreeSet<String>,
     /// A hash of the run's events, used to check determinism.
     pub trace: u64,
 }
@@ -153,6 +160,8 @@ pub(crate) struct World {
     pub defrags: Defrags,
     /// Set if the members have `--auto-join`.
     pub deployment: Option<Deployment>,
+    /// Set if the cluster has authentication.
+    pub access: Option<Access>,
     /// The second cluster, while an address leads to it.
     pub neighbor: Option<Box<World>>,
     /// Requests and responses for the other cluster.
@@ -183,12 +192,16 @@ pub(crate) struct World {
 /// If the directory cannot be created or used.
 pub fn simulate(script: &Script) -> Report {
     let dir = scratch_dir();
+    // A run that has panicked leaves its messages behind.
+    crate::messages::take();
     let mut world = World::new(script, dir.path());
     world.run(script);
     if world.oracle.is_clean() {
         world.finish();
     }
-    world.report()
+    let report = world.report();
+    let messages = crate::messages::take();
+    Report { messages, ..report }
 }
 
 /// Creates a temporary directory for a run, in memory if possible.
@@ -236,6 +249,7 @@ impl World {
             operators: Operators::new(script, &mut rng),
             defrags: Defrags::default(),
             deployment,
+            access: Access::of(script),
             neighbor: None,
             exports: Vec::new(),
             trials,
@@ -356,7 +370,9 @@ impl World {
         let Err(error) = result else {
             return true;
         };
-        if !host.has_hit_faults() {
+        if host.has_hit_faults() {
+            self.report.disk_failures += 1;
+        } else {
             let violation = format!("member {member} exited unexpectedly: {error}");
             self.oracle.report_violation(violation);
         }
@@ -394,6 +410,7 @@ impl World {
             flags.add("--pre-vote=true");
             flags.add("--election-timeout=100");
         }
+        self.add_auth_file(member, &mut flags);
         if self.deployment.is_some() {
             return self.start_waiting(member, flags);
         }
@@ -496,13 +513,16 @@ impl World {
 
     /// Returns the member's process if clients can use it. They avoid a diverged member until it
     /// has detected the divergence, because until then it serves wrong data, as etcd would.
+    /// They also wait for the seeding, which their writes through a member without the flag would prevent.
     pub fn listening(&mut self, member: usize) -> Option<&mut Process> {
+        let needs_auth = self.access.is_some();
         let host = self
             .hosts
             .get_mut(member)
             .filter(|host| host.paused_until <= self.now)?;
         let is_usable = |process: &&mut Process| {
             process.listens
+                && (!needs_auth || has_auth(process))
                 && (!process.is_diverged() || process.member.condition().is_quarantined())
         };
         host.enter(self.now).filter(is_usable)

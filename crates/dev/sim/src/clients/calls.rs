@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::{Code, Error};
 use futures_util::future::{AbortHandle, Abortable};
 use member::Member;
-use member_api::{Entrant, State as _};
+use member_api::{Caller, Entrant, State as _};
 use testkit::checked::history::{Op, Request};
 
 use super::promises::{WriteId, is_refusal};
@@ -81,6 +81,7 @@ fn is_local(request: &Request) -> bool {
 /// Runs attempt `index` on a member. For `number`, see [`requests::send`].
 async fn serve(
     member: &Member,
+    caller: &Caller,
     request: &Request,
     index: usize,
     number: usize,
@@ -91,7 +92,7 @@ async fn serve(
     }
     requests::admit(member, is_local(request)).await?;
     let is_quarantined = member.is_quarantined();
-    let (revision, body) = requests::send(member, request, number).await?;
+    let (revision, body) = requests::send(member, caller, request, number).await?;
     Ok(if is_quarantined {
         Outcome::Leaked
     } else {
@@ -154,10 +155,10 @@ impl World {
             response: None,
         });
         let (request, (abort, registration)) = (call.request.clone(), AbortHandle::new_pair());
-        let entrant = call.entrant(self.now);
+        let (entrant, caller) = (call.entrant(self.now), self.client());
         process.request(|member| async move {
             let served = Abortable::new(
-                serve(&member, &request, index, number, entrant),
+                serve(&member, &caller, &request, index, number, entrant),
                 registration,
             );
             let result = served.await.ok()?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::etcdserverpb::LeaseGrantRequest;
-use member_api::{Caller, Lease as _, State as _};
+use member_api::{Lease as _, State as _};
 use testkit::checked::history::LeaseHistory;
 
 use super::Outcome;
@@ -36,14 +36,14 @@ impl World {
 
     /// Requests a lease, to be renewed between `first` and `last` microseconds from now.
     fn hold_lease(&mut self, member: usize, ttl: i64, first: u64, last: u64) {
-        let (now, lease) = (self.now, self.clients.leases + 1);
+        let (now, lease, caller) = (self.now, self.clients.leases + 1, self.client());
         let Some(process) = self.listening(member) else {
             return;
         };
         let request = LeaseGrantRequest { ttl, id: lease };
         process.request(|member| async move {
             admit(&member, false).await.ok()?;
-            match member.lease_grant(&Caller::Anonymous, request).await {
+            match member.lease_grant(&caller, request).await {
                 Ok(granted) => Some(Outcome::Granted(lease, granted.ttl, now)),
                 Err(error) => is_refusal(&error).then_some(Outcome::GrantRefused(lease, error)),
             }
@@ -61,6 +61,7 @@ impl World {
         }
         self.schedule(self.now + RENEW_INTERVAL, Event::Renew { lease, until });
         let (target, now) = (self.rng.below(self.hosts.len()), self.now);
+        let caller = self.client();
         let process = self.listening(target);
         let Some(process) = process.filter(|it| !it.is_diverged() && !it.member.is_quarantined())
         else {
@@ -71,7 +72,7 @@ impl World {
             admit(&member, false).await.ok()?;
             let ttl = match member.lease_renew_now(lease, at) {
                 Some(ttl) => ttl,
-                None => member.lease_renew(&Caller::Anonymous, lease).await.ok()?,
+                None => member.lease_renew(&caller, lease).await.ok()?,
             };
             (ttl > 0).then_some(Outcome::Renewed(lease, now))
         });

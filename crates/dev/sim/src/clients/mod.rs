@@ -17,7 +17,9 @@ use calls::Attempt;
 pub(crate) use calls::Call;
 pub(crate) use leases::BURST_TTL_MILLIS;
 use promises::WriteId;
+pub(crate) use requests::admit;
 
+use crate::access::Verdict;
 use crate::world::World;
 
 /// The start and exclusive end of the key range that reads cover.
@@ -42,6 +44,10 @@ pub enum Outcome {
     StaleBackup(i64, i64),
     /// A membership change, whose entry has at least this index.
     Reconfigured(u64),
+    /// The guest with this number has lost its permissions.
+    Revoked(u64),
+    /// The result of a request by the intruder with this number.
+    Judged(u64, Verdict),
     /// A call that was made at this place has outlasted all timeouts.
     Hung(&'static Location<'static>),
 }
@@ -57,6 +63,12 @@ pub struct CallCounts {
     pub retried: usize,
     /// Reads that a member served before it had published itself.
     pub early_reads: usize,
+    /// Anonymous requests that were denied.
+    pub denied_anonymous: usize,
+    /// Requests of guests that were denied.
+    pub denied_guests: usize,
+    /// Requests of guests that were served.
+    pub served_guests: usize,
 }
 
 /// The combined state of all clients.
@@ -218,6 +230,8 @@ impl World {
                 let known = &mut self.hosts[member].acknowledged_index;
                 *known = index.max(*known);
             }
+            Outcome::Revoked(guest) => self.record_revocation(guest),
+            Outcome::Judged(intruder, verdict) => self.record_verdict(member, intruder, &verdict),
             Outcome::Hung(origin) => self.oracle.report_violation(format!(
                 "a call from {origin} does not end on member {member}: {}",
                 self.describe()

@@ -9,7 +9,7 @@ use pb::response_op::Response as OpResponse;
 use testkit::checked::history::{KeyState, Request, ResponseBody};
 
 /// Holds a call until the member is ready for it, as the frontend does.
-pub(super) async fn admit(member: &Member, is_local: bool) -> Result<(), api::Error> {
+pub(crate) async fn admit(member: &Member, is_local: bool) -> Result<(), api::Error> {
     if member.is_ready(is_local) {
         return Ok(());
     }
@@ -27,12 +27,11 @@ pub(super) fn delete_end(key: &str, number: usize) -> String {
 /// tell requests apart only by their bytes.
 pub(super) async fn send(
     member: &Member,
+    caller: &Caller,
     operation: &Request,
     number: usize,
 ) -> Result<(i64, ResponseBody), api::Error> {
-    let (caller, pair) = (&Caller::Anonymous, |kv: &api::RawKv| {
-        KeyState::from_kv(kv).1
-    });
+    let pair = |kv: &api::RawKv| KeyState::from_kv(kv).1;
     let (header, body) = match operation {
         Request::Put { key, value, lease } => {
             let request = pb::PutRequest {

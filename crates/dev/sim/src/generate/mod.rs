@@ -1,5 +1,6 @@
 //! Script generator: derives client requests and randomly timed faults from a seed.
 
+mod access;
 mod episodes;
 
 use primitives::Rng;
@@ -38,10 +39,12 @@ pub fn focused_on(action: Action, seed: u64) -> Script {
         Action::CopyVolume | Action::OldVolume => with_old_volumes(seed),
         Action::Firewall | Action::LargePackets => with_gray_failures(action, seed),
         Action::SlowLog => stalls(seed),
+        Action::InitialAuth | Action::Revoke | Action::Intrude => access::with_auth(seed),
         Action::Wipe => with_wipes(seed),
         Action::LargePut => with_large_values(seed),
         Action::SlowRead => with_hung_reads(seed),
         _ if action.is_trial() => trial(action, seed),
+        _ if action.is_request() => script(seed),
         _ => with_frequent(action, seed),
     }
 }
@@ -126,6 +129,21 @@ pub fn failovers(seed: u64) -> Script {
         Action::TryMinimalQuorum,
     ];
     focused_on(Rng::new(seed ^ 0xfa11_07e4).pick(&kinds), seed)
+}
+
+/// Returns one script of each family for `seed`. The last one focuses on any action.
+pub fn all_families(seed: u64) -> [Script; 8] {
+    let actions: Vec<Action> = Action::all().collect();
+    [
+        script(seed),
+        degraded(seed),
+        mishaps(seed),
+        failovers(seed),
+        stalls(seed),
+        with_auto_join(seed),
+        access::with_auth(seed),
+        focused_on(Rng::new(seed ^ 0x0e87_e2d5).pick(&actions), seed),
+    ]
 }
 
 /// Returns a script for `seed` in which WALs and databases are slow or hang during partial partitions,

@@ -21,6 +21,7 @@ use super::start::{self, Flags, StartParams};
 use super::tampering::VolumeCopy;
 use super::waiting::Waiting;
 use crate::cached::CachedFs;
+use crate::garbling::Garbler;
 use crate::old_volumes::Rollback;
 use crate::oracle::Oracle;
 use crate::script::InjectedBug;
@@ -134,6 +135,8 @@ pub struct Host {
     pub replaced: bool,
     /// The member's client of the backup store, if it has a backup URL.
     pub backup_store: Option<Arc<backup::store::Memory>>,
+    /// Edits the requests of its extensions, and their responses.
+    pub garbler: Arc<Garbler>,
     /// The host's clocks.
     pub clocks: Clocks,
     pub(super) dirs: DataDir,
@@ -224,6 +227,7 @@ impl Host {
             successor: None,
             replaced: false,
             backup_store: None,
+            garbler: Arc::default(),
             clocks: Clocks::new(DRIFTS_PPM[number % DRIFTS_PPM.len()]),
             dirs: DataDir::new(&root.join("data"), None),
             url,
@@ -431,6 +435,7 @@ impl Host {
             flags,
             bug,
             metrics: &self.metrics,
+            garbler: &self.garbler,
             backup_store: self.backup_store.as_ref(),
         }
     }

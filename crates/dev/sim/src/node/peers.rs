@@ -20,6 +20,8 @@ use primitives::Mutex;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
+use crate::garbling::Garbler;
+
 /// Hands a response to the task that waits for it. Dropping it breaks the connection.
 pub type Respond = Box<dyn FnOnce() + Send>;
 
@@ -63,14 +65,16 @@ pub struct Peers {
     pub activity: Mutex<BTreeMap<u64, Activity>>,
     /// The receiver of incoming messages.
     pub sink: Mutex<Option<Arc<dyn Sink>>>,
+    garbler: Arc<Garbler>,
     /// Injected bug: the space reports that this process receives show no claim.
     hides_claims: bool,
 }
 
 impl Peers {
-    pub fn new(runtime: Arc<dyn Runtime>, hides_claims: bool) -> Self {
+    pub fn new(runtime: &Arc<dyn Runtime>, garbler: &Arc<Garbler>, hides_claims: bool) -> Self {
         Self {
-            runtime,
+            runtime: Arc::clone(runtime),
+            garbler: Arc::clone(garbler),
             outbox: Mutex::default(),
             activity: Mutex::default(),
             sink: Mutex::default(),
@@ -260,7 +264,7 @@ impl Network for Peers {
     fn request<'a>(
         &'a self,
         url: &'a str,
-        request: RouteRequest,
+        mut request: RouteRequest,
         timeout: Duration,
     ) -> PeerFuture<'a, RouteResponse> {
         let (route, hides_claims) = (request.route, self.hides_claims);
@@ -268,7 +272,8 @@ impl Network for Peers {
             // Simulated members have no client ports.
             return Box::pin(std::future::ready(Err(ClientError::NoResponse)));
         }
-        self.call_any(
+        self.garbler.edit_request(&mut request);
+        let call = self.call_any(
             Some(url),
             !route.needs_cluster_id,
             timeout,
@@ -294,6 +299,11 @@ impl Network for Peers {
                 }
                 Some(response)
             },
-        )
+        );
+        Box::pin(async move {
+            let mut response = call.await?;
+            self.garbler.edit_response(route.path, &mut response);
+            Ok(response)
+        })
     }
 }

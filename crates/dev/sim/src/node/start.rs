@@ -27,6 +27,7 @@ use super::executor::Executor;
 use super::peers::Peers;
 use super::probe::Probe;
 use super::process::Process;
+use crate::garbling::Garbler;
 use crate::script::InjectedBug;
 
 /// The backend quota, which is also the size of the database mapping.
@@ -100,6 +101,7 @@ pub(super) struct StartParams<'a> {
     pub flags: &'a Flags,
     pub bug: InjectedBug,
     pub metrics: &'a Arc<Metrics>,
+    pub garbler: &'a Arc<Garbler>,
     /// The member's client of the backup store, if it has a backup URL.
     pub backup_store: Option<&'a Arc<backup::store::Memory>>,
 }
@@ -203,7 +205,7 @@ pub(super) fn start(
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
     let hides_claims = start.bug == InjectedBug::Claims;
-    let peers = Arc::new(Peers::new(Arc::clone(&runtime), hides_claims));
+    let peers = Arc::new(Peers::new(&runtime, start.garbler, hides_claims));
     let (to_main, events) = channel();
     let env = Environment {
         runtime: Arc::clone(&runtime),
@@ -328,6 +330,7 @@ fn extension_settings(
     auto_join: Option<Started>,
 ) -> standard_extensions::Settings {
     let (ms, random) = (Duration::from_millis, start.flags.random);
+    let auth_file = &config.initial_auth_file;
     standard_extensions::Settings {
         integrity: integrity::Settings {
             digests: ms(300),
@@ -343,7 +346,7 @@ fn extension_settings(
         },
         backup: (start.backup_store).map(|store| crate::backups::environment(store, random)),
         auto_join,
-        seed: None,
+        seed: (!auth_file.is_empty()).then(|| initial_auth::read(auth_file.as_ref())),
         limits: None,
     }
 }

@@ -97,7 +97,7 @@ impl Host {
         let executor = Executor::new(self.clocks.unix_time(now));
         let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
         let (peers, announcement) = (
-            Arc::new(Peers::new(Arc::clone(&runtime), false)),
+            Arc::new(Peers::new(&runtime, &self.garbler, false)),
             Announcement::starting(),
         );
         let env = Environment {

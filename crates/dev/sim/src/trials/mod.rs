@@ -12,6 +12,7 @@ mod forcing;
 mod link;
 mod load;
 mod reads;
+mod repair;
 mod space;
 mod tunnel;
 mod volume;
@@ -59,6 +60,7 @@ impl World {
                 return;
             };
             self.report.trials += 1;
+            self.report.actions.insert(step.action);
             // A violation during the trial explains its failure.
             if let Err(problem) = self.run_trial(step, &roles)
                 && self.oracle.is_clean()
@@ -96,6 +98,7 @@ impl World {
             Action::TryFullHistory => {
                 self.try_full_history(roles, step.member % self.initial_members, b)
             }
+            Action::TryLateRepair => self.try_late_repair(roles),
             Action::TryTunnel => self.try_tunnel(roles, b),
             Action::TryFailover => self.try_failover(roles, a, b),
             Action::TryMinimalQuorum if b == 3 => self.try_slow_minimal_quorum(roles),

@@ -1,6 +1,7 @@
 //! Simulation runs with fixed seeds. `SIM_SEED=<n>` runs one seed, and `SIM_SEEDS=<count>` changes
 //! their number.
 
+use sim::exercise::Goal;
 use sim::shrink::simulate_catching_panics;
 use sim::{Action, Report, Script, generate};
 
@@ -341,6 +342,31 @@ fn old_history_is_compacted_during_the_alarm_despite_elections_and_restarts() {
 }
 
 #[test]
+fn interrupted_seeding_enables_one_file_and_lets_no_intruder_in() {
+    pass(Action::InitialAuth, 18);
+}
+
+#[test]
+fn every_fault_and_safeguard_is_exercised() {
+    /// Number of seeds within which the scripts of a goal's focus must reach it.
+    const MAX_SEEDS: u64 = 60;
+    let (mut open, mut missed) = (Goal::all(), Vec::new());
+    while let Some(goal) = open.first().copied() {
+        let is_reached = (0..MAX_SEEDS).any(|seed| {
+            let script = generate::focused_on(goal.focus(), seed);
+            let report = simulate_catching_panics(&script);
+            assert_eq!(report.violations, [""; 0], "{script}");
+            open.retain(|goal| !goal.is_reached(&report));
+            goal.is_reached(&report)
+        });
+        if !is_reached {
+            missed.push(open.remove(0).to_string());
+        }
+    }
+    assert!(missed.is_empty(), "never exercised: {missed:#?}");
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     let scripts = (0..4).map(|seed| (seed, generate::script(seed)));
     let damaged = (0..4).map(|seed| (seed, generate::focused_on(Action::Damage, seed)));
@@ -351,6 +377,7 @@ fn the_same_seed_gives_the_same_run() {
         Action::LoseQuorum,
         Action::Firewall,
         Action::TryFailover,
+        Action::InitialAuth,
     ];
     let degraded = degraded.map(|action| (1, generate::focused_on(action, 1)));
     let scripts: Vec<(u64, Script)> = scripts.chain(damaged).chain(degraded).collect();

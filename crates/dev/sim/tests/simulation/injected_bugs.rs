@@ -144,6 +144,13 @@ fn detects_concurrent_defragmentations() {
     });
 }
 
+#[test]
+fn detects_a_member_that_serves_before_the_seeding() {
+    detecting_seed_in(InjectedBug::Seeds, |seed| {
+        generate::focused_on(Action::InitialAuth, seed)
+    });
+}
+
 /// This is why forming a cluster needs a response from every listed member.
 #[test]
 fn detects_a_second_cluster_beside_a_silent_member() {

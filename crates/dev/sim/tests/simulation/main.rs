@@ -4,6 +4,7 @@
 //! the other tests. They must therefore not depend on real time.
 
 mod fixed_seeds;
+mod garbling;
 mod injected_bugs;
 mod real;
 mod scripts;
