@@ -18,4 +18,5 @@ mod tools;
 pub use command::{command, page};
 pub use completion::completion;
 pub use document::{generated_sections, replace_section};
+pub use tool_reference::flags_by_command;
 pub use tools::tools;

@@ -40,6 +40,17 @@ pub(crate) fn tool_reference(mut program: Program) -> String {
     out
 }
 
+/// Returns the program with its global flags, and then each command with its own.
+pub fn flags_by_command(program: &Program) -> Vec<(String, Vec<Spec>)> {
+    let tool = program.root.name();
+    let commands = leaf_commands(program, &[]).into_iter().map(|leaf| {
+        let name = format!("{tool} {}", leaf.path.join(" "));
+        (name, local_flags(program, &leaf.path))
+    });
+    let global = (tool.to_owned(), program.root.shared_flags().to_vec());
+    std::iter::once(global).chain(commands).collect()
+}
+
 /// A command that does more than select a subcommand.
 struct Leaf {
     /// The words that select the command, such as `member`, `add`.

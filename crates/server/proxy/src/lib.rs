@@ -37,11 +37,8 @@ pub fn is_command(first: &str) -> bool {
     COMMANDS.contains(&first)
 }
 
-/// Runs the command given by the process's arguments and returns its exit code.
-pub fn main() -> i32 {
-    if let Err(error) = process::exit_on_signals() {
-        tracing::error!(%error, "cannot watch for signals");
-    }
+/// Returns the commands of both proxies.
+pub fn program() -> Program {
     let root = Command::new("etcd", "Runs a proxy between clients and members")
         .command(gateway::command())
         .command(grpc::command());
@@ -51,9 +48,17 @@ pub fn main() -> i32 {
     };
     let mut program = Program::new(root, layout);
     program.echo = Echo::Message;
+    program
+}
+
+/// Runs the command given by the process's arguments and returns its exit code.
+pub fn main() -> i32 {
+    if let Err(error) = process::exit_on_signals() {
+        tracing::error!(%error, "cannot watch for signals");
+    }
     let args = std::env::args_os().skip(1).map(OsString::into_vec);
     let (out, err) = Output::standard();
-    program.run(&args.collect::<Vec<_>>(), out, err).into()
+    program().run(&args.collect::<Vec<_>>(), out, err).into()
 }
 
 /// Binds `--listen-addr`. As in Go, a missing port selects a free one, and a missing host means all

@@ -1,8 +1,6 @@
 //! Tests that the generated documentation and completions are current, cover every flag, and are
 //! valid.
 
-#![allow(clippy::disallowed_methods)] // Tests read and write files directly.
-
 use std::process::Command;
 
 use clap_complete::Shell;

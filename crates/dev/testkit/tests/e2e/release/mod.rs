@@ -1,5 +1,6 @@
-//! Checks before a release, which take too long for CI or need the binaries of an earlier one.
+//! Checks that releases stay compatible and stable. Most take too long for CI, or need an earlier release.
 
+mod routes;
 mod soak;
 mod upgrade;
 
