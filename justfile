@@ -72,6 +72,16 @@ soak-extensions seconds="3600":
 upgrade-test dir:
     STELE_EARLIER_RELEASE={{quote(dir)}} cargo test --test e2e release::upgrade -- --ignored --nocapture
 
+# Runs etcd's and Kubernetes' own tests on Stele and on etcd, and rewrites docs/reference/evidence.md (an hour).
+conformance *args:
+    cargo build --locked -p etcd --features failpoints
+    cargo build --release --locked -p etcd -p etcdctl -p etcdutl
+    python3 -B scripts/evidence/conformance.py --ours target/release --ours-failpoints target/debug/etcd {{args}}
+
+# Checks that the Rust libraries break no program that was written against the last release.
+semver *revision:
+    scripts/semver.sh {{revision}}
+
 # Simulated clusters: runs new seeds until one fails, then shrinks it; `just sim 600` stops after ten minutes.
 sim *args:
     cargo run --release -p sim -- {{args}}
@@ -81,7 +91,7 @@ clients:
     CI=true STELE_CLIENTS=1 cargo test --test e2e -- --include-ignored python_etcd3 node_etcd3 java_jetcd rust_etcd_client go_clients http_tools patroni
 
 # Fuzzes every parser of untrusted input (docs/internals/testing.md); installs cargo-fuzz when missing.
-fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway headers tokens entries config objects auth_file prefix_limits certificates tls_files backups markers host_files":
+fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway headers tokens entries config objects auth_file prefix_limits certificates tls_files backups markers host_files peer_routes":
     command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
     for target in {{targets}}; do mkdir -p fuzz/corpus/$target fuzz/seeds/$target && LSAN_OPTIONS=suppressions=fuzz/leaks.supp RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_LTO=off cargo fuzz run --features libfuzzer -O -a $target fuzz/corpus/$target fuzz/seeds/$target -- -max_total_time={{seconds}} || exit 1; done
 

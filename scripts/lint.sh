@@ -6,10 +6,11 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Only this set's programs are wanted, so they are not put on the PATH.
 bin=$(scripts/tool.sh linters)/bin
 
-"$bin/shellcheck" --external-sources .ci/{install,run} scripts/{demo,install,lint,site,tool}.sh packaging/{,pgo/}*.sh
-"$bin/ruff" format --no-cache --check packaging
-"$bin/ruff" check --no-cache packaging
+"$bin/shellcheck" --external-sources .ci/{install,run} scripts/{demo,install,lint,semver,site,tool}.sh packaging/{,pgo/}*.sh
+"$bin/ruff" format --no-cache --check packaging scripts/evidence
+"$bin/ruff" check --no-cache packaging scripts/evidence
 "$bin/mypy" --strict --cache-dir target/mypy packaging/*.py
+"$bin/mypy" --strict --cache-dir target/mypy --exclude '/test_' scripts/evidence
 "$bin/actionlint" -shellcheck "$bin/shellcheck" .github/workflows/*.yml
 # Fails if a workflow calls a recipe that does not exist.
 sed -n 's/.*run: just \([a-z0-9-]*\).*/\1/p' .github/workflows/*.yml | sort -u |

@@ -24,6 +24,29 @@ jobs:
       - run: just failpoints
       - run: just faults
 
+  conformance:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/setup
+      # Each test gets its own network inside a user namespace, which Ubuntu restricts.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: just conformance
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: conformance-logs
+          path: target/conformance/logs
+
+  semver:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: just semver
+
   new-seeds:
     runs-on: ubuntu-24.04
     steps:

@@ -20,4 +20,4 @@ runs:
     - uses: actions/setup-go@v5
       with:
         go-version-file: interop/v37/go.mod
-        cache-dependency-path: interop/*/go.sum
+        cache-dependency-path: interop/**/go.sum

@@ -1,0 +1,59 @@
+"""Writes the results of the upstream suites into the manual and the README."""
+
+import textwrap
+
+import page
+import suites
+from gotest import Outcome
+from suites import ROBUSTNESS, ROOT, Suite
+from verdict import Exclusion, Run
+
+PAGE = ROOT / "docs/reference/evidence.md"
+OUTCOMES: list[Outcome] = ["pass", "fail", "skip"]
+Results = dict[Suite, tuple[Run, Run]]
+
+
+def publish(results: Results, exclusions: list[Exclusion]) -> None:
+    page.replace(PAGE, "conformance", "suites", summary(results))
+    page.replace(PAGE, "conformance", "exclusions", excluded(exclusions))
+    page.replace(ROOT / "README.md", "conformance", "suites", headline(results))
+
+
+def paragraph(text: str) -> str:
+    return textwrap.fill(text, 120, break_long_words=False, break_on_hyphens=False)
+
+
+def summary(results: Results) -> str:
+    ours, etcd = results[ROBUSTNESS]
+    origin = (
+        f"Stele at commit `{ours.build}` and etcd {etcd.build} ran the tests of etcd {suites.version('etcd')} "
+        f"and Kubernetes {suites.version('kubernetes')}."
+    )
+    rows = [
+        [
+            f"{suite.project}: `{suite.path}`",
+            *(f"{one.count(outcome):,} / {other.count(outcome):,}" for outcome in OUTCOMES),
+            f"{len(one.repeated)} / {len(other.repeated)}",
+        ]
+        for suite, (one, other) in results.items()
+    ]
+    table = page.table(["Suite", "Passed", "Failed", "Skipped", "Repeated"], "lrrrr", rows)
+    decided = f"Robustness histories that were decided from their WALs: {len(ours.decided)} / {len(etcd.decided)}."
+    return "\n\n".join([paragraph(origin), table, decided])
+
+
+def excluded(exclusions: list[Exclusion]) -> str:
+    rows = [[f"`{it.suite}`", f"`{it.test}`", it.reason] for it in exclusions]
+    return page.table(["Suite", "Test", "Reason"], "lll", rows) if rows else "No test is excluded."
+
+
+def headline(results: Results) -> str:
+    def score(project: str) -> str:
+        runs = [ours for suite, (ours, _) in results.items() if suite.project == project]
+        passed, failed = (sum(run.count(outcome) for run in runs) for outcome in OUTCOMES[:2])
+        return f"{passed:,} of {passed + failed:,}"
+
+    return paragraph(
+        f"Stele passes {score('etcd')} cases of etcd's end-to-end and robustness suites, and {score('kubernetes')} "
+        "cases of four packages of Kubernetes' integration tests."
+    )
