@@ -118,16 +118,11 @@ fn origin(binaries: &Binaries) -> Result<String, Error> {
 
 /// Writes the pages and the chart below `dir`. `all` is in the order of [`PARTS`].
 fn publish(all: &[Results], dir: &Path) -> Result<(), Error> {
-    let origin = &all[0].origin;
-    let mut page = replace_region(&fs::read_to_string(PAGE_PATH)?, "origin", origin)?;
+    let names = PARTS.iter().map(|part| part.name);
+    let origins = regions::origins(names.zip(all.iter().map(|it| it.origin.as_str())));
+    let mut page = replace_region(&fs::read_to_string(PAGE_PATH)?, "origin", &origins)?;
     let mut incomplete = Vec::new();
     for (part, results) in PARTS.iter().zip(all) {
-        if results.origin != *origin {
-            return Err(Error::Figures(format!(
-                "the parts are from different builds or machines\n{}: {origin}\n{}: {}",
-                PARTS[0].name, part.name, results.origin
-            )));
-        }
         let table = regions::table(part, results);
         page = replace_region(&page, part.name, &table)?;
         if part.name == HISTORY.name {
@@ -200,6 +195,13 @@ mod tests {
             }
             replace_region(PAGE, part.name, "").unwrap();
         }
+    }
+
+    #[test]
+    fn parts_from_another_commit_are_named() {
+        let parts = [("a", "Old."), ("b", "New."), ("c", "New.")];
+        let text = regions::origins(parts.into_iter());
+        assert_eq!(text, "New.\n\nException for `a`: Old.");
     }
 
     #[test]

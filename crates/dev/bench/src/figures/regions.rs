@@ -48,16 +48,14 @@ pub fn headline(
     heap: &Results,
     throughput: &Results,
 ) -> String {
+    // etcd's p99 varies a hundredfold between runs, so it would mislead without its explanation.
     let summary = Part {
         rows: &GO_CLIENT_ROWS,
-        columns: &[
-            (
-                "CPU per write, relative to etcd",
-                CPU_PER_WRITE,
-                Cell::Ratio,
-            ),
-            ("p99 latency (ms), Stele / etcd", "p99 ms", Cell::Pair(1)),
-        ],
+        columns: &[(
+            "CPU per write, relative to etcd",
+            CPU_PER_WRITE,
+            Cell::Ratio,
+        )],
         ..KUBERNETES
     };
     let [ours, base] = [OURS, BASE].map(|it| median(heap.value(ONE_MEMBER.1, it, STEADY_HEAP), 0));
@@ -87,6 +85,26 @@ pub fn number(value: f64, digits: usize) -> String {
         out.insert(at, ',');
     }
     out
+}
+
+/// Says on which builds and machines the parts were measured, given the name and the origin of each.
+pub fn origins<'a>(parts: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let mut groups: Vec<(&str, Vec<String>)> = Vec::new();
+    for (name, origin) in parts {
+        let name = format!("`{name}`");
+        match groups.iter_mut().find(|(known, _)| *known == origin) {
+            Some((_, names)) => names.push(name),
+            None => groups.push((origin, vec![name])),
+        }
+    }
+    groups.sort_by_key(|(_, names)| std::cmp::Reverse(names.len()));
+    let paragraphs = groups.iter().enumerate().map(|(at, (origin, names))| {
+        if at == 0 {
+            return (*origin).to_owned();
+        }
+        format!("Exception for {}: {origin}", names.join(" and "))
+    });
+    paragraphs.collect::<Vec<_>>().join("\n\n")
 }
 
 #[cfg(test)]
