@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks what Cargo does not: scripts, workflows, and the licenses, bans and sources of the dependencies.
+# Checks what Cargo does not: scripts, the tools of `just conformance`, workflows, and the licenses,
+# bans and sources of the dependencies.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -11,6 +12,14 @@ bin=$(scripts/tool.sh linters)/bin
 "$bin/ruff" check --no-cache packaging scripts/evidence
 "$bin/mypy" --strict --cache-dir target/mypy packaging/*.py
 "$bin/mypy" --strict --cache-dir target/mypy --exclude '/test_' scripts/evidence
+python3 -B -m unittest discover --quiet --start-directory scripts/evidence
+(
+  cd interop/conformance/etcd
+  PATH=$PATH:/usr/local/go/bin
+  [ -z "$(gofmt -l decide)" ]
+  # With the flags of interop/build.sh, the tests' etcd reuses the packages that this compiles.
+  CGO_ENABLED=0 GOGC=400 go test -trimpath -vet=all ./decide
+)
 "$bin/actionlint" -shellcheck "$bin/shellcheck" .github/workflows/*.yml
 # Fails if a workflow calls a recipe that does not exist.
 sed -n 's/.*run: just \([a-z0-9-]*\).*/\1/p' .github/workflows/*.yml | sort -u |

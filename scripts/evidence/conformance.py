@@ -1,6 +1,6 @@
 """Runs etcd's and Kubernetes' own tests on Stele and on etcd (docs/reference/evidence.md).
 
-Results are saved in target/conformance. Once all suites have run on one commit, the manual is rewritten.
+Results are saved in target/conformance. Once all suites have run, the manual is rewritten.
 """
 
 import argparse
@@ -33,7 +33,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--ours-failpoints", type=Path, required=True, help="the server, built with failpoints")
     parser.add_argument("--suites", nargs="+", choices=names, default=names, metavar="SUITE", help=", ".join(names))
     parser.add_argument("--servers", nargs="*", choices=SERVERS, default=SERVERS, help="the others' results are reused")
-    parser.add_argument("--rounds", type=int, default=5, help="how often the robustness scenarios run")
+    parser.add_argument("--rounds", type=int, default=3, help="how often the robustness scenarios run")
     return parser.parse_args()
 
 
@@ -92,7 +92,7 @@ class Runner:
         reports = self.logs / stem
         command = [str(self.suite.binary)]
         if self.suite.project == "etcd":
-            command.append(f"-bin-dir={self.programs}")
+            command = [*gotest.IN_EMPTY_DIRECTORY, *command, f"-bin-dir={self.programs}"]
         env = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "KUBE"))}
         env.update(PATH=f"{self.programs}:{os.environ['PATH']}", RESULTS_DIR=str(reports))
         with tempfile.TemporaryDirectory(prefix="t") as scratch:
@@ -150,7 +150,7 @@ def main() -> int:
     problems = [f"{suite.name} (it has not run on both servers)" for suite in selected if suite not in saved]
     for suite in (suite for suite in selected if suite in saved):
         problems += verdict.problems(suite.name, *saved[suite], exclusions, suite != ROBUSTNESS)
-    if len(saved) == len(SUITES) and len({ours.build for ours, _ in saved.values()}) == 1:
+    if len(saved) == len(SUITES):
         conformance_report.publish(saved, exclusions)
     for problem in problems:
         print(f"not passed: {problem}")

@@ -25,8 +25,9 @@ def paragraph(text: str) -> str:
 
 def summary(results: Results) -> str:
     ours, etcd = results[ROBUSTNESS]
+    commits = list(dict.fromkeys(f"`{run.build}`" for run, _ in results.values()))
     origin = (
-        f"Stele at commit `{ours.build}` and etcd {etcd.build} ran the tests of etcd {suites.version('etcd')} "
+        f"Stele at commit {' or '.join(commits)} and etcd {etcd.build} ran the tests of etcd {suites.version('etcd')} "
         f"and Kubernetes {suites.version('kubernetes')}."
     )
     rows = [

@@ -15,10 +15,14 @@ from typing import Literal
 Outcome = Literal["pass", "fail", "skip"]
 
 # The limit of one top-level test.
-TIMEOUT_MINUTES = 30
+TIMEOUT_MINUTES = 15
 # Part of the reason with which etcd's framework skips a test after another one has leaked goroutines.
 LEAK_SKIP = "BEFORE test"
-# The suites use fixed ports. The API server also needs a default route, which here ends inside the namespace.
+# What etcd's `TestMain` prints after a test that has passed, but did not wait for the exit of a server that it stopped.
+# In upstream's runs, the next test gives that server the time.
+LEAK_AT_EXIT = "Unexpected goroutines running after all test(s)"
+# The suites use fixed ports. The API server also needs a default route. It leads nowhere, so the rule makes DNS queries
+# fail at once instead of at their timeout.
 # The shell stays as process 1, so that the kernel kills whatever the test leaves behind.
 SET_UP_NETWORK = """set -e
 ip link set lo up
@@ -27,9 +31,12 @@ ip address add 192.0.2.2/24 dev inner
 ip link set inner up
 ip link set outer up
 ip route add default via 192.0.2.1
+ip rule add ipproto udp dport 53 unreachable
 "$@"
 exit
 """
+# Some of etcd's tests create a data directory with a fixed name in the working directory.
+IN_EMPTY_DIRECTORY = ["sh", "-c", 'mount -t tmpfs tmpfs "$PWD" && cd "$PWD" && exec "$@"', "sh"]
 
 
 @dataclass
@@ -61,6 +68,8 @@ def parse(test: str, events: Iterable[Mapping[str, str]], status: int) -> dict[s
     results = {test: Result()}
     for event in events:
         if "Test" not in event:
+            if LEAK_AT_EXIT in event.get("Output", ""):
+                status = 0
             continue
         result = results.setdefault(event["Test"], Result())
         if event["Action"] == "output":

@@ -96,8 +96,6 @@ def build(suite: Suite) -> list[str]:
         flags = [f"{KUBERNETES}/{suite.path}"]
     go(suite.project, "test", "-c", "-vet=off", STRIP, "-o", suite.binary, *flags)
     if suite == ROBUSTNESS:
-        go("etcd", "vet", "-trimpath", "./decide")
-        go("etcd", "test", "-trimpath", "./decide")
         go("etcd", "build", "-trimpath", STRIP, "-o", DECIDE, "./decide")
     # Even `-test.list` would start Kubernetes' etcd, so the names come from the symbols in the source.
     package = go(suite.project, "list", "-f", '{{join .TestGoFiles " "}}', *flags).split()

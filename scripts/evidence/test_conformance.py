@@ -29,6 +29,10 @@ class Outcomes(unittest.TestCase):
     def test_a_failure_after_the_subtests_is_kept(self):
         self.assertEqual(outcomes(1, ("pass", "T/a"), ("pass", "T")), {"T": "fail", "T/a": "pass"})
 
+    def test_a_server_that_is_still_exiting_does_not_fail_the_test(self):
+        events = [{"Action": "pass", "Test": "T"}, {"Action": "output", "Output": gotest.LEAK_AT_EXIT}]
+        self.assertEqual(gotest.parse("T", events, 1)["T"].outcome, "pass")
+
     def test_a_test_that_never_starts_fails(self):
         self.assertEqual(outcomes(0), {"T": "fail"})
 

@@ -321,6 +321,8 @@ impl Driver {
             // The core releases a follower's messages only once the state they depend on is
             // durable.
             failpoint::pass!(raftBeforeFollowerSend, if self.core.leadership().role != Role::Leader && !out.messages.is_empty());
+            // etcd passes this one even with nothing to save, and its tests stall an idle leader there.
+            failpoint::pass!(raftBeforeSave, if failpoint::may_sleep!(raftBeforeSave) && out.persist.is_empty() && !out.messages.is_empty());
             let job = self.take_inline_job(&mut out);
             self.dispatch(out);
             if let Some(job) = job {

@@ -104,6 +104,13 @@ pub(super) fn database_without_log(dirs: &DataDir) -> StartError {
 /// Returns the error for a WAL that ends before the database when no other member can send the
 /// missing entries.
 fn short_log_error(dirs: &DataDir, cause: Option<&wal::Error>) -> StartError {
+    if let Some(wal::Error::MissingAppliedEntries { applied, last }) = cause {
+        tracing::error!(
+            "adjusted-commit-index" = applied,
+            "last-wal-entry-index" = last,
+            "adjusted commit index is ahead of the last WAL entry"
+        );
+    }
     let cause = cause.map(|cause| format!("{cause}: ")).unwrap_or_default();
     let (log, database) = (dirs.wal.display(), dirs.db());
     let database = database.display();

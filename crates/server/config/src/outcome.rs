@@ -303,14 +303,19 @@ fn raise_raft_timeouts(settings: &mut Settings, records: &mut Vec<Record>) {
 }
 
 fn warn_deprecated(settings: &Settings, records: &mut Vec<Record>) {
-    // This value takes effect, so skip the warning, which says that the value is ignored.
     let drops_data = settings.text(table::V2_DEPRECATION) == DROP_V2_DATA;
-    let set = table::flags().filter(|flag| settings.is_set(flag.name));
-    let set = set.filter(|flag| !(drops_data && flag.name == table::V2_DEPRECATION.name));
-    records.extend(
-        set.filter_map(|flag| flag.deprecated)
-            .map(|warning| Record::new(Level::Warn, warning)),
-    );
+    for flag in table::flags().filter(|flag| settings.is_set(flag.name)) {
+        let Some(warning) = flag.deprecated else {
+            continue;
+        };
+        let mut record = Record::new(Level::Warn, warning);
+        // etcd's warning, which its tests wait for, says that every value is ignored.
+        if drops_data && flag.name == table::V2_DEPRECATION.name {
+            let exception = "this value takes effect, and drops any keys of the v2 store";
+            record = record.field("exception", exception);
+        }
+        records.push(record);
+    }
 }
 
 fn running(args: &[String]) -> Record {

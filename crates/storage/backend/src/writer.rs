@@ -101,8 +101,9 @@ impl Writer {
             let writes = shared.layers().current_writes();
             tap.on_entry(&self.backend, position, writes);
         }
-        // Completing the entry makes it visible to new views.
-        failpoint::pass!(beforeWritebackBuf);
+        // Completing the entry makes it visible to new views. As in etcd, a login, which writes
+        // nothing, does not pass the first failpoint.
+        failpoint::pass!(beforeWritebackBuf, if !shared.layers().current_writes().is_empty());
         let state = shared.layers_mut().end_entry(position);
         failpoint::pass!(afterWritebackBuf);
         if state.has_changes {

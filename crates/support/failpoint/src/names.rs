@@ -34,7 +34,8 @@ names! {
     raftBeforeSaveSnap
     /// After a received Raft snapshot is persisted.
     raftAfterSaveSnap
-    /// Before entries and hard state are appended to the WAL.
+    /// Before entries and hard state are appended to the WAL. A sleep also delays the messages of a
+    /// Ready that has nothing to append.
     raftBeforeSave
     /// After entries and hard state are synced.
     raftAfterSave

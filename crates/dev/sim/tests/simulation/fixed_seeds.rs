@@ -1,6 +1,9 @@
 //! Simulation runs with fixed seeds. `SIM_SEED=<n>` runs one seed, and `SIM_SEEDS=<count>` changes
 //! their number.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+
 use sim::exercise::Goal;
 use sim::shrink::simulate_catching_panics;
 use sim::{Action, Report, Script, generate};
@@ -18,13 +21,28 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
+/// Runs a script, unless another test has done so. Runs are deterministic, and
+/// `every_fault_and_safeguard_is_exercised` needs many of the other tests' scripts.
+fn simulate_once(script: &Script) -> Report {
+    static REPORTS: Mutex<BTreeMap<String, Arc<OnceLock<Report>>>> = Mutex::new(BTreeMap::new());
+    let run = || simulate_catching_panics(script);
+    let slot = Arc::clone(
+        REPORTS
+            .lock()
+            .unwrap()
+            .entry(script.to_string())
+            .or_default(),
+    );
+    slot.get_or_init(run).clone()
+}
+
 fn run_seeds(first: u64) {
     let seeds = match number("SIM_SEED") {
         Some(seed) => seed..seed + 1,
         None => first..first + number("SIM_SEEDS").unwrap_or(GENERAL_SEED_COUNT),
     };
     for seed in seeds {
-        let report = simulate_catching_panics(&generate::script(seed));
+        let report = simulate_once(&generate::script(seed));
         assert!(
             report.violations.is_empty(),
             "seed {seed} fails; SIM_SEED={seed} cargo test -p sim first_seeds repeats it, \
@@ -48,7 +66,7 @@ fn clusters_survive_more_seeds() {
 fn survive(scripts: impl Fn(u64) -> Script, count: impl Fn(&Report) -> usize) -> usize {
     let run = |seed| {
         let script = scripts(seed);
-        let report = simulate_catching_panics(&script);
+        let report = simulate_once(&script);
         assert!(
             report.violations.is_empty(),
             "seed {seed}: {:#?}\n{script}",
@@ -85,7 +103,7 @@ fn backups_restore_the_clusters_history() {
     let mut total = sim::BackupCounts::default();
     for seed in seeds {
         let script = generate::with_backups(seed);
-        let report = simulate_catching_panics(&script);
+        let report = simulate_once(&script);
         assert!(
             report.violations.is_empty(),
             "seed {seed}: {:#?}",
@@ -199,7 +217,7 @@ fn members_defragment_one_at_a_time_and_the_leader_last() {
 fn pass(action: Action, seeds: u64) -> Vec<Report> {
     let run = |seed| {
         let script = generate::focused_on(action, seed);
-        let report = simulate_catching_panics(&script);
+        let report = simulate_once(&script);
         assert!(
             report.violations.is_empty(),
             "seed {seed}: {:#?}\n{script}",
@@ -354,7 +372,7 @@ fn every_fault_and_safeguard_is_exercised() {
     while let Some(goal) = open.first().copied() {
         let is_reached = (0..MAX_SEEDS).any(|seed| {
             let script = generate::focused_on(goal.focus(), seed);
-            let report = simulate_catching_panics(&script);
+            let report = simulate_once(&script);
             assert_eq!(report.violations, [""; 0], "{script}");
             open.retain(|goal| !goal.is_reached(&report));
             goal.is_reached(&report)
@@ -393,7 +411,7 @@ fn auto_join_survives_wipes_scaling_and_faults_while_forming() {
     let mut total = [0; 5];
     for seed in 0..AUTO_JOIN_SEED_COUNT {
         let script = generate::focused_on(Action::AutoJoin, seed);
-        let report = simulate_catching_panics(&script);
+        let report = simulate_once(&script);
         assert!(
             report.violations.is_empty(),
             "seed {seed}: {:#?}\n{script}",

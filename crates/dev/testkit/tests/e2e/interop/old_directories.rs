@@ -348,6 +348,7 @@ async fn v2_keys_are_dropped_on_request(archive: &str) {
     let directory = old::unpack(archive);
     assert_start_rejected(&directory);
     let mut server = start(&directory, &[ARGS[0], DROP_V2_FLAG]);
+    server.wait_for_log("ignoring user input.\",\"exception\":\"this value takes effect");
     server.wait_for_log("dropped the keys of the v2 store");
     let state = state(&mut Clients::new(&server.url())).await;
     if archive.ends_with("-mixed") {
