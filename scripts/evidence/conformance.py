@@ -49,9 +49,8 @@ def install(server: str, needs_failpoints: bool, args: argparse.Namespace) -> Pa
     if server == "stele":
         tools, binary = args.ours, args.ours_failpoints if needs_failpoints else args.ours / "etcd"
     else:
-        tools = suites.real_release("3.7")
-        binary = suites.build_etcd_with_failpoints() if needs_failpoints else tools / "etcd"
-    return suites.install(server + "-failpoints" * needs_failpoints, binary, tools)
+        tools, binary = suites.real_release("3.7"), suites.real_server("3.7", needs_failpoints)
+    return suites.install(server, binary, tools, needs_failpoints)
 
 
 def build_of(programs: Path) -> str:

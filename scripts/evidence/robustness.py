@@ -6,8 +6,8 @@ from pathlib import Path
 
 from gotest import Result
 
-# Go marks no line as an error. These files report the suite's errors, and the logger prints all other lines.
-ERROR = re.compile(r"^\s+(?:main_test|traffic)\.go:\d+: (.*)")
+# Go marks no line as an error. Two files report the suite's errors, and a failed assertion elsewhere prints a trace.
+ERROR = re.compile(r"^\s+(?:(?:main_test|traffic)\.go:\d+: |Error Trace:)(.*)")
 UNDECIDED = re.compile(r"linearization: (Timeout|DeadlineExceeded)")
 TOO_LITTLE_TRAFFIC = re.compile(r"Requiring minimal [\d.]+ qps")
 

@@ -14,6 +14,7 @@ PINS = ROOT / "interop/conformance"
 WORK = ROOT / "target/conformance"
 ETCD_TESTS = "go.etcd.io/etcd/tests/v3"
 ETCD_SERVER = "go.etcd.io/etcd/server/v3"
+GOFAIL = "go.etcd.io/gofail"
 KUBERNETES = "k8s.io/kubernetes"
 # With the flags of `interop/build.sh`, the two share Go's build cache.
 GO_ENV = {**os.environ, "CGO_ENABLED": "0", "GOGC": "400"}
@@ -104,33 +105,41 @@ def build(suite: Suite) -> list[str]:
     return [name for name in names if name != "TestMain"]
 
 
+def release_pins(minor: str) -> str:
+    """Returns the directory, relative to `PINS`, that pins an etcd release such as 3.7."""
+    return f"../v{minor.replace('.', '')}"
+
+
 def real_release(minor: str) -> Path:
-    """Returns the directory with the programs of the pinned etcd release, such as 3.7."""
+    """Returns the directory with the programs of a pinned etcd release."""
     subprocess.check_call([ROOT / "interop/build.sh", minor])
-    release = go(f"../v{minor.replace('.', '')}", "list", "-m", "-f", "{{.Version}}", ETCD_SERVER)
-    return ROOT / "interop/bin" / release.lstrip("v")
+    return ROOT / "interop/bin" / module_field(release_pins(minor), ETCD_SERVER, "Version").lstrip("v")
 
 
-def build_etcd_with_failpoints() -> Path:
-    """Builds the pinned etcd with its failpoints, which `gofail` generates from comments."""
-    source, modfile, binary = WORK / "source/server", WORK / "source/failpoints.mod", WORK / "tests/etcd-failpoints"
-    copy("etcd", ETCD_SERVER, ".", source)
+def real_server(minor: str, needs_failpoints: bool) -> Path:
+    """Returns a pinned etcd server. If it needs failpoints, `gofail` generates them from comments in its source."""
+    if not needs_failpoints:
+        return real_release(minor) / "etcd"
+    pins, source, binary = release_pins(minor), WORK / f"source/server-{minor}", WORK / f"tests/failpoints-{minor}"
+    copy(pins, ETCD_SERVER, ".", source)
     packages = sorted({file.parent for file in source.rglob("*.go") if b"// gofail:" in file.read_bytes()})
-    go("etcd", "run", "go.etcd.io/gofail", "enable", *packages)
-    shutil.copyfile(PINS / "etcd/go.mod", modfile)
-    shutil.copyfile(PINS / "etcd/go.sum", modfile.with_suffix(".sum"))
-    go("etcd", "mod", "edit", f"-replace={ETCD_SERVER}={source}", modfile)
-    go("etcd", "build", "-trimpath", STRIP, f"-modfile={modfile}", "-o", binary, ETCD_SERVER)
+    go("etcd", "run", GOFAIL, "enable", *packages)
+    modfile = source.parent / "failpoints.mod"
+    shutil.copyfile(PINS / pins / "go.mod", modfile)
+    modfile.with_suffix(".sum").write_bytes(b"".join((PINS / it / "go.sum").read_bytes() for it in (pins, "etcd")))
+    gofail = f"{GOFAIL}@{module_field('etcd', GOFAIL, 'Version')}"
+    go(pins, "mod", "edit", f"-replace={ETCD_SERVER}={source}", f"-require={gofail}", modfile)
+    go(pins, "build", "-trimpath", STRIP, f"-modfile={modfile}", "-o", binary, ETCD_SERVER)
     return binary
 
 
-def install(name: str, server: Path, tools: Path) -> Path:
+def install(name: str, server: Path, tools: Path, needs_failpoints: bool) -> Path:
     """Copies a server and its tools into one directory, beside the previous etcd release for mixed clusters."""
-    target = WORK / "bin" / name
+    target = WORK / "bin" / (name + "-failpoints" * needs_failpoints)
     shutil.rmtree(target, ignore_errors=True)
     target.mkdir(parents=True)
     shutil.copy(server, target / "etcd")
     for tool in ("etcdctl", "etcdutl"):
         shutil.copy(tools / tool, target)
-    shutil.copy(real_release("3.6") / "etcd", target / "etcd-last-release")
+    shutil.copy(real_server("3.6", needs_failpoints), target / "etcd-last-release")
     return target

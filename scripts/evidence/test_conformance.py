@@ -47,8 +47,8 @@ class Robustness(unittest.TestCase):
         self.assertFalse(robustness.is_inconclusive(result))
 
     def test_a_timeout_does_not_hide_another_error(self):
-        result = Result("fail", ["    main_test.go:180: hash mismatch\n", self.timeout])
-        self.assertFalse(robustness.is_undecided(result))
+        for other in ["    main_test.go:180: hash mismatch\n", "        \tError Trace:\tcluster.go:90\n"]:
+            self.assertFalse(robustness.is_undecided(Result("fail", [other, self.timeout])))
 
     def test_a_failure_without_a_known_error_stays_a_failure(self):
         result = Result("fail", [self.log])

@@ -99,6 +99,15 @@ func TestStallWithManyFailedRequestsIsDecided(t *testing.T) {
 	}
 }
 
+func TestEntryWithoutEffectMayPrecedeAnEarlierCompaction(t *testing.T) {
+	compact := model.EtcdRequest{Type: model.Compact, Compact: &model.CompactRequest{Revision: 1}}
+	done := model.EtcdResponse{Compact: &model.CompactResponse{}, Revision: model.RevisionForNonLinearizableResponse}
+	compaction := porcupine.Operation{Input: compact, Output: model.MaybeEtcdResponse{EtcdResponse: done}, Call: 20, Return: 40}
+	if err := check([]porcupine.Operation{wrote(del(), 10, 50, 1), compaction}, []model.EtcdRequest{compact, del()}); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestWatchesAreStillValidated(t *testing.T) {
 	event := model.WatchEvent{PersistedEvent: model.PersistedEvent{
 		Event:    model.Event{Type: model.PutOperation, Key: "k", Value: model.ToValueOrHash("other")},

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -21,9 +22,6 @@ import (
 	"go.etcd.io/etcd/tests/v3/robustness/report"
 	"go.etcd.io/etcd/tests/v3/robustness/validate"
 )
-
-// The validation shortens some operations by a nanosecond per log entry, which must leave them a duration.
-const slot = int64(time.Second)
 
 func main() {
 	if len(os.Args) != 2 {
@@ -71,8 +69,21 @@ func decide(clients []report.ClientReport, log []model.EtcdRequest, config valid
 	if err := checkRealTime(order); err != nil {
 		return err
 	}
-	reports = append(reports, report.ClientReport{KeyValue: sequential(order)})
-	return validate.ValidateAndReturnVisualize(zap.NewNop(), config, reports, log, 5*time.Minute).Error()
+	check := func(order []porcupine.Operation, log []model.EtcdRequest) error {
+		all := append(slices.Clip(reports), report.ClientReport{KeyValue: sequential(order)})
+		return validate.ValidateAndReturnVisualize(zap.NewNop(), config, all, log, 5*time.Minute).Error()
+	}
+	// Without a log, the validation checks only the linearization.
+	if err := check(order, nil); err != nil {
+		return err
+	}
+	// With one, it also checks watches and past revisions. But it then requires each compaction to precede
+	// all later entries, even those without an effect, which the order may have placed earlier.
+	return check(slices.DeleteFunc(order, dependsOnCompaction), log)
+}
+
+func dependsOnCompaction(op porcupine.Operation) bool {
+	return op.Input.(model.EtcdRequest).Type == model.Compact || op.Output.(model.MaybeEtcdResponse).ClientError != ""
 }
 
 // checkRealTime fails if an operation comes after one that began only when it had already returned.
@@ -91,7 +102,7 @@ func checkRealTime(order []porcupine.Operation) error {
 func sequential(order []porcupine.Operation) []porcupine.Operation {
 	result := make([]porcupine.Operation, len(order))
 	for i, op := range order {
-		op.ClientId, op.Call, op.Return = 0, int64(2*i+1)*slot, int64(2*i+2)*slot
+		op.ClientId, op.Call, op.Return = 0, int64(2*i+1), int64(2*i+2)
 		if hasFailed(op) {
 			op.Output = model.MaybeEtcdResponse{Persisted: true}
 		}
