@@ -79,8 +79,6 @@ impl LogStore for WalStore {
 
     fn release_to(&mut self, index: u64) -> Result<(), StoreError> {
         self.wal.release_to(index);
-        // From now on old segments can be purged.
-        failpoint::pass!(raftAfterWALRelease);
         Ok(())
     }
 

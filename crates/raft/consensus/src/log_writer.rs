@@ -156,6 +156,8 @@ impl LogWriter {
         last.map(durable);
         if let Some(index) = released {
             self.store.release_to(index)?;
+            // As in etcd, only a received snapshot passes this failpoint.
+            failpoint::pass!(raftAfterWALRelease);
         }
         for (snapshot, reply) in snapshots {
             self.save_snapshot(&snapshot)?;

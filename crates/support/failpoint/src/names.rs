@@ -49,7 +49,7 @@ names! {
     raftBeforeApplySnap
     /// After a received snapshot has become the base of the in-memory log.
     raftAfterApplySnap
-    /// After old WAL segments are released.
+    /// After a received snapshot has released old WAL segments.
     raftAfterWALRelease
     /// Before Raft is advanced past a Ready.
     raftBeforeAdvance

@@ -61,7 +61,7 @@ const PANIC_FAILPOINTS: &[(&str, Trigger, Role)] = &[
     ("walAfterSync", Load, Any),
     ("raftBeforeApplySnap", Snapshot, Follower),
     ("raftAfterApplySnap", Snapshot, Follower),
-    ("raftAfterWALRelease", Load, Any),
+    ("raftAfterWALRelease", Snapshot, Follower),
     ("raftBeforeAdvance", Load, Any),
     ("snapDBRenameBeforeDirSync", Snapshot, Follower),
     ("applyBeforeOpenSnapshot", Snapshot, Follower),
