@@ -31,7 +31,7 @@ jobs:
       - uses: ./.github/actions/setup
       # Each test gets its own network inside a user namespace, which Ubuntu restricts.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: just conformance
+      - run: just conformance --rounds 20
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -33,7 +33,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--ours-failpoints", type=Path, required=True, help="the server, built with failpoints")
     parser.add_argument("--suites", nargs="+", choices=names, default=names, metavar="SUITE", help=", ".join(names))
     parser.add_argument("--servers", nargs="*", choices=SERVERS, default=SERVERS, help="the others' results are reused")
-    parser.add_argument("--rounds", type=int, default=3, help="how often the robustness scenarios run")
+    parser.add_argument("--rounds", type=int, default=2, help="how often the robustness scenarios run")
     return parser.parse_args()
 
 

@@ -26,9 +26,10 @@ def paragraph(text: str) -> str:
 def summary(results: Results) -> str:
     ours, etcd = results[ROBUSTNESS]
     commits = list(dict.fromkeys(f"`{run.build}`" for run, _ in results.values()))
+    builds = f"commit {commits[0]}" if len(commits) == 1 else f"commits {', '.join(commits)}, depending on the suite"
     origin = (
-        f"Stele at commit {' or '.join(commits)} and etcd {etcd.build} ran the tests of etcd {suites.version('etcd')} "
-        f"and Kubernetes {suites.version('kubernetes')}."
+        f"The tests are those of etcd {suites.version('etcd')} and Kubernetes {suites.version('kubernetes')}. "
+        f"They ran on etcd {etcd.build}, and on Stele at {builds}."
     )
     rows = [
         [

@@ -66,8 +66,9 @@ fn guest(number: u64) -> String {
     format!("guest{number}")
 }
 
+/// The name sorts first, so that an interrupted seeding has most likely added this user.
 fn own_user(file: usize) -> String {
-    format!("only-in-{file}")
+    format!("admin{file}")
 }
 
 fn auth_file(file: usize) -> String {
