@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
             return Some((tag, usize::from(first)));
         }
         let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        if digits.len() > 4 || matches!(digits, [] | [0, ..] | [..0x80]) {
+        if digits.len() > 4 || matches!(digits, [] | [0, ..] | [0..=0x7f]) {
             return None;
         }
         self.0 = rest;
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
     /// Reads an integer of any size.
     pub(crate) fn integer(&mut self, tag: u8) -> Option<Integer<'a>> {
         match self.content(tag)? {
-            [] | [0, ..0x80, ..] | [0xff, 0x80..=0xff, ..] => None,
+            [] | [0, 0..=0x7f, ..] | [0xff, 0x80..=0xff, ..] => None,
             bytes => Some(Integer(bytes)),
         }
     }
