@@ -78,6 +78,14 @@ conformance *args:
     cargo build --release --locked -p etcd -p etcdctl -p etcdutl
     python3 -B scripts/evidence/conformance.py --ours target/release --ours-failpoints target/debug/etcd {{args}}
 
+# Measures the line coverage of the core, and rewrites docs/reference/evidence.md (an hour).
+coverage:
+    python3 -B scripts/evidence/line_coverage.py
+
+# Tests a random sample of mutants of the core, and rewrites docs/reference/evidence.md (90 minutes).
+mutants *args:
+    python3 -B scripts/evidence/mutation.py {{args}}
+
 # Checks that the Rust libraries break no program that was written against the last release.
 semver *revision:
     scripts/semver.sh {{revision}}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks what Cargo does not: scripts, the tools of `just conformance`, workflows, and the licenses,
+# Checks what Cargo does not: scripts, the tools in scripts/evidence, workflows, and the licenses,
 # bans and sources of the dependencies.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -7,7 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Only this set's programs are wanted, so they are not put on the PATH.
 bin=$(scripts/tool.sh linters)/bin
 
-"$bin/shellcheck" --external-sources .ci/{install,run} scripts/{demo,install,lint,semver,site,tool}.sh packaging/{,pgo/}*.sh
+"$bin/shellcheck" --external-sources .ci/{install,run} scripts/{demo,install,lint,semver,site,tool}.sh \
+  scripts/evidence/*.sh packaging/{,pgo/}*.sh
 "$bin/ruff" format --no-cache --check packaging scripts/evidence
 "$bin/ruff" check --no-cache packaging scripts/evidence
 "$bin/mypy" --strict --cache-dir target/mypy packaging/*.py

@@ -1,7 +1,5 @@
 """Writes the results of the upstream suites into the manual and the README."""
 
-import textwrap
-
 import page
 import suites
 from gotest import Outcome
@@ -17,10 +15,6 @@ def publish(results: Results, exclusions: list[Exclusion]) -> None:
     page.replace(PAGE, "conformance", "suites", summary(results))
     page.replace(PAGE, "conformance", "exclusions", excluded(exclusions))
     page.replace(ROOT / "README.md", "conformance", "suites", headline(results))
-
-
-def paragraph(text: str) -> str:
-    return textwrap.fill(text, 120, break_long_words=False, break_on_hyphens=False)
 
 
 def summary(results: Results) -> str:
@@ -41,7 +35,7 @@ def summary(results: Results) -> str:
     ]
     table = page.table(["Suite", "Passed", "Failed", "Skipped", "Repeated"], "lrrrr", rows)
     decided = f"Robustness histories that were decided from their WALs: {len(ours.decided)} / {len(etcd.decided)}."
-    return "\n\n".join([paragraph(origin), table, decided])
+    return "\n\n".join([page.paragraph(origin), table, decided])
 
 
 def excluded(exclusions: list[Exclusion]) -> str:
@@ -55,7 +49,7 @@ def headline(results: Results) -> str:
         passed, failed = (sum(run.count(outcome) for run in runs) for outcome in OUTCOMES[:2])
         return f"{passed:,} of {passed + failed:,}"
 
-    return paragraph(
+    return page.paragraph(
         f"Stele passes {score('etcd')} cases of etcd's end-to-end and robustness suites, and {score('kubernetes')} "
         "cases of four packages of Kubernetes' integration tests."
     )

@@ -1,5 +1,6 @@
 """Rewrites the generated regions of the manual and the README."""
 
+import textwrap
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -20,3 +21,12 @@ def table(header: Sequence[str], alignment: str, rows: Sequence[Sequence[str]]) 
     rule = "|" + "".join("---:|" if it == "r" else "---|" for it in alignment)
     lines = ["| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in [header, *rows]]
     return "\n".join([lines[0], rule, *lines[1:]])
+
+
+def paragraph(text: str) -> str:
+    return textwrap.fill(text, 120, break_long_words=False, break_on_hyphens=False)
+
+
+def percent(part: int, whole: int) -> str:
+    """Rounds down, so that a result just below a goal does not appear to reach it."""
+    return f"{1000 * part // whole / 10:g}%"
