@@ -7,13 +7,13 @@ import argparse
 import json
 import os
 import random
-import re
 import subprocess
 import sys
 import time
 from dataclasses import asdict
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 import measured
 import page
@@ -54,10 +54,16 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def all_mutants() -> list[Mutant]:
+@cache
+def listing() -> dict[str, dict[str, Any]]:
+    """Returns the tool's description of every mutant of the parts' crates, by name."""
     command = [*MUTANTS, "--list", "--json", *(f"--package={it.package}" for it in PARTS)]
-    listed = (it for it in json.loads(subprocess.check_output(command)) if measured.part_of(it["file"]))
-    return sorted((Mutant.of(it, Path(it["file"]).read_text("utf-8")) for it in listed), key=lambda it: it.name)
+    return {it["name"]: it for it in json.loads(subprocess.check_output(command))}
+
+
+def all_mutants() -> list[Mutant]:
+    listed = (it for _, it in sorted(listing().items()) if measured.part_of(it["file"]))
+    return [Mutant.of(it, Path(it["file"]).read_text("utf-8")) for it in listed]
 
 
 @cache
@@ -72,15 +78,19 @@ def timeout_of(part: Part) -> int:
 
 def run_crate_tests(part: Part, mutants: list[Mutant]) -> None:
     by_name = {it.name: it for it in mutants}
-    command = [*MEMORY_LIMIT, *MUTANTS, "--in-place", "--baseline=skip", "--caught", "--unviable"]
-    command += [f"--package={part.package}", f"--timeout={timeout_of(part)}", f"--output={TARGET / part.package}"]
-    # Rust's regular expressions reject an escaped space.
-    command += ["--re=^" + re.escape(name).replace("\\ ", " ") + "$" for name in by_name]
+    output = TARGET / part.package / "mutants.out"
+    output.mkdir(parents=True, exist_ok=True)
+    # The tool's filters do not apply to deleted fields, so --iterate skips all other mutants as already caught.
+    for file in output.glob("*.txt"):
+        file.unlink()
+    (output / "caught.txt").write_text("".join(f"{it}\n" for it in listing() if it not in by_name), "utf-8")
+    command = [*MEMORY_LIMIT, *MUTANTS, "--in-place", "--iterate", "--baseline=skip", "--caught", "--unviable"]
+    command += [f"--package={part.package}", f"--timeout={timeout_of(part)}", f"--output={output.parent}"]
     command += ["--cargo-arg=--tests", "--", "--", "-Zunstable-options", "--fail-fast"]
     # The statuses 2 and 3 report missed mutants and timeouts.
     if subprocess.run(command, env=ENVIRONMENT, check=False).returncode not in (0, 2, 3):
         sys.exit("cargo-mutants failed.")
-    outcomes = json.loads((TARGET / part.package / "mutants.out/outcomes.json").read_text("utf-8"))["outcomes"]
+    outcomes = json.loads((output / "outcomes.json").read_text("utf-8"))["outcomes"]
     summaries = {it["scenario"]["Mutant"]["name"]: it["summary"] for it in outcomes}
     for name, it in by_name.items():
         it.outcome = OUTCOMES[summaries[name]]
