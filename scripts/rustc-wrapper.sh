@@ -5,8 +5,8 @@
 # because servers run under load, but optimizing the tests would quadruple their compile time. The
 # exceptions are the simulation in `consensus`, which runs much longer than it compiles, and `api`,
 # whose tests check how much stack its optimized code needs.
-if [[ " $* " == *" --test "* && " $* " == *" opt-level=1 "* && $* != *consensus/tests/sim/* &&
-  $* != *wire/api/src/lib.rs* ]]; then
+if [[ " $* " == *" --test "* && " $* " == *" opt-level="[12]" "* && " $* " == *" debug-assertions=on "* &&
+  $* != *consensus/tests/sim/* && $* != *wire/api/src/lib.rs* ]]; then
   exec "$@" -C opt-level=0
 fi
 exec "$@"
