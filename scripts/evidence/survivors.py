@@ -19,8 +19,14 @@ import mutant
 from measured import ROOT
 from mutant import Mutant, Outcome
 
-TIMEOUT_SECONDS = 900
-SUITES: dict[str, Outcome] = {"simulation": "sim", "e2e": "e2e"}
+# A simulation gets little CPU time until the other tests have ended.
+TIMEOUT_SECONDS: dict[Outcome, int] = {"sim": 2400, "e2e": 300}
+# The test binaries, by the directory of their crate and their name. Those of `etcdutl` run the program.
+SUITES: dict[tuple[str, str], Outcome] = {
+    ("sim", "simulation"): "sim",
+    ("testkit", "e2e"): "e2e",
+    **{("etcdutl", name): "e2e" for name in ["bbolt", "crash", "integration"]},
+}
 
 
 @dataclass(frozen=True)
@@ -36,12 +42,14 @@ def build(mutants: dict[int, Mutant], environment: dict[str, str]) -> list[Test]
     for file in {it.file for it in mutants.values()}:
         in_file = {number: it for number, it in mutants.items() if it.file == file}
         (ROOT / file).write_text(mutant.with_switches((ROOT / file).read_text("utf-8"), in_file), "utf-8")
-    command = ["cargo", "build", "--workspace", "--locked", "--message-format=json-render-diagnostics"]
-    command += [f"--test={it}" for it in SUITES] + [f"--bin={it}" for it in ["etcd", "etcdctl", "etcdutl", "manual"]]
+    command = ["cargo", "build", "--locked", "--message-format=json-render-diagnostics", "--bins"]
+    command += [f"--package={it}" for it in ["sim", "testkit", "etcd", "etcdctl", "etcdutl", "manual"]]
+    command += [f"--test={name}" for _, name in SUITES]
     tests = []
     for message in map(json.loads, subprocess.check_output(command, env=environment).splitlines()):
-        if message.get("executable") and (suite := SUITES.get(message["target"]["name"])):
-            program, directory = Path(message["executable"]), Path(message["manifest_path"]).parent
+        directory = Path(message.get("manifest_path", "")).parent
+        if message.get("executable") and (suite := SUITES.get((directory.name, message["target"]["name"]))):
+            program = Path(message["executable"])
             names = subprocess.check_output([program, "--list", "--format=terse"], text=True).splitlines()
             tests += [Test(suite, program, directory, it.removesuffix(": test")) for it in names]
     return tests
@@ -62,10 +70,12 @@ def fails(test: Test, environment: dict[str, str], numbers: list[int]) -> bool:
         ) as process,
     ):
         try:
-            return process.wait(TIMEOUT_SECONDS) != 0
+            process.wait(TIMEOUT_SECONDS[test.suite])
         except subprocess.TimeoutExpired:
             os.killpg(process.pid, signal.SIGKILL)
-            return True
+    if process.returncode != 0 and not numbers:
+        print(f"{test.name} fails without a mutant", flush=True)
+    return process.returncode != 0
 
 
 def culprit(is_failing: Callable[[list[int]], bool], numbers: list[int]) -> int | None:
