@@ -95,13 +95,6 @@ pub struct ApplyBatch {
     pub send_snapshots: Vec<Message>,
 }
 
-impl ApplyBatch {
-    /// Returns whether the batch contains no work.
-    pub fn is_empty(&self) -> bool {
-        self.snapshot.is_none() && self.entries.is_empty() && self.send_snapshots.is_empty()
-    }
-}
-
 /// A job for the log thread. It must be durable before `number` is reported to the core.
 #[derive(Clone, Debug, Default)]
 pub struct Persist {

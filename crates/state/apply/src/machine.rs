@@ -712,11 +712,6 @@ impl StateMachine {
         self.digest_recorder.restored(self.consistent.index);
         Ok(())
     }
-
-    /// Returns this member's ID.
-    pub fn member_id(&self) -> u64 {
-        self.member_id
-    }
 }
 
 fn lease_error(error: lease::Error) -> api::Error {

@@ -29,13 +29,6 @@ macro_rules! operations {
                 None
             }
 
-            /// Returns the operation's field number in `InternalRaftRequest`, which is higher than
-            /// that of `header`.
-            pub fn tag(&self) -> u32 {
-                match self {
-                    $(Self::$variant(_) => $tag,)*
-                }
-            }
 
             /// Returns the number of bytes that [`AuthOp::encode_field`] writes.
             pub fn field_len(&self) -> usize {

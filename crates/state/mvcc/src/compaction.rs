@@ -209,11 +209,6 @@ impl CompactionJob {
         Self { store, revision }
     }
 
-    /// Returns the compacted revision.
-    pub fn revision(&self) -> i64 {
-        self.revision
-    }
-
     /// Blocks until all deletions are durable. The apply thread must not call this before it has
     /// finished the compaction's Raft entry.
     pub fn wait(&self) -> Result<(), Error> {

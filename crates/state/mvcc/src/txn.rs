@@ -81,11 +81,6 @@ impl<'a> WriteTxn<'a> {
         self.changes.len()
     }
 
-    /// Returns the backend writer, for records in other buckets, such as leases.
-    pub fn backend(&mut self) -> &mut backend::Writer {
-        self.backend
-    }
-
     /// Returns a key's metadata without reading its value.
     pub fn meta(&self, key: &[u8]) -> Option<KeyMeta> {
         match self.changes.latest(key) {

@@ -53,7 +53,7 @@ pub use disk::{if_cached, may_wait};
 pub use error::Error;
 pub use handle::{Backend, MaintenanceGuard, Op, Visitor};
 pub use hash::hash_database;
-pub use open::{exists, open, read_position};
+pub use open::{open, read_position};
 pub use position::{CONF_STATE, Position};
 pub use records::{Records, Source, SourceError};
 pub use shared::CancelDefragGuard;

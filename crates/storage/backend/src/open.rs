@@ -1,6 +1,5 @@
 //! Opening a database.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -105,9 +104,4 @@ pub fn read_position(tx: &bbolt::ReadTx) -> Result<Option<Position>, Error> {
     let index = file::get(tx, Bucket::Meta, position::CONSISTENT_INDEX)?;
     let term = file::get(tx, Bucket::Meta, position::TERM)?;
     Ok(Position::parse(index.as_deref(), term.as_deref()))
-}
-
-/// Returns whether there is a file at `path` for [`open`] to open.
-pub fn exists(fs: &dyn Fs, path: &Path) -> bool {
-    fs.exists(path)
 }

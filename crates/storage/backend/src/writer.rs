@@ -8,7 +8,7 @@ use crate::layer::{Key, Layer};
 use crate::layers::Watermark;
 use crate::position::{self, Position};
 use crate::shared::BackendState;
-use crate::{Backend, Bucket, Error, Tap, Ticket};
+use crate::{Backend, Bucket, Tap, Ticket};
 
 /// Number of changes from which they are bulk-loaded outside the lock, instead of inserted one by
 /// one under it.
@@ -85,11 +85,6 @@ impl Writer {
         self.shared()
             .layers_mut()
             .push(Bucket::Meta, key, Some(json));
-    }
-
-    /// Returns the value of a key, including changes of the current entry.
-    pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.backend.get(bucket, key)
     }
 
     /// Completes the current entry at `position`. Blocks only while more than

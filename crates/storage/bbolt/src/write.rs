@@ -47,11 +47,6 @@ impl WriteTx {
         Ok(tx)
     }
 
-    /// Returns the ID that this transaction will have once committed.
-    pub fn id(&self) -> u64 {
-        self.base.txid + 1
-    }
-
     /// Returns a top-level bucket for writing.
     pub fn bucket(&mut self, name: &[u8]) -> Result<Option<BucketMut<'_>>, Error> {
         BucketMut::root(&mut self.changes).into_bucket(name)
@@ -193,11 +188,6 @@ impl<'a> BucketMut<'a> {
     /// Deletes a nested bucket and all its content. Fails if it is missing.
     pub fn delete_bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         self.changes.delete_bucket(self.id, name)
-    }
-
-    /// Returns the bucket's sequence number.
-    pub fn sequence(&self) -> u64 {
-        self.changes.buckets[self.id].sequence
     }
 
     /// Sets the bucket's sequence number.

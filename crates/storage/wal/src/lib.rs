@@ -46,8 +46,7 @@ pub use observe::{NoObserver, Observer, SnapTimes};
 pub use options::{Options, Preallocation, SEGMENT_SIZE};
 pub use repair::repair;
 pub use replay::{
-    Recovered, newest_snapshot, peek_metadata, read_metadata, read_only, snapshots_after,
-    valid_snapshots, verify,
+    Recovered, newest_snapshot, peek_metadata, read_only, snapshots_after, valid_snapshots, verify,
 };
 pub use scan::{LogRecord, Scan};
 pub use wal::Wal;

@@ -314,14 +314,6 @@ pub fn verify(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<HardState,
     }
 }
 
-/// Returns the metadata record. Like [`read_only`], but does not collect entries.
-pub fn read_metadata(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<Vec<u8>, Error> {
-    let (recovered, matched) = read(fs, dir, start, false)?;
-    matched
-        .then_some(recovered.metadata)
-        .ok_or(Error::SnapshotNotFound)
-}
-
 /// Returns the metadata record at the start of the newest segment, without reading the rest.
 pub fn peek_metadata(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<u8>>, Error> {
     let newest = all_segments(fs, dir)?.pop();

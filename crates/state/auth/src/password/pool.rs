@@ -223,12 +223,6 @@ impl PasswordPool {
             .push(&mut state, &[Group::NewPasswords], job, interest)
     }
 
-    /// Clears the cache. This is not needed after user changes, which the auth revision already
-    /// detects.
-    pub fn clear_cache(&self) {
-        self.inner.state.lock().verified.clear();
-    }
-
     /// Returns the number of queued jobs.
     pub fn queued(&self) -> usize {
         self.inner.state.lock().jobs.len()
