@@ -392,6 +392,55 @@ fn full_queue_returns_proposals() {
     node.stop();
 }
 
+/// Reports its first batch, and then blocks the Ready loop until the test drops its sender.
+struct BlockingApply(Sender<()>, Mutex<Receiver<()>>);
+
+impl Apply for BlockingApply {
+    fn apply(&self, _: ApplyBatch) {
+        let _ = self.0.send(());
+        let _ = self.1.lock().unwrap().recv();
+    }
+}
+
+#[test]
+fn queue_of_peer_messages_is_bounded_in_items_and_in_bytes() {
+    // One message is always accepted, however large it is.
+    for (bytes, accepted) in [(0, 10), (3000, 3), (20_000, 1)] {
+        let tight = Config {
+            max_queued_items: 10,
+            max_queued_bytes: 10_000,
+            ..config(1)
+        };
+        let ((report, blocked), (release, wait)) = (channel(), channel());
+        let wiring = Wiring {
+            log: Box::new(TestLog::default()),
+            transport: Box::new(NoPeers),
+            apply: Box::new(BlockingApply(report, Mutex::new(wait))),
+            reads: Box::new(SeenSink(Arc::default())),
+            events: Arc::new(SeenSink(Arc::default())),
+        };
+        let node = Node::start(tight, bootstrap(2), wiring).unwrap();
+        blocked.recv_timeout(WAIT_TIMEOUT).unwrap();
+        let proposal = Message {
+            r#type: MessageType::MsgProp as i32,
+            from: 2,
+            to: 1,
+            entries: vec![Entry {
+                data: vec![1; bytes].into(),
+                ..Entry::default()
+            }],
+            ..Message::default()
+        };
+        let results: Vec<_> = (0..=accepted)
+            .map(|_| node.step(proposal.clone()))
+            .collect();
+        drop(release);
+        node.stop();
+        assert!(results[..accepted].iter().all(Result::is_ok), "{results:?}");
+        assert!(matches!(results[accepted], Err(consensus::StepError::Full)));
+    }
+}
+
 #[test]
 fn caller_runs_ready_loop_while_consensus_thread_sleeps() {
     struct Threads(Arc<Mutex<Vec<ThreadId>>>);
@@ -500,6 +549,28 @@ fn a_restarted_member_gets_its_log_back_from_the_wal() {
         node.stop();
     }
     assert_eq!(term, 4);
+}
+
+#[test]
+fn entries_that_are_not_in_memory_are_applied_from_the_wal() {
+    let dir = tempfile::tempdir().unwrap();
+    let fs: Arc<dyn Fs> = Arc::new(RealFs);
+    let (store, begin) = wal_store(&fs, dir.path());
+    let (node, seen) = start(config(1), begin, Box::new(store), Box::new(NoPeers));
+    node.campaign().unwrap();
+    node.propose(proposals(0..100)).unwrap();
+    wait_until("all is applied", || ids(&seen).len() == 100);
+    node.stop();
+
+    let (store, mut begin) = wal_store(&fs, dir.path());
+    begin.evicted_to = 80;
+    begin.entries[2..80]
+        .iter_mut()
+        .for_each(|it| it.data.clear());
+    let (node, seen) = start(config(1), begin, Box::new(store), Box::new(NoPeers));
+    wait_until("all is applied again", || ids(&seen).len() == 100);
+    assert_eq!(ids(&seen), (0..100).collect::<Vec<_>>());
+    node.stop();
 }
 
 #[test]

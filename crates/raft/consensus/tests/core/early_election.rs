@@ -1,9 +1,10 @@
 //! Elections that start because the leader refuses connections.
 
-use api::raftpb::MessageType;
+use api::raftpb::{Message, MessageType};
 use consensus::{Config, ReadOutcome};
 
 use crate::group::{Group, TIMEOUT};
+use crate::{core, message, of_kind, settle};
 
 /// Cuts off member 1. The members of each of `batches` notice that at the same moment.
 fn lose_leader(group: &mut Group, batches: &[&[u64]]) {
@@ -133,5 +134,29 @@ fn leader_is_expected_during_a_transfer() {
             assert_eq!(core.has_or_expects_leader(), is_expected);
         }
         group.run(2 * TIMEOUT);
+    }
+}
+
+#[test]
+fn better_candidate_withholds_its_pre_vote_only_for_one_timeout() {
+    for (ticks, responses) in [(TIMEOUT, 0), (TIMEOUT + 1, 1)] {
+        let mut core = core(&[1, 2, 3], &[]);
+        core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
+        settle(&mut core);
+        core.report_down(2);
+        settle(&mut core);
+        for _ in 0..ticks {
+            core.tick();
+            settle(&mut core);
+        }
+        let request = Message {
+            index: 10,
+            log_term: 2,
+            context: "leader-down".into(),
+            ..message(MessageType::MsgPreVote, 3, 4)
+        };
+        core.step(request).unwrap();
+        let out = settle(&mut core);
+        assert_eq!(of_kind(&out, MessageType::MsgPreVoteResp).len(), responses);
     }
 }

@@ -262,6 +262,25 @@ fn bytes_in_flight_to_a_lagging_follower_are_bounded() {
 }
 
 #[test]
+fn bytes_in_flight_to_a_follower_that_falls_silent_are_bounded() {
+    // Twenty entries fit in flight.
+    let mut core = leader(Config {
+        max_size_per_message: 48,
+        max_unpersisted_bytes: 960,
+        ..Config::new(1)
+    });
+    let mut sent = Vec::new();
+    for index in 12..200 {
+        core.propose(proposals(1));
+        sent.extend(sent_entries(&settle(&mut core)));
+        acknowledge(&mut core, 2, index);
+        core.tick();
+        sent.extend(sent_entries(&settle(&mut core)));
+    }
+    assert!((1..=21).contains(&sent.len()), "{sent:?}");
+}
+
+#[test]
 fn window_starts_small_after_every_probe() {
     let mut core = leader(Config {
         max_size_per_message: 1,

@@ -10,6 +10,7 @@ mod responses;
 mod slow_disks;
 mod slow_leader;
 mod stalls;
+mod startup;
 
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Message, MessageType,
@@ -17,7 +18,7 @@ use api::raftpb::{
 };
 use bytes::Bytes;
 use consensus::{
-    Config, Core, Error, Output, Persist, Position, Proposal, ReadError, ReadOutcome, Role, Start,
+    Config, Core, Output, Persist, Position, Proposal, ReadError, ReadOutcome, Role, Start,
 };
 use prost::Message as _;
 
@@ -914,32 +915,6 @@ fn discards_wal_tail_replaced_by_received_snapshot() {
     };
     let core = Core::new(Config::new(1), begin, 1).unwrap();
     assert_eq!(core.last_position(), Position { index: 5, term: 3 });
-}
-
-#[test]
-fn rejects_corrupt_logs() {
-    let good = || start(members(&[1, 2, 3], &[]));
-    let mut hole = good();
-    hole.entries.remove(4);
-    let mut falling = good();
-    falling.entries[7].term = 1;
-    let mut beyond = good();
-    beyond.hard_state.commit = 11;
-    let mut unknown = good();
-    unknown.entries[2].r#type = 2;
-    let mut joint = good();
-    joint.conf_state.voters_outgoing = vec![1];
-    let mut twice = good();
-    twice.conf_state.learners = vec![2];
-    for bad in [hole, falling, beyond, unknown, joint, twice] {
-        assert!(matches!(
-            Core::new(Config::new(1), bad, 1),
-            Err(Error::Start(_))
-        ));
-    }
-    for id in [0, u64::MAX, u64::MAX - 1] {
-        assert!(Core::new(Config::new(id), good(), 1).is_err());
-    }
 }
 
 #[test]
