@@ -26,6 +26,7 @@ const usage = `usage: boltcheck [flags] COMMAND FILE [ARGS]
   compact FILE SEED P the same in ascending batches, as etcd compacts
   check FILE          bbolt's consistency check; exit code 1 if it finds something
   dump FILE           the content, one line per element
+  stats FILE          the page statistics, one line per top-level bucket
   bench FILE N        time N ascending puts of 256 bytes in batches of 5000`
 
 var (
@@ -56,14 +57,17 @@ func run(args []string) error {
 	}
 	command, path := args[0], args[1]
 	switch command {
-	case "check", "dump":
-		db, err := open(path, command == "dump")
+	case "check", "dump", "stats":
+		db, err := open(path, command != "check")
 		if err != nil {
 			return err
 		}
 		defer db.Close()
 		if command == "check" {
 			return check(db)
+		}
+		if command == "stats" {
+			return stats(db)
 		}
 		return dump(db, os.Stdout)
 	case "bench":
@@ -144,6 +148,15 @@ func dumpBucket(out io.Writer, path string, b *bolt.Bucket) error {
 		sum.Write(value)
 		_, err := fmt.Fprintf(out, "value %s %x %d %016x\n", path, key, len(value), sum.Sum64())
 		return err
+	})
+}
+
+func stats(db *bolt.DB) error {
+	return db.View(func(tx *bolt.Tx) error {
+		return tx.ForEach(func(_ []byte, b *bolt.Bucket) error {
+			_, err := fmt.Println(b.Stats())
+			return err
+		})
 	})
 }
 

@@ -152,6 +152,38 @@ fn surgery_changes_a_copy() {
 }
 
 #[test]
+fn surgery_reverts_the_last_transaction_and_abandons_the_freelist() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    create_database(&dir.join("a.db"));
+    let ok = |line: &str| run(dir, line).unwrap();
+    ok("surgery revert-meta-page a.db --output reverted.db");
+    assert_eq!(ok("buckets a.db"), "key\nmeta\n");
+    assert_eq!(ok("buckets reverted.db"), "");
+
+    ok("surgery freelist rebuild a.db --output with.db");
+    let pages = ok("pages with.db");
+    let id_of = |kind| {
+        pages
+            .lines()
+            .find(|it| it.contains(kind))?
+            .split(' ')
+            .next()
+    };
+    let freelist = ok(&format!("page with.db {}", id_of(" freelist ").unwrap()));
+    let free = id_of(" free ").unwrap();
+    assert!(freelist.lines().any(|line| line == free), "{freelist}");
+
+    ok("surgery freelist abandon with.db --output without.db");
+    assert!(run(dir, "surgery freelist rebuild with.db --output again.db").is_err());
+    ok("surgery freelist rebuild without.db --output again.db");
+    for copy in ["reverted.db", "without.db", "again.db"] {
+        assert_eq!(ok(&format!("check {copy}")), "OK\n");
+    }
+    assert_eq!(ok("keys again.db key").lines().count(), 400);
+}
+
+#[test]
 fn bench_writes_profiles() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

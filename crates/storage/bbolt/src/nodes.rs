@@ -194,3 +194,19 @@ impl Nodes {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arena_fills_each_chunk_before_it_adds_a_larger_one() {
+        let mut arena = Arena::default();
+        let locations: Vec<_> = (0..200).map(|n| arena.add([&[n], &[n; 1023]])).collect();
+        let kibibytes = arena.chunks.iter().map(|chunk| chunk.len() >> 10);
+        assert!(kibibytes.eq([4, 8, 16, 32, 64, 64, 12]));
+        for (n, location) in (0..).zip(locations) {
+            assert_eq!(arena.get(location, 1024), [n; 1024]);
+        }
+    }
+}

@@ -257,6 +257,24 @@ mod tests {
     }
 
     #[test]
+    fn unknown_fields_of_every_wire_type_are_skipped() {
+        for unknown in [
+            "20 9601",
+            "21 0102030405060708",
+            "22 02 0102",
+            "25 01020304",
+        ] {
+            let bytes = hex(&format!("0802 {unknown} 1007 1a01ff"));
+            let record = Record::parse(&bytes).expect(unknown);
+            assert_eq!((record.kind, record.crc, record.data), (2, 7, &[0xff][..]));
+        }
+        // A known field of the wrong type, a group, and a truncated field.
+        for malformed in ["0a00", "23", "25 010203"] {
+            assert!(Record::parse(&hex(malformed)).is_none(), "{malformed}");
+        }
+    }
+
+    #[test]
     fn leader_no_op_is_written_with_its_zero_type() {
         let mut buf = Vec::new();
         let entry = Entry {

@@ -222,3 +222,29 @@ fn run_pipeline(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use disk::testing::RecordingFs;
+
+    use super::*;
+
+    #[test]
+    fn reserve_is_limited_by_the_segment_and_by_the_free_space() {
+        const SIZE: u64 = 16_000;
+        // The free space and the end of the records, then the new length and the next renewal.
+        for (free, end, len, renewal) in [
+            (1 << 20, 80, 1080, 330),
+            (800, 80, 184, 105),
+            (1 << 20, 15_600, SIZE, 15_850),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let fs = RecordingFs::new(dir.path()).unwrap();
+            fs.set_free_space(free);
+            let file = fs.open(&dir.path().join("wal"), OpenOptions::create());
+            let file = file.unwrap();
+            let next = reserve_after(&fs, dir.path(), file.as_ref(), end, SIZE);
+            assert_eq!((file.len().unwrap(), next), (len, renewal));
+        }
+    }
+}

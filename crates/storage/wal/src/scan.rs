@@ -82,3 +82,49 @@ impl Scan {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use disk::{OpenOptions, RealFs};
+
+    use super::*;
+    use crate::frame::{put_crc, put_data};
+    use crate::{Options, Wal};
+
+    /// The checksum shows that the record was written completely, so it is not a torn write.
+    #[test]
+    fn undecodable_record_with_a_valid_checksum_fails_every_reader_and_is_kept() {
+        for (kind, name) in [
+            (kind::ENTRY, "entry"),
+            (kind::STATE, "hard state"),
+            (kind::SNAPSHOT, "snapshot"),
+        ] {
+            let (home, mut bytes) = (tempfile::tempdir().unwrap(), Vec::new());
+            let (dir, start) = (home.path(), &WalSnapshot::default());
+            put_crc(&mut bytes, 0);
+            let crc = put_data(&mut bytes, kind::SNAPSHOT, 0, &start.encode_to_vec());
+            let offset = bytes.len() as u64;
+            put_data(&mut bytes, kind, crc, &[0xff]);
+            let file = RealFs.open(&dir.join("0-0.wal"), OpenOptions::create());
+            let file = file.unwrap();
+            file.write_all_at(&bytes, 0).unwrap();
+
+            let mut errors = vec![
+                crate::read_only(&RealFs, dir, start).unwrap_err(),
+                crate::snapshots_after(&RealFs, dir, 0).unwrap_err(),
+                Wal::open(Arc::new(RealFs), dir, start, Options::default()).unwrap_err(),
+            ];
+            if kind != kind::ENTRY {
+                errors.push(crate::valid_snapshots(&RealFs, dir).unwrap_err());
+            }
+            for error in errors {
+                let is_named = matches!(error, Error::Malformed { what, position, .. }
+                    if (what, position) == (name, offset));
+                assert!(is_named, "{name} at {offset}: {error}");
+            }
+            assert_eq!(file.len().unwrap(), bytes.len() as u64);
+        }
+    }
+}

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use backend::{Backend, Bucket, Config, Op, Writer};
 use bytes::Bytes;
+use disk::testing::RecordingFs;
 
 use crate::common::{self, at, bytes, config, content, open, real, revision};
 
@@ -142,6 +143,34 @@ fn cancel_defrag_aborts_running_defrag() {
     drop(cancel_guard);
     backend.defrag().unwrap();
     assert_eq!(content(&backend), before);
+}
+
+#[test]
+fn defrag_gives_up_if_the_disk_has_no_room_for_what_is_appended_meanwhile() {
+    const APPENDED: u64 = 5000;
+    for (appended, has_room) in [(0, true), (APPENDED, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let fs = Arc::new(RecordingFs::new(dir.path()).unwrap());
+        let (backend, mut writer) = backend::open(fs.clone(), config(dir.path())).unwrap();
+        fill(&mut writer, 1, 15_000);
+        backend.flush().unwrap();
+        let writer = std::cell::Cell::new(Some(writer));
+        let result = backend.defrag_while(&|_| {
+            if let Some(mut writer) = writer.take() {
+                fill(&mut writer, 15_001, 15_000 + appended);
+                backend.flush().unwrap();
+                // The usual reserve fits, but only half of the new records.
+                fs.set_free_space(backend.size_in_use() + APPENDED * 100);
+            }
+            true
+        });
+        let is_refused = matches!(result, Err(backend::Error::NoRoom { .. }));
+        assert!(
+            if has_room { result.is_ok() } else { is_refused },
+            "{result:?}"
+        );
+        assert_eq!(content(&backend).len() as u64, 15_000 + appended);
+    }
 }
 
 #[test]

@@ -7,7 +7,9 @@ mod exercise;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod costs;
 mod crash;
+mod diagnosis;
 mod hostile;
 mod model;
 mod scattered;

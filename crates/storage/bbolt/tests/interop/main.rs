@@ -4,6 +4,7 @@
 //! skipped, unless `CI=true`.
 
 mod deep_trees;
+mod inspection;
 #[path = "../support/mod.rs"]
 mod support;
 

@@ -161,3 +161,24 @@ fn huge_length_is_not_allocated() {
     let err = wal::verify(&RealFs, dir.path(), &WalSnapshot::default()).unwrap_err();
     assert!(matches!(err, Error::Malformed { .. }), "{err}");
 }
+
+#[test]
+fn repair_changes_neither_a_log_in_use_nor_one_with_a_wrong_checksum() {
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), valid_files());
+    let in_use = open(dir.path()).unwrap();
+    assert!(matches!(
+        wal::repair(&RealFs, dir.path()),
+        Err(Error::Locked)
+    ));
+    drop(in_use);
+
+    let mut files = valid_files().clone();
+    files.last_mut().unwrap().1[1000] ^= 2;
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), &files);
+    assert!(wal::repair(&RealFs, dir.path()).is_err());
+    for (name, content) in files {
+        assert!(std::fs::read(dir.path().join(name)).unwrap() == content);
+    }
+}
