@@ -285,4 +285,15 @@ mod tests {
         let recovered = dirs.recover_corrupt_list(fs, 7).unwrap();
         assert_eq!(recovered, Some(list(&["a"])));
     }
+
+    #[test]
+    fn a_start_ignores_a_list_that_is_ahead_of_its_database() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dirs, fs) = (&DataDir::new(dir.path(), None), &RealFs);
+        dirs.prepare(fs).unwrap();
+        dirs.write_corrupt_list(fs, 7, &list(&["a"])).unwrap();
+        let recovered = |index| dirs.recover_corrupt_list(fs, index).unwrap();
+        assert_eq!(recovered(6), Some(CorruptList::default()));
+        assert_eq!(recovered(7), Some(list(&["a"])));
+    }
 }

@@ -164,4 +164,51 @@ mod tests {
         let forced = replace_uncommitted(&mut empty, 0, &[Change::Promote(1)]);
         assert_eq!((forced[0].term, empty.hard_state.term), (1, 1));
     }
+
+    #[test]
+    fn forced_entries_take_the_term_of_the_log_if_the_hard_state_is_older() {
+        let mut log = Recovered::default();
+        (log.hard_state.term, log.hard_state.vote) = (2, 7);
+        log.entries.push(Entry {
+            index: 1,
+            term: 3,
+            ..Entry::default()
+        });
+        let forced = replace_uncommitted(&mut log, 1, &[Change::Remove(2)]);
+        assert_eq!((forced[0].term, forced[0].index), (3, 2));
+        let state = log.hard_state;
+        assert_eq!((state.term, state.vote, state.commit), (3, 0, 2));
+    }
+
+    /// Returns the changes that member 1 makes to members with these IDs and learner flags.
+    fn changes_to(members: &[(u64, bool)]) -> Vec<Change> {
+        let settings = membership::Settings {
+            local_id: 1,
+            cluster_id: 9,
+            max_learners: 1,
+            server_version: membership::Version::RELEASE,
+        };
+        let members = members.iter().map(|&(id, is_learner)| membership::Member {
+            id,
+            is_learner,
+            ..membership::Member::default()
+        });
+        changes(&Membership::of(settings, members, [], None))
+    }
+
+    #[test]
+    fn the_forcing_member_becomes_a_voter_before_the_others_are_removed() {
+        use Change::{Add, Promote, Remove};
+        assert_eq!(changes_to(&[(1, false), (2, true)]), [Remove(2)]);
+        assert_eq!(
+            changes_to(&[(1, true), (2, false)]),
+            [Promote(1), Remove(2)]
+        );
+        let unlisted = changes_to(&[(2, false)]);
+        let [Add { member, as_learner }, Remove(2)] = &unlisted[..] else {
+            panic!("{unlisted:?}");
+        };
+        assert_eq!((member.id, *as_learner), (1, false));
+        assert_eq!(member.peer_urls, [FALLBACK_PEER_URL]);
+    }
 }

@@ -157,3 +157,19 @@ impl View {
 pub fn shares_url(member: &Member, urls: &[String]) -> bool {
     member.peer_urls.iter().any(|url| urls.contains(url))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joiners_prefer_the_leader_and_then_the_lowest_id() {
+        let mut views = [3, 1, 2].map(|id| View {
+            id,
+            leader: 2,
+            ..View::default()
+        });
+        views.sort_by_key(View::preference);
+        assert_eq!(views.map(|view| view.id), [2, 1, 3]);
+    }
+}

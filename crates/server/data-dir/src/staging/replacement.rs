@@ -199,3 +199,64 @@ fn ensure_stopped(fs: &dyn Fs, wal_dir: &Path) -> Result<(), Error> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use disk::RealFs;
+    use disk::testing::{Fault, OpKind, RecordingFs};
+
+    use super::*;
+
+    /// Swaps two directories while the renames with these numbers fail. Returns the result, and the
+    /// name of the file in the directory that was to be replaced.
+    fn swap_with_faults(failing: &[u64]) -> (Result<String, Error>, String) {
+        let home = tempfile::tempdir().unwrap();
+        let fs = &RecordingFs::new(home.path()).unwrap();
+        let [new, old] = ["new", "old"].map(|name| {
+            let dir = home.path().join(name);
+            create(fs, &dir).unwrap();
+            files::write(fs, &dir.join(name), b"").unwrap();
+            dir
+        });
+        // A fault does not count the calls that an earlier one has failed.
+        for (earlier, number) in (0..).zip(failing) {
+            fs.fail(Fault {
+                kind: OpKind::Rename,
+                skip: number - earlier,
+                errno: libc::EINVAL,
+                forever: false,
+            });
+        }
+        let file_in = |dir: &Path| fs.read_dir(dir).unwrap().remove(0).name;
+        let kept = swap(fs, &new, &old, Kept::V2).map(|kept| file_in(&kept.unwrap()));
+        (kept, file_in(&old))
+    }
+
+    #[test]
+    fn directories_are_swapped_without_an_atomic_exchange() {
+        let (kept, current) = swap_with_faults(&[1]);
+        assert_eq!((&*kept.unwrap(), &*current), ("old", "new"));
+    }
+
+    #[test]
+    fn a_failed_swap_leaves_the_old_directory_in_place() {
+        for failing in [&[0][..], &[1, 2], &[1, 3], &[1, 4]] {
+            let (kept, current) = swap_with_faults(failing);
+            assert!(kept.is_err() && current == "old", "{failing:?}");
+        }
+    }
+
+    #[test]
+    fn files_of_a_member_that_locks_its_wal_are_not_replaced() {
+        let home = tempfile::tempdir().unwrap();
+        let dirs = DataDir::new(home.path(), None);
+        create(&RealFs, &dirs.wal).unwrap();
+        let segment = RealFs.open(&dirs.wal.join("0-0.wal"), OpenOptions::create());
+        let segment = segment.unwrap();
+        segment.try_lock(LockKind::OpenFileWrite).unwrap();
+        let begin = || Replacement::begin(&RealFs, &dirs, Kept::BeforeRecovery);
+        assert!(matches!(begin(), Err(Error::Running(_))));
+        drop(segment);
+        begin().unwrap();
+    }
+}

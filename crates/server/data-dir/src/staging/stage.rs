@@ -172,6 +172,7 @@ fn write_marker(fs: &dyn Fs, marker: &Path, wal_dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use disk::RealFs;
+    use disk::testing::{Fault, OpKind, RecordingFs};
 
     use super::*;
 
@@ -216,5 +217,23 @@ mod tests {
         std::fs::write(&segment, "restored").unwrap();
         begin().unwrap();
         assert!(!segment.exists());
+    }
+
+    #[test]
+    fn a_restore_that_cannot_publish_its_database_withdraws_its_wal() {
+        let home = tempfile::tempdir().unwrap();
+        let fs = &RecordingFs::new(home.path()).unwrap();
+        let dirs = DataDir::new(&home.path().join("data"), Some(&home.path().join("log")));
+        let stage = Stage::begin(fs, &dirs, OtherFiles::Reject).unwrap();
+        files::create(fs, &stage.layout.wal).unwrap();
+        files::write(fs, &stage.layout.wal.join(FIRST_SEGMENT), b"log").unwrap();
+        fs.fail(Fault {
+            kind: OpKind::Rename,
+            skip: 1,
+            errno: libc::EIO,
+            forever: false,
+        });
+        assert!(stage.finish().is_err());
+        assert_eq!(fs.read_dir(home.path()).unwrap(), []);
     }
 }
