@@ -92,8 +92,9 @@ mod tests {
         plan.taken(9);
         assert!(!plan.is_due(19) && plan.is_due(20));
         plan.taken(12);
+        assert!(!plan.is_forced());
         plan.force();
-        assert!(plan.is_due(13));
+        assert!(plan.is_forced() && plan.is_due(13));
     }
 
     #[test]

@@ -122,4 +122,14 @@ mod tests {
             assert!(Revision::parse(key).is_err(), "{key:?}");
         }
     }
+
+    #[test]
+    fn rejects_revisions_out_of_range() {
+        let key =
+            |main: i64, sub: i64| [&main.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat();
+        for (main, sub) in [(-1, 0), (1, -1), (1, 1 << 32)] {
+            assert!(Revision::parse(&key(main, sub)).is_err(), "{main} {sub}");
+        }
+        assert!(Revision::parse(&key(0, u32::MAX.into())).is_ok());
+    }
 }

@@ -192,3 +192,71 @@ fn rejects_malformed_entries() {
         );
     }
 }
+
+/// Decodes `op` after replacing each `~` in its entry with a byte that is not valid UTF-8.
+fn decode_with_invalid_utf8(op: AuthOp) -> AuthOp {
+    let entry = encode(&request_of(1, "", 0, Op::Auth(op)));
+    let invalid = entry.iter().map(|&it| if it == b'~' { 0xff } else { it });
+    match Request::decode(&invalid.collect()).unwrap().op {
+        Op::Auth(op) => op,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn invalid_utf8_is_replaced_in_names_and_makes_a_password_unusable() {
+    let add = |name: &str, password: &str, hash: &str| {
+        AuthOp::UserAdd(pb::AuthUserAddRequest {
+            name: name.into(),
+            password: password.into(),
+            hashed_password: hash.into(),
+            options: None,
+        })
+    };
+    let change = |name: &str, password: &str, hash: &str| {
+        AuthOp::UserChangePassword(pb::AuthUserChangePasswordRequest {
+            name: name.into(),
+            password: password.into(),
+            hashed_password: hash.into(),
+        })
+    };
+    let makers: [fn(&str, &str, &str) -> AuthOp; 2] = [add, change];
+    for make in makers {
+        let decoded = |name, password| decode_with_invalid_utf8(make(name, password, ""));
+        assert_eq!(decoded("a~", "pw"), make("a\u{fffd}", "pw", ""));
+        assert_eq!(decoded("a", "p~"), make("a", "", "IQ=="));
+    }
+    let grant = |name: &str| {
+        AuthOp::UserGrantRole(pb::AuthUserGrantRoleRequest {
+            user: name.into(),
+            role: name.into(),
+        })
+    };
+    assert_eq!(decode_with_invalid_utf8(grant("~")), grant("\u{fffd}"));
+}
+
+#[test]
+fn previous_values_are_dropped_at_every_level_of_a_transaction() {
+    use pb::request_op::Request::{RequestDeleteRange, RequestPut};
+    let ops = |prev_kv| {
+        let put = pb::PutRequest {
+            prev_kv,
+            ..put("a", "1")
+        };
+        let delete = pb::DeleteRangeRequest {
+            prev_kv,
+            ..delete("b", "")
+        };
+        let txn = pb::TxnRequest {
+            success: vec![op(RequestPut(put.clone())), range_op("a", "", 0)],
+            failure: vec![txn_op(success(vec![op(RequestDeleteRange(
+                delete.clone(),
+            ))]))],
+            ..Default::default()
+        };
+        [Op::Put(put), Op::DeleteRange(delete), Op::Txn(txn)]
+    };
+    let mut dropped = ops(true);
+    dropped.iter_mut().for_each(Op::drop_previous_values);
+    assert_eq!(dropped, ops(false));
+}

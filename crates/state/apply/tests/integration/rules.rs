@@ -158,6 +158,30 @@ fn over_quota_request_is_applied_but_fails_and_proposes_alarm() {
     assert!(applied.result.unwrap().is_err());
 }
 
+#[test]
+fn a_compaction_makes_room_below_the_quota_but_does_not_lift_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut host = Host::open(dir.path(), -1);
+    host.put("a", &"x".repeat(1 << 20));
+    host.backend.flush().unwrap();
+    let revision = host.put("a", "small");
+    host.backend.flush().unwrap();
+    let quota = apply::Quota::new(host.backend.size() as i64);
+    let admits = |host: &Host, cost| quota.admits(&host.backend, &host.store, cost, 0);
+    assert!(!admits(&host, 1000));
+
+    let compaction = pb::CompactionRequest {
+        revision,
+        physical: true,
+    };
+    host.run(Op::Compaction(compaction)).unwrap();
+    while host.store.is_compacting(revision) {
+        std::thread::yield_now();
+    }
+    assert!(admits(&host, 1000));
+    assert!(!admits(&host, quota.bytes()));
+}
+
 /// The list of corrupt records takes their leases from the lessor, and then commits the completed
 /// entries.
 #[test]

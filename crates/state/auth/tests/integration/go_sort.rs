@@ -65,20 +65,25 @@ fn lists() -> Vec<Vec<u32>> {
 /// Returns lists that defeat the pivot selection and force the heapsort fallback. The comparison
 /// assigns the values lazily (McIlroy's adversary).
 fn killers() -> Vec<Vec<u32>> {
-    [200_usize, 1000, 3000].map(killer).to_vec()
+    [500_usize, 1000, 3000].map(killer).to_vec()
 }
 
 fn killer(length: usize) -> Vec<u32> {
     use std::cell::{Cell, RefCell};
     let gas = length as u32;
-    let values = RefCell::new(vec![gas; length]);
-    let (solid, candidate) = (Cell::new(0_u32), Cell::new(0_usize));
+    // A descending start keeps the sort from taking the list for nearly sorted.
+    const DESCENDING: u32 = 12;
+    let values = (0..DESCENDING).rev().chain(std::iter::repeat(gas));
+    let values = RefCell::new(values.take(length).collect::<Vec<_>>());
+    let (solid, candidate) = (Cell::new(DESCENDING), Cell::new(0_usize));
+    let comparisons = Cell::new(0);
     let freeze = |at: usize| {
         values.borrow_mut()[at] = solid.get();
         solid.set(solid.get() + 1);
     };
     let mut order: Vec<usize> = (0..length).collect();
     auth::gosort::sort(&mut order, |&a, &b| {
+        comparisons.set(comparisons.get() + 1);
         let is_gas = |at: usize| values.borrow()[at] == gas;
         if is_gas(a) && is_gas(b) {
             freeze(if a == candidate.get() { a } else { b });
@@ -90,7 +95,11 @@ fn killer(length: usize) -> Vec<u32> {
         }
         values.borrow()[a] < values.borrow()[b]
     });
-    values.into_inner()
+    // Balanced partitions need about half as many comparisons.
+    assert!(comparisons.get() > 2 * length * length.ilog2() as usize);
+    // Only the heapsort has ordered the upper half, so ties there do not change the partitions.
+    let with_ties = |value: u32| value.min(gas / 2 + value % 7);
+    values.into_inner().into_iter().map(with_ties).collect()
 }
 
 #[test]

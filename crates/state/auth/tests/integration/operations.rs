@@ -590,3 +590,45 @@ fn operations_round_trip_through_log_entries() {
         assert_eq!(AuthOp::take(&mut request), None);
     }
 }
+
+#[test]
+fn only_changes_to_the_root_user_or_role_remove_root() {
+    for (op, removes_root) in [
+        (user_delete("root"), true),
+        (role_delete("root"), true),
+        (revoke_role("root", "root"), true),
+        (user_delete("ann"), false),
+        (role_delete("r"), false),
+        (revoke_role("ann", "root"), false),
+        (revoke_role("root", "r"), false),
+        (disable(), false),
+    ] {
+        assert_eq!(op.removes_root(), removes_root, "{op:?}");
+    }
+}
+
+#[test]
+fn requests_that_old_members_would_store_or_crash_on_are_invalid() {
+    let password = |bytes| {
+        AuthOp::UserChangePassword(pb::AuthUserChangePasswordRequest {
+            name: "ann".into(),
+            password: "x".repeat(bytes),
+            ..Default::default()
+        })
+    };
+    let too_long = Error::from(auth::HashError::TooLong);
+    for (op, expected) in [
+        (password(72), Ok(())),
+        (password(73), Err(too_long)),
+        (user_add(""), Err(Error::UserEmpty)),
+        (role_add(""), Err(Error::RoleEmpty)),
+        (grant_nothing("r"), Err(Error::PermissionNotGiven)),
+        (
+            grant("r", Type::Read, "b", "a"),
+            Err(Error::InvalidAuthMgmt),
+        ),
+        (grant("r", Type::Read, "a", "b"), Ok(())),
+    ] {
+        assert_eq!(op.validate(), expected, "{op:?}");
+    }
+}

@@ -436,3 +436,19 @@ fn lease_keys_can_be_any_iterator() {
     let lessor: Result<Vec<Bytes>, ()> = Ok(vec!["a".into(), "b".into()]);
     assert_eq!(check(&|_| lessor.as_ref().into_iter().flatten()), 2);
 }
+
+#[test]
+fn readable_ranges_cover_single_keys_ranges_and_open_ends() {
+    let mut member = Member::enabled();
+    member.ok(grant("r", Type::Read, "a", ""));
+    member.ok(grant("r", Type::Readwrite, "c", "e"));
+    member.ok(grant("r", Type::Write, "g", "k"));
+    member.ok(grant("r", Type::Read, "x", "\0"));
+    let (permissions, revision) = (member.view().permissions(), member.revision());
+    let ranges = |user, revision| permissions.readable_ranges(caller(user, revision));
+    let expected = [("a", Some("a\0")), ("c", Some("e")), ("x", None)];
+    let expected = expected.map(|(start, end)| (start.into(), end.map(Into::into)));
+    assert_eq!(ranges("ann", revision).unwrap(), expected);
+    assert_eq!(ranges("root", revision).unwrap(), [("".into(), None)]);
+    assert_eq!(ranges("ann", revision - 1), Err(Error::AuthOldRevision));
+}

@@ -210,6 +210,26 @@ fn an_emptied_tree_can_be_filled_again() {
     check(&tree, &model, 5);
 }
 
+/// The tree has three levels, so the compaction merges inner nodes too.
+#[test]
+fn a_deep_tree_that_loses_most_keys_keeps_the_rest() {
+    let (mut tree, mut model) = (Tree::default(), Model::new());
+    let key = |i: u16| (i * 3).to_be_bytes();
+    for i in 0..20_000 {
+        apply(&mut tree, &mut model, &key(i), 2, true);
+    }
+    for i in (0..20_000).filter(|i| i % 50 != 0) {
+        apply(&mut tree, &mut model, &key(i), 3, false);
+    }
+    compact(&mut tree, &mut model, 4);
+    check(&tree, &model, 4);
+    for i in (0..20_000).step_by(7) {
+        apply(&mut tree, &mut model, &key(i), 5, true);
+    }
+    check(&tree, &model, 4);
+    check(&tree, &model, 5);
+}
+
 /// At the current revision, a count scans only the leaves at the ends of the range.
 #[test]
 fn count_at_current_revision_scans_at_most_two_leaves() {

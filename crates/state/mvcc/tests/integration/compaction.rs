@@ -204,3 +204,38 @@ fn store_does_not_open_with_revisions_out_of_order_in_a_leaf() {
         assert!(error.to_string().contains("keys out of order"), "{error}");
     }
 }
+
+/// Blocks a compaction after its first batch, for as long as the test holds the lock.
+#[derive(Debug, Default)]
+struct Gate(Mutex<()>);
+
+impl Observer for Gate {
+    fn step(&self, _: Duration, _: usize) {
+        drop(self.0.lock().unwrap());
+    }
+}
+
+#[test]
+fn compactions_that_overflow_the_queue_are_covered_by_later_ones() {
+    let (dir, gate) = (tempfile::tempdir().unwrap(), Arc::new(Gate::default()));
+    let config = Config {
+        observer: Some(gate.clone()),
+        ..Config::default()
+    };
+    let mut member = Member::open_with(real(), dir.path(), config);
+    let closed = gate.0.lock().unwrap();
+    let mut jobs = Vec::new();
+    for round in 0..70 {
+        member.put(&round.to_string(), "old");
+        let revision = member.put(&round.to_string(), "new");
+        jobs.push(member.writer.compact(&mut member.log, revision).unwrap());
+        member.end_entry();
+    }
+    drop(closed);
+    for job in jobs {
+        job.wait().unwrap();
+    }
+    let records = records(&member.backend);
+    assert_eq!(records.len(), 70);
+    assert!(records.iter().all(|record| record.4.ends_with(b"new")));
+}

@@ -1098,3 +1098,20 @@ fn last_keys_in_a_transaction_skip_its_own_deletions() {
     assert_eq!(keys, ["199", "160", "149"]);
     assert_eq!((result.count, result.more), (152, true));
 }
+
+#[test]
+fn metadata_is_read_at_any_revision_after_the_compacted_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::open(dir.path());
+    let stored = |member: &Member| mvcc::compacted_revision(&member.backend.view()).unwrap();
+    let (first, second) = (member.put("a", "1"), member.put("a", "2"));
+    member.delete("a", "");
+    assert_eq!(stored(&member), 0);
+    member.compact(first).unwrap();
+    assert_eq!(stored(&member), first);
+
+    let version_at = |revision| Ok(member.store.meta_at(b"a", revision)?.map(|it| it.version));
+    assert!(matches!(version_at(first - 1), Err(Error::Compacted)));
+    let versions = [first, second, 0].map(|revision| version_at(revision).unwrap());
+    assert_eq!(versions, [Some(1), Some(2), None]);
+}
