@@ -69,3 +69,15 @@ fn mix(number: u64) -> u64 {
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members of different releases compare these digests during an upgrade.
+    #[test]
+    fn digest_is_that_of_released_members() {
+        let stamp = Stamp::new(Revision::new(7, 3), 0x1234_5678);
+        assert_eq!(stamp.digest(), 0x5c38_c38d_d02b_12f5);
+    }
+}

@@ -9,6 +9,17 @@ use proptest::prelude::*;
 use crate::common::{self, Model, at, bytes, config, content, open};
 
 #[test]
+fn changes_count_as_pending_until_they_are_committed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backend, mut writer) = open(dir.path());
+    writer.put(Bucket::Key, common::revision(1), Bytes::from(vec![1; 5000]));
+    writer.end_entry(at(1));
+    assert!(backend.pending_bytes() >= 5000);
+    backend.flush().unwrap();
+    assert_eq!(backend.pending_bytes(), 0);
+}
+
+#[test]
 fn current_entry_is_visible_to_lookups_but_not_to_views() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());

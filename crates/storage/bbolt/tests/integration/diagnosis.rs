@@ -192,3 +192,22 @@ fn inline_bucket_must_be_a_leaf_without_buckets() {
         sample.assert_not_writable(message);
     }
 }
+
+#[test]
+fn overflow_may_not_reach_the_high_water_mark() {
+    let sample = Sample::new();
+    let meta = sample.meta();
+    let overflow = (meta.high_water - meta.freelist) as u32;
+    sample.write(meta.freelist, OVERFLOW, &overflow.to_le_bytes());
+    sample.assert_reported("overflow out of bounds");
+    sample.assert_not_writable("overflow out of bounds");
+}
+
+#[test]
+fn a_value_is_not_mistaken_for_a_bucket() {
+    let sample = Sample::new();
+    let db = sample.open(true).unwrap();
+    let tx = db.read().unwrap();
+    let bucket = tx.bucket(b"b").unwrap().unwrap();
+    assert!(bucket.get(&[1]).unwrap().is_some() && bucket.bucket(&[1]).unwrap().is_none());
+}

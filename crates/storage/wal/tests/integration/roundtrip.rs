@@ -371,3 +371,18 @@ fn many_appends_share_one_write_and_one_sync() {
     let read = wal::read_only(&RealFs, &dir, &WalSnapshot::default()).unwrap();
     assert_eq!(read.entries.len(), 101);
 }
+
+/// The reader fetches such a record with one read of the exact length, which must include the padding.
+#[test]
+fn records_larger_than_a_read_are_replayed_with_any_padding() {
+    for len in 700_000..700_008 {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("wal");
+        let options = small_segments(Preallocation::OnDemand);
+        let mut wal = Wal::create(real(), &dir, METADATA, options).unwrap();
+        let entries = [common::entry(1, 1, len)];
+        wal.save(None, &entries).unwrap();
+        wal.close().unwrap();
+        assert!(open(&dir).unwrap().1.entries == entries, "{len}");
+    }
+}
