@@ -82,7 +82,7 @@ conformance *args:
 coverage:
     python3 -B scripts/evidence/line_coverage.py
 
-# Tests a random sample of mutants of the core, and rewrites docs/reference/evidence.md (90 minutes).
+# Tests a random sample of mutants of the core, and rewrites docs/reference/evidence.md (an hour).
 mutants *args:
     python3 -B scripts/evidence/mutation.py {{args}}
 
