@@ -27,6 +27,11 @@ impl EntryWrites {
         self.record.as_deref()
     }
 
+    /// Returns whether the entry wrote nothing.
+    pub fn is_empty(&self) -> bool {
+        self.record.is_none() && self.others.is_empty()
+    }
+
     pub(crate) fn add(&mut self, bucket: Bucket, key: &[u8], value: Option<&Bytes>) {
         if bucket != Bucket::Key {
             let key = Bytes::copy_from_slice(key);
