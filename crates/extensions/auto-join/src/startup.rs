@@ -121,7 +121,8 @@ pub async fn explain_removal(config: Config, env: Environment) {
             Ok(Plan::Ask(question)) => drop(startup.ask(&question).await),
             Err(refusal @ Refusal::Forked { .. }) => startup.await_operator(&refusal).await,
             // Its own side may still have a leader, while the forced member has not responded yet.
-            Ok(Plan::SetAside(_)) if startup.grounds.evidence.statuses.take().is_some() => {}
+            Ok(Plan::SetAside(_) | Plan::Run(_))
+                if startup.grounds.evidence.statuses.take().is_some() => {}
             _ => return,
         }
     }

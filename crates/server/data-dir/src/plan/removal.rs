@@ -28,8 +28,8 @@ pub(super) fn step(
         return ask(Status::Starting { cluster_id });
     }
     let views = || evidence.own_views(survey);
-    let is_removed =
-        survey.state.removed_id() == Some(id) || views().any(|it| it.removed.contains(&id));
+    let is_rejected = views().any(|it| it.removed.contains(&id));
+    let is_removed = is_rejected || survey.state.removed_id() == Some(id);
     let strangers = || views().filter(|it| it.is_leader() && it.member(id).is_none());
     if !is_removed && strangers().next().is_none() {
         return Ok(None);
@@ -49,13 +49,19 @@ pub(super) fn step(
     if let Some(fork) = forks.min().filter(|fork| *fork < last_write) {
         return Err(Refusal::Forked { fork, last_write });
     }
+    // The stored removal outlasts a forcing that was undone, and then the cluster still needs this
+    // member's vote. If the peer merely lags, the member is rejected again and starts over.
+    let has_leader = |peer: &View| peer.can_admit() && peer.leader != id;
+    let is_listed = views().any(|it| has_leader(it) && it.member(id).is_some());
+    let is_intact = survey.ids.is_some() && members.is_some_and(|it| it.local().is_some());
+    if is_listed && is_intact && !is_rejected && strangers().next().is_none() {
+        return Ok(None);
+    }
     // Without a leader the member could not join anyway, and its data may be the best that is left.
     // A peer without `--auto-join` admits nobody and reports no forks, so the operator must add the member.
     let is_added = |it: &Member| it.id != id && shares_url(it, &listing.own_urls);
-    let can_join = |peer: &View| {
-        peer.can_admit() && peer.leader != id
-            || peer.lacks_flag && peer.members.iter().any(is_added)
-    };
+    let can_join =
+        |peer: &View| has_leader(peer) || peer.lacks_flag && peer.members.iter().any(is_added);
     if evidence.views().any(can_join) {
         return Ok(Some(Plan::SetAside(id)));
     }

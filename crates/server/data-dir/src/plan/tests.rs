@@ -297,7 +297,11 @@ fn every_step_has_its_precondition() {
                 1,
                 evidence.is_overdue && !state.is_force_spent() && !is_corrupt,
             ),
-            Ok(Plan::Run(_)) => (2, !survey.is_empty && !is_marked && !is_corrupt),
+            Ok(Plan::Run(_)) => {
+                let is_listed = evidence.views().any(|it| *it == view(&[1, 3, 2], 2));
+                let is_member = !is_marked || is_listed && survey.ids.is_some();
+                (2, !survey.is_empty && is_member && !is_corrupt)
+            }
             Err(Refusal::Diverged(_)) => (3, is_corrupt),
             _ if intent.auto_join.is_none() => (0, false),
             Ok(Plan::ReadContents) => (4, survey.contents.is_none()),
@@ -358,6 +362,21 @@ fn a_stored_removal_does_not_skip_the_question_to_the_peers() {
     let both = [released, forced_at(5)];
     assert!(matches!(step(&both), Err(Refusal::Forked { .. })));
     assert_eq!(step(&both[..1]), Ok(Plan::SetAside(1)));
+}
+
+#[test]
+fn a_stored_removal_yields_to_a_working_cluster_that_lists_the_member() {
+    let step = |members, views: &[View]| {
+        let mut survey = survey(members);
+        survey.state.join = Some(record(JoinStage::Removed));
+        plan(&survey, &auto_join(), &evidence(views))
+    };
+    let all = || own(&[1, 2, 3], &[]);
+    let peers = [view(&[1, 2, 3], 3), forced_at(COMMITTED)];
+    assert!(matches!(step(all(), &peers[..1]), Ok(Plan::Run(_))));
+    // The first peer lags if another peer, or the member's own log, has the removal.
+    assert_eq!(step(all(), &peers), Ok(Plan::SetAside(1)));
+    assert_eq!(step(own(&[2, 3], &[1]), &peers[..1]), Ok(Plan::SetAside(1)));
 }
 
 #[test]

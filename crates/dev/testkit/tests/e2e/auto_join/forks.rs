@@ -151,3 +151,20 @@ fn a_member_that_the_forced_survivor_never_knew_keeps_its_data() {
     });
     assert!(!has_set_aside(&late));
 }
+
+#[test]
+fn a_voter_keeps_its_data_despite_the_stored_removal_of_an_undone_forcing() {
+    let mut servers = form(3, &[]);
+    servers.iter().for_each(has_key);
+    servers[2].stop();
+    let path = servers[2].data_dir().join("member/auto-join");
+    let marker = std::fs::read_to_string(&path).unwrap();
+    let stale = marker.replace(r#""stage":"started""#, r#""stage":"removed""#);
+    assert_ne!(stale, marker);
+    std::fs::write(&path, stale).unwrap();
+
+    servers[2].respawn();
+    has_key(&servers[2]);
+    assert!(!has_set_aside(&servers[2]));
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), marker);
+}
