@@ -112,10 +112,21 @@ pub(crate) fn revocation_lists(file: &[u8]) -> Option<Vec<Vec<u8>>> {
         &format!("-----{BEGIN_LIST}"),
         &format!("-----\n{BEGIN_LIST}"),
     );
-    let lists: Vec<_> = labelled(text.as_bytes(), "X509 CRL").collect();
-    let begun = text.lines().filter(|line| line.starts_with(BEGIN_LIST));
-    let is_complete = lists.len() >= begun.count() && (lists.is_empty() || !has_der);
-    is_complete.then_some(lists)
+    let mut lists = Vec::new();
+    // Unlike Go, this finds a list that is indented or follows a comment, as templates produce them.
+    for (at, _) in text.match_indices(BEGIN_LIST) {
+        let body = text[at..].split(BEGIN_LIST).nth(1)?;
+        let lines: Vec<_> = body.lines().map(str::trim_start).collect();
+        let block = format!("{BEGIN_LIST}{}", lines.join("\n"));
+        let before = text[..at].trim_end_matches([' ', '\t']);
+        match labelled(block.as_bytes(), "X509 CRL").next() {
+            Some(list) => lists.push(list),
+            None if before.is_empty() || before.ends_with(['\n', '\r']) => return None,
+            // The list is commented out.
+            None => {}
+        }
+    }
+    (lists.is_empty() || !has_der).then_some(lists)
 }
 
 #[cfg(test)]
@@ -142,6 +153,20 @@ mod tests {
         for file in marked(list) {
             assert_eq!(revocation_lists(&file).unwrap(), [[0; 3]]);
         }
+    }
+
+    #[test]
+    fn a_revocation_list_counts_wherever_on_its_line_it_begins() {
+        let list = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n";
+        let prefixed = |prefix| format!("\n{list}").replace('\n', &format!("\n{prefix}"));
+        let count = |second: &str| {
+            revocation_lists(format!("{list}{second}").as_bytes()).map(|lists| lists.len())
+        };
+        for second in [prefixed("  "), prefixed("\t"), format!("# CA 2{list}")] {
+            assert_eq!(count(&second), Some(2), "{second}");
+        }
+        assert_eq!(count(&prefixed("  ").replace("AAAA", "!")), None);
+        assert_eq!(count(&prefixed("# ")), Some(1));
     }
 
     fn error_message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
