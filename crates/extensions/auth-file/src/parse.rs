@@ -18,6 +18,8 @@ const MAX_FILE_BYTES: u64 = 4 << 20;
 /// Maximum length of a name, as in the auth store, and of a key.
 const MAX_NAME_BYTES: usize = 32768;
 const BYTE_ORDER_MARK: &str = "\u{feff}";
+const ZEROED: &str =
+    "the password is only zero bytes, which lets anyone log in with an empty password; change it";
 
 /// A problem with an auth file. The message has the path and the line, and never a password.
 #[derive(Debug, thiserror::Error)]
@@ -230,6 +232,7 @@ impl AuthFile {
                 BYTE_ORDER_MARK
             }
             ("", _) => return Err(error("the password is empty")),
+            (password, _) if !self.is_start && is_zeroed(password) => return Err(error(ZEROED)),
             (password, _) => password,
         };
         if password.len() > MAX_PASSWORD_BYTES {
@@ -250,10 +253,18 @@ fn is_invisible(c: char) -> bool {
         || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
+/// Returns whether a password has only zero bytes, as a file can after a power loss. bcrypt does not
+/// distinguish it from the empty password.
+fn is_zeroed(password: &str) -> bool {
+    password.bytes().all(|byte| byte == 0)
+}
+
 /// Describes the part of a password that its author cannot see in an editor, and would not type.
 fn invisible_part(password: &str) -> Option<&'static str> {
     if password == BYTE_ORDER_MARK {
         Some("the password is only a byte order mark, which anyone can guess; change it")
+    } else if is_zeroed(password) {
+        Some(ZEROED)
     } else if password.contains(is_invisible) {
         Some(
             "the password contains invisible characters; type it again, and save the file as UTF-8",

@@ -21,6 +21,7 @@ const BAD_USERS: &[(&str, &str)] = &[
     ("{name: b, password-file: missing}", "os error 2"),
     ("{name: b, password-file: blank}", "is empty"),
     ("{name: b, password-file: mark}", "is empty"),
+    ("{name: b, password-file: zeroed}", "only zero bytes"),
     ("{name: b, password-file: long}", "exceeds 72 bytes"),
     ("{name: b, password-file: auth.yaml}", "more than one line"),
     ("{name: b, password-file: /dev/zero}", "too large"),
@@ -45,6 +46,7 @@ fn apply_names_the_line_and_changes_nothing() {
         let files = Files::new(content);
         files.write("blank", "\n");
         files.write("mark", "\u{feff}\r\n");
+        files.write("zeroed", "\0\0\0\0");
         files.write("long", "hunter2".repeat(11));
         let output = run(&server, &["auth", "apply", "--prune", &files.path()]);
         assert_fails(&output, &format!("auth.yaml: line {line}: "));
@@ -138,10 +140,12 @@ fn a_member_starts_with_a_likely_mistake_and_names_it() {
 - {name: a, password-file: mark}
 - {name: b, password-file: spaced}
 - {name: c, password-file: pasted}
+- {name: d, password-file: zeroed}
 roles:
 - {name: r, permissions: [{access: read, key: a, range-end: }]}",
     );
     files.write("mark", "\u{feff}");
+    files.write("zeroed", "\0\0\0\0");
     files.write("pasted", "\u{200b}hunter2");
     files.write("spaced", "hunter2 \r\n");
     let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
@@ -150,6 +154,7 @@ roles:
         "byte order mark",
         "white space",
         "invisible",
+        "only zero bytes",
         "range-end has no value",
     ] {
         server.wait_for_log(problem);
