@@ -188,7 +188,8 @@ fn rollback(version: Release) -> String {
     };
     format!(
         "Stop one member at a time, remove --act-as-release, --serve-without-leader and all other \
-         flags that only Stele has, because etcd rejects them, and start it with etcd {version}. {limit}"
+         flags that only Stele has, because etcd rejects them, and start it with etcd {version}. {limit} \
+         Before etcd starts, also remove a leftover --force-new-cluster, which it obeys at every start."
     )
 }
 

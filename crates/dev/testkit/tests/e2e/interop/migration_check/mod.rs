@@ -243,6 +243,7 @@ fn the_way_back_names_the_release_that_starts_on_the_data() {
     server.restart_as(own::etcd()).unwrap();
     let during = plan(&server, "cluster version 3.4")["rollback"].to_string();
     assert!(during.contains("start it with etcd 3.4."), "{during}");
+    assert!(during.contains("leftover --force-new-cluster"), "{during}");
     for flag in flags {
         assert!(during.contains(flag.split('=').next().unwrap()), "{during}");
     }
