@@ -42,7 +42,16 @@ struct Queue {
     /// The revision of the last finished compaction.
     finished: i64,
     failed: Option<Error>,
-    stop: bool,
+    stop: Option<Stop>,
+}
+
+/// Why the compaction thread must stop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// The database is being replaced. The new one is compacted at least as far.
+    Replacing,
+    /// The store is closing.
+    Closing,
 }
 
 /// The job queue between the apply thread and the compaction thread.
@@ -72,7 +81,7 @@ impl Compaction {
         queue.scheduled = unfinished.unwrap_or(finished);
         queue.finished = finished;
         queue.failed = None;
-        queue.stop = false;
+        queue.stop = None;
         queue.jobs.clear();
         if let Some(revision) = unfinished {
             tracing::info!(
@@ -86,6 +95,8 @@ impl Compaction {
                 keep_hash: false,
             });
         }
+        drop(queue);
+        self.changed.notify_all();
     }
 
     pub fn enqueue(&self, mut job: Job) {
@@ -111,7 +122,7 @@ impl Compaction {
     pub fn next(&self) -> Option<Job> {
         let mut queue = self.queue.lock();
         loop {
-            if queue.stop {
+            if queue.stop.is_some() {
                 return None;
             }
             if let Some(job) = queue.jobs.pop_front() {
@@ -127,8 +138,8 @@ impl Compaction {
         let queue = self.queue.lock();
         let (queue, _) = self
             .changed
-            .wait_timeout_while(queue, time, |queue| !queue.stop);
-        !queue.stop
+            .wait_timeout_while(queue, time, |queue| queue.stop.is_none());
+        queue.stop.is_none()
     }
 
     /// Records that the compaction at `revision` has finished.
@@ -152,8 +163,8 @@ impl Compaction {
         self.update_and_notify(|queue| queue.failed = Some(error));
     }
 
-    pub fn stop(&self) {
-        self.update_and_notify(|queue| queue.stop = true);
+    pub fn stop(&self, reason: Stop) {
+        self.update_and_notify(|queue| queue.stop = Some(reason));
     }
 
     fn update_and_notify(&self, update: impl FnOnce(&mut Queue)) {
@@ -190,7 +201,7 @@ impl Queue {
         if let Some(error) = &self.failed {
             return Some(Err(error.clone()));
         }
-        if self.stop {
+        if self.stop == Some(Stop::Closing) {
             return Some(Err(Error::Closed));
         }
         (revision > self.scheduled).then_some(Err(Error::FutureRev))

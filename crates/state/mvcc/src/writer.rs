@@ -238,7 +238,7 @@ impl Writer {
         if self.store.read().frozen.is_some() {
             return;
         }
-        self.stop();
+        self.stop(compaction::Stop::Replacing);
         self.store.pins.detach_all(&self.store);
         let mut state = self.store.write();
         let view = state.backend.latest(Bucket::Key);
@@ -250,8 +250,8 @@ impl Writer {
         self.worker = compaction::spawn(self.store.clone());
     }
 
-    fn stop(&mut self) {
-        self.store.compaction.stop();
+    fn stop(&mut self, reason: compaction::Stop) {
+        self.store.compaction.stop(reason);
         if let Some(worker) = self.worker.take() {
             // The compaction may be waiting for a defragmentation, which can take minutes, so abort
             // that.
@@ -265,6 +265,6 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.stop();
+        self.stop(compaction::Stop::Closing);
     }
 }

@@ -239,3 +239,62 @@ fn compactions_that_overflow_the_queue_are_covered_by_later_ones() {
     assert_eq!(records.len(), 70);
     assert!(records.iter().all(|record| record.4.ends_with(b"new")));
 }
+
+#[test]
+fn compaction_that_is_stopped_between_batches_finishes_after_a_restart() {
+    for hashes_stored_bytes in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config {
+            hashes_stored_bytes,
+            compaction_batch_limit: Some(5),
+            compaction_sleep: Some(Duration::from_hours(1)),
+            ..Config::default()
+        };
+        let mut member = Member::open_with(real(), dir.path(), config);
+        for _ in 0..20 {
+            member.put("deleted", "old");
+        }
+        member.delete("deleted", "");
+        let revision = member.put("kept", "new");
+        let all = records(&member.backend);
+        let job = member.writer.compact(&mut member.log, revision).unwrap();
+        member.end_entry();
+        while records(&member.backend).len() == all.len() {
+            std::thread::yield_now();
+        }
+        drop(member);
+        assert!(matches!(job.wait(), Err(mvcc::Error::Closed)));
+        drop(job);
+
+        let member = open(dir.path(), hashes_stored_bytes);
+        member.store.wait_compaction(revision).unwrap();
+        assert_eq!(records(&member.backend), all[all.len() - 1..]);
+        // A resumed compaction has not seen all records, so its hash would differ from the peers'.
+        assert!(member.store.hashes().of_compactions().is_empty());
+    }
+}
+
+#[test]
+fn wait_for_a_compaction_outlasts_the_installation_of_a_snapshot() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let slow = Config {
+        compaction_batch_limit: Some(5),
+        compaction_sleep: Some(Duration::from_hours(1)),
+        ..Config::default()
+    };
+    let mut follower = Member::open_with(real(), dirs[0].path(), slow);
+    let mut leader = Member::open(dirs[1].path());
+    for _ in 0..20 {
+        follower.put("k", "v");
+        leader.put("k", "v");
+    }
+    leader.compact(20).unwrap();
+    let job = follower.writer.compact(&mut follower.log, 20).unwrap();
+    follower.end_entry();
+    let client = std::thread::Builder::new().spawn(move || job.wait());
+
+    follower.writer.suspend();
+    assert!(follower.store.is_compacting(20));
+    follower.writer.restore(leader.backend.clone()).unwrap();
+    client.unwrap().join().unwrap().unwrap();
+}
