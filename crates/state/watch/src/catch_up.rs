@@ -16,8 +16,15 @@ use crate::item::{Filters, Part};
 use crate::revision::Revision;
 use crate::watcher::Handle;
 
-/// Maximum number of unsynced watchers served together.
+/// Maximum number of unsynced watchers that are matched against a batch at once.
 pub(crate) const MAX_GROUP_WATCHERS: usize = 512;
+
+/// Maximum number of watchers that share a read of the store. Reads are throttled, so a read for
+/// each group would multiply the time of a catch-up. The dispatcher visits all of them in one pass.
+pub(crate) const MAX_READ_WATCHERS: usize = 16 * MAX_GROUP_WATCHERS;
+
+/// Number of parts after which a read serves no further group, which bounds its result's memory.
+const MAX_READ_PARTS: usize = 64 << 10;
 
 /// Maximum number of revisions in one batch. etcd has the same limit, but counts only the revisions
 /// that match a watcher.
@@ -60,6 +67,20 @@ pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
     parts
 }
 
+/// Like [`matching`], but omits the cursors after the group that reaches [`MAX_READ_PARTS`].
+fn matching_groups(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
+    let (mut all, mut count) = (Vec::new(), 0);
+    for group in cursors.chunks(MAX_GROUP_WATCHERS) {
+        let parts = matching(group, batch);
+        count += parts.iter().map(Parts::len).sum::<usize>();
+        all.extend(parts);
+        if count >= MAX_READ_PARTS {
+            break;
+        }
+    }
+    all
+}
+
 /// A job for the history thread: cursors whose revisions are no longer in the event log.
 pub(crate) struct CatchUp {
     pub cursors: Vec<Cursor>,
@@ -93,7 +114,7 @@ pub(crate) enum Outcome {
     Compacted(i64),
     /// The next revision that the watcher needs is corrupt.
     Corrupt,
-    /// The batch does not contain the cursor, so the watcher waits for a later one.
+    /// The batch does not contain the cursor or has no room for it, so the watcher waits for a later one.
     Deferred,
 }
 
@@ -151,14 +172,11 @@ impl CatchUp {
             .cursors
             .into_iter()
             .partition(|cursor| cursor.next < next);
-        let parts = matching(&now, &revisions);
+        let parts = matching_groups(&now, &revisions);
+        let deferred = now[parts.len()..].iter().chain(&later);
         let outcome = |(cursor, parts): (&Cursor, _)| (cursor.watcher, cut(parts, next, &refused));
         outcomes.extend(now.iter().zip(parts).map(outcome));
-        outcomes.extend(
-            later
-                .iter()
-                .map(|cursor| (cursor.watcher, Outcome::Deferred)),
-        );
+        outcomes.extend(deferred.map(|cursor| (cursor.watcher, Outcome::Deferred)));
         for entry in revisions {
             self.budget.release(entry);
         }

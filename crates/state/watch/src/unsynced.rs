@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use crate::catch_up::{
-    CatchUp, CatchUpResult, Cursor, MAX_BATCH_REVISIONS, MAX_GROUP_WATCHERS, Outcome, Parts,
-    matching,
+    CatchUp, CatchUpResult, Cursor, MAX_BATCH_REVISIONS, MAX_GROUP_WATCHERS, MAX_READ_WATCHERS,
+    Outcome, Parts, matching,
 };
 use crate::dispatcher::Dispatcher;
 use crate::item::{Body, Part, WatchItem};
@@ -60,12 +60,11 @@ impl Dispatcher {
             .extend(cursors.iter().map(|cursor| cursor.watcher));
     }
 
-    /// Dequeues up to one group of waiting watchers. Returns the cursors of those that the event
-    /// log can serve.
+    /// Dequeues waiting watchers. Returns the cursors of up to one group that the event log can serve.
     fn take_waiting(&mut self) -> Vec<Cursor> {
         let first = self.shared.log().first();
         let mut cursors = Vec::new();
-        for _ in 0..MAX_GROUP_WATCHERS.min(self.waiting.len()) {
+        for _ in 0..MAX_READ_WATCHERS {
             let Some(handle) = self.waiting.pop_front() else {
                 break;
             };
@@ -80,6 +79,9 @@ impl Dispatcher {
                 Stats::sub(&self.shared.stats.unsynced, 1);
             } else if watcher.next >= first {
                 cursors.push(watcher.cursor(handle));
+                if cursors.len() == MAX_GROUP_WATCHERS {
+                    break;
+                }
             } else {
                 self.needs_history.push_back(handle);
             }
@@ -136,7 +138,7 @@ impl Dispatcher {
             return None;
         }
         let mut cursors = Vec::new();
-        while cursors.len() < MAX_GROUP_WATCHERS {
+        while cursors.len() < MAX_READ_WATCHERS {
             let Some(handle) = self.needs_history.pop_front() else {
                 break;
             };

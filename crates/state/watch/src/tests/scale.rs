@@ -297,3 +297,48 @@ fn watchers_of_one_range_share_their_selection_of_a_transaction() {
     assert_eq!((selections.len(), selections[0].len()), (WATCHERS, 50));
     assert_eq!(std::sync::Arc::strong_count(&selections[0]), WATCHERS);
 }
+
+/// Lets `watchers` of key `a` catch up from the store, across `unrelated` writes and then `matching`
+/// ones. Checks that each gets every event once, and returns the number of reads.
+fn reads_of_catch_up(watchers: usize, unrelated: usize, matching: usize) -> usize {
+    let mut sim = Sim::new();
+    let put = |key: &'static str| sim.write_unpublished(&[(key.into(), Some(Bytes::new()))]);
+    for _ in 0..unrelated {
+        put("other");
+    }
+    let expected: Vec<i64> = (0..matching).map(|_| put("a")).collect();
+    sim.restored();
+    let mut streams: Vec<_> = (0..watchers).map(|_| sim.stream()).collect();
+    for (control, _) in &streams {
+        control.create(watch(0, "a", 2)).unwrap();
+    }
+    let mut reads = 0;
+    loop {
+        while sim.run_pass() {}
+        if !sim.read_history() {
+            break;
+        }
+        reads += 1;
+    }
+    for (_, receiver) in &mut streams {
+        let mut received = Vec::new();
+        for item in drain(receiver) {
+            if let crate::Body::Events(events) = &item.body {
+                received.extend(events.iter().map(|event| event.kv.mod_revision()));
+            }
+        }
+        assert_eq!(received, expected);
+    }
+    reads
+}
+
+#[test]
+fn thousands_of_watchers_catch_up_with_as_few_reads_as_one() {
+    assert_eq!(reads_of_catch_up(1, 5000, 1), 6);
+    assert_eq!(reads_of_catch_up(4000, 5000, 1), 6);
+}
+
+#[test]
+fn read_that_matches_many_events_serves_one_group_of_watchers() {
+    assert_eq!(reads_of_catch_up(1100, 0, 200), 3);
+}

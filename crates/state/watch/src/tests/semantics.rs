@@ -644,3 +644,23 @@ fn large_responses_are_fragmented_on_request() {
     assert_eq!(responses(&sim, &items[0], length + 1).len(), 1);
     assert_eq!(responses(&sim, &items[0], length).len(), 2);
 }
+
+#[test]
+fn limited_listing_keeps_the_watchers_with_the_largest_lag() {
+    let mut sim = Sim::new();
+    for _ in 0..9 {
+        sim.write_unpublished(&[(key("other"), Some(key("value")))]);
+    }
+    sim.restored();
+    sim.settle();
+    let (control, _receiver) = sim.stream();
+    for (id, start_revision) in (0..).zip([0, 6, 8, 3, 9]) {
+        control.create(watch(id, "a", start_revision)).unwrap();
+    }
+    // The watchers stay behind until the history is read.
+    sim.run_pass();
+    let (count, listed) = sim.hub.watchers(None, 2);
+    let lags: Vec<_> = listed.iter().map(|watcher| watcher.lag).collect();
+    assert_eq!((count, lags), (5, vec![8, 5]));
+    assert_eq!(sim.hub.watchers(Some("stranger"), 2).0, 0);
+}

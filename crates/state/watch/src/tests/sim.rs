@@ -221,7 +221,7 @@ pub struct Sim {
     pub store: Arc<Store>,
     pub shared: Arc<HubState>,
     driver: ManualDriver,
-    hub: Hub,
+    pub hub: Hub,
 }
 
 impl Sim {
