@@ -639,7 +639,7 @@ impl Core {
     }
 
     /// Returns the highest index that is both committed and locally durable.
-    fn committable(&self) -> u64 {
+    pub(crate) fn committable(&self) -> u64 {
         let log = &self.node.raft.raft_log;
         log.committed.min(log.persisted)
     }

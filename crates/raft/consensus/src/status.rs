@@ -21,6 +21,8 @@ pub struct Status {
     pub transfer_term: u64,
     /// Highest entry known to be committed.
     pub committed: u64,
+    /// Highest committed entry that the local WAL has synced. Apply waits for that.
+    pub committable: u64,
     /// Highest entry reported as applied.
     pub applied: u64,
     /// The target of the leadership transfer in progress; 0 if none.
@@ -48,6 +50,7 @@ pub(crate) struct SharedStatus {
     vote: AtomicU64,
     transfer_term: AtomicU64,
     committed: AtomicU64,
+    committable: AtomicU64,
     missed_index: AtomicU64,
     transferee: AtomicU64,
     has_uncommitted_change: AtomicBool,
@@ -99,6 +102,8 @@ impl SharedStatus {
             .store(core.has_or_expects_leader(), Ordering::Release);
         self.leader.store(leader, Ordering::Release);
         self.role.store(role as u8, Ordering::Release);
+        self.committable
+            .store(core.committable(), Ordering::Relaxed);
         self.committed.store(core.committed(), Ordering::Release);
         self.missed_index
             .store(core.missed_index(), Ordering::Relaxed);
@@ -182,6 +187,7 @@ impl SharedStatus {
             vote: self.vote.load(Ordering::Relaxed),
             transfer_term: self.transfer_term.load(Ordering::Relaxed),
             committed: self.committed.load(Ordering::Acquire),
+            committable: self.committable.load(Ordering::Relaxed),
             applied: self.applied(),
             transferee: self.transferee.load(Ordering::Acquire),
             has_uncommitted_change: self.has_uncommitted_change.load(Ordering::Acquire),

@@ -204,7 +204,7 @@ impl Member {
         }
         if matches!(renewal, Err(lease::Error::NotFound)) {
             // The grant may be committed but not applied yet.
-            self.wait_applied_committed(APPLY_TIMEOUT).await?;
+            self.wait_before_lookup(id).await?;
             renewal = self.lessor().renew(id, self.now());
         }
         match renewal {
@@ -218,6 +218,23 @@ impl Member {
             Err(lease::Error::NotFound) => Ok(Some(0)),
             // Its revocation is in flight, or leadership is changing.
             Ok(Renewal::Expired) | Err(_) => Ok(None),
+        }
+    }
+
+    /// Waits until the committed entries are applied, which may grant or revoke lease `id`.
+    ///
+    /// Unlike etcd's, a leader's commit index runs ahead of its slow WAL, so the wait for the WAL does
+    /// not count towards [`APPLY_TIMEOUT`]. It does for ID 0, with which peers ask whether apply lags.
+    async fn wait_before_lookup(&self, id: i64) -> Result<(), api::Error> {
+        let index = self.node.status().committed;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
+        loop {
+            let awaits_wal = id != 0 && self.node.status().committable < index;
+            match self.wait_applied_for(index, APPLY_TIMEOUT).await {
+                Err(api::Error::TimeoutWaitAppliedIndex)
+                    if awaits_wal && self.is_leader() && self.runtime.now() < deadline => {}
+                result => return result,
+            }
         }
     }
 
@@ -287,7 +304,7 @@ impl Member {
             let found = match self.leader_urls() {
                 Some(urls) => self.time_to_live_at_leader(&urls, request).await,
                 None if self.is_leader() => {
-                    self.wait_applied_committed(APPLY_TIMEOUT).await?;
+                    self.wait_before_lookup(request.id).await?;
                     failpoint::pass_async!(beforeLookupWhenLeaseTimeToLive);
                     match self.time_to_live_locally(&request) {
                         // This member has just gained or lost leadership.
@@ -351,7 +368,7 @@ impl Member {
         &self,
         request: &pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
-        self.wait_applied_committed(APPLY_TIMEOUT).await?;
+        self.wait_before_lookup(request.id).await?;
         failpoint::pass_async!(beforeLookupWhenForwardLeaseTimeToLive);
         self.time_to_live_locally(request)
             .map_err(|error| match error {

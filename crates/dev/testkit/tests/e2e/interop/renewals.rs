@@ -133,6 +133,27 @@ async fn renewals_through_an_etcd_follower_do_not_wait_for_its_disk() {
     follower.syncs().clear();
 }
 
+/// The followers commit the grant long before the leader has synced and applied it.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_with_a_slow_wal_finds_a_lease_that_a_follower_has_just_granted() {
+    let binaries = [own::etcd(), own::etcd(), own::etcd()];
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=5000"], Builder::syncs);
+    let at = cluster.leader().await;
+    let (leader, follower) = (&cluster.servers[at], &cluster.servers[(at + 1) % 3]);
+    let (mut asking, mut renewing) = (Clients::new(&leader.url()), Clients::new(&leader.url()));
+    leader.syncs().delay(".wal", Duration::from_secs(2));
+    Clients::new(&follower.url()).grant(1, 1000).await.unwrap();
+
+    let renewal = async {
+        let requests = tokio_stream::iter([LeaseKeepAliveRequest { id: 1 }]);
+        let responses = renewing.lease.lease_keep_alive(requests).await.unwrap();
+        responses.into_inner().message().await.unwrap().unwrap()
+    };
+    let (renewed, found) = tokio::join!(renewal, asking.time_to_live(1));
+    assert_eq!((renewed.ttl, found.unwrap().1), (1000, 1000));
+    leader.syncs().clear();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn lease_is_extended_while_its_renewal_waits_for_a_quorum() {
     let cluster = Cluster::start(&[own::etcd(), own::etcd()], &["--election-timeout=3000"]);
