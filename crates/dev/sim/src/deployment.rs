@@ -170,6 +170,9 @@ impl World {
         if deployment.initial_voters.is_empty() {
             let ids: Vec<u64> = membership.members().map(|member| member.id).collect();
             if Some(membership::cluster_id(&ids)) == deployment.cluster_id {
+                // A volume that was lost before any member had data may have confirmed its ID already.
+                let lost = ids.iter().filter(|id| deployment.lost.contains(id)).count();
+                deployment.may_lack_quorum |= ids.len() > 2 && 2 * lost >= ids.len();
                 deployment.initial_voters = ids;
             }
         }

@@ -226,3 +226,16 @@ fn four_survivors_with_slow_disks_do_not_keep_splitting_their_votes() {
         0 try-slow-election 1 150 0",
     );
 }
+
+/// Two members lose their volumes just after they have confirmed their IDs to the first one. They
+/// cannot know that these IDs have never voted, so the cluster must wait for the operator.
+#[test]
+fn majority_that_is_wiped_while_the_cluster_forms_is_a_lost_quorum() {
+    let report = assert_passes(
+        "seed 1 founders 3 broken nothing
+        0 auto-join 0 1 0
+        61 wipe 1 0 0
+        61 wipe 2 0 0",
+    );
+    assert_eq!((report.wipes, report.elections), (2, 0));
+}
