@@ -129,11 +129,15 @@ pub fn h2spec() -> Result<PathBuf, Skip> {
 /// If compilation fails for a reason other than missing network access.
 pub fn build_go_binary(name: &str) -> Result<PathBuf, Skip> {
     skip::require_online()?;
-    // Serialize builds within this process. Other processes use a different temporary file name.
-    static BUILD_LOCK: Mutex<()> = Mutex::new(());
-    let _guard = BUILD_LOCK.lock();
+    // This process links each program once. Other processes use a different temporary file name.
+    static LINKED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+    let mut linked = LINKED.lock();
     let interop = cache::workspace().join("interop");
     let bin = interop.join("bin");
+    let path = bin.join(name);
+    if linked.contains(&path) {
+        return Ok(path);
+    }
     std::fs::create_dir_all(&bin).expect("the interop directory is writable");
     let temp_path = bin.join(format!(".{name}.{}", std::process::id()));
     // Go's build cache avoids recompiling unchanged sources.
@@ -154,7 +158,7 @@ pub fn build_go_binary(name: &str) -> Result<PathBuf, Skip> {
         return Err(Skip::new(format!("modules of interop/{name} are missing")));
     }
     // Rename into place, so that parallel tests never see a partial file.
-    let path = bin.join(name);
     std::fs::rename(&temp_path, &path).expect("the interop directory is writable");
+    linked.push(path.clone());
     Ok(path)
 }

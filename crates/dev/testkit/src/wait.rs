@@ -2,7 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-/// Calls `probe` every few milliseconds until it returns a value. Returns `None` after `timeout`.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_millis(50);
+
+/// Calls `probe` until it returns a value. Returns `None` after `timeout`.
+///
+/// The pause between calls grows with the wait, because many probes start a program or search a
+/// log, and would take the CPU time that the servers need.
 pub fn until<T>(timeout: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {
@@ -12,7 +18,7 @@ pub fn until<T>(timeout: Duration, mut probe: impl FnMut() -> Option<T>) -> Opti
         if start.elapsed() >= timeout {
             return None;
         }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep((start.elapsed() / 20).clamp(MIN_PAUSE, MAX_PAUSE));
     }
 }
 

@@ -19,18 +19,11 @@ pub fn replace(data_dir: &Path, from: &str, to: &str) -> usize {
     let bytes = std::fs::read(&path).expect("the database can be read");
     let file = File::options().write(true).open(&path);
     let file = file.expect("the database can be written");
-    let (from, to) = (from.as_bytes(), to.as_bytes());
     let mut count = 0;
-    let mut at = 0;
-    while at + from.len() <= bytes.len() {
-        if &bytes[at..at + from.len()] == from {
-            let written = file.write_all_at(to, at as u64);
-            written.expect("the database can be written");
-            count += 1;
-            at += from.len();
-        } else {
-            at += 1;
-        }
+    for at in memchr::memmem::find_iter(&bytes, from) {
+        let written = file.write_all_at(to.as_bytes(), at as u64);
+        written.expect("the database can be written");
+        count += 1;
     }
     count
 }

@@ -216,7 +216,7 @@ fn dechunk(mut bytes: &[u8]) -> (Vec<u8>, bool) {
 }
 
 fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
-    bytes.windows(needle.len()).position(|part| part == needle)
+    memchr::memmem::find(bytes, needle)
 }
 
 #[cfg(test)]

@@ -337,7 +337,7 @@ fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let file = fs::File::create(path)?;
     file.set_len(content.len() as u64)?;
     for (i, block) in content.chunks(HOLE_BLOCK_BYTES).enumerate() {
-        if block.iter().any(|b| *b != 0) {
+        if *block != [0; HOLE_BLOCK_BYTES][..block.len()] {
             file.write_all_at(block, (i * HOLE_BLOCK_BYTES) as u64)?;
         }
     }
