@@ -66,7 +66,8 @@ def fails(test: Test, environment: dict[str, str], numbers: list[int]) -> bool:
             env=environment | {mutant.SWITCHES: " ".join(map(str, numbers)), "TMPDIR": scratch},
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
-            start_new_session=True,
+            # A new session would get its own share of the CPU, whatever its priority.
+            process_group=0,
         ) as process,
     ):
         try:
