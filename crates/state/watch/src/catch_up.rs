@@ -48,8 +48,12 @@ pub(crate) type Parts = SmallVec<[Part; 1]>;
 pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
     let mut parts = vec![Parts::new(); cursors.len()];
     let mut index = Index::default();
-    for (number, cursor) in cursors.iter().enumerate() {
-        index.insert(&cursor.range, number);
+    // A batch of large values has few keys, and searching them costs less than indexing a cursor.
+    let keys = sorted_keys(batch, cursors.len());
+    for (number, Cursor { range, .. }) in cursors.iter().enumerate() {
+        if keys.as_ref().is_none_or(|keys| contains_any(range, keys)) {
+            index.insert(range, number);
+        }
     }
     for entry in batch {
         let add = |number: usize, selection| {
@@ -65,6 +69,23 @@ pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
         }
     }
     parts
+}
+
+/// Returns the keys of a batch in ascending order, unless it has more than `limit`.
+fn sorted_keys(batch: &[Revision], limit: usize) -> Option<Vec<&[u8]>> {
+    let events = batch.iter().flat_map(|entry| entry.events.iter());
+    let mut keys: Vec<&[u8]> = events.take(limit + 1).map(|event| &event.key[..]).collect();
+    (keys.len() <= limit).then(|| {
+        keys.sort_unstable();
+        keys
+    })
+}
+
+fn contains_any(range: &KeyRange, sorted_keys: &[&[u8]]) -> bool {
+    let first = sorted_keys.partition_point(|key| **key < range.key[..]);
+    sorted_keys
+        .get(first)
+        .is_some_and(|key| range.contains(key))
 }
 
 /// Like [`matching`], but omits the cursors after the group that reaches [`MAX_READ_PARTS`].

@@ -295,8 +295,11 @@ fn run(dispatcher: &Mutex<Dispatcher>, work: &Sender<CatchUp>) {
 const MAX_HISTORY_BYTES_PER_SEC: f64 = (128 << 20) as f64;
 
 /// Returns the delay after a history read, which limits the thread to a fifth of one core and to
-/// [`MAX_HISTORY_BYTES_PER_SEC`].
-fn throttle_delay(read_time: Duration, bytes: usize) -> Duration {
+/// [`MAX_HISTORY_BYTES_PER_SEC`]. A graceful stop has no delay, because its time is limited.
+pub(crate) fn throttle_delay(shared: &HubState, read_time: Duration, bytes: usize) -> Duration {
+    if shared.is_finishing.load(Ordering::Relaxed) {
+        return Duration::ZERO;
+    }
     let rate_delay = Duration::from_secs_f64(bytes as f64 / MAX_HISTORY_BYTES_PER_SEC);
     (read_time * 4).max(rate_delay).min(RETRY_DELAY)
 }
@@ -310,7 +313,7 @@ fn read_history(shared: &HubState, jobs: &Receiver<CatchUp>) {
         std::thread::sleep(if caught_up.failed {
             RETRY_DELAY
         } else {
-            throttle_delay(began.elapsed(), caught_up.bytes)
+            throttle_delay(shared, began.elapsed(), caught_up.bytes)
         });
         shared.send(Command::CaughtUp(Box::new(caught_up)));
     }

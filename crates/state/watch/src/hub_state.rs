@@ -35,6 +35,8 @@ pub(crate) struct HubState {
     is_asleep: AtomicBool,
     dispatcher: OnceLock<Thread>,
     stopping: AtomicBool,
+    /// Whether a graceful stop of the member waits for catch-ups.
+    pub(crate) is_finishing: AtomicBool,
     pub(crate) budget: Arc<Budget>,
     pub(crate) stats: Stats,
 }
@@ -59,6 +61,7 @@ impl HubState {
             is_asleep: AtomicBool::new(false),
             dispatcher: OnceLock::new(),
             stopping: AtomicBool::new(false),
+            is_finishing: AtomicBool::new(false),
             budget: Budget::new(pool),
             stats: Stats::default(),
         }

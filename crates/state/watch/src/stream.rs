@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use crate::command::{Command, StreamId};
@@ -81,7 +82,10 @@ impl StreamControl {
 
     /// Queues [`crate::Body::Interrupted`] unless a watcher has been sent a header revision that is
     /// ahead of its events. The caller must try again until the receiver gets that item.
+    ///
+    /// Only a stopping member may call this, because it also ends the throttling of all catch-ups.
     pub fn finish(&self) {
+        self.shared.is_finishing.store(true, Ordering::Relaxed);
         self.shared.send(Command::Finish(self.id));
     }
 

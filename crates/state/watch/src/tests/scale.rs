@@ -342,3 +342,14 @@ fn thousands_of_watchers_catch_up_with_as_few_reads_as_one() {
 fn read_that_matches_many_events_serves_one_group_of_watchers() {
     assert_eq!(reads_of_catch_up(1100, 0, 200), 3);
 }
+
+#[test]
+fn graceful_stop_ends_the_throttling_of_catch_ups() {
+    let mut sim = Sim::new();
+    let (control, _receiver) = sim.stream();
+    let read_time = std::time::Duration::from_millis(5);
+    let delay = || crate::hub::throttle_delay(&sim.shared, read_time, 1 << 20);
+    assert_eq!(delay(), 4 * read_time);
+    control.finish();
+    assert!(delay().is_zero());
+}
