@@ -98,9 +98,10 @@ fn collect_span_shapes(binary: &Path, etcdctl: &Path) -> BTreeSet<String> {
     );
     let spans = collector.spans();
     let shapes = spans.iter().map(|span| shape(span, &spans));
-    // Ignore the harness's readiness probe, which may be cancelled and retried.
+    // Ignore the harness's readiness probe, which closes its connection and retries after a timeout.
     let is_probe = |shape: &String| {
-        shape.contains("\\0") || (shape.contains("KV/Range") && shape.contains("CANCELLED"))
+        let is_abandoned = shape.contains("CANCELLED") || shape.contains("UNAVAILABLE");
+        shape.contains("\\0") || (shape.contains("KV/Range") && is_abandoned)
     };
     shapes.filter(|shape| !is_probe(shape)).collect()
 }
