@@ -232,7 +232,6 @@ impl AuthFile {
                 BYTE_ORDER_MARK
             }
             ("", _) => return Err(error("the password is empty")),
-            (password, _) if !self.is_start && is_zeroed(password) => return Err(error(ZEROED)),
             (password, _) => password,
         };
         if password.len() > MAX_PASSWORD_BYTES {

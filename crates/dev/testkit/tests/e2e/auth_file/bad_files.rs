@@ -21,7 +21,6 @@ const BAD_USERS: &[(&str, &str)] = &[
     ("{name: b, password-file: missing}", "os error 2"),
     ("{name: b, password-file: blank}", "is empty"),
     ("{name: b, password-file: mark}", "is empty"),
-    ("{name: b, password-file: zeroed}", "only zero bytes"),
     ("{name: b, password-file: long}", "exceeds 72 bytes"),
     ("{name: b, password-file: auth.yaml}", "more than one line"),
     ("{name: b, password-file: /dev/zero}", "too large"),
@@ -46,7 +45,6 @@ fn apply_names_the_line_and_changes_nothing() {
         let files = Files::new(content);
         files.write("blank", "\n");
         files.write("mark", "\u{feff}\r\n");
-        files.write("zeroed", "\0\0\0\0");
         files.write("long", "hunter2".repeat(11));
         let output = run(&server, &["auth", "apply", "--prune", &files.path()]);
         assert_fails(&output, &format!("auth.yaml: line {line}: "));
@@ -161,6 +159,11 @@ roles:
     }
     assert!(!server.log().contains("hunter2"));
     retry(&server, &["--user=b:hunter2 ", "user", "get", "b"]);
+
+    files.write("auth.yaml", "users:\n- {name: e, password-file: zeroed}\n");
+    let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
+    assert_eq!(output.code, 0, "{}", output.err());
+    assert!(output.err().contains("only zero bytes"));
 
     files.write("auth.yaml", "users:\n- name: b\n  password-file:\n");
     let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
