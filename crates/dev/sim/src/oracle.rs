@@ -41,9 +41,8 @@ struct Observations {
     revisions: BTreeMap<i64, Changes>,
     /// The bucket checksums after each entry, and the member that reported them first.
     contents: BTreeMap<u64, (usize, Content)>,
-    /// The snapshot, including the membership, at each entry, and the member that reported it
-    /// first.
-    snapshots: BTreeMap<u64, (usize, Snapshot)>,
+    /// The membership at each entry.
+    memberships: BTreeMap<u64, ReportedMembership>,
     /// Indexes of the entries that add a learner, accepted or not.
     additions: BTreeSet<u64>,
     /// The revision and the checksum of the leases after each entry, in runs with backups.
@@ -56,6 +55,15 @@ struct Observations {
 /// Compares what members apply and store, and collects the violations of a run.
 #[derive(Debug, Default)]
 pub struct Oracle(Mutex<Observations>);
+
+/// The parts of a snapshot at one entry. They are encoded on demand, because few entries get one.
+#[derive(Debug)]
+struct ReportedMembership {
+    /// The member that reported it first.
+    reporter: usize,
+    cluster: v2store::Cluster,
+    metadata: SnapshotMetadata,
+}
 
 impl Oracle {
     /// Sets the time of the observations that follow.
@@ -126,21 +134,20 @@ impl Oracle {
     pub fn record_membership(&self, member: usize, at: Position, membership: &Membership) {
         let mut observed = self.0.lock();
         let conf_state = membership.conf_state();
-        let (other, first) = observed.snapshots.entry(at.index).or_insert_with(|| {
-            let snapshot = Snapshot {
-                data: v2store::Cluster::from(membership).to_document().into(),
-                metadata: SnapshotMetadata {
-                    conf_state: conf_state.clone(),
-                    index: at.index,
-                    term: at.term,
-                },
-            };
-            (member, snapshot)
-        });
+        let report = || ReportedMembership {
+            reporter: member,
+            cluster: membership.into(),
+            metadata: SnapshotMetadata {
+                conf_state: conf_state.clone(),
+                index: at.index,
+                term: at.term,
+            },
+        };
+        let first = observed.memberships.entry(at.index).or_insert_with(report);
         if first.metadata.conf_state != conf_state {
             let violation = format!(
-                "members {other} and {member} disagree on the membership at entry {}: {:x?}, {conf_state:x?}",
-                at.index, first.metadata.conf_state
+                "members {} and {member} disagree on the membership at entry {}: {:x?}, {conf_state:x?}",
+                first.reporter, at.index, first.metadata.conf_state
             );
             observed.violations.push(violation);
         }
@@ -148,15 +155,20 @@ impl Oracle {
 
     /// Returns the snapshot of the state after entry `index`.
     pub fn snapshot(&self, index: u64) -> Option<Snapshot> {
-        Some(self.0.lock().snapshots.get(&index)?.1.clone())
+        let observed = self.0.lock();
+        let membership = observed.memberships.get(&index)?;
+        Some(Snapshot {
+            data: membership.cluster.to_document().into(),
+            metadata: membership.metadata.clone(),
+        })
     }
 
     /// Returns the newest membership that any member has applied.
     pub fn conf_state(&self) -> ConfState {
         let observed = self.0.lock();
-        let newest = observed.snapshots.values().next_back();
+        let newest = observed.memberships.values().next_back();
         newest
-            .map(|(_, snapshot)| snapshot.metadata.conf_state.clone())
+            .map(|membership| membership.metadata.conf_state.clone())
             .unwrap_or_default()
     }
 

@@ -13,7 +13,13 @@ fn detecting_seed(bug: InjectedBug) -> u64 {
 
 /// Returns the first seed whose script detects `bug`.
 fn detecting_seed_in(bug: InjectedBug, script: fn(u64) -> Script) -> u64 {
-    let found = (0..MAX_SEEDS).find(|seed| {
+    detecting_seed_from(0, bug, script)
+}
+
+/// Searches from seed `first`, which saves time if few seeds detect `bug`. After a change to the
+/// generator, the search goes on and prints the next seed to start from.
+fn detecting_seed_from(first: u64, bug: InjectedBug, script: fn(u64) -> Script) -> u64 {
+    let found = (first..MAX_SEEDS).find(|seed| {
         let mut script = script(*seed);
         script.injected_bug = bug;
         !simulate_catching_panics(&script).violations.is_empty()
@@ -106,7 +112,7 @@ fn minorities(seed: u64) -> Script {
 /// form a quorum.
 #[test]
 fn detects_reads_without_quorum_confirmation() {
-    detecting_seed_in(InjectedBug::Reads, minorities);
+    detecting_seed_from(46, InjectedBug::Reads, minorities);
 }
 
 /// A member knows the expected content of its records only while it runs.
@@ -154,7 +160,7 @@ fn detects_a_member_that_serves_before_the_seeding() {
 /// This is why forming a cluster needs a response from every listed member.
 #[test]
 fn detects_a_second_cluster_beside_a_silent_member() {
-    detecting_seed_in(InjectedBug::Silence, |seed| {
+    detecting_seed_from(30, InjectedBug::Silence, |seed| {
         generate::focused_on(Action::AutoJoin, seed)
     });
 }

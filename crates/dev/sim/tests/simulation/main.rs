@@ -8,3 +8,7 @@ mod garbling;
 mod injected_bugs;
 mod real;
 mod scripts;
+
+/// The system's allocator would take a sixth of a simulation's time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
