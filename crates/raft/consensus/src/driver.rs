@@ -368,9 +368,7 @@ impl Driver {
             self.sinks.events.leadership(change);
         }
         if !out.persist.is_empty() {
-            self.sinks
-                .log
-                .push(out.persist.into_iter().map(Job::Persist));
+            self.persist(out.persist);
         }
         for read in out.log_reads {
             self.sinks.log_readers.push(read);
@@ -415,6 +413,16 @@ impl Driver {
         if !out.dropped.is_empty() {
             self.sinks.events.proposals_dropped(&out.dropped);
         }
+    }
+
+    /// Passes jobs to the log thread. A leader must not have sent their entries yet.
+    fn persist(&self, jobs: Vec<Persist>) {
+        if self.core.leadership().role == Role::Leader {
+            for job in &jobs {
+                self.sinks.events.replicating(&job.entries);
+            }
+        }
+        self.sinks.log.push(jobs.into_iter().map(Job::Persist));
     }
 
     /// Warns, as etcd does, when heartbeats are sent late.

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use api::raftpb::{ConfChange, ConfState, Message, Snapshot};
+use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
 use primitives::Mutex;
 use tokio::sync::oneshot;
 
@@ -63,6 +63,8 @@ pub trait ReadSink: Send {
 pub trait Events: Send + Sync {
     /// The leader, role or term changed. Called before any output that the change causes.
     fn leadership(&self, _change: LeadershipChange) {}
+    /// This leader is about to replicate `entries`, which may be committed before its own WAL has them.
+    fn replicating(&self, _entries: &[Entry]) {}
     /// An entry of the current term was committed for the first time. It may not be applied yet.
     fn first_commit_in_term(&self, _term: u64) {}
     /// A leader has revealed lost entries ([`Start::may_be_old_copy`]), and this member has stopped

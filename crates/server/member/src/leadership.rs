@@ -216,7 +216,7 @@ impl Member {
             if witness == Witness::None || !self.is_quorum_with_any_peer() {
                 self.read_index(Awaits::Confirmation).await?;
             }
-            // The wait lets a renewal see a revocation that is already committed. After it has timed
+            // The wait lets a whole batch see the committed grants and revocations. After it has timed
             // out once, renewals skip it until apply has caught up.
             let skip_until = &self.renewals.skip_wait_until;
             let limit = self.limits.election_timeout / 10;

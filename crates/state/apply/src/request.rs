@@ -226,6 +226,19 @@ impl Request {
     }
 }
 
+/// Returns the lease that an entry's data asks to revoke, without decoding any other kind of request.
+pub fn revoked_lease(data: &Bytes) -> Option<i64> {
+    /// The key of the field `lease_revoke`. All members encode in field order, so it comes first.
+    const KEY: u8 = (9 << 3) | 2;
+    if data.first() != Some(&KEY) {
+        return None;
+    }
+    match Request::decode(data).ok()?.op {
+        Op::LeaseRevoke(request) => Some(request.id),
+        _ => None,
+    }
+}
+
 /// Encodes a request for the log, as an `InternalRaftRequest` in field order.
 pub fn encode(request: &Request) -> Bytes {
     let header = pb::RequestHeader {

@@ -3,6 +3,7 @@
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 
+use api::raftpb::Entry;
 use bootstrap::StartError;
 use consensus::{Events, Leadership, LeadershipChange, ReadError, ReadOutcome};
 use primitives::Mutex;
@@ -53,6 +54,12 @@ impl Events for ConsensusHooks {
             member.lessor().demote();
         }
         member.on_leadership_change(&change);
+    }
+
+    fn replicating(&self, entries: &[Entry]) {
+        if let Some(member) = self.member.get() {
+            member.renewals.revocations.record(entries);
+        }
     }
 
     fn proposals_refused(&self, ids: &[u64]) {

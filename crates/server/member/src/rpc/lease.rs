@@ -193,6 +193,10 @@ impl Member {
         // Unlike in etcd, the lookup, the checkpoint reset and the renewal are a single step.
         failpoint::pass_async!(beforeCheckpointInLeaseRenew);
         let term = self.node.term();
+        let has_caught_up = self.wait_for_revocation(id).await;
+        if self.node.term() != term {
+            return Ok(None);
+        }
         let mut renewal = self.lessor().renew(id, self.now());
         // The stream's later renewals wait too, so the revocation is awaited without further confirmations.
         while matches!(renewal, Ok(Renewal::Expired)) {
@@ -202,7 +206,7 @@ impl Member {
             }
             renewal = self.lessor().renew(id, self.now());
         }
-        if matches!(renewal, Err(lease::Error::NotFound)) {
+        if !has_caught_up && matches!(renewal, Err(lease::Error::NotFound)) {
             // The grant may be committed but not applied yet.
             self.wait_before_lookup(id).await?;
             renewal = self.lessor().renew(id, self.now());
@@ -219,6 +223,23 @@ impl Member {
             // Its revocation is in flight, or leadership is changing.
             Ok(Renewal::Expired) | Err(_) => Ok(None),
         }
+    }
+
+    /// If a committed entry asks to revoke lease `id`, waits until the committed entries are applied, and
+    /// returns whether they are. Only applying a revocation shows whether it was permitted.
+    ///
+    /// If apply has stalled, the renewal goes ahead, as at an etcd leader. The other committed revocations
+    /// are then not awaited, because each wait would delay the stream's later renewals.
+    async fn wait_for_revocation(&self, id: i64) -> bool {
+        let (revocations, committed) = (&self.renewals.revocations, self.node.status().committed);
+        if !revocations.between(self.applied(), committed).contains(&id) {
+            return false;
+        }
+        let has_caught_up = self.wait_before_lookup(id).await.is_ok();
+        if !has_caught_up {
+            revocations.forget(committed);
+        }
+        has_caught_up
     }
 
     /// Waits until the committed entries are applied, which may grant or revoke lease `id`.

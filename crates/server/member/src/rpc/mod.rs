@@ -8,4 +8,5 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
 pub(crate) mod renewals;
+mod revocations;
 pub(crate) mod status;

@@ -16,6 +16,7 @@ use primitives::{Mutex, MutexGuard};
 use crate::Member;
 use crate::leadership::Witness;
 use crate::propose::waiter::{Slot, WakeBatch};
+use crate::rpc::revocations::PendingRevocations;
 
 /// Maximum number of renewals in one request.
 const MAX_BATCH_RENEWALS: usize = 4096;
@@ -30,6 +31,8 @@ pub(crate) struct Renewals {
     queue: Mutex<Queue>,
     /// On a leader, the applied index below which renewals do not wait for apply.
     pub skip_wait_until: AtomicU64,
+    /// On a leader, the revocations that its followers may apply first.
+    pub revocations: PendingRevocations,
     /// Held exclusively from the decision on a checkpoint until it is applied, and shared while one is
     /// cleared, so that the log has both in the order of the decisions.
     pub checkpoint_order: tokio::sync::RwLock<()>,
@@ -170,6 +173,7 @@ impl Member {
         }
         failpoint::pass!(beforeCheckpointInLeaseRenew);
         let has_applied_grants = self.applied() >= committed;
+        let revoked = self.renewals.revocations.between(self.applied(), committed);
         let (mut lessor, now) = (self.lessor(), self.now());
         // A client that misses a lease must not find its keys afterwards.
         let is_absence_final = has_applied_grants && !lessor.is_revoking();
@@ -177,7 +181,7 @@ impl Member {
             Ok(Renewal::Renewed {
                 ttl,
                 clear_checkpoint: false,
-            }) => ttl,
+            }) if !revoked.contains(id) => ttl,
             Err(lease::Error::NotFound) if is_absence_final => -1,
             _ => 0,
         };

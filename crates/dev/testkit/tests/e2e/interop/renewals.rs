@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{LeaseKeepAliveRequest, RangeRequest};
+use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, RangeRequest};
 use client::{Client, Config};
 use prost::Message as _;
 use testkit::grpc::Clients;
@@ -152,6 +152,33 @@ async fn leader_with_a_slow_wal_finds_a_lease_that_a_follower_has_just_granted()
     let (renewed, found) = tokio::join!(renewal, asking.time_to_live(1));
     assert_eq!((renewed.ttl, found.unwrap().1), (1000, 1000));
     leader.syncs().clear();
+}
+
+/// Both kinds of follower acknowledge a revocation long before the leader has synced and applied it.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_with_a_slow_wal_does_not_renew_a_lease_that_a_follower_has_just_revoked() {
+    let binaries = [own::etcd(), own::etcd(), need!(interop::etcd(Version::V37))];
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=5000"], Builder::syncs);
+    cluster.move_leader(0).await;
+    let clients = |at: usize| Clients::new(&cluster.servers[at].url());
+    for id in 1..=3 {
+        clients(0).grant(id, 1000).await.unwrap();
+    }
+    let disk = cluster.servers[0].syncs();
+    disk.delay(".wal", Duration::from_secs(1));
+
+    let renew = async |at, id| {
+        let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
+        let responses = clients(at).lease.lease_keep_alive(requests).await.unwrap();
+        responses.into_inner().message().await.unwrap().unwrap().ttl
+    };
+    for (follower, id) in [(1, 1), (2, 2)] {
+        let request = LeaseRevokeRequest { id };
+        clients(follower).lease.lease_revoke(request).await.unwrap();
+        let ttls = tokio::join!(renew(0, id), renew(1, id), renew(2, id), renew(0, 3));
+        assert_eq!(ttls, (0, 0, 0, 1000), "revoked at member {follower}");
+    }
+    disk.clear();
 }
 
 #[tokio::test(flavor = "multi_thread")]
