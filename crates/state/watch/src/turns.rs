@@ -5,14 +5,17 @@ use crate::command::StreamId;
 
 /// Chooses the revision at which the next batch starts.
 ///
-/// Starting at the oldest cursor is cheapest, because the others join it on the way. However, a
-/// client that keeps watching from old revisions would then starve all others. Every second batch
-/// therefore starts at the oldest cursor of the next stream in turn.
+/// A sweep starts at the oldest cursor and moves forward, so that the other cursors join it on the way.
+/// It does not go back for a cursor that arrives behind it, because a client that keeps watching from
+/// old revisions would then starve all others. A sweep can take long, so every second batch instead
+/// starts at the oldest cursor of the next stream in turn.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     /// The stream that had the last turn.
     last: StreamId,
-    is_oldest_next: bool,
+    /// The first revision of the sweep's last batch.
+    swept: i64,
+    is_sweep_next: bool,
 }
 
 impl Turns {
@@ -22,12 +25,13 @@ impl Turns {
         let in_turn = cursors
             .iter()
             .min_by_key(|cursor| (after_last(cursor), cursor.next))?;
-        self.is_oldest_next = !self.is_oldest_next;
-        if self.is_oldest_next {
+        self.is_sweep_next = !self.is_sweep_next;
+        if self.is_sweep_next {
             self.last = in_turn.stream;
-            Some(in_turn.next)
-        } else {
-            cursors.iter().map(|cursor| cursor.next).min()
+            return Some(in_turn.next);
         }
+        let revisions = cursors.iter().map(|cursor| cursor.next);
+        self.swept = revisions.min_by_key(|next| (*next <= self.swept, *next))?;
+        Some(self.swept)
     }
 }

@@ -122,17 +122,7 @@ fn publishing_thread_delivers_only_a_few_events_itself() {
 #[test]
 fn watchers_of_old_revisions_do_not_starve_another_stream() {
     for in_event_log in [true, false] {
-        let mut sim = Sim::with(crate::LogLimits::default(), 1);
-        for _ in 0..1000 {
-            if in_event_log {
-                sim.put("a");
-            } else {
-                sim.write_unpublished(&[("a".into(), Some("value".into()))]);
-            }
-        }
-        if !in_event_log {
-            sim.restored();
-        }
+        let mut sim = with_history(in_event_log);
         let (noisy, mut noisy_events) = sim.stream();
         let (modest, mut events) = sim.stream();
         for start in 1..=8 {
@@ -147,6 +137,42 @@ fn watchers_of_old_revisions_do_not_starve_another_stream() {
         let received = super::sim::summarize(&drain(&mut events));
         assert_eq!(received, ["0 created @1001", "0 events 1001 @1001"]);
     }
+}
+
+#[test]
+fn new_watchers_of_old_revisions_do_not_starve_their_own_stream() {
+    for in_event_log in [true, false] {
+        let mut sim = with_history(in_event_log);
+        let (stream, mut events) = sim.stream();
+        for start in 1..=8 {
+            stream.create(watch(0, "quiet", 900 + 10 * start)).unwrap();
+        }
+        stream.create(watch(0, "a", 1001)).unwrap();
+        let is_served = (0..300).any(|_| {
+            sim.run_pass();
+            sim.read_history();
+            stream.create(watch(0, "quiet", 900)).unwrap();
+            let received = super::sim::summarize(&drain(&mut events));
+            received.iter().any(|it| it == "8 events 1001 @1001")
+        });
+        assert!(is_served, "in the event log: {in_event_log}");
+    }
+}
+
+/// Writes revisions 2 to 1001, each of which fills a batch.
+fn with_history(in_event_log: bool) -> Sim {
+    let sim = Sim::with(crate::LogLimits::default(), 1);
+    for _ in 0..1000 {
+        if in_event_log {
+            sim.put("a");
+        } else {
+            sim.write_unpublished(&[("a".into(), Some("value".into()))]);
+        }
+    }
+    if !in_event_log {
+        sim.restored();
+    }
+    sim
 }
 
 /// Opens one stream with all watchers.
