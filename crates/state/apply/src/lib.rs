@@ -30,7 +30,7 @@ pub use kv::{is_rebuilding, range_options, range_response, store_error};
 pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachine, StateMachineParts};
 pub use partial::{Partial, Rest};
 pub use quota::{Quota, put_cost, txn_cost};
-pub use request::{DecodeError, Op, Request, encode, revoked_lease};
+pub use request::{DecodeError, Op, Request, changed_lease, encode};
 pub use rules::Rules;
 pub use snapshot_plan::SnapshotPlan;
 pub use txn::read_only as read_only_txn;

@@ -226,14 +226,15 @@ impl Request {
     }
 }
 
-/// Returns the lease that an entry's data asks to revoke, without decoding any other kind of request.
-pub fn revoked_lease(data: &Bytes) -> Option<i64> {
-    /// The key of the field `lease_revoke`. All members encode in field order, so it comes first.
-    const KEY: u8 = (9 << 3) | 2;
-    if data.first() != Some(&KEY) {
+/// Returns the lease that an entry's data asks to grant or revoke. Requests for keys are not decoded.
+pub fn changed_lease(data: &Bytes) -> Option<i64> {
+    /// The field numbers from `range` to `txn`, which take precedence over the fields of leases.
+    const KEY_TAGS: std::ops::RangeInclusive<u8> = 3..=6;
+    if KEY_TAGS.contains(&(data.first()? >> 3)) {
         return None;
     }
     match Request::decode(data).ok()?.op {
+        Op::LeaseGrant(request) => Some(request.id),
         Op::LeaseRevoke(request) => Some(request.id),
         _ => None,
     }

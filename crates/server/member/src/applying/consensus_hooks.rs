@@ -58,7 +58,7 @@ impl Events for ConsensusHooks {
 
     fn replicating(&self, entries: &[Entry]) {
         if let Some(member) = self.member.get() {
-            member.renewals.revocations.record(entries);
+            member.renewals.changes.lock().record(entries);
         }
     }
 

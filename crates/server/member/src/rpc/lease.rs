@@ -1,6 +1,7 @@
 //! Lease API. Only the leader tracks lease deadlines; renewals are not replicated.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -193,7 +194,7 @@ impl Member {
         // Unlike in etcd, the lookup, the checkpoint reset and the renewal are a single step.
         failpoint::pass_async!(beforeCheckpointInLeaseRenew);
         let term = self.node.term();
-        let has_caught_up = self.wait_for_revocation(id).await;
+        self.wait_for_revocation(id).await;
         if self.node.term() != term {
             return Ok(None);
         }
@@ -206,9 +207,9 @@ impl Member {
             }
             renewal = self.lessor().renew(id, self.now());
         }
-        if !has_caught_up && matches!(renewal, Err(lease::Error::NotFound)) {
+        if matches!(renewal, Err(lease::Error::NotFound)) {
             // The grant may be committed but not applied yet.
-            self.wait_before_lookup(id).await?;
+            self.wait_for_grant(id).await?;
             renewal = self.lessor().renew(id, self.now());
         }
         match renewal {
@@ -225,29 +226,44 @@ impl Member {
         }
     }
 
-    /// If a committed entry asks to revoke lease `id`, waits until the committed entries are applied, and
-    /// returns whether they are. Only applying a revocation shows whether it was permitted.
+    /// Waits briefly if a committed entry may revoke lease `id`. Only applying a revocation shows whether
+    /// it was permitted.
     ///
-    /// If apply has stalled, the renewal goes ahead, as at an etcd leader. The other committed revocations
-    /// are then not awaited, because each wait would delay the stream's later renewals.
-    async fn wait_for_revocation(&self, id: i64) -> bool {
-        let (revocations, committed) = (&self.renewals.revocations, self.node.status().committed);
-        if !revocations.between(self.applied(), committed).contains(&id) {
-            return false;
+    /// The stream's other leases must not expire meanwhile, so the limit is a third of the shortest TTL.
+    /// After a timeout, renewals skip the wait until apply has caught up.
+    async fn wait_for_revocation(&self, id: i64) {
+        let committed = self.node.status().committed;
+        let skip_until = &self.renewals.skip_revocations_until;
+        let limit = self.limits.election_timeout / 2;
+        if self.applied() >= skip_until.load(Ordering::Relaxed)
+            && let Some(index) =
+                (self.pending_lease_changes(committed)).and_then(|mut it| it.remove(&id))
+            && self.wait_applied_for(index, limit).await.is_err()
+        {
+            skip_until.store(self.node.status().committed, Ordering::Relaxed);
         }
-        let has_caught_up = self.wait_before_lookup(id).await.is_ok();
-        if !has_caught_up {
-            revocations.forget(committed);
-        }
-        has_caught_up
     }
 
-    /// Waits until the committed entries are applied, which may grant or revoke lease `id`.
+    /// Waits until the committed entries that may grant lease `id` are applied.
+    async fn wait_for_grant(&self, id: i64) -> Result<(), api::Error> {
+        let committed = self.node.status().committed;
+        let index = match self.pending_lease_changes(committed) {
+            Some(pending) if id != 0 => pending.get(&id).copied().unwrap_or(0),
+            _ => committed,
+        };
+        self.wait_for_entry(id, index).await
+    }
+
+    /// Waits until all committed entries are applied, because any write may attach a key to lease `id`.
+    async fn wait_before_lookup(&self, id: i64) -> Result<(), api::Error> {
+        self.wait_for_entry(id, self.node.status().committed).await
+    }
+
+    /// Waits until the committed entry `index` is applied, for a request about lease `id`.
     ///
     /// Unlike etcd's, a leader's commit index runs ahead of its slow WAL, so the wait for the WAL does
     /// not count towards [`APPLY_TIMEOUT`]. It does for ID 0, with which peers ask whether apply lags.
-    async fn wait_before_lookup(&self, id: i64) -> Result<(), api::Error> {
-        let index = self.node.status().committed;
+    async fn wait_for_entry(&self, id: i64, index: u64) -> Result<(), api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let awaits_wal = id != 0 && self.node.status().committable < index;

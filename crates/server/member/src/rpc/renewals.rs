@@ -5,6 +5,7 @@
 //! the leases that need no waiting, so that no lease delays another. Every other outcome, including
 //! a leader without this route, leaves the renewal to etcd's protocol.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use primitives::{Mutex, MutexGuard};
 use crate::Member;
 use crate::leadership::Witness;
 use crate::propose::waiter::{Slot, WakeBatch};
-use crate::rpc::revocations::PendingRevocations;
+use crate::rpc::lease_changes::LeaseChanges;
 
 /// Maximum number of renewals in one request.
 const MAX_BATCH_RENEWALS: usize = 4096;
@@ -31,8 +32,10 @@ pub(crate) struct Renewals {
     queue: Mutex<Queue>,
     /// On a leader, the applied index below which renewals do not wait for apply.
     pub skip_wait_until: AtomicU64,
-    /// On a leader, the revocations that its followers may apply first.
-    pub revocations: PendingRevocations,
+    /// On a leader, the applied index below which renewals do not even wait for their own revocation.
+    pub skip_revocations_until: AtomicU64,
+    /// On a leader, the grants and revocations that its followers may apply first.
+    pub changes: Mutex<LeaseChanges>,
     /// Held exclusively from the decision on a checkpoint until it is applied, and shared while one is
     /// cleared, so that the log has both in the order of the decisions.
     pub checkpoint_order: tokio::sync::RwLock<()>,
@@ -162,6 +165,12 @@ impl Member {
         self.confirm_leadership_for_renewal(witness).await
     }
 
+    /// Returns the unapplied changes up to index `committed`; see [`LeaseChanges::pending`].
+    pub(crate) fn pending_lease_changes(&self, committed: u64) -> Option<BTreeMap<i64, u64>> {
+        let changes = self.renewals.changes.lock();
+        changes.pending(self.applied(), committed)
+    }
+
     /// Renews leases with one confirmation that this member is the leader. Returns a TTL for each, -1
     /// if it does not exist, or 0 if it must be renewed individually.
     pub(crate) async fn renew_batch_locally(&self, ids: &[i64]) -> Vec<i64> {
@@ -172,16 +181,16 @@ impl Member {
             return vec![0; ids.len()];
         }
         failpoint::pass!(beforeCheckpointInLeaseRenew);
-        let has_applied_grants = self.applied() >= committed;
-        let revoked = self.renewals.revocations.between(self.applied(), committed);
+        let pending = self.pending_lease_changes(committed);
         let (mut lessor, now) = (self.lessor(), self.now());
         // A client that misses a lease must not find its keys afterwards.
-        let is_absence_final = has_applied_grants && !lessor.is_revoking();
+        let is_absence_final = pending.is_some() && !lessor.is_revoking();
         let renew = |id: &i64| match lessor.renew(*id, now) {
+            _ if pending.as_ref().is_some_and(|it| it.contains_key(id)) => 0,
             Ok(Renewal::Renewed {
                 ttl,
                 clear_checkpoint: false,
-            }) if !revoked.contains(id) => ttl,
+            }) => ttl,
             Err(lease::Error::NotFound) if is_absence_final => -1,
             _ => 0,
         };

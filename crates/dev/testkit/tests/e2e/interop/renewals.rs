@@ -158,14 +158,14 @@ async fn leader_with_a_slow_wal_finds_a_lease_that_a_follower_has_just_granted()
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_with_a_slow_wal_does_not_renew_a_lease_that_a_follower_has_just_revoked() {
     let binaries = [own::etcd(), own::etcd(), need!(interop::etcd(Version::V37))];
-    let cluster = Cluster::start_with(&binaries, &["--election-timeout=5000"], Builder::syncs);
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=10000"], Builder::syncs);
     cluster.move_leader(0).await;
     let clients = |at: usize| Clients::new(&cluster.servers[at].url());
     for id in 1..=3 {
         clients(0).grant(id, 1000).await.unwrap();
     }
     let disk = cluster.servers[0].syncs();
-    disk.delay(".wal", Duration::from_secs(1));
+    disk.delay(".wal", Duration::from_millis(1500));
 
     let renew = async |at, id| {
         let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
@@ -178,6 +178,29 @@ async fn leader_with_a_slow_wal_does_not_renew_a_lease_that_a_follower_has_just_
         let ttls = tokio::join!(renew(0, id), renew(1, id), renew(2, id), renew(0, 3));
         assert_eq!(ttls, (0, 0, 0, 1000), "revoked at member {follower}");
     }
+    disk.clear();
+}
+
+/// etcd forwards these renewals one at a time. If each unknown lease waited for a sync, they would take
+/// minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn unknown_leases_do_not_make_their_stream_wait_for_the_leaders_wal() {
+    let binaries = [own::etcd(), own::etcd(), need!(interop::etcd(Version::V37))];
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=5000"], Builder::syncs);
+    cluster.move_leader(0).await;
+    let follower = &cluster.servers[2];
+    let mut clients = Clients::new(&follower.url());
+    for id in (1..=LEASES).filter(|id| ttl(*id) > 0) {
+        clients.grant(id, ttl(id)).await.unwrap();
+    }
+    let client = Client::new(Config::new([follower.endpoint()]))
+        .await
+        .unwrap();
+    let disk = cluster.servers[0].syncs();
+    disk.delay(".wal", Duration::from_secs(2));
+    tokio::spawn(async move { while clients.put("k", "v").await.is_ok() {} });
+    let renewals = renew_on_one_stream(&client, 3 * LEASES);
+    tokio::time::timeout(wait::TIMEOUT, renewals).await.unwrap();
     disk.clear();
 }
 
