@@ -3,6 +3,7 @@
 #
 #   scripts/test.sh [ARG...]          all tests
 #   scripts/test.sh --quick [ARG...]  the tests that need neither Go nor a network, except the slowest
+#   scripts/test.sh --build           only builds the tests and the programs that they run
 #
 # Further arguments go to `cargo test`. docs/internals/testing.md explains how the run is scheduled.
 set -euo pipefail
@@ -48,7 +49,11 @@ else
 fi
 
 status=0
-if [ $# -gt 0 ]; then
+if [ "$*" = --build ]; then
+  cargo test --workspace --locked --no-run
+  wait
+  exit
+elif [ $# -gt 0 ]; then
   wait
   cargo test --workspace --locked "$@" -- "${excluded[@]/#/--skip=}" || status=$?
 else
