@@ -1,5 +1,5 @@
 //! Simulation runs with fixed seeds. `SIM_SEED=<n>` runs one seed, and `SIM_SEEDS=<count>` changes
-//! their number. With `STELE_LONG`, the tests with the most seeds run twice as many.
+//! their number.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -8,25 +8,17 @@ use sim::exercise::Goal;
 use sim::shrink::simulate_catching_panics;
 use sim::{Action, Report, Script, generate};
 
-/// Number of seeds in the first test.
+/// Number of seeds in each of the first two tests.
 const GENERAL_SEED_COUNT: u64 = 120;
 /// Number of seeds in each test that focuses on faults that general runs rarely hit.
-const FOCUSED_SEED_COUNT: u64 = 13;
+const FOCUSED_SEED_COUNT: u64 = 25;
 /// Number of seeds in the test of backups.
 const BACKUP_SEED_COUNT: u64 = 30;
 /// Number of seeds in the test of `--auto-join`.
-const AUTO_JOIN_SEED_COUNT: u64 = 40;
+const AUTO_JOIN_SEED_COUNT: u64 = 80;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
-}
-
-fn is_long() -> bool {
-    std::env::var_os("STELE_LONG").is_some()
-}
-
-fn scaled(seed_count: u64) -> u64 {
-    seed_count * if is_long() { 2 } else { 1 }
 }
 
 /// Runs a script, unless another test has done so. Runs are deterministic, and
@@ -63,9 +55,11 @@ fn run_seeds(first: u64) {
 #[test]
 fn clusters_survive_the_first_seeds() {
     run_seeds(0);
-    if is_long() {
-        run_seeds(100_000);
-    }
+}
+
+#[test]
+fn clusters_survive_more_seeds() {
+    run_seeds(100_000);
 }
 
 /// Runs scripts that must all pass, and sums `count` over their reports.
@@ -80,7 +74,7 @@ fn survive(scripts: impl Fn(u64) -> Script, count: impl Fn(&Report) -> usize) ->
         );
         count(&report)
     };
-    (0..scaled(FOCUSED_SEED_COUNT)).map(run).sum()
+    (0..FOCUSED_SEED_COUNT).map(run).sum()
 }
 
 #[test]
@@ -415,7 +409,7 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn auto_join_survives_wipes_scaling_and_faults_while_forming() {
     let mut total = [0; 5];
-    for seed in 0..scaled(AUTO_JOIN_SEED_COUNT) {
+    for seed in 0..AUTO_JOIN_SEED_COUNT {
         let script = generate::focused_on(Action::AutoJoin, seed);
         let report = simulate_once(&script);
         assert!(
@@ -442,7 +436,7 @@ fn a_wiped_member_with_auto_join_votes_again_within_fifteen_election_timeouts() 
         |seed| generate::focused_on(Action::TryRejoin, seed),
         |report| report.trials,
     );
-    assert_eq!(trials as u64, scaled(FOCUSED_SEED_COUNT));
+    assert_eq!(trials as u64, FOCUSED_SEED_COUNT);
 }
 
 #[test]
