@@ -213,20 +213,22 @@ fn members_defragment_one_at_a_time_and_the_leader_last() {
     assert!(all > by_leaders.get() && by_leaders.get() > 0);
 }
 
+/// Runs a script that focuses on `action`, which must pass.
+fn pass_seed(action: Action, seed: u64) -> Report {
+    let script = generate::focused_on(action, seed);
+    let report = simulate_once(&script);
+    assert!(
+        report.violations.is_empty(),
+        "seed {seed}: {:#?}\n{script}",
+        report.violations
+    );
+    assert_eq!(report.trials, usize::from(action.is_trial()));
+    report
+}
+
 /// Runs the first `seeds` scripts that focus on `action`, which must all pass. Returns their reports.
 fn pass(action: Action, seeds: u64) -> Vec<Report> {
-    let run = |seed| {
-        let script = generate::focused_on(action, seed);
-        let report = simulate_once(&script);
-        assert!(
-            report.violations.is_empty(),
-            "seed {seed}: {:#?}\n{script}",
-            report.violations
-        );
-        assert_eq!(report.trials, usize::from(action.is_trial()));
-        report
-    };
-    (0..seeds).map(run).collect()
+    (0..seeds).map(|seed| pass_seed(action, seed)).collect()
 }
 
 #[test]
@@ -242,8 +244,10 @@ fn clusters_survive_faults_while_entries_are_evicted_from_memory() {
 
 #[test]
 fn clusters_survive_wal_reads_that_hang_or_meet_a_purge() {
-    let reports = pass(Action::SlowRead, 12);
-    assert!(reports.iter().any(|report| report.purged_reads > 0));
+    pass(Action::SlowRead, 12);
+    // Few runs purge a segment during its read, and any change to a member's timing selects other ones.
+    let purging_seed = (0..100).find(|seed| pass_seed(Action::SlowRead, *seed).purged_reads > 0);
+    println!("seed {}", purging_seed.expect("no read met a purge"));
 }
 
 #[test]
