@@ -13,7 +13,7 @@ use crate::command::StreamId;
 pub(crate) struct Turns {
     /// The stream that had the last turn.
     last: StreamId,
-    /// The first revision of the sweep's last batch.
+    /// The last revision that the sweep has passed.
     swept: i64,
     is_sweep_next: bool,
 }
@@ -33,5 +33,13 @@ impl Turns {
         let revisions = cursors.iter().map(|cursor| cursor.next);
         self.swept = revisions.min_by_key(|next| (*next <= self.swept, *next))?;
         Some(self.swept)
+    }
+
+    /// Records that the current batch has moved a cursor to `next`. A sweep continues from there, so
+    /// that new cursors inside its last batch cannot make it read the same revisions again.
+    pub(crate) fn advance(&mut self, next: i64) {
+        if !self.is_sweep_next {
+            self.swept = self.swept.max(next - 1);
+        }
     }
 }

@@ -48,6 +48,7 @@ impl Dispatcher {
             };
             debug_assert!(batch[0].revision == start && last.revision <= self.position);
             let next = last.revision + 1;
+            self.log_turns.advance(next);
             let position = |revision| cursors.partition_point(|cursor| cursor.next < revision);
             let served = position(start)..position(next);
             let now = &cursors[served.clone()];
@@ -182,7 +183,10 @@ impl Dispatcher {
             debug_assert_eq!(watcher.state, State::ReadingHistory);
             watcher.state = State::Waiting;
             match outcome {
-                Outcome::Parts(parts, next) => self.deliver_batch(handle, parts, next, result.upto),
+                Outcome::Parts(parts, next) => {
+                    self.history_turns.advance(next);
+                    self.deliver_batch(handle, parts, next, result.upto);
+                }
                 Outcome::Compacted(compact_revision) => {
                     self.terminate(handle, Body::Compacted { compact_revision });
                 }

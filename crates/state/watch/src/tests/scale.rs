@@ -122,7 +122,7 @@ fn publishing_thread_delivers_only_a_few_events_itself() {
 #[test]
 fn watchers_of_old_revisions_do_not_starve_another_stream() {
     for in_event_log in [true, false] {
-        let mut sim = with_history(in_event_log);
+        let mut sim = with_history(in_event_log, 1);
         let (noisy, mut noisy_events) = sim.stream();
         let (modest, mut events) = sim.stream();
         for start in 1..=8 {
@@ -142,7 +142,7 @@ fn watchers_of_old_revisions_do_not_starve_another_stream() {
 #[test]
 fn new_watchers_of_old_revisions_do_not_starve_their_own_stream() {
     for in_event_log in [true, false] {
-        let mut sim = with_history(in_event_log);
+        let mut sim = with_history(in_event_log, 1);
         let (stream, mut events) = sim.stream();
         for start in 1..=8 {
             stream.create(watch(0, "quiet", 900 + 10 * start)).unwrap();
@@ -159,9 +159,29 @@ fn new_watchers_of_old_revisions_do_not_starve_their_own_stream() {
     }
 }
 
-/// Writes revisions 2 to 1001, each of which fills a batch.
-fn with_history(in_event_log: bool) -> Sim {
-    let sim = Sim::with(crate::LogLimits::default(), 1);
+#[test]
+fn new_watchers_of_rising_revisions_do_not_starve_their_own_stream() {
+    for in_event_log in [true, false] {
+        let mut sim = with_history(in_event_log, 8 << 10);
+        let (stream, mut events) = sim.stream();
+        stream.create(watch(0, "a", 1001)).unwrap();
+        for start in 1..10 {
+            stream.create(watch(0, "quiet", 100 * start)).unwrap();
+        }
+        let is_served = (2..100).any(|start| {
+            stream.create(watch(0, "quiet", start)).unwrap();
+            sim.run_pass();
+            sim.read_history();
+            let received = super::sim::summarize(&drain(&mut events));
+            received.iter().any(|it| it == "0 events 1001 @1001")
+        });
+        assert!(is_served, "in the event log: {in_event_log}");
+    }
+}
+
+/// Writes revisions 2 to 1001. A batch has at least one of them, whatever `batch_bytes` is.
+fn with_history(in_event_log: bool, batch_bytes: usize) -> Sim {
+    let sim = Sim::with(crate::LogLimits::default(), batch_bytes);
     for _ in 0..1000 {
         if in_event_log {
             sim.put("a");
