@@ -96,7 +96,7 @@ sim *args:
 
 # Third-party clients, with and without TLS: needs Go, Python, Node, Java, Maven, curl and nghttp.
 clients:
-    CI=true STELE_CLIENTS=1 cargo test --test e2e -- --include-ignored python_etcd3 node_etcd3 java_jetcd rust_etcd_client go_clients http_tools patroni
+    CI=true STELE_CLIENTS=1 cargo test --test e2e -- --include-ignored python_etcd3 python_etcd3gw node_etcd3 java_jetcd rust_etcd_client go_clients http_tools patroni
 
 # Fuzzes every parser of untrusted input (docs/internals/testing.md); installs cargo-fuzz when missing.
 fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway headers tokens entries config objects auth_file prefix_limits certificates tls_files backups markers host_files peer_routes":

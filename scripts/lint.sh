@@ -11,6 +11,8 @@ bin=$(scripts/tool.sh linters)/bin
   scripts/evidence/*.sh packaging/{,pgo/}*.sh
 "$bin/ruff" format --no-cache --check packaging scripts/evidence
 "$bin/ruff" check --no-cache packaging scripts/evidence
+"$bin/ruff" format --no-cache --check --config packaging/ruff.toml interop/python/gateway_scenario.py
+"$bin/ruff" check --no-cache --config packaging/ruff.toml interop/python/gateway_scenario.py
 "$bin/mypy" --strict --cache-dir target/mypy packaging/*.py
 "$bin/mypy" --strict --cache-dir target/mypy --exclude '/test_' scripts/evidence
 python3 -B -m unittest discover --quiet --start-directory scripts/evidence

@@ -4,13 +4,13 @@
 //! PART...`. A scenario prints the name of each part that passes and then `ok`, or prints an error
 //! and fails.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::certs::Ca;
 use crate::proxy::{Kind, Proxy};
 use crate::server::{Builder, Server};
-use crate::{Output, Skip, etcdctl, own};
+use crate::{Output, Skip, cache, etcdctl, own};
 
 /// A running server and the arguments that clients need to connect to it.
 #[derive(Debug)]
@@ -118,6 +118,34 @@ pub fn go_build(dir: &Path) -> Command {
         .env("GOGC", "400")
         .current_dir(dir);
     command
+}
+
+/// Creates the virtual environment `name` with `packages` once, and returns its interpreter.
+///
+/// # Panics
+/// If Cargo's target directory is not writable.
+pub fn python(name: &str, packages: &[&str]) -> Result<PathBuf, Skip> {
+    let home = cache::dir(name);
+    let lock = std::fs::File::create(home.join(".lock")).expect("a writable target directory");
+    lock.lock().expect("a lock file can be locked");
+    let python = home.join("venv/bin/python");
+    let stamp = home.join(".stamp");
+    let wanted = packages.join(" ");
+    if std::fs::read_to_string(&stamp).is_ok_and(|made| made == wanted) {
+        return Ok(python);
+    }
+    let venv = home.join("venv").display().to_string();
+    prepare(Command::new("python3").args(["-m", "venv", "--clear", &venv]))?;
+    let install = [
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--disable-pip-version-check",
+    ];
+    prepare(Command::new(&python).args(install).args(packages))?;
+    std::fs::write(stamp, wanted).expect("a writable target directory");
+    Ok(python)
 }
 
 /// Runs a tool that fetches or builds a scenario's dependencies. Returns [`Skip`] if the tool is

@@ -27,7 +27,7 @@ pub use errors::{
     error_body, http_status, legacy_error_body, legacy_http_status, legacy_stream_error,
     stream_error,
 };
-pub use render::{Malformed, Renderer};
+pub use render::{LengthCounter, Malformed, Renderer};
 pub use routes::{ROUTES, Route, route};
 pub use schema::{MessageId, Schema};
 pub use splitter::{SplitError, Splitter};

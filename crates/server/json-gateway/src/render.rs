@@ -16,7 +16,7 @@ pub struct Malformed;
 /// request by the headers and key-value pairs of the innermost operation.
 const MAX_DEPTH: usize = crate::decode::MAX_DEPTH + 4;
 
-/// Renders a message incrementally as its encoding arrives, buffering at most one scalar field.
+/// Renders a message incrementally as its encoding arrives, buffering at most one number or string.
 ///
 /// It relies on the server's encoder writing fields in number order and omitting zero values.
 #[derive(Debug)]
@@ -28,6 +28,10 @@ pub struct Renderer {
     enclosing: Vec<Level>,
     /// The received prefix of an incomplete field.
     rest: Vec<u8>,
+    /// The unrendered length of the `bytes` field that has begun, or 0 outside such a field.
+    value_left: usize,
+    /// The length of the Base64 text that was left out, if this renderer only measures.
+    omitted: Option<usize>,
 }
 
 /// A message of which only a part has arrived.
@@ -58,6 +62,8 @@ impl Renderer {
             current: Level::new(message, usize::MAX),
             enclosing: Vec::new(),
             rest: Vec::new(),
+            value_left: 0,
+            omitted: None,
         }
     }
 
@@ -73,7 +79,7 @@ impl Renderer {
         renderer.finish(out)
     }
 
-    /// Consumes `encoded` and renders every field that is now complete.
+    /// Consumes `encoded` and renders as much of it as possible.
     pub fn push(&mut self, encoded: &[u8], out: &mut String) -> Result<(), Malformed> {
         let mut rest = std::mem::take(&mut self.rest);
         let bytes = if rest.is_empty() {
@@ -92,56 +98,84 @@ impl Renderer {
         Ok(())
     }
 
-    /// Returns the length of the incomplete field.
-    pub const fn buffered_bytes(&self) -> usize {
-        self.rest.len()
-    }
-
-    /// Renders a field, or the start or the end of a nested message. Returns the number of bytes
-    /// consumed, or `None` if more are needed.
+    /// Renders a field, a part of a value, or the start or the end of a nested message. Returns the
+    /// number of bytes consumed, or `None` if more are needed.
     fn step(&mut self, bytes: &[u8], out: &mut String) -> Result<Option<usize>, Malformed> {
-        let (level, depth) = (&mut self.current, self.enclosing.len());
+        if self.value_left > 0 {
+            return Ok(self.continue_value(bytes, out));
+        }
+        let level = &mut self.current;
         if level.left == 0 {
             level.object.close(out);
             *level = self.enclosing.pop().ok_or(Malformed)?;
             return Ok(Some(0));
         }
         let bytes = &bytes[..bytes.len().min(level.left)];
-        if let Some((number, value, after)) = read_field(bytes)? {
-            level
-                .object
-                .field(&self.schema, level.message, number, value, out, depth)?;
-            let used = bytes.len() - after.len();
-            level.left -= used;
-            return Ok(Some(used));
-        }
-        if bytes.len() == level.left {
-            return Err(Malformed);
-        }
-        let Some((key, rest)) = read_varint(bytes)?.filter(|(key, _)| key & 7 == 2) else {
-            return Ok(None);
+        let Some((number, value, after)) = read_field(bytes)? else {
+            return if bytes.len() < level.left {
+                Ok(None)
+            } else {
+                Err(Malformed)
+            };
         };
-        let number = (key >> 3) as u32;
+        let length = if let Value::Bytes(length) = value {
+            length
+        } else {
+            0
+        };
+        let used = bytes.len() - after.len();
+        let left = (level.left - used).checked_sub(length).ok_or(Malformed)?;
         let field = self.schema.messages[level.message.0].field_by_number(number);
-        let (Some(field), Some((length, rest))) = (field, read_varint(rest)?) else {
-            return Ok(None);
+        let is_incremental = |field: &&Field| {
+            matches!(
+                (field.kind, value),
+                (Kind::Message(_) | Kind::Bytes, Value::Bytes(_))
+            )
         };
-        let Kind::Message(message) = field.kind else {
-            return Ok(None);
+        let Some(incremental) = field.filter(is_incremental) else {
+            let Some(content) = after.get(..length) else {
+                return Ok(None);
+            };
+            level.left = left;
+            if let Some(field) = field {
+                level.object.begin(field, number, out);
+                write_scalar(&self.schema, field, value, content, out)?;
+            }
+            return Ok(Some(used + length));
         };
-        let used = bytes.len() - rest.len();
-        let length = usize::try_from(length).map_err(|_| Malformed)?;
-        let left = (level.left - used).checked_sub(length);
-        level.left = left.filter(|_| depth < MAX_DEPTH).ok_or(Malformed)?;
-        level.object.begin(field, number, out);
-        self.enclosing
-            .push(std::mem::replace(level, Level::new(message, length)));
+        level.left = left;
+        level.object.begin(incremental, number, out);
+        match incremental.kind {
+            Kind::Message(_) if self.enclosing.len() >= MAX_DEPTH => return Err(Malformed),
+            Kind::Message(message) => {
+                (self.enclosing).push(std::mem::replace(level, Level::new(message, length)));
+            }
+            _ => {
+                out.push_str(if length == 0 { "\"\"" } else { "\"" });
+                self.value_left = length;
+            }
+        }
         Ok(Some(used))
+    }
+
+    /// Renders the next part of the `bytes` field that has begun.
+    fn continue_value(&mut self, bytes: &[u8], out: &mut String) -> Option<usize> {
+        // Base64 pads every part that is not a multiple of three bytes.
+        let part = (bytes.get(..self.value_left)).unwrap_or(&bytes[..bytes.len() / 3 * 3]);
+        match &mut self.omitted {
+            Some(omitted) => *omitted += part.len().div_ceil(3) * 4,
+            None => base64::encode(part, out),
+        }
+        self.value_left -= part.len();
+        if self.value_left == 0 {
+            out.push('"');
+        }
+        (!part.is_empty()).then_some(part.len())
     }
 
     /// Closes the JSON object. The whole message must have been pushed.
     pub fn finish(mut self, out: &mut String) -> Result<(), Malformed> {
-        if !self.rest.is_empty() || !self.enclosing.is_empty() {
+        if !self.rest.is_empty() || self.value_left > 0 || !self.enclosing.is_empty() {
             return Err(Malformed);
         }
         self.current.object.close(out);
@@ -149,19 +183,54 @@ impl Renderer {
     }
 }
 
+/// Computes the length of the text that a [`Renderer`] produces, at a fraction of its cost.
+#[derive(Debug)]
+pub struct LengthCounter {
+    renderer: Renderer,
+    length: usize,
+}
+
+impl LengthCounter {
+    /// Creates a counter for one message.
+    pub fn new(schema: Arc<Schema>, message: MessageId) -> Self {
+        let mut renderer = Renderer::new(schema, message);
+        renderer.omitted = Some(0);
+        Self {
+            renderer,
+            length: 0,
+        }
+    }
+
+    /// Consumes the next part of the message.
+    pub fn push(&mut self, encoded: &[u8]) -> Result<(), Malformed> {
+        let mut text = String::new();
+        self.renderer.push(encoded, &mut text)?;
+        self.length += text.len();
+        Ok(())
+    }
+
+    /// Returns the length in bytes. The whole message must have been pushed.
+    pub fn finish(self) -> Result<usize, Malformed> {
+        let (omitted, mut text) = (self.renderer.omitted.unwrap_or(0), String::new());
+        self.renderer.finish(&mut text)?;
+        Ok(self.length + omitted + text.len())
+    }
+}
+
 /// A field value in wire format.
 #[derive(Clone, Copy, Debug)]
-enum Value<'a> {
+enum Value {
     Varint(u64),
-    Bytes(&'a [u8]),
+    /// The length of the bytes that follow.
+    Bytes(usize),
     /// A fixed-width value, which no field of the API uses.
     Other,
 }
 
 /// A field's number, its value, and the remaining input.
-type ParsedField<'a> = (u32, Value<'a>, &'a [u8]);
+type ParsedField<'a> = (u32, Value, &'a [u8]);
 
-/// Reads the first field. Returns `None` if it is incomplete.
+/// Reads the first field, but of a delimited one only the length. Returns `None` if that is incomplete.
 fn read_field(bytes: &[u8]) -> Result<Option<ParsedField<'_>>, Malformed> {
     let Some((key, rest)) = read_varint(bytes)? else {
         return Ok(None);
@@ -176,8 +245,7 @@ fn read_field(bytes: &[u8]) -> Result<Option<ParsedField<'_>>, Malformed> {
                 return Ok(None);
             };
             let length = usize::try_from(length).map_err(|_| Malformed)?;
-            let split = rest.split_at_checked(length);
-            Ok(split.map(|(value, rest)| (number, Value::Bytes(value), rest)))
+            Ok(Some((number, Value::Bytes(length), rest)))
         }
         5 => Ok(skip(4)),
         _ => Err(Malformed),
@@ -221,22 +289,6 @@ impl Object {
         out.push('}');
     }
 
-    fn field(
-        &mut self,
-        schema: &Schema,
-        message: MessageId,
-        number: u32,
-        value: Value<'_>,
-        out: &mut String,
-        depth: usize,
-    ) -> Result<(), Malformed> {
-        let Some(field) = schema.messages[message.0].field_by_number(number) else {
-            return Ok(());
-        };
-        self.begin(field, number, out);
-        write(schema, field, value, out, depth)
-    }
-
     /// Writes what precedes a value of a field.
     fn begin(&mut self, field: &Field, number: u32, out: &mut String) {
         if self.list == Some(number) {
@@ -257,12 +309,13 @@ impl Object {
     }
 }
 
-fn write(
+/// Writes a number, or the string `content`.
+fn write_scalar(
     schema: &Schema,
     field: &Field,
-    value: Value<'_>,
+    value: Value,
+    content: &[u8],
     out: &mut String,
-    depth: usize,
 ) -> Result<(), Malformed> {
     use std::fmt::Write as _;
     // Writing to a string does not fail.
@@ -276,41 +329,12 @@ fn write(
             Some(name) => write!(out, "\"{name}\""),
             None => write!(out, "{}", value as i32),
         },
-        (Kind::String, Value::Bytes(bytes)) => {
-            push_string(std::str::from_utf8(bytes).map_err(|_| Malformed)?, out);
+        (Kind::String, Value::Bytes(_)) => {
+            push_string(std::str::from_utf8(content).map_err(|_| Malformed)?, out);
             Ok(())
-        }
-        (Kind::Bytes, Value::Bytes(bytes)) => {
-            out.push('"');
-            base64::encode(bytes, out);
-            out.push('"');
-            Ok(())
-        }
-        (Kind::Message(id), Value::Bytes(bytes)) => {
-            return message(schema, id, bytes, out, depth + 1);
         }
         _ => return Err(Malformed),
     };
-    Ok(())
-}
-
-fn message(
-    schema: &Schema,
-    id: MessageId,
-    mut bytes: &[u8],
-    out: &mut String,
-    depth: usize,
-) -> Result<(), Malformed> {
-    if depth > MAX_DEPTH {
-        return Err(Malformed);
-    }
-    let mut object = Object::new();
-    while !bytes.is_empty() {
-        let (number, value, rest) = read_field(bytes)?.ok_or(Malformed)?;
-        object.field(schema, id, number, value, out, depth)?;
-        bytes = rest;
-    }
-    object.close(out);
     Ok(())
 }
 
@@ -470,6 +494,26 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn values_are_measured_and_rendered_as_they_arrive(value in proptest::collection::vec(any::<u8>(), 1..200), size in 1..50_usize) {
+            let mut expected = String::from(r#"{"key":"aw==","value":""#);
+            base64::encode(&value, &mut expected);
+            expected.push_str(r#"","lease":"1"}"#);
+            let put = pb::PutRequest { key: "k".into(), value: value.into(), lease: 1, ..Default::default() };
+            let schema = Arc::new(Schema::for_client_api());
+            let id = schema.message("etcdserverpb.PutRequest").unwrap();
+            let mut counter = LengthCounter::new(Arc::clone(&schema), id);
+            let (mut renderer, mut out) = (Renderer::new(schema, id), String::new());
+            for chunk in put.encode_to_vec().chunks(size) {
+                counter.push(chunk).unwrap();
+                renderer.push(chunk, &mut out).unwrap();
+                prop_assert!(renderer.rest.len() < 3);
+            }
+            renderer.finish(&mut out).unwrap();
+            prop_assert_eq!(counter.finish(), Ok(expected.len()));
+            prop_assert_eq!(out, expected);
+        }
+
         #[test]
         fn nothing_panics(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             let schema = Arc::new(Schema::for_client_api());

@@ -4,6 +4,8 @@
 //! are read from the store only then. A response of any size therefore costs a slow stream about one
 //! chunk.
 
+use std::sync::Arc;
+
 use api::RawKv;
 use api::chunks::{Chunker, Owner, field_len};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
@@ -157,9 +159,11 @@ impl Source {
 
 /// Encodes the events of one item as one or more `WatchResponse` messages.
 ///
-/// Call [`Self::begin_message`], and then [`Self::next_chunk`] while [`Self::is_in_message`].
+/// Call [`Self::begin_message`], and then [`Self::next_chunk`] while [`Self::is_in_message`]. A clone
+/// shares the events, and continues from the same position.
+#[derive(Clone)]
 pub struct Encoder {
-    source: Source,
+    source: Arc<Source>,
     /// The fields before the events.
     head: WatchResponse,
     /// The size at which a response is split.
@@ -198,7 +202,7 @@ impl Encoder {
             ..WatchResponse::default()
         };
         let (events, stored) = (events.clone(), StoredPairs::locate(events, history)?);
-        let source = Source { events, stored };
+        let source = Arc::new(Source { events, stored });
         let position = Position::default();
         let is_too_large = || (source.measure(position, head.encoded_len(), fragment_bytes)).1;
         let is_split = source.events.fragment && is_too_large();

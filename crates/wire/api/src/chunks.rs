@@ -31,7 +31,7 @@ pub enum Owner {
 ///
 /// Every chunk except the last has at least a quarter of the target size, because a transport may
 /// overlook a stalled stream that holds less.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Chunker {
     /// The complete chunks, which precede `buffer`.
     chunks: VecDeque<Bytes>,

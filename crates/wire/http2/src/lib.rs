@@ -71,9 +71,21 @@ pub struct ReceivedData<'a> {
 
 /// A response body, with optional fast paths. An error resets the stream.
 pub trait Content: http_body::Body<Data = Bytes, Error = Aborted> + Unpin {
-    /// Returns constant headers to send in addition to those of the response.
+    /// Returns the constant headers to send if the response has none of its own.
     fn static_headers(&self) -> StaticHeaders {
         &[]
+    }
+
+    /// Returns whether the headers wait for the body's first frame. If that frame has the trailers, they
+    /// are sent as part of the headers. This applies only if the status is 200.
+    fn delays_headers(&self) -> bool {
+        false
+    }
+
+    /// Returns how many bytes of its message follow the frame just returned. HTTP/1.1 and WebSockets
+    /// announce the length of a message before its first byte.
+    fn rest_of_message(&self) -> usize {
+        0
     }
 
     /// Takes the trailers if they are constant and nothing else remains of the body. They are
@@ -119,9 +131,9 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Aborted> + Unpin {
         let _ = cx;
     }
 
-    /// Responds to request data without waking the request's reader. Appends at most `room` bytes
-    /// to `out` and returns the number of request bytes consumed. The rest goes to the reader,
-    /// which is waiting and has read all earlier data.
+    /// Responds to request data without waking the request's reader. Appends one frame's payload of at
+    /// most `room` bytes to `out`, and returns the number of request bytes consumed. Once that is 0, the
+    /// rest goes to the reader, which is waiting and has read all earlier data.
     fn respond_inline(
         &mut self,
         received: ReceivedData<'_>,

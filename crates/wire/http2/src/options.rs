@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Settings of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Maximum number of open streams; `None` means no limit.
+    /// Maximum number of open streams; `None` means that there is no limit, and that none is announced.
     pub max_concurrent_streams: Option<u32>,
     /// Bytes that a client may send ahead of the reader of one request, unless the reader
     /// [expects](crate::Body::expect) more. A small memory budget lowers it.

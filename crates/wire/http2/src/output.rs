@@ -37,26 +37,6 @@ impl Output {
 
     /// Adds a frame whose payload `fill` writes.
     pub fn frame(&mut self, kind: u8, flags: u8, stream: u32, fill: impl FnOnce(&mut Vec<u8>)) {
-        self.put(kind, flags, stream, fill);
-    }
-
-    /// Adds a frame without flags whose payload `fill` writes, unless the payload is empty. Returns
-    /// the payload length.
-    pub fn frame_if_any(
-        &mut self,
-        kind: u8,
-        stream: u32,
-        fill: impl FnOnce(&mut Vec<u8>),
-    ) -> usize {
-        let length = self.put(kind, 0, stream, fill);
-        if length == 0 {
-            self.tail.truncate(self.tail.len() - HEADER_BYTES);
-            self.length -= HEADER_BYTES;
-        }
-        length
-    }
-
-    fn put(&mut self, kind: u8, flags: u8, stream: u32, fill: impl FnOnce(&mut Vec<u8>)) -> usize {
         let start = self.tail.len();
         let head = |length| FrameHeader {
             length,
@@ -71,7 +51,6 @@ impl Output {
         let [_, lengths @ ..] = (length as u32).to_be_bytes();
         self.tail[start..start + 3].copy_from_slice(&lengths);
         self.length += self.tail.len() - start;
-        length
     }
 
     /// Adds a frame with an existing payload, which is not copied if it is large.

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::Response;
 use http::header::{self, HeaderMap, HeaderValue};
+use http::{Response, StatusCode};
 use http_body::Body as _;
 
 use crate::bandwidth_probe::{self, BandwidthProbe};
@@ -19,7 +19,7 @@ use crate::link_speed::{LinkSpeed, Meter};
 use crate::output::Output;
 use crate::request::CONNECTION_HEADERS;
 use crate::schedule::{Class, Schedule};
-use crate::stream::{AfterData, Phase, Sending, Stream};
+use crate::stream::{AfterData, DelayedHeaders, Phase, Sending, Stream};
 use crate::trace::Trace;
 use crate::unsent::Unsent;
 use crate::{Content, ReceivedData, Service, StaticHeaders};
@@ -72,6 +72,8 @@ pub(crate) struct Sender {
     schedule: Schedule,
     /// Buffer for an encoded header block, which may span several frames.
     scratch: Vec<u8>,
+    /// Buffer for an inline response.
+    inline: Vec<u8>,
 }
 
 impl Sender {
@@ -91,6 +93,7 @@ impl Sender {
             max_payload: MAX_PAYLOAD_BYTES,
             schedule: Schedule::default(),
             scratch: Vec::new(),
+            inline: Vec::new(),
         }
     }
 
@@ -199,22 +202,26 @@ impl Sender {
         let Phase::Sending(sending) = &mut stream.phase else {
             return 0;
         };
-        let window = self.window_for(stream.send_balance);
-        let has_unsent = !sending.rest.is_empty() || !matches!(sending.after_data, AfterData::More);
-        if has_unsent || window == 0 || self.output.len() >= SEND_PAUSE_BYTES {
+        if !sending.rest.is_empty() || !matches!(sending.after_data, AfterData::More) {
             return 0;
         }
-        let room = window.min(self.max_payload);
-        let mut consumed = 0;
-        let length = self.output.frame_if_any(kind::DATA, stream.id, |out| {
-            consumed = sending.body.respond_inline(received, room, out);
-        });
-        if length > 0 {
-            self.data_sent(length);
-            stream.send_balance -= length as i64;
+        let mut data = received.data;
+        while !data.is_empty() && self.output.len() < SEND_PAUSE_BYTES {
+            let room = self.window_for(stream.send_balance).min(self.max_payload);
+            self.inline.clear();
+            let rest = ReceivedData { data, ..received };
+            match sending.body.respond_inline(rest, room, &mut self.inline) {
+                0 => break,
+                consumed => data = &data[consumed..],
+            }
+            self.send_delayed_headers(stream.id, sending);
+            let payload = &self.inline;
+            (self.output).frame(kind::DATA, 0, stream.id, |out| out.extend(payload));
+            stream.send_balance -= self.inline.len() as i64;
+            self.data_sent(self.inline.len());
             self.trace.sent(kind::DATA, 0, stream.id);
         }
-        consumed
+        received.data.len() - data.len()
     }
 
     /// Returns the next waiting stream and its turn, if there is room for its data.
@@ -286,6 +293,9 @@ impl Sender {
                     };
                     (idle, is_admitted) = (sending.body.is_idle(), false);
                     store_frame(sending, frame);
+                    if !matches!(sending.after_data, AfterData::Trailers(_)) {
+                        self.send_delayed_headers(stream.id, sending);
+                    }
                     if !sending.rest.is_empty() {
                         stream.held = self.unsent.hold(sending.rest.len());
                     }
@@ -343,14 +353,17 @@ impl Sender {
     fn send_end<B: Content>(&mut self, stream: u32, sending: &mut Sending<B>) -> bool {
         match &sending.after_data {
             AfterData::More => match sending.body.take_static_trailers() {
-                Some(trailers) => self.static_trailers(stream, trailers),
+                Some(trailers) => {
+                    self.begin_block(sending.delayed_headers.as_ref());
+                    self.static_trailers(stream, trailers);
+                }
                 None => return false,
             },
             AfterData::Trailers(_) if sending.body.is_refused() => {
                 self.reset(stream, Reason::RefusedStream);
             }
             AfterData::Trailers(trailers) => {
-                self.scratch.clear();
+                self.begin_block(sending.delayed_headers.as_ref());
                 self.encoder.trailers(trailers, &mut self.scratch);
                 self.header_frames(stream, true);
             }
@@ -367,19 +380,41 @@ impl Sender {
         let Phase::Sending(sending) = &stream.phase else {
             return false;
         };
+        self.begin_block(sending.delayed_headers.as_ref());
         let trailers = sending.body.stall_trailers();
         trailers
             .map(|trailers| self.static_trailers(stream.id, trailers))
             .is_some()
     }
 
+    /// Starts a header block in `scratch`, with a response's delayed headers if it has any.
+    fn begin_block(&mut self, delayed_headers: Option<&DelayedHeaders>) {
+        let (encoder, block) = (&mut self.encoder, &mut self.scratch);
+        block.clear();
+        match delayed_headers {
+            None => {}
+            Some(DelayedHeaders::Own(headers)) => encoder.headers(StatusCode::OK, headers, block),
+            Some(DelayedHeaders::Constant(headers)) => {
+                encoder.headers(StatusCode::OK, &HeaderMap::new(), block);
+                encoder.static_fields(headers, block);
+            }
+        }
+    }
+
+    fn send_delayed_headers<B>(&mut self, stream: u32, sending: &mut Sending<B>) {
+        if let Some(headers) = sending.delayed_headers.take() {
+            self.begin_block(Some(&headers));
+            self.header_frames(stream, false);
+        }
+    }
+
+    /// Completes the header block in `scratch`, and ends the stream with it.
     fn static_trailers(&mut self, stream: u32, trailers: StaticHeaders) {
-        self.scratch.clear();
         self.encoder.static_fields(trailers, &mut self.scratch);
         self.header_frames(stream, true);
     }
 
-    /// Sends the headers of a response. Returns the state for sending its body, if it has one.
+    /// Sends or delays the headers of a response. Returns the state for sending its body, if it has one.
     fn send_head<B: Content>(
         &mut self,
         stream: u32,
@@ -392,19 +427,19 @@ impl Sender {
             return None;
         }
         let end = head_only || body.is_end_stream();
-        fix_headers(&mut parts.headers, body.size_hint().exact(), end);
+        let constant = parts.headers.is_empty().then(|| body.static_headers());
+        let length = body.size_hint().exact().filter(|_| !body.is_end_stream());
+        fix_headers(&mut parts.headers, length);
+        if !end && body.delays_headers() && parts.status == StatusCode::OK {
+            let own = || DelayedHeaders::Own(Box::new(parts.headers));
+            let headers = constant.map_or_else(own, DelayedHeaders::Constant);
+            return Some(Sending::new(body, Some(headers)));
+        }
         self.scratch.clear();
-        self.encoder
-            .headers(parts.status, &parts.headers, &mut self.scratch);
-        self.encoder
-            .static_fields(body.static_headers(), &mut self.scratch);
+        (self.encoder).headers(parts.status, &parts.headers, &mut self.scratch);
+        (self.encoder).static_fields(constant.unwrap_or_default(), &mut self.scratch);
         self.header_frames(stream, end);
-        (!end).then(|| Sending {
-            body,
-            rest: Bytes::new(),
-            burst: 0,
-            after_data: AfterData::More,
-        })
+        (!end).then(|| Sending::new(body, None))
     }
 
     /// Sends the header block in `scratch`, split into as many frames as needed.
@@ -460,14 +495,13 @@ fn store_frame<B: Content>(
 }
 
 /// Adds `content-length` if it is known, and removes the headers that HTTP/2 forbids.
-fn fix_headers(headers: &mut HeaderMap, length: Option<u64>, end: bool) {
+fn fix_headers(headers: &mut HeaderMap, length: Option<u64>) {
     if headers.keys().any(|name| CONNECTION_HEADERS.contains(name)) {
         for name in CONNECTION_HEADERS {
             headers.remove(name);
         }
     }
     if let Some(length) = length
-        && !end
         && !headers.contains_key(header::CONTENT_LENGTH)
     {
         headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));

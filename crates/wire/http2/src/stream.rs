@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use crate::body::Inbox;
 use crate::header_memory::HeaderReservation;
 use crate::wake::{ReadyQueue, SlotWaker};
-use crate::{Class, Content as _, Service};
+use crate::{Class, Content as _, Service, StaticHeaders};
 
 /// Maximum capacity of a request buffer that is reused by the next call in the same slot.
 const MAX_REUSED_BYTES: usize = 512;
@@ -79,15 +79,34 @@ pub(crate) enum Phase<S: Service> {
     Sending(Sending<S::Body>),
 }
 
-/// A response whose headers have been sent.
+/// A response whose body is being sent.
 pub(crate) struct Sending<B> {
     pub body: B,
+    /// The headers, while they [wait](crate::Content::delays_headers) for the first frame.
+    pub delayed_headers: Option<DelayedHeaders>,
     /// Data taken from the body but not yet sent.
     pub rest: Bytes,
     /// Bytes taken from the body since it last had nothing to send.
     pub burst: usize,
     /// What follows `rest`.
     pub after_data: AfterData,
+}
+
+impl<B> Sending<B> {
+    pub const fn new(body: B, delayed_headers: Option<DelayedHeaders>) -> Self {
+        Self {
+            body,
+            delayed_headers,
+            rest: Bytes::new(),
+            burst: 0,
+            after_data: AfterData::More,
+        }
+    }
+}
+
+pub(crate) enum DelayedHeaders {
+    Constant(StaticHeaders),
+    Own(Box<HeaderMap>),
 }
 
 pub(crate) enum AfterData {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use http::Request;
+use http::{Request, Version};
 use http2::{PREFACE, Trace};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -18,6 +18,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
+use super::bypass::Bypass;
 use super::half_close::Activity;
 use super::listener::Raw;
 use super::normalize::Normalized;
@@ -62,6 +63,8 @@ impl Default for Options {
 const MAX_HEADERS: usize = 1000;
 /// Timeout for the headers of an HTTP/1 request, and for the bytes that identify the protocol.
 const HEADER_TIMEOUT: Duration = Duration::from_mins(5);
+/// The limit on streams that etcd's HTTP server announces by default. No connection can open this many.
+const UNLIMITED_STREAMS: u32 = u32::MAX >> 1;
 /// gRPC's minimum interval between pings if `--grpc-keepalive-min-time` is 0.
 const DEFAULT_KEEPALIVE_MIN_TIME: Duration = Duration::from_mins(5);
 
@@ -80,7 +83,7 @@ impl Options {
     }
 
     fn http2(&self, secure: bool) -> http2::Options {
-        let streams = self.max_concurrent_streams;
+        let streams = Some(self.max_concurrent_streams).filter(|it| !matches!(*it, 0 | u32::MAX));
         // If a port serves both gRPC and HTTP over TLS, etcd uses an HTTP server that does not
         // limit pings, and has a fixed window.
         let is_grpc_server = !secure || self.limit_tls_pings;
@@ -91,7 +94,8 @@ impl Options {
         };
         let probing = !self.keepalive_interval.is_zero() && !self.keepalive_timeout.is_zero();
         http2::Options {
-            max_concurrent_streams: Some(streams).filter(|limit| !matches!(*limit, 0 | u32::MAX)),
+            // Python's httpx runs one call at a time until it is told a limit.
+            max_concurrent_streams: streams.or((!is_grpc_server).then_some(UNLIMITED_STREAMS)),
             // Dumping headers requires parsing them for every call, so disable the cache.
             varying: (!header_dump::is_enabled()).then_some(VARYING_HEADER),
             adaptive_window: is_grpc_server,
@@ -212,19 +216,19 @@ async fn serve_http1(
     let unflushed = Unflushed::default();
     let io = Paced::new(io, unflushed.clone());
     let io = Normalized::new(io, first, Arc::clone(&activity));
+    let bypass = Bypass::default();
+    let io = bypass.connection(io);
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-        is_http10.store(
-            request.version() == http::Version::HTTP_10,
-            Ordering::Relaxed,
-        );
-        let (call, unflushed) = (activity.call(), unflushed.clone());
+        let version = request.version();
+        is_http10.store(version == Version::HTTP_10, Ordering::Relaxed);
+        let (call, unflushed, bypass) = (activity.call(), unflushed.clone(), bypass.clone());
         let mut request = request.map(|body| Incoming::Http1(body, Arc::clone(&activity)));
         if let Some(secured) = &connection_service.secured {
             request.extensions_mut().insert(Arc::clone(secured));
         }
         let response = connection_service.handler.handle(request);
         let wrap = move |body| call.body(unflushed.body(body));
-        async move { Ok::<_, Infallible>(response.await.map(wrap)) }
+        async move { Ok::<_, Infallible>(bypass.response(response.await, version).map(wrap)) }
     });
     let connection = Options::http1().serve_connection(TokioIo::new(io), service);
     let mut connection = pin!(connection.with_upgrades());

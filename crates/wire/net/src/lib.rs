@@ -11,6 +11,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod body;
+mod bypass;
 mod connection;
 mod half_close;
 mod header_dump;

@@ -57,7 +57,7 @@ async fn stall_in_message(mut socket: TcpStream, start: &[u8]) -> Result<Ending,
     Ok(ended.map_or(Ending::Abandoned, |_| Ending::Rejected))
 }
 
-async fn open_web_socket(target: &Target) -> Result<TcpStream, Ending> {
+pub(super) async fn open_web_socket(target: &Target) -> Result<TcpStream, Ending> {
     let mut socket = TcpStream::connect(&target.endpoint).await?;
     let handshake = format!(
         "GET /v3/watch HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
@@ -75,7 +75,7 @@ async fn open_web_socket(target: &Target) -> Result<TcpStream, Ending> {
 
 /// Encodes the header of a text frame (RFC 6455, section 5.2). Its mask of zeros leaves the payload
 /// unchanged. Lengths from 126 to 65,535 need another encoding, which no load uses.
-fn frame_header(length: usize) -> Vec<u8> {
+pub(super) fn frame_header(length: usize) -> Vec<u8> {
     const FINAL_TEXT: u8 = 0x81;
     const MASKED: u8 = 0x80;
     let mut header = vec![FINAL_TEXT];
@@ -90,7 +90,7 @@ fn frame_header(length: usize) -> Vec<u8> {
 }
 
 /// Reads until the received bytes contain `needle`, and returns them.
-async fn read_until(socket: &mut TcpStream, needle: &[u8]) -> Result<Vec<u8>, Ending> {
+pub(super) async fn read_until(socket: &mut TcpStream, needle: &[u8]) -> Result<Vec<u8>, Ending> {
     let mut received = Vec::with_capacity(1024);
     while !received.windows(needle.len()).any(|part| part == needle) {
         let Ok(count) = timeout(wait::TIMEOUT, socket.read_buf(&mut received)).await else {

@@ -11,7 +11,7 @@ use super::setup::{
     self, DATA_PREFIX, DELETED_KEYS, DELETED_PREFIX, KEYS_PER_REVISION, ROOT, VALUE_BYTES,
 };
 use super::well_behaved::{self, Event};
-use super::{Ending, Target, json};
+use super::{Ending, Target, json, json_watchers};
 use crate::grpc::watch_prefix;
 use crate::raw::call::{gzip, message};
 
@@ -52,6 +52,10 @@ pub enum Load {
     AbandonedLogins,
     /// 6,000 streams each request 50 KB and never read it.
     UnreadSmallResponses,
+    /// A prefix of 20 MB is deleted under 12 stalled JSON watchers with `prev_kv`.
+    JsonPrefixDelete,
+    /// A value of 1.4 MB is replaced under 200 stalled JSON watchers with `prev_kv`.
+    JsonLargeEvent,
     /// Four clients put 600 values of 150 KB at once, over one link of 100 Mbit/s.
     ImportOverSharedLink,
     /// One client puts 3,000 values of 40 KB at once.
@@ -84,7 +88,7 @@ impl Load {
     ];
 
     /// The loads of careless clients.
-    pub const CARELESS: [Self; 14] = [
+    pub const CARELESS: [Self; 16] = [
         Self::SlowLists,
         Self::LargeTransaction,
         Self::PrefixDelete,
@@ -99,6 +103,8 @@ impl Load {
         Self::UnfinishedJsonPuts,
         Self::AbandonedLogins,
         Self::UnreadSmallResponses,
+        Self::JsonPrefixDelete,
+        Self::JsonLargeEvent,
     ];
 
     /// The loads that `bench --only memory` also runs at the same time. The others check who is
@@ -122,6 +128,8 @@ impl Load {
             Self::UnfinishedJsonPuts => "unfinished JSON puts",
             Self::AbandonedLogins => "abandoned logins",
             Self::UnreadSmallResponses => "unread small responses",
+            Self::JsonPrefixDelete => "prefix delete under JSON watchers",
+            Self::JsonLargeEvent => "large event for JSON watchers",
             Self::ImportOverSharedLink => "well-behaved: import over a shared link",
             Self::ManySmallPuts => "well-behaved: many small puts",
             Self::PausedImport => "well-behaved: paused import",
@@ -197,6 +205,8 @@ impl Load {
                 (Frozen, 50, 10, request)
             }
             Self::PrefixDelete => return delete_watched_prefix(target).await,
+            Self::JsonPrefixDelete => return json_watchers::prefix_delete(target).await,
+            Self::JsonLargeEvent => return json_watchers::large_event(target).await,
             Self::LaggingWatchers => return lagging_watchers(target).await,
             Self::HugePasswords => return abandon_logins(target, 1_400_000).await,
             Self::AbandonedLogins => return abandon_logins(target, 10).await,

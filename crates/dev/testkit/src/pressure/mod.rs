@@ -7,6 +7,7 @@
 mod connection;
 pub mod heap;
 mod json;
+mod json_watchers;
 mod loads;
 mod modest;
 mod setup;

@@ -88,7 +88,7 @@ pub(super) async fn log_in(clients: &mut Clients, user: &str) -> Result<String, 
     Ok(clients.auth.authenticate(request).await?.into_inner().token)
 }
 
-async fn fill(clients: &Clients, prefix: &str, count: usize) -> Result<(), Status> {
+pub(super) async fn fill(clients: &Clients, prefix: &str, count: usize) -> Result<(), Status> {
     let template = put("", VALUE_BYTES);
     let put = |number| pb::RequestOp {
         request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {

@@ -197,7 +197,6 @@ pub fn call_headers(path: &str, extra: &[(&str, &str)]) -> Vec<u8> {
 
 /// Like [`call_headers`], but with the given `:authority`.
 pub fn call_headers_to(authority: &str, path: &str, extra: &[(&str, &str)]) -> Vec<u8> {
-    let mut block = Vec::new();
     let standard = [
         (":method", "POST"),
         (":scheme", "http"),
@@ -206,7 +205,13 @@ pub fn call_headers_to(authority: &str, path: &str, extra: &[(&str, &str)]) -> V
         ("content-type", "application/grpc"),
         ("te", "trailers"),
     ];
-    for (name, value) in standard.iter().chain(extra) {
+    header_block(standard.iter().chain(extra).copied())
+}
+
+/// Encodes a header block.
+pub fn header_block<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<u8> {
+    let mut block = Vec::new();
+    for (name, value) in fields {
         // A literal field without indexing.
         block.push(0);
         text(&mut block, name);

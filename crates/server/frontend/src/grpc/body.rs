@@ -5,6 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http2::{Aborted, Class, ReceivedData};
@@ -34,8 +36,8 @@ enum Kind {
     Prelude(Box<dyn Prelude>),
     /// The messages of a [`Feed`], then trailers with the stream's result.
     FeedStream(Box<FeedStream>),
-    /// Plain HTTP: the bytes that the stream's work sends, without trailers.
-    TextStream(Box<Stream>),
+    /// Plain HTTP: bytes that are produced while they are sent, without trailers.
+    TextStream(TextStream),
     /// Only the OK trailers remain.
     Ok,
     /// Like `Done`, for a call that the client may repeat. HTTP/2 resets it with `REFUSED_STREAM`.
@@ -87,7 +89,7 @@ impl ResponseBody {
     }
 
     /// Creates a body that streams the messages that `work` sends.
-    pub(crate) fn stream<W>(work: impl FnOnce(Outbox) -> W) -> Self
+    pub(super) fn stream<W>(work: impl FnOnce(Outbox) -> W) -> Self
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
     {
@@ -99,7 +101,26 @@ impl ResponseBody {
         Self(Kind::FeedStream(Box::new(FeedStream {
             work: WakeGated::new(work),
             feed,
+            delays_headers: false,
         })))
+    }
+
+    /// Sets whether a stream sends its headers with its first message or its status, and not at once.
+    pub(super) fn delaying_headers(mut self, delays: bool) -> Self {
+        match &mut self.0 {
+            Kind::Stream(stream) => stream.delays_headers = delays,
+            Kind::FeedStream(stream) => stream.delays_headers = delays,
+            _ => {}
+        }
+        self
+    }
+
+    /// Returns a copy of the chunks that complete the current message, if the body can encode them twice.
+    pub(crate) fn preview(&self) -> Option<Preview> {
+        match &self.0 {
+            Kind::FeedStream(stream) => stream.feed.preview(),
+            _ => None,
+        }
     }
 
     /// Adds a fast path that responds to requests without polling the stream's work.
@@ -120,13 +141,10 @@ impl ResponseBody {
         self
     }
 
-    /// Creates a plain HTTP body that streams the bytes that `work` sends. An error of `work` aborts
-    /// the transfer, so that the client does not take the bytes for the whole response.
-    pub(crate) fn text_stream<W>(work: impl FnOnce(Outbox) -> W) -> Self
-    where
-        W: Future<Output = Result<(), Status>> + Send + 'static,
-    {
-        Self(Kind::TextStream(Box::new(Stream::new(work))))
+    /// Creates a plain HTTP body of unknown length. An error aborts the transfer, so that the client
+    /// does not take the bytes for the whole response.
+    pub(crate) fn text_stream(pieces: BoxStream<'static, Result<Piece, Aborted>>) -> Self {
+        Self(Kind::TextStream(TextStream { pieces, rest: 0 }))
     }
 
     /// Converts a stream's poll result into a frame, and restores `stream` unless it has finished.
@@ -151,10 +169,33 @@ impl ResponseBody {
     }
 }
 
+/// A part of a plain HTTP body.
+#[derive(Debug)]
+pub(crate) struct Piece {
+    pub text: Bytes,
+    /// See [`http2::Content::rest_of_message`].
+    pub rest: usize,
+}
+
+struct TextStream {
+    pieces: BoxStream<'static, Result<Piece, Aborted>>,
+    /// The [`Piece::rest`] of the last piece.
+    rest: usize,
+}
+
+impl std::fmt::Debug for TextStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TextStream").finish_non_exhaustive()
+    }
+}
+
+/// The chunks that a body will return next; see [`ResponseBody::preview`].
+pub(crate) type Preview = BoxStream<'static, Result<Bytes, Status>>;
+
 /// A fast path that responds to a stream's requests while the stream's work is idle.
 pub(super) trait InlineResponder: Send {
-    /// Appends at most `room` bytes of responses to `out`. Returns the number of request bytes
-    /// consumed; the stream's work handles the rest.
+    /// Appends the response to the first request to `out`, if it fits into `room` bytes. Returns the
+    /// number of request bytes consumed, or 0 to leave all requests to the stream's work.
     fn respond(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize;
 }
 
@@ -192,12 +233,16 @@ pub(super) trait Feed: Send {
 
     /// Returns whether the last result was a part of a message that is not complete yet.
     fn is_in_message(&self) -> bool;
+
+    /// Returns a copy of the chunks that complete the current message, if there are any.
+    fn preview(&self) -> Option<Preview>;
 }
 
 /// A stream whose messages come from a [`Feed`].
 struct FeedStream {
     work: WakeGated<Work>,
     feed: Box<dyn Feed>,
+    delays_headers: bool,
 }
 
 impl std::fmt::Debug for FeedStream {
@@ -233,6 +278,7 @@ struct Stream {
     idle: bool,
     /// See [`ResponseBody::running_ahead`].
     runs_ahead: bool,
+    delays_headers: bool,
     responder: Option<Box<dyn InlineResponder>>,
 }
 
@@ -256,6 +302,7 @@ impl Stream {
             final_status: Status::ok(""),
             idle: false,
             runs_ahead: false,
+            delays_headers: false,
             responder: None,
         }
     }
@@ -340,11 +387,12 @@ impl Body for ResponseBody {
                 let next = stream.poll_next(cx);
                 return self.stream_frame(next, Kind::FeedStream(stream));
             }
-            Kind::TextStream(mut stream) => match stream.poll_next(cx) {
-                Poll::Ready(Ok(bytes)) => (Frame::data(bytes), Kind::TextStream(stream)),
-                Poll::Ready(Err(end)) => {
-                    return Poll::Ready((end.code() != Code::Ok).then_some(Err(Aborted)));
+            Kind::TextStream(mut stream) => match stream.pieces.poll_next_unpin(cx)? {
+                Poll::Ready(Some(Piece { text, rest })) => {
+                    stream.rest = rest;
+                    (Frame::data(text), Kind::TextStream(stream))
                 }
+                Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => {
                     self.0 = Kind::TextStream(stream);
                     return Poll::Pending;
@@ -398,6 +446,21 @@ impl http2::Content for ResponseBody {
             | Kind::FeedStream(_)
             | Kind::RefusedAfterHeaders
             | Kind::Ok => GRPC_HEADERS,
+        }
+    }
+
+    fn delays_headers(&self) -> bool {
+        match &self.0 {
+            Kind::Stream(stream) => stream.delays_headers,
+            Kind::FeedStream(stream) => stream.delays_headers,
+            _ => false,
+        }
+    }
+
+    fn rest_of_message(&self) -> usize {
+        match &self.0 {
+            Kind::TextStream(stream) => stream.rest,
+            _ => 0,
         }
     }
 

@@ -176,8 +176,20 @@ impl Call {
 
     /// The gRPC project's libraries repeat a call that is refused or races with GOAWAY, but only once.
     pub fn is_from_grpc_library(&self) -> bool {
+        self.agent_contains("grpc-")
+    }
+
+    /// Returns whether a stream's headers wait for its first message, as in etcd.
+    ///
+    /// tonic and our client return a stream only once its headers have arrived. Programs that were written
+    /// against Stele may wait for that before they send their first request.
+    pub fn delays_headers(&self) -> bool {
+        !self.agent_contains("tonic") && !self.agent_contains("stele-client")
+    }
+
+    fn agent_contains(&self, name: &str) -> bool {
         let agent = self.head.headers.get(header::USER_AGENT);
-        agent.is_some_and(|agent| agent.to_str().is_ok_and(|agent| agent.contains("grpc-")))
+        agent.is_some_and(|agent| agent.to_str().is_ok_and(|agent| agent.contains(name)))
     }
 
     /// Asks the client of a starting member for a new connection, which a TCP load balancer can give to another

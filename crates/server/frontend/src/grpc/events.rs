@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use api::Error;
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use member_api::Frontend;
 use metrics::WatchResponseKind;
@@ -15,7 +16,7 @@ use threads::InlinePhase;
 use tonic::Status;
 use watch::{Body, Encoder, History, HistoryError, Origin, StreamReceiver, WatchItem};
 
-use super::body::Feed;
+use super::body::{Feed, Preview};
 use super::frame;
 use super::services::Services;
 use super::tally::Tally;
@@ -313,4 +314,38 @@ impl<F: Frontend> Feed for WatchResponses<F> {
     fn is_in_message(&self) -> bool {
         self.is_in_message
     }
+
+    fn preview(&self) -> Option<Preview> {
+        let Some(Current::Chunked(item)) = &self.current else {
+            return None;
+        };
+        let (member, history) = (Arc::clone(&self.services.member), Arc::clone(&self.history));
+        let next = move |encoder| preview_chunk(Arc::clone(&member), Arc::clone(&history), encoder);
+        Some(futures_util::stream::try_unfold(item.encoder.clone(), next).boxed())
+    }
+}
+
+/// Encodes the next chunk of the current message, or returns `None` after the last one.
+async fn preview_chunk(
+    member: Arc<impl Frontend>,
+    history: Arc<dyn History>,
+    mut encoder: Encoder,
+) -> Result<Option<(Bytes, Encoder)>, Status> {
+    while encoder.is_in_message() {
+        let chunk;
+        (chunk, encoder) = match encoder.next_cached_chunk(&*history) {
+            Some(chunk) => (chunk, encoder),
+            None => {
+                let history = Arc::clone(&history);
+                let encode = move || (encoder.next_chunk(&*history), encoder);
+                member.read_from_disk(encode).await?
+            }
+        };
+        match chunk {
+            Ok(chunk) => return Ok(Some((chunk, encoder))),
+            Err(HistoryError::Repairing) => tokio::time::sleep(REPAIR_RETRY_INTERVAL).await,
+            Err(_) => return Err(Status::unavailable(TOO_SLOW)),
+        }
+    }
+    Ok(None)
 }

@@ -150,16 +150,14 @@ impl<F: Frontend> InlineResponder for InlineRenewals<F> {
         room: usize,
         out: &mut Vec<u8>,
     ) -> usize {
-        if !self.boundary.is_set() {
-            return 0;
-        }
-        let (mut consumed, start) = (0, out.len());
-        while out.len() - start + MAX_KEEP_ALIVE_RESPONSE_BYTES <= room
-            && let Some(message) = frame::first_complete_message(&data[consumed..])
+        if self.boundary.is_set()
+            && room >= MAX_KEEP_ALIVE_RESPONSE_BYTES
+            && let Some(message) = frame::first_complete_message(data)
             && self.renew(message, at, out).is_some()
         {
-            consumed += frame::HEADER_BYTES + message.len();
+            frame::HEADER_BYTES + message.len()
+        } else {
+            0
         }
-        consumed
     }
 }

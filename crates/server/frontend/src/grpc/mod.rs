@@ -15,6 +15,7 @@ mod body;
 mod call;
 mod chunks;
 mod cluster;
+mod content_type;
 mod decoded_size;
 mod election;
 mod events;
@@ -46,8 +47,8 @@ mod wake_gated;
 mod watch;
 
 pub use body::ResponseBody;
+pub(crate) use body::{Piece, Preview};
 pub(crate) use frame::{HEADER_BYTES as FRAME_HEADER, LocalMessages, put_header};
-pub(crate) use outbox::Outbox;
 pub use services::{Services, Settings};
 pub(crate) use status::read as read_status;
 pub(crate) use upload::{SMALL_BYTES, Upload};

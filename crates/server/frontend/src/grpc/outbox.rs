@@ -69,7 +69,7 @@ impl Queue {
 /// The work and the body that drains the queue run alternately in one task, so a new message needs
 /// no wake-up.
 #[derive(Debug)]
-pub(crate) struct Outbox(Arc<Mutex<Queue>>);
+pub(super) struct Outbox(Arc<Mutex<Queue>>);
 
 /// The receiving half of a stream's message queue.
 #[derive(Debug)]

@@ -20,6 +20,7 @@ use tonic::{Code, Status};
 use super::ResponseFuture;
 use super::body::ResponseBody;
 use super::call::Call;
+use super::content_type::ResponseType;
 use super::frame;
 use super::outbox::Outbox;
 use super::services::{finish, open, with_timeout};
@@ -145,19 +146,22 @@ impl<R: Relay> RelayServer<R> {
         remote: Option<SocketAddr>,
         budget: Arc<ListBudget>,
     ) -> ResponseFuture {
-        match open(request, self.max_receive_bytes) {
+        let response_type = ResponseType::of(request.headers());
+        response_type.apply(match open(request, self.max_receive_bytes) {
             Ok(mut call) => Box::pin(async move {
                 call.set_remote(remote);
                 let tally = Tally::start(Arc::clone(&self.metrics), call.method);
+                let delays_headers = call.delays_headers();
                 let (info, messages) = split(*call, remote);
                 if info.method.info().kind == Kind::Unary {
                     self.unary(info, messages, &tally, &budget).await
                 } else {
-                    self.stream(info, messages, tally)
+                    let response = self.stream(info, messages, tally);
+                    response.map(|body| body.delaying_headers(delays_headers))
                 }
             }),
             Err(rejection) => Box::pin(std::future::ready(*rejection)),
-        }
+        })
     }
 
     async fn unary(

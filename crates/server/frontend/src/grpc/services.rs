@@ -26,6 +26,7 @@ use super::admission::Admission;
 use super::auth::retry_login;
 use super::body::ResponseBody;
 use super::call::{self, Call, CallHead};
+use super::content_type::{self, ResponseType};
 use super::frame::{self, Encoding, LocalMessages, Messages};
 use super::outbox::Outbox;
 use super::stream::OpenStream;
@@ -105,13 +106,14 @@ impl<F: Frontend> Services<F> {
         request: Request<Incoming>,
         remote: Option<SocketAddr>,
     ) -> ResponseFuture {
-        match open(request, self.settings.max_receive_bytes()) {
+        let response_type = ResponseType::of(request.headers());
+        response_type.apply(match open(request, self.settings.max_receive_bytes()) {
             Ok(mut call) => {
                 call.set_remote(remote);
                 Box::pin(self.dispatch(call))
             }
             Err(rejection) => Box::pin(std::future::ready(*rejection)),
-        }
+        })
     }
 
     /// Parses request headers once for all calls that repeat them. Returns the headers as `Err` if
@@ -126,6 +128,7 @@ impl<F: Frontend> Services<F> {
             return Err(Box::new(Request::from_parts(parts, ())));
         };
         Ok(Arc::new(PreparedCalls {
+            response_type: ResponseType::of(&parts.headers),
             head: Arc::new(CallHead::new(method, encoding, parts)),
             services: self,
             remote,
@@ -499,19 +502,21 @@ impl<F: Frontend> Services<F> {
 struct PreparedCalls<F> {
     services: Arc<Services<F>>,
     head: Arc<CallHead>,
+    response_type: ResponseType,
     remote: Option<SocketAddr>,
 }
 
 impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
     fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> ResponseFuture {
         let (head, max) = (Arc::clone(&self.head), self.services.max_receive_bytes());
-        match begin(head, timeout.as_ref(), body, max) {
+        let call = begin(head, timeout.as_ref(), body, max);
+        self.response_type.apply(match call {
             Ok(mut call) => {
                 call.set_remote(self.remote);
                 Box::pin(Arc::clone(&self.services).dispatch(call))
             }
             Err(rejection) => Box::pin(std::future::ready(*rejection)),
-        }
+        })
     }
 
     /// An applied write and its events leave these calls only a response to encode. A read-only
@@ -626,7 +631,7 @@ fn identify_method(parts: &Parts) -> Result<(Method, Encoding), Box<Response<Res
         .headers
         .get(header::CONTENT_TYPE)
         .map_or(&b""[..], HeaderValue::as_bytes);
-    if !is_grpc(content_type) {
+    if content_type::subtype(content_type).is_none() {
         let name = go_compat::quote(&String::from_utf8_lossy(content_type));
         let status = Status::new(
             Code::InvalidArgument,
@@ -668,13 +673,6 @@ fn reject_headers(status: &Status) -> Box<Response<ResponseBody>> {
         _ => StatusCode::OK,
     };
     status_response(status, http)
-}
-
-fn is_grpc(content_type: &[u8]) -> bool {
-    match content_type.strip_prefix(b"application/grpc") {
-        Some(rest) => matches!(rest.first(), None | Some(b'+' | b';')),
-        None => false,
-    }
 }
 
 /// Runs `work` under the client's timeout. The returned future is several times the size of `work`.

@@ -1,6 +1,8 @@
 //! HTTP response builders that match Go's `net/http`.
 
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use std::time::SystemTime;
+
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 
 use crate::grpc::ResponseBody;
 
@@ -30,13 +32,26 @@ pub fn with_type(body: impl Into<bytes::Bytes>, content_type: HeaderValue) -> Re
 
 /// Returns an empty 200 response.
 pub fn empty() -> Reply {
-    Response::default()
+    let mut reply = Response::default();
+    let length = HeaderValue::from_static("0");
+    reply.headers_mut().insert(header::CONTENT_LENGTH, length);
+    reply
 }
 
 /// Returns an error response whose body is `message` and a newline.
 pub fn error(status: StatusCode, message: &str) -> Reply {
     let mut reply = no_sniff(text(format!("{message}\n")));
     *reply.status_mut() = status;
+    reply
+}
+
+/// Adds `Date` to the response to an HTTP/2 request. hyper adds it for HTTP/1.
+pub(super) fn dated<B>(mut reply: Reply, request: &Request<B>) -> Reply {
+    if request.version() == Version::HTTP_2
+        && let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now()))
+    {
+        reply.headers_mut().insert(header::DATE, date);
+    }
     reply
 }
 

@@ -26,7 +26,7 @@ impl<F: Frontend> Endpoints<F> {
         if let Some(body) = request.body_mut() {
             drain(body).await;
         }
-        reply
+        reply::dated(reply, &request)
     }
 
     /// Applies the filter and dispatches the request. A handler that does not read the body leaves
@@ -110,11 +110,11 @@ impl<F: Frontend> Endpoints<F> {
 
     /// Handles a request on a metrics port.
     pub(crate) async fn handle_metrics_port<B: Sync>(&self, request: &Request<B>) -> Reply {
-        if let Some(redirect) = path::redirect(request, path::raw(request), &[]) {
-            return redirect;
-        }
-        let reply = self.health_or_metrics(request).await;
-        reply.unwrap_or_else(reply::not_found)
+        let reply = match path::redirect(request, path::raw(request), &[]) {
+            None => self.health_or_metrics(request).await,
+            redirect => redirect,
+        };
+        reply::dated(reply.unwrap_or_else(reply::not_found), request)
     }
 
     /// Serves the endpoints that client and metrics ports share.

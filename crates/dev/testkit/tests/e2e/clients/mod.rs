@@ -8,4 +8,5 @@ mod k8sish;
 mod node_etcd3;
 mod proxy;
 mod python_etcd3;
+mod python_etcd3gw;
 mod rust_etcd_client;

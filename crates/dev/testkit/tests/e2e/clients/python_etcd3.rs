@@ -1,7 +1,6 @@
 //! Python client compatibility: runs the python-etcd3 scenario `interop/python/scenario.py` against
 //! Stele.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use testkit::third_party::{self, Fixture};
@@ -15,33 +14,8 @@ const PACKAGES: [&str; 4] = [
     "tenacity==6.3.1",
 ];
 
-/// Creates a virtual environment with etcd3 in `target` once, and returns its interpreter.
-fn python() -> Result<PathBuf, Skip> {
-    let home = cache::dir("python-etcd3");
-    let lock = std::fs::File::create(home.join(".lock")).expect("a writable target directory");
-    lock.lock().expect("a lock file can be locked");
-    let python = home.join("venv/bin/python");
-    let stamp = home.join(".stamp");
-    let wanted = PACKAGES.join(" ");
-    if std::fs::read_to_string(&stamp).is_ok_and(|made| made == wanted) {
-        return Ok(python);
-    }
-    let venv = home.join("venv").display().to_string();
-    third_party::prepare(Command::new("python3").args(["-m", "venv", "--clear", &venv]))?;
-    let install = [
-        "-m",
-        "pip",
-        "install",
-        "--quiet",
-        "--disable-pip-version-check",
-    ];
-    third_party::prepare(Command::new(&python).args(install).args(PACKAGES))?;
-    std::fs::write(stamp, wanted).expect("a writable target directory");
-    Ok(python)
-}
-
 fn scenario() -> Result<Command, Skip> {
-    let mut command = Command::new(python()?);
+    let mut command = Command::new(third_party::python("python-etcd3", &PACKAGES)?);
     command
         .arg(cache::workspace().join("interop/python/scenario.py"))
         // etcd3's generated code predates protobuf's native parser.

@@ -42,6 +42,16 @@ fn prefix_deleted_under_many_watchers() {
 }
 
 #[test]
+fn prefix_deleted_under_json_watchers_arrives_in_one_chunk() {
+    assert_eq!(served_within_budget(Load::JsonPrefixDelete), 2);
+}
+
+#[test]
+fn large_event_for_many_json_watchers_arrives_in_one_chunk() {
+    assert_eq!(served_within_budget(Load::JsonLargeEvent), 2);
+}
+
+#[test]
 fn watchers_that_lag_from_different_revisions() {
     assert_eq!(served_within_budget(Load::LaggingWatchers), 1000);
 }

@@ -123,17 +123,28 @@ pub(super) async fn write(
     is_final: bool,
     payload: &[u8],
 ) -> io::Result<()> {
+    begin(io, opcode, is_final, payload, payload.len()).await?;
+    io.flush().await
+}
+
+/// Starts a frame whose payload has `length` bytes and begins with `first`. The caller writes the rest.
+pub(super) async fn begin(
+    io: &mut (impl AsyncWrite + Unpin),
+    opcode: OpCode,
+    is_final: bool,
+    first: &[u8],
+    length: usize,
+) -> io::Result<()> {
     let header = FrameHeader {
         is_final,
         opcode,
         ..FrameHeader::default()
     };
     let mut head = Vec::new();
-    let formatted = header.format(payload.len() as u64, &mut head);
+    let formatted = header.format(length as u64, &mut head);
     formatted.map_err(protocol_error)?;
-    io.write_all_buf(&mut bytes::Buf::chain(&head[..], payload))
-        .await?;
-    io.flush().await
+    io.write_all_buf(&mut bytes::Buf::chain(&head[..], first))
+        .await
 }
 
 #[cfg(test)]

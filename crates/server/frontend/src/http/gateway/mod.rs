@@ -9,6 +9,7 @@ mod bodies;
 mod dialect;
 mod errors;
 mod frames;
+mod messages;
 mod metadata;
 mod response;
 mod socket;

@@ -1,41 +1,63 @@
 //! Transcoding of gRPC responses to JSON.
+//!
+//! Each message of a stream is one line, and clients expect it in one HTTP chunk or WebSocket frame,
+//! which begins with its length. A long message is therefore encoded twice: once to measure its line, and
+//! once while that is sent. A slow client then holds only a small part of it, whatever its size.
 
 use std::sync::Arc;
 
-use ::json_gateway::{MessageId, Renderer, Schema};
-use bytes::{Buf, Bytes, BytesMut};
+use ::json_gateway::{LengthCounter, MessageId, Renderer, Schema};
+use futures_util::{StreamExt as _, stream};
 use http::{HeaderValue, Response, header};
-use http_body_util::BodyExt;
-use in_flight::{Charge, InFlight};
+use http2::Aborted;
+use in_flight::InFlight;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::super::reply::{self, Reply};
 use super::errors::ErrorStyle;
-use crate::grpc::{FRAME_HEADER, Outbox, ResponseBody, read_status};
+use super::messages::{Messages, malformed};
+use crate::grpc::{Piece, ResponseBody};
 
-/// Larger responses are transcoded while they are sent, and have no `Content-Length`.
+/// Larger unary responses are transcoded while they are sent, and have no `Content-Length`.
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
 /// Bytes of a message that are transcoded at a time. This replaces [`MAX_BUFFERED_BYTES`] while the
 /// pool for responses is full.
 const STEP_BYTES: usize = 16 * 1024;
-/// The text around each message of a stream.
+/// Bytes of a message that are measured before the thread's other clients run.
+const YIELD_BYTES: usize = 64 * 1024;
+/// The text before and after each message of a stream.
 const LINE: [&str; 2] = ["{\"result\":", "}\n"];
 
 /// A gRPC response that is being transcoded.
 pub(super) struct JsonResponse {
-    body: ResponseBody,
-    /// The final status, once it is known.
-    status: Option<Status>,
-    /// Bytes received but not yet consumed.
-    buffer: BytesMut,
-    /// Counts the untranscoded part of a large message.
-    charge: Charge,
+    messages: Messages,
     schema: Arc<Schema>,
     message: MessageId,
     style: ErrorStyle,
     /// This call's slot under the gateway's concurrency limit, if there is one.
     _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// The position of a response body.
+enum Position {
+    /// Between two messages of a stream.
+    Between,
+    /// After the frame header of a stream's message of this length.
+    Before(usize),
+    Inside(Box<Partial>),
+    End,
+}
+
+/// A message that is transcoded while it is sent.
+struct Partial {
+    renderer: Renderer,
+    /// Text that has not been returned yet.
+    text: String,
+    /// The bytes of the message that have not been transcoded.
+    unread: usize,
+    /// The bytes of the line that have not been returned, or `None` in a unary response.
+    unsent: Option<usize>,
 }
 
 impl JsonResponse {
@@ -46,12 +68,8 @@ impl JsonResponse {
         style: ErrorStyle,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Self {
-        let (parts, body) = response.into_parts();
         Self {
-            body,
-            status: read_status(&parts.headers),
-            buffer: BytesMut::new(),
-            charge: InFlight::responses().charge(0),
+            messages: Messages::new(response),
             schema,
             message,
             style,
@@ -61,21 +79,82 @@ impl JsonResponse {
 
     /// Transcodes the single message of a unary call.
     pub async fn unary(mut self) -> Result<Reply, Status> {
-        let Some(length) = self.next_length().await else {
-            return Err(self.final_status());
-        };
-        if self.is_large(length) {
-            let body = ResponseBody::text_stream(|out| async move {
-                self.send_in_steps(length, ["", ""], &out).await
-            });
-            return Ok(with_grpc_metadata(streamed(body)));
+        let length = self.messages.next_length().await?;
+        if length > MAX_BUFFERED_BYTES || (length > STEP_BYTES && InFlight::responses().is_full()) {
+            let partial = self.begin(length, None);
+            return Ok(self.into_reply(Position::Inside(partial)));
         }
         let body = self.whole(length, ["", ""]).await?;
         Ok(with_grpc_metadata(reply::json(body)))
     }
 
-    fn is_large(&self, length: usize) -> bool {
-        length > MAX_BUFFERED_BYTES || (length > STEP_BYTES && self.charge.pool().is_full())
+    /// Transcodes a stream to one line per message. Returns once the first message or the final
+    /// status has arrived.
+    pub async fn stream(mut self) -> Reply {
+        let status = match self.messages.next_length().await {
+            Ok(first) => return self.into_reply(Position::Before(first)),
+            Err(status) => status,
+        };
+        let mut reply = self
+            .last_line(&status)
+            .map_or_else(reply::empty, reply::json);
+        *reply.status_mut() = self.style.http_status(&status);
+        // As in etcd, HTTP/1.1 sends even this as a chunk. The other versions drop the header.
+        let chunked = HeaderValue::from_static("chunked");
+        reply
+            .headers_mut()
+            .insert(header::TRANSFER_ENCODING, chunked);
+        reply
+    }
+
+    fn into_reply(self, start: Position) -> Reply {
+        let next = |(mut this, position): (Box<Self>, Position)| async move {
+            let next = this.next_piece(position).await?;
+            Ok(next.map(|(piece, position)| (piece, (this, position))))
+        };
+        let pieces = stream::try_unfold((Box::new(self), start), next).boxed();
+        with_grpc_metadata(streamed(ResponseBody::text_stream(pieces)))
+    }
+
+    /// Returns the next piece of the body and the position after it. Fails if a message is cut off.
+    async fn next_piece(
+        &mut self,
+        position: Position,
+    ) -> Result<Option<(Piece, Position)>, Aborted> {
+        let length = match position {
+            Position::Between => self.messages.next_length().await,
+            Position::Before(length) => Ok(length),
+            Position::Inside(partial) => {
+                return self.advance(partial).await.map(Some).map_err(|_| Aborted);
+            }
+            Position::End => return Ok(None),
+        };
+        let first = match length {
+            // Boxed, to keep idle streams small.
+            Ok(length) => Box::pin(self.begin_line(length)).await,
+            Err(status) => Err(status),
+        };
+        Ok(match first {
+            Ok(first) => Some(first),
+            Err(status) => self
+                .last_line(&status)
+                .map(|line| (whole_line(line), Position::End)),
+        })
+    }
+
+    /// Returns the first piece of the line for a message of `length` bytes.
+    async fn begin_line(&mut self, length: usize) -> Result<(Piece, Position), Status> {
+        if length <= STEP_BYTES {
+            let line = self.whole(length, LINE).await?;
+            return Ok((whole_line(line), Position::Between));
+        }
+        let line_length = self.measure(length).await?;
+        self.advance(self.begin(length, Some(line_length))).await
+    }
+
+    /// Returns the line that reports the final status of a stream, if that is an error.
+    fn last_line(&self, status: &Status) -> Option<String> {
+        (status.code() != Code::Ok).then(|| self.style.stream_line(status))
     }
 
     /// Transcodes the next message at once, between a prefix and a suffix.
@@ -84,7 +163,7 @@ impl JsonResponse {
         length: usize,
         [prefix, suffix]: [&str; 2],
     ) -> Result<String, Status> {
-        let message = self.take(length).await?;
+        let message = self.messages.take(length, length).await?;
         let mut text = String::from(prefix);
         Renderer::whole(&self.schema, self.message, &message, &mut text)
             .map_err(|_| malformed())?;
@@ -92,146 +171,72 @@ impl JsonResponse {
         Ok(text)
     }
 
-    /// Transcodes the next message while it is sent, between a prefix and a suffix.
-    async fn send_in_steps(
-        &mut self,
-        mut left: usize,
-        [prefix, suffix]: [&str; 2],
-        out: &Outbox,
-    ) -> Result<(), Status> {
-        let mut renderer = Renderer::new(Arc::clone(&self.schema), self.message);
-        let mut text = String::from(prefix);
-        while left > 0 {
-            if self.buffer.is_empty() && !self.receive().await {
-                return Err(self.truncated());
+    /// Returns the length of the line for the next message, without consuming the message.
+    async fn measure(&mut self, length: usize) -> Result<usize, Status> {
+        let mut chunks = self.messages.preview(length).await?;
+        let mut counter = LengthCounter::new(Arc::clone(&self.schema), self.message);
+        let mut since_yield = 0;
+        while let Some(chunk) = chunks.next().await.transpose()? {
+            counter.push(&chunk).map_err(|_| malformed())?;
+            since_yield += chunk.len();
+            drop(chunk);
+            if since_yield >= YIELD_BYTES {
+                since_yield = 0;
+                tokio::task::yield_now().await;
             }
-            let step = self.buffer.len().min(left).min(STEP_BYTES);
-            left -= step;
-            let pushed = renderer.push(&self.buffer.split_to(step), &mut text);
+        }
+        Ok(LINE[0].len() + counter.finish().map_err(|_| malformed())? + LINE[1].len())
+    }
+
+    /// Starts a message of `length` bytes. `line_length` is set in a stream.
+    fn begin(&self, length: usize, line_length: Option<usize>) -> Box<Partial> {
+        Box::new(Partial {
+            renderer: Renderer::new(Arc::clone(&self.schema), self.message),
+            text: line_length.map_or("", |_| LINE[0]).to_owned(),
+            unread: length,
+            unsent: line_length,
+        })
+    }
+
+    /// Returns the next piece of a message that has begun.
+    async fn advance(&mut self, mut partial: Box<Partial>) -> Result<(Piece, Position), Status> {
+        let mut text = std::mem::take(&mut partial.text);
+        while text.len() < STEP_BYTES / 2 && partial.unread > 0 {
+            let step = self
+                .messages
+                .take(1, partial.unread.min(STEP_BYTES))
+                .await?;
+            partial.unread -= step.len();
+            let pushed = partial.renderer.push(&step, &mut text);
             pushed.map_err(|_| malformed())?;
-            (self.charge).set(self.buffer.len() + renderer.buffered_bytes());
-            if !text.is_empty() {
-                out.send(std::mem::take(&mut text).into()).await;
-            }
         }
-        self.charge.set(0);
+        // A previous pair that is found corrupt in only one of the two passes changes the line's length.
+        if partial.unread > 0 {
+            if let Some(unsent) = &mut partial.unsent {
+                let rest = unsent.checked_sub(text.len());
+                *unsent = rest.filter(|rest| *rest > 0).ok_or_else(malformed)?;
+            }
+            let (text, rest) = (text.into(), partial.unsent.unwrap_or(0));
+            return Ok((Piece { text, rest }, Position::Inside(partial)));
+        }
+        let (unsent, renderer) = (partial.unsent, partial.renderer);
         renderer.finish(&mut text).map_err(|_| malformed())?;
-        out.send((text + suffix).into()).await;
-        Ok(())
-    }
-
-    /// Transcodes a stream to one line per message. Returns once the first message or the final
-    /// status has arrived.
-    pub async fn stream(mut self) -> Reply {
-        let Some(first) = self.next_length().await else {
-            return self.empty_stream();
+        let next = match unsent {
+            None => Position::End,
+            Some(unsent) if unsent == text.len() + LINE[1].len() => {
+                text.push_str(LINE[1]);
+                Position::Between
+            }
+            Some(_) => return Err(malformed()),
         };
-        let body = ResponseBody::text_stream(|out| async move {
-            let status = self.send_lines(first, &out).await?;
-            if status.code() != Code::Ok {
-                out.send(self.style.stream_line(&status).into()).await;
-            }
-            Ok(())
-        });
-        with_grpc_metadata(streamed(body))
-    }
-
-    /// Sends all messages, of which the first has `length` bytes. Returns the final status, or an
-    /// error if a line is cut off.
-    async fn send_lines(&mut self, mut length: usize, out: &Outbox) -> Result<Status, Status> {
-        loop {
-            if self.is_large(length) {
-                // Boxed, to keep idle streams small.
-                Box::pin(self.send_in_steps(length, LINE, out)).await?;
-            } else {
-                match self.whole(length, LINE).await {
-                    Ok(line) => out.send(line.into()).await,
-                    Err(status) => return Ok(status),
-                }
-            }
-            match self.next_length().await {
-                Some(next) => length = next,
-                None => return Ok(self.final_status()),
-            }
-        }
-    }
-
-    fn empty_stream(self) -> Reply {
-        let (style, status) = (self.style, self.final_status());
-        if status.code() == Code::Ok {
-            return Response::new(ResponseBody::text_stream(|_| async { Ok(()) }));
-        }
-        let line = style.stream_line(&status);
-        let mut reply = streamed(ResponseBody::text_stream(|out| async move {
-            out.send(line.into()).await;
-            Ok(())
-        }));
-        *reply.status_mut() = style.http_status(&status);
-        reply
-    }
-
-    /// Reads the next frame header and returns the message length, or `None` at the end.
-    async fn next_length(&mut self) -> Option<usize> {
-        while self.buffer.len() < FRAME_HEADER {
-            if !self.receive().await {
-                return None;
-            }
-        }
-        self.buffer.advance(1);
-        Some(self.buffer.get_u32() as usize)
-    }
-
-    async fn take(&mut self, length: usize) -> Result<Bytes, Status> {
-        while self.buffer.len() < length {
-            if !self.receive().await {
-                return Err(self.truncated());
-            }
-        }
-        Ok(self.buffer.split_to(length).freeze())
-    }
-
-    /// Receives more data. Returns `false` at the end of the body.
-    async fn receive(&mut self) -> bool {
-        if self.buffer.is_empty() {
-            // An idle stream must not keep the allocation of its last message.
-            self.buffer = BytesMut::new();
-        }
-        // Only a plain HTTP body can fail.
-        while let Some(Ok(frame)) = self.body.frame().await {
-            match frame.into_data() {
-                Ok(data) if self.buffer.is_empty() => {
-                    self.buffer = data.into();
-                    return true;
-                }
-                Ok(data) => {
-                    self.buffer.extend_from_slice(&data);
-                    return true;
-                }
-                Err(frame) => {
-                    if let Ok(trailers) = frame.into_trailers() {
-                        self.status = read_status(&trailers);
-                    }
-                }
-            }
-        }
-        false
-    }
-
-    /// Returns the error of a body that has ended inside a message.
-    fn truncated(&self) -> Status {
-        let status = self.status.clone();
-        let error = status.filter(|status| status.code() != Code::Ok);
-        error.unwrap_or_else(malformed)
-    }
-
-    /// Returns the final status.
-    fn final_status(&self) -> Status {
-        self.status.clone().unwrap_or_else(malformed)
+        let text = text.into();
+        Ok((Piece { text, rest: 0 }, next))
     }
 }
 
-fn malformed() -> Status {
-    Status::new(Code::Internal, "the response cannot be encoded as JSON")
+fn whole_line(line: String) -> Piece {
+    let text = line.into();
+    Piece { text, rest: 0 }
 }
 
 fn streamed(body: ResponseBody) -> Reply {

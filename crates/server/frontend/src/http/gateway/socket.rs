@@ -13,11 +13,13 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
+use http2::Content as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use member_api::method::{Kind, Method as Rpc};
 use member_api::{Connection, Frontend};
 use net::Incoming;
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tungstenite::handshake::derive_accept_key;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
@@ -26,6 +28,7 @@ use super::Gateway;
 use super::bodies::RequestBody;
 use super::errors::ErrorStyle;
 use super::frames::{self, Reader, Received};
+use crate::grpc::ResponseBody;
 
 /// The only headers that are forwarded. A browser may attach others without the page's intent.
 const FORWARDED_HEADERS: [HeaderName; 2] = [header::ORIGIN, header::REFERER];
@@ -52,7 +55,7 @@ pub(super) fn accept<F: Frontend>(
         Err(rejection) => return *rejection,
     };
     let headers = forwarded(request.headers());
-    let mut reply = reply::empty();
+    let mut reply = Reply::default();
     *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let fields = reply.headers_mut();
     fields.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
@@ -174,9 +177,16 @@ async fn serve<F: Frontend>(
     let body = RequestBody::Socket(body);
     // Boxed, so that its memory is freed once the response has started.
     let reply = Box::pin(gateway.respond(route, &Method::POST, &headers, remote, body, style));
+    let method = route.and_then(|route| Rpc::of(route.method));
+    let is_unary = method.is_some_and(|method| method.info().kind == Kind::Unary);
     let result = tokio::select! {
         Err(error) = read(input, requests, controls) => Err(error),
-        result = write(&mut output, reply, replies) => result,
+        result = write(&mut output, reply, is_unary, replies) => result,
+    };
+    let result = match result {
+        // Over TLS, a client takes a close without this for a truncation.
+        Ok(()) => output.shutdown().await,
+        failure => failure,
     };
     if let Err(error) = result {
         // Clients may disconnect at any time, so this is not a warning.
@@ -209,11 +219,12 @@ async fn read(
     }
 }
 
-/// Sends each line of a response as a message, then closes the socket. A line that is produced in
-/// chunks is sent as fragments.
+/// Sends each line of a stream as one frame, then closes the socket. The response to a unary call is
+/// one message, which is fragmented if it is produced in pieces.
 async fn write(
     output: &mut (impl AsyncWrite + Unpin),
     reply: impl Future<Output = Reply>,
+    is_unary: bool,
     mut replies: mpsc::Receiver<(Control, Bytes)>,
 ) -> io::Result<()> {
     let Some(reply) = replying(output, &mut replies, reply).await? else {
@@ -221,21 +232,47 @@ async fn write(
     };
     let (mut body, mut kind) = (reply.into_body(), Data::Text);
     loop {
-        let data = match replying(output, &mut replies, body.frame()).await? {
-            Some(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-            Some(Some(Err(error))) => return Err(io::Error::other(error)),
-            Some(None) => break,
-            None => return Ok(()),
+        let Some(next) = replying(output, &mut replies, next_data(&mut body)).await? else {
+            return Ok(());
         };
-        let line = data.strip_suffix(b"\n");
-        let is_final = line.is_some() || body.is_end_stream();
-        frames::write(output, OpCode::Data(kind), is_final, line.unwrap_or(&data)).await?;
+        let Some(data) = next? else { break };
+        if body.rest_of_message() > 0 {
+            // Boxed, to keep idle sockets small.
+            Box::pin(write_long_line(output, data, &mut body)).await?;
+            continue;
+        }
+        let is_final = !is_unary || body.is_end_stream();
+        let text = data.strip_suffix(b"\n").unwrap_or(&data);
+        frames::write(output, OpCode::Data(kind), is_final, text).await?;
         kind = if is_final { Data::Text } else { Data::Continue };
     }
     if kind == Data::Continue {
         frames::write(output, OpCode::Data(kind), true, &[]).await?;
     }
     frames::write(output, OpCode::Control(Control::Close), true, &[]).await
+}
+
+/// Sends a line that begins with `first` and continues in `body` as one frame, without its newline.
+/// Replies to control frames wait meanwhile, because they cannot interrupt a frame.
+async fn write_long_line(
+    output: &mut (impl AsyncWrite + Unpin),
+    first: Bytes,
+    body: &mut ResponseBody,
+) -> io::Result<()> {
+    let length = first.len() + body.rest_of_message() - 1;
+    frames::begin(output, OpCode::Data(Data::Text), true, &first, length).await?;
+    drop(first);
+    while body.rest_of_message() > 0 {
+        let data = next_data(body).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let text = data.strip_suffix(b"\n").unwrap_or(&data);
+        output.write_all(text).await?;
+    }
+    output.flush().await
+}
+
+async fn next_data(body: &mut ResponseBody) -> io::Result<Option<Bytes>> {
+    let frame = body.frame().await.transpose().map_err(io::Error::other)?;
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
 /// Sends the replies to control frames until `work` completes. Returns `None` after the reply to a
