@@ -27,3 +27,4 @@ mod overload;
 mod signals;
 mod tls;
 mod tracing;
+mod wire;
