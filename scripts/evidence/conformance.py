@@ -24,6 +24,9 @@ from suites import ROBUSTNESS, SUITES, WORK, Suite
 from verdict import Run
 
 SERVERS = ["stele", "etcd"]
+# The prefix of the tests that saturate the CPU with lists, and fail if one watch response is 150 ms late. That includes
+# the sync of a put, so another test's use of the CPU or one stall of the disk fails them on either server.
+LATENCY_TESTS = "TestWatchDelay"
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -71,9 +74,11 @@ class Runner:
 
     def run_all(self, tests: list[str], rounds: int) -> Run:
         jobs = [(test, f" #{number + 1}" if rounds > 1 else "") for number in range(rounds) for test in tests]
+        shared = [(test, label) for test, label in jobs if not test.startswith(LATENCY_TESTS)]
         with ThreadPoolExecutor(concurrency(self.suite)) as pool:
-            attempts = list(pool.map(lambda job: self.attempt(*job), jobs))
-        for (test, label), results in zip(jobs, attempts, strict=True):
+            attempts = dict(zip(shared, pool.map(lambda job: self.attempt(*job), shared), strict=True))
+        for test, label in jobs:
+            results = attempts.get((test, label)) or self.attempt(test, label)
             if self.may_repeat(results):
                 results = self.attempt(test, label + " again")
                 if all(it.outcome != "fail" for it in results.values()):
@@ -92,6 +97,8 @@ class Runner:
         command = [str(self.suite.binary)]
         if self.suite.project == "etcd":
             command = [*gotest.IN_EMPTY_DIRECTORY, *command, f"-bin-dir={self.programs}"]
+        if test.startswith(LATENCY_TESTS):
+            command = [*gotest.WITH_DATA_IN_MEMORY, *command]
         env = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "KUBE"))}
         env.update(PATH=f"{self.programs}:{os.environ['PATH']}", RESULTS_DIR=str(reports))
         with tempfile.TemporaryDirectory(prefix="t") as scratch:

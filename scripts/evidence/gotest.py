@@ -37,6 +37,8 @@ exit
 """
 # Some of etcd's tests create a data directory with a fixed name in the working directory.
 IN_EMPTY_DIRECTORY = ["sh", "-c", 'mount -t tmpfs tmpfs "$PWD" && cd "$PWD" && exec "$@"', "sh"]
+# Puts the test's temporary directory, and with it the data of its servers, on a tmpfs.
+WITH_DATA_IN_MEMORY = ["sh", "-c", 'mount -t tmpfs tmpfs "$TMPDIR" && exec "$@"', "sh"]
 
 
 @dataclass

@@ -1,10 +1,16 @@
 """Tests that no failure of an upstream suite can count as a pass."""
 
+import tempfile
+import threading
 import unittest
+from pathlib import Path
+from unittest import mock
 
+import conformance
 import gotest
 import robustness
 from gotest import Result
+from suites import Suite
 from verdict import Exclusion, Run, problems
 
 
@@ -53,6 +59,26 @@ class Robustness(unittest.TestCase):
     def test_a_failure_without_a_known_error_stays_a_failure(self):
         result = Result("fail", [self.log])
         self.assertFalse(robustness.is_undecided(result) or robustness.is_inconclusive(result))
+
+
+class Scheduling(unittest.TestCase):
+    def test_a_latency_test_runs_alone_and_in_memory(self):
+        calls = []
+
+        def record(command, test, *_):
+            is_alone = threading.active_count() == 1
+            calls.append((test, is_alone, gotest.WITH_DATA_IN_MEMORY[2] in command))
+            return {test: Result("pass")}
+
+        with (
+            tempfile.TemporaryDirectory() as work,
+            mock.patch.multiple(conformance, WORK=Path(work), build_of=str),
+            mock.patch.object(gotest, "run", record),
+        ):
+            runner = conformance.Runner(Suite("etcd", "tests/e2e"), "stele", Path(work))
+            run = runner.run_all(["TestWatchDelayForEvent", "TestPut"], 1)
+        self.assertEqual(calls, [("TestPut", False, False), ("TestWatchDelayForEvent", True, True)])
+        self.assertEqual((run.count("pass"), run.repeated), (2, []))
 
 
 class Verdict(unittest.TestCase):
