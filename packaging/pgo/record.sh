@@ -19,7 +19,7 @@ train() {
     cargo run --release --locked -p bench -- --ours "$server" --ours-only --rounds 1 "${@:2}"
 }
 
-train steady --only kubernetes --history 0 --seconds 40 --filter '1,500 nodes'
+train steady --only kubernetes --history 0 --seconds 40 --filter '1,500 nodes, three|1,500 nodes and three'
 train other --only kubernetes --history 0 --seconds 5 --max-nodes 1500 --filter TLS
 train other --only light,restart --seconds 1 --restart-keys 50000
 train other --only throughput --seconds 1 --filter list

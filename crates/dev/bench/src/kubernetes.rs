@@ -69,7 +69,8 @@ enum Variant {
 }
 
 #[rustfmt::skip]
-const SETUPS: [Setup; 11] = [
+const SETUPS: [Setup; 12] = [
+    Setup::new("1,500 nodes, one member", 1500, 1, Variant::Plain, NEWEST),
     Setup::new("1,500 nodes, three members", 1500, 3, Variant::Plain, NEWEST),
     Setup::new("5,000 nodes, one member", 5000, 1, Variant::Plain, NEWEST),
     Setup::new("5,000 nodes, one member, mutual TLS", 5000, 1, Variant::MutualTls, NEWEST),
@@ -99,6 +100,12 @@ impl Setup {
             load,
         }
     }
+}
+
+/// Returns the writes per second that the load of a row sends, if it is the whole profile.
+pub fn offered_rate(name: &str) -> Option<f64> {
+    let setup = SETUPS.iter().find(|setup| setup.name == name)?;
+    (setup.load != HEARTBEATS).then(|| profile::write_rate(setup.nodes))
 }
 
 /// The flags for mutual TLS.

@@ -6,6 +6,7 @@
 
 mod chart;
 mod parts;
+mod readme;
 mod regions;
 mod results;
 
@@ -16,7 +17,7 @@ use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
 
-use self::parts::{HISTORY, HISTORY_START, PARTS, Part};
+use self::parts::{CAPACITY, HISTORY, HISTORY_START, KUBERNETES, PARTS, Part, THROUGHPUT};
 use self::results::Results;
 use crate::args::Args;
 use crate::pair::Binaries;
@@ -75,7 +76,17 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Error> {
     for part in &PARTS {
         all.push(serde_json::from_slice(&fs::read(path_of(part))?)?);
     }
-    publish(&all, Path::new(pages_dir))
+    publish(&all, Path::new(pages_dir))?;
+    if options.smoke {
+        return Ok(());
+    }
+    readme::check_claim(results_of(&all, &KUBERNETES))
+}
+
+/// Returns the results of one part. `all` is in the order of [`PARTS`].
+fn results_of<'a>(all: &'a [Results], part: &Part) -> &'a Results {
+    let at = PARTS.iter().position(|it| it.name == part.name);
+    &all[at.expect("every part is listed")]
 }
 
 fn measure(part: &Part, binaries: &Binaries, is_smoke: bool) -> Result<Results, Error> {
@@ -136,15 +147,18 @@ fn publish(all: &[Results], dir: &Path) -> Result<(), Error> {
             incomplete.push(part.name);
         }
     }
-    let (capacity, kubernetes, heap, throughput) = (&all[0], &all[1], &all[2], &all[3]);
     let image = format!(
         "![{}]({})",
         chart::TITLE,
         CHART_PATH.replace("docs/", "../")
     );
     page = replace_region(&page, "chart", &image)?;
-    let headline = regions::headline(capacity, kubernetes, heap, throughput);
-    let readme = replace_region(&fs::read_to_string(README_PATH)?, "headline", &headline)?;
+    let [capacity, kubernetes, throughput] =
+        [CAPACITY, KUBERNETES, THROUGHPUT].map(|part| results_of(all, &part));
+    let mut readme = fs::read_to_string(README_PATH)?;
+    for (name, text) in readme::regions(kubernetes, throughput) {
+        readme = replace_region(&readme, name, &text)?;
+    }
     write(&dir.join(CHART_PATH), &chart::svg(capacity))?;
     write(&dir.join(PAGE_PATH), &page)?;
     write(&dir.join(README_PATH), &readme)?;
@@ -184,7 +198,7 @@ mod tests {
 
     use super::*;
 
-    const PAGE: &str = include_str!("../../../../../docs/reference/performance.md");
+    pub const PAGE: &str = include_str!("../../../../../docs/reference/performance.md");
 
     #[test]
     fn every_part_has_valid_arguments_and_a_region() {
@@ -195,6 +209,13 @@ mod tests {
             }
             replace_region(PAGE, part.name, "").unwrap();
         }
+    }
+
+    #[test]
+    fn every_row_of_the_kubernetes_profile_has_a_load() {
+        let rates = KUBERNETES.rows.iter();
+        let rates = rates.map(|(_, row)| crate::kubernetes::offered_rate(row).unwrap().round());
+        assert!(rates.eq([255.0, 850.0, 255.0, 850.0, 850.0]));
     }
 
     #[test]

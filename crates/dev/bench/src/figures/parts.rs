@@ -2,7 +2,7 @@
 //!
 //! The prose of `performance.md` states these sizes and durations, so change both together.
 
-use self::Cell::{Ours, OursIfAny, Pair, Ratio};
+use self::Cell::{Ours, OursIfAny, Pair, Ranges, Ratio, SustainedRatio};
 use crate::{capacity, workload};
 
 /// What a table cell shows.
@@ -14,8 +14,13 @@ pub enum Cell {
     OursIfAny(usize),
     /// Stele's and etcd's medians, with this many decimals.
     Pair(usize),
+    /// The same, each with its range unless all runs agree.
+    Ranges(usize),
     /// The median and the range of the ratios.
     Ratio,
+    /// The same, but only if both servers sustained the load of the kubernetes section. A server
+    /// that falls behind batches more and serves less, so its cost is that of another load.
+    SustainedRatio,
 }
 
 /// One invocation of `bench`, and the table that shows its results.
@@ -53,18 +58,22 @@ impl Part {
 
 /// The kubernetes section's column of CPU time.
 pub const CPU_PER_WRITE: &str = "CPU µs/write";
-/// The kubernetes section's column of the median heap.
-pub const STEADY_HEAP: &str = "steady heap MiB";
-/// The row of a single member under the Kubernetes profile.
-pub const ONE_MEMBER: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
+/// The kubernetes section's column of the rate that was served.
+pub const WRITE_RATE: &str = "writes/s";
 
-/// All parts. The README's figures come from the first four.
+const ONE_SMALL: (&str, &str) = ("1 member, 1,500 nodes", "1,500 nodes, one member");
+const ONE_LARGE: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
+/// The row of three members at a load that etcd sustains on two cores.
+pub const THREE_SMALL: (&str, &str) = ("3 members, 1,500 nodes", "1,500 nodes, three members");
+const THREE_LARGE: (&str, &str) = ("3 members, 5,000 nodes", "5,000 nodes, three members");
+
+/// All parts.
 pub const PARTS: [Part; 13] = [
     CAPACITY, KUBERNETES, HEAP, THROUGHPUT, TAILS, NOISY, PRESSURE, HISTORY, LARGE, DEGRADED,
     FAILOVER, RESTART, IDLE,
 ];
 
-/// The headline, which the README and the chart also show.
+/// The largest clusters. The chart shows the sizes that the search tried.
 pub const CAPACITY: Part = Part {
     name: "capacity",
     args: &["--only=capacity", "--rounds=1"],
@@ -82,10 +91,7 @@ pub const CAPACITY: Part = Part {
 };
 
 /// The rows of [`KUBERNETES`] that use etcd's Go client.
-pub const GO_CLIENT_ROWS: [(&str, &str); 2] = [
-    ONE_MEMBER,
-    ("3 members, 1,500 nodes", "1,500 nodes, three members"),
-];
+pub const GO_CLIENT_ROWS: [(&str, &str); 4] = [ONE_SMALL, ONE_LARGE, THREE_SMALL, THREE_LARGE];
 
 /// The cost of a write at sizes that etcd's Go client can drive.
 pub const KUBERNETES: Part = Part {
@@ -101,15 +107,17 @@ pub const KUBERNETES: Part = Part {
     rows: &[
         GO_CLIENT_ROWS[0],
         GO_CLIENT_ROWS[1],
+        GO_CLIENT_ROWS[2],
+        GO_CLIENT_ROWS[3],
         (
             "1 member, 5,000 nodes, light generator",
             "5,000 nodes, one member, light generator",
         ),
     ],
     columns: &[
-        ("Writes/s", "writes/s", Pair(0)),
+        ("Writes/s", WRITE_RATE, Pair(0)),
         ("CPU (µs/write)", CPU_PER_WRITE, Pair(0)),
-        ("CPU ratio", CPU_PER_WRITE, Ratio),
+        ("CPU ratio", CPU_PER_WRITE, SustainedRatio),
         ("p50 (ms)", "p50 ms", Pair(1)),
         ("p99 (ms)", "p99 ms", Pair(1)),
         ("Written (MB/s)", "device MB/s", Pair(0)),
@@ -117,6 +125,7 @@ pub const KUBERNETES: Part = Part {
 };
 
 /// Separate from [`KUBERNETES`], because the history that a steady heap needs is too slow to repeat.
+/// Only the members of a cluster keep a tail of the log, so one member does not stand for three.
 const HEAP: Part = Part {
     name: "heap",
     args: &[
@@ -127,14 +136,16 @@ const HEAP: Part = Part {
     ],
     has_data_in_memory: false,
     heading: "Cluster",
-    rows: &[ONE_MEMBER],
+    rows: &[ONE_SMALL, ONE_LARGE, THREE_SMALL],
     columns: &[
-        ("Steady heap (MiB)", STEADY_HEAP, Pair(0)),
+        ("Writes/s", WRITE_RATE, Pair(0)),
+        ("Steady heap (MiB)", "steady heap MiB", Pair(0)),
         ("Peak heap (MiB)", "peak heap MiB", Pair(0)),
     ],
 };
 
-const THROUGHPUT: Part = Part {
+/// The closed loops of etcd's `benchmark` tool.
+pub const THROUGHPUT: Part = Part {
     name: "throughput",
     args: &["--only=throughput", "--rounds=3", "--seconds=2"],
     has_data_in_memory: false,
@@ -309,9 +320,10 @@ const DEGRADED: Part = Part {
     ],
 };
 
+/// Repeated, because most gaps include a random election timeout.
 const FAILOVER: Part = Part {
     name: "failover",
-    args: &["--only=degraded", "--rounds=1", "--unmixed", "--jobs=20"],
+    args: &["--only=degraded", "--rounds=5", "--unmixed", "--jobs=20"],
     has_data_in_memory: true,
     heading: "Fault of the leader",
     rows: &[
@@ -325,9 +337,9 @@ const FAILOVER: Part = Part {
         ("Crash", "failover: leader crashes"),
     ],
     columns: &[
-        ("Gap in writes (s)", "gap s", Pair(2)),
-        ("Late failures", "late failures", Pair(0)),
-        ("Leases lost", "leases lost", Pair(0)),
+        ("Gap in writes (s)", "gap s", Ranges(2)),
+        ("Late failures", "late failures", Ranges(0)),
+        ("Leases lost", "leases lost", Ranges(0)),
     ],
 };
 

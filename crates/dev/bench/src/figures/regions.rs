@@ -1,14 +1,15 @@
 //! Markdown of the generated regions.
 
-use super::parts::{
-    CAPACITY, CPU_PER_WRITE, Cell, GO_CLIENT_ROWS, KUBERNETES, ONE_MEMBER, Part, STEADY_HEAP,
-};
+use super::parts::{Cell, Part, WRITE_RATE};
 use super::results::{Results, Spread};
+use crate::kubernetes;
 use crate::report::{BASE, OURS};
-use crate::workload;
 
 /// Stands for a value that was not measured.
 pub const MISSING: &str = "–";
+/// The share of the offered writes per second that a server must reach to sustain a load. The rest
+/// allows for the latency of a run's last requests.
+const SUSTAINED_SHARE: f64 = 0.99;
 
 /// Renders the table of a part.
 pub fn table(part: &Part, results: &Results) -> String {
@@ -34,41 +35,44 @@ fn cell(results: &Results, workload: &str, column: &str, kind: Cell) -> String {
         Cell::Ours(digits) => value(OURS, digits),
         Cell::OursIfAny(digits) => value(OURS, digits).replace(MISSING, ""),
         Cell::Pair(digits) => format!("{} / {}", value(OURS, digits), value(BASE, digits)),
+        Cell::Ranges(digits) => [OURS, BASE]
+            .map(|subject| range(results.value(workload, subject, column), digits))
+            .join(" / "),
         Cell::Ratio => match results.ratio(workload, column) {
             Some(Spread { median, low, high }) => format!("{median:.2} ({low:.2} to {high:.2})"),
+            None => MISSING.to_owned(),
+        },
+        Cell::SustainedRatio => match servers_behind(results, workload).as_deref() {
+            Some([]) => cell(results, workload, column, Cell::Ratio),
+            Some(servers) => format!("{} fell behind", servers.join(" and ")),
             None => MISSING.to_owned(),
         },
     }
 }
 
-/// Renders the README's figures.
-pub fn headline(
-    capacity: &Results,
-    kubernetes: &Results,
-    heap: &Results,
-    throughput: &Results,
-) -> String {
-    // etcd's p99 varies a hundredfold between runs, so it would mislead without its explanation.
-    let summary = Part {
-        rows: &GO_CLIENT_ROWS,
-        columns: &[(
-            "CPU per write, relative to etcd",
-            CPU_PER_WRITE,
-            Cell::Ratio,
-        )],
-        ..KUBERNETES
+/// Names the servers whose median rate, as a table shows it, stayed below the offered one. Returns
+/// `None` if a rate is unknown.
+pub fn servers_behind(results: &Results, workload: &str) -> Option<Vec<&'static str>> {
+    let needed = kubernetes::offered_rate(workload)? * SUSTAINED_SHARE;
+    let mut behind = Vec::new();
+    for (subject, server) in [(OURS, "Stele"), (BASE, "etcd")] {
+        let served = results.value(workload, subject, WRITE_RATE)?.median;
+        if served.round() < needed {
+            behind.push(server);
+        }
+    }
+    Some(behind)
+}
+
+fn range(spread: Option<Spread>, digits: usize) -> String {
+    let Some(Spread { median, low, high }) = spread else {
+        return MISSING.to_owned();
     };
-    let [ours, base] = [OURS, BASE].map(|it| median(heap.value(ONE_MEMBER.1, it, STEADY_HEAP), 0));
-    let [reads, puts] = [workload::LINEARIZABLE, workload::PUT]
-        .map(|load| median(throughput.ratio(load.name, "op/s"), 1));
-    format!(
-        "{}\n\n{}\n\n\
-         At 5,000 nodes, one member has a steady heap of {ours} MiB, against etcd's {base} MiB.\n\
-         When etcd's `benchmark` tool saturates one member with 256-byte values,\n\
-         Stele serves {reads} times the reads and {puts} times the puts per second.",
-        table(&CAPACITY, capacity),
-        table(&summary, kubernetes)
-    )
+    let [median, low, high] = [median, low, high].map(|value| number(value, digits));
+    if low == high {
+        return median;
+    }
+    format!("{median} ({low} to {high})")
 }
 
 fn median(spread: Option<Spread>, digits: usize) -> String {
@@ -109,7 +113,34 @@ pub fn origins<'a>(parts: impl Iterator<Item = (&'a str, &'a str)>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::parts::{CPU_PER_WRITE, THREE_SMALL};
     use super::*;
+
+    /// Renders the CPU ratio at 255 offered writes per second, given the rates that were served.
+    fn cpu_cell(ours: &[f64], base: &[f64]) -> String {
+        let (mut results, row) = (Results::default(), THREE_SMALL.1);
+        results.add(row, WRITE_RATE, [ours, base]);
+        results.add(row, CPU_PER_WRITE, [&[3.0, 4.0, 5.0], &[10.0; 3]]);
+        cell(&results, row, CPU_PER_WRITE, Cell::SustainedRatio)
+    }
+
+    #[test]
+    fn cpu_is_compared_only_at_a_load_that_both_servers_sustain() {
+        let (full, behind) = ([255.0, 254.0, 253.0], [255.0, 252.0, 230.0]);
+        assert_eq!(cpu_cell(&full, &full), "0.40 (0.30 to 0.50)");
+        assert_eq!(cpu_cell(&full, &behind), "etcd fell behind");
+        assert_eq!(cpu_cell(&behind, &full), "Stele fell behind");
+        assert_eq!(cpu_cell(&behind, &behind), "Stele and etcd fell behind");
+        assert_eq!(cpu_cell(&full, &[]), MISSING);
+    }
+
+    #[test]
+    fn a_range_shows_the_run_that_the_median_hides() {
+        let mut results = Results::default();
+        results.add("crash", "lost", [&[0.0, 6.0, 0.0], &[1.0, 1.2, 0.9]]);
+        let shown = cell(&results, "crash", "lost", Cell::Ranges(0));
+        assert_eq!(shown, "0 (0 to 6) / 1");
+    }
 
     #[test]
     fn large_numbers_have_separators_and_no_decimals() {

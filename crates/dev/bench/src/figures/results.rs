@@ -88,3 +88,27 @@ impl Results {
         })
     }
 }
+
+#[cfg(test)]
+impl Results {
+    /// Adds one column of a workload, with Stele's and etcd's value in each repetition.
+    pub fn add(&mut self, workload: &str, column: &str, values: [&[f64]; 2]) {
+        let mut runs = Vec::new();
+        for (subject, values) in [OURS, BASE].into_iter().zip(values) {
+            runs.extend(values.iter().enumerate().map(|(round, value)| Run {
+                workload: workload.to_owned(),
+                subject: subject.to_owned(),
+                round,
+                values: vec![Some(*value)],
+            }));
+        }
+        let name = column.to_owned();
+        self.tables.push(Table {
+            columns: vec![Column { name }],
+            runs,
+            failures: Vec::new(),
+            behind: Vec::new(),
+            violations: Vec::new(),
+        });
+    }
+}

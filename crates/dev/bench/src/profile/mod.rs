@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 
 use self::api_server::ApiServer;
 use self::objects::KINDS;
-pub use self::objects::{Objects, live_bytes};
+pub use self::objects::{Objects, live_bytes, write_rate};
 use self::schedule::{Request, Schedule};
 use crate::kubeload::Outcome;
 use crate::usage::Usage;

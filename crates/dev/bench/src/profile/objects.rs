@@ -72,6 +72,11 @@ pub fn live_bytes(nodes: u32) -> usize {
     KINDS.iter().map(|it| it.count(nodes) * it.bytes).sum()
 }
 
+/// Returns the writes per second that a cluster sends.
+pub fn write_rate(nodes: u32) -> f64 {
+    KINDS.iter().map(|it| it.rate(nodes)).sum()
+}
+
 /// The objects that exist on the servers.
 pub struct Objects {
     /// The size of the cluster.
