@@ -1,9 +1,9 @@
 # Everything to run before submitting a change.
 verify: ci deny
 
-# The tests that need neither Go nor a network, except the slowest.
+# The quick tier of the tests; `just test --all` runs all of them.
 test *args:
-    scripts/test.sh --quick {{args}}
+    scripts/test.sh {{args}}
 
 # What CI runs: tests, formatting, lints, documentation.
 ci:

@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Only this set's programs are wanted, so they are not put on the PATH.
 bin=$(scripts/tool.sh linters)/bin
 
-"$bin/shellcheck" --external-sources .ci/{check,install,run} scripts/{demo,install,lint,semver,site,tool}.sh \
+"$bin/shellcheck" --external-sources .ci/{check,install,run} scripts/{demo,install,lint,semver,site,test,test-runner,tool}.sh \
   scripts/evidence/*.sh packaging/{,pgo/}*.sh
 "$bin/ruff" format --no-cache --check packaging scripts/evidence
 "$bin/ruff" check --no-cache packaging scripts/evidence

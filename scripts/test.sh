@@ -1,22 +1,26 @@
 #!/usr/bin/env bash
-# Runs the tests, then reports how many were skipped because a tool or a download was unavailable.
+# Runs the tests, and ends with the time of each suite and a count.
 #
-#   scripts/test.sh [ARG...]          all tests
-#   scripts/test.sh --quick [ARG...]  the tests that need neither Go nor a network, except the slowest
-#   scripts/test.sh --build           only builds the tests and the programs that they run
+#   scripts/test.sh           the quick tier, which needs only Rust and a C compiler
+#   scripts/test.sh --rest    all other tests
+#   scripts/test.sh --all     both
+#   scripts/test.sh --build   only builds all tests and the programs that they run
 #
-# Further arguments go to `cargo test`. docs/internals/testing.md explains how the run is scheduled.
+# docs/internals/testing.md explains the tiers, and how a run is scheduled.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # The end-to-end tests wait for servers more than they compute.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 4))}
 export RUSTC_WRAPPER=${RUSTC_WRAPPER-$PWD/scripts/rustc-wrapper.sh}
+# The summary is made from the output of Cargo and of the tests.
+export CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false CARGO_TERM_VERBOSE=false
 
 scratch=$(mktemp -d)
 export STELE_SKIP_LOG=$scratch/skipped
-touch "$STELE_SKIP_LOG"
+touch "$STELE_SKIP_LOG" "$scratch/log"
 
+# shellcheck disable=SC2329 # The trap calls it.
 cleanup() {
   for job in $(jobs -pr); do kill -- "-$job" 2>/dev/null || true; done
   rm -rf "$scratch"
@@ -30,50 +34,69 @@ background() {
   set +m
 }
 
+# Every command selects the whole workspace. Other selections have other features, and would compile again.
+cargo_test=(cargo test --workspace --locked --no-fail-fast
+  --config "target.'cfg(all())'.runner = ['scripts/test-runner.sh']")
+quick_targets=(--lib --bin etcd --test quick)
 long_simulations=(fixed_seeds:: injected_bugs::)
-simulations=("${long_simulations[@]}")
-excluded=()
-if [ "${1:-}" = --quick ]; then
-  shift
-  export STELE_OFFLINE=1 SIM_SEEDS=${SIM_SEEDS:-40}
-  simulations=(fixed_seeds::clusters_survive_the_first_seeds)
-  excluded=(faults:: tooling:: backups::load::)
-else
+status=0
+
+run_quick() {
+  STELE_OFFLINE=1 "${cargo_test[@]}" "${quick_targets[@]}" 2>&1 | tee -a "$scratch/log" || status=$?
+  # A test that needs another tool belongs to the rest.
+  [ ! -s "$STELE_SKIP_LOG" ] || status=1
+}
+
+build_all() {
   # Provide the etcd releases now, alongside Cargo: on demand, the compiler would compete with running
-  # clusters. Failures are reported below, by the tests that need a release. Fewer garbage collections
+  # clusters. Failures are reported later, by the tests that need a release. Fewer garbage collections
   # save a fifth of the Go compiler's time.
   background env GOGC=400 interop/build.sh 3.7 3.6 3.5 h2spec
   background interop/build.sh 3.4 3.3 3.2 3.1
   background interop/tools.sh
   background scripts/tool.sh kubernetes >/dev/null
-fi
+  "${cargo_test[@]}" --no-run
+  wait
+}
 
-status=0
-if [ "$*" = --build ]; then
-  cargo test --workspace --locked --no-run
-  wait
-  exit
-elif [ $# -gt 0 ]; then
-  wait
-  cargo test --workspace --locked "$@" -- "${excluded[@]/#/--skip=}" || status=$?
-else
-  cargo test --workspace --locked --no-run
-  wait
+run_rest() {
+  build_all
+  "${cargo_test[@]}" "${quick_targets[@]}" --no-run >"$scratch/quick" 2>&1
   # Simulations only compute and never depend on real time, so they can use the CPU time that the
   # other tests leave.
-  background nice -n 19 cargo test --workspace --locked --test simulation -- \
-    --test-threads="$(nproc)" "${simulations[@]}" >"$scratch/simulations" 2>&1
-  simulator=$!
-  excluded+=("${long_simulations[@]}")
-  cargo test --workspace --locked --no-fail-fast -- "${excluded[@]/#/--skip=}" 2>&1 |
-    tee "$scratch/tests" || status=$?
+  background nice -n 19 "${cargo_test[@]}" --test simulation -- \
+    --test-threads="$(nproc)" "${long_simulations[@]}" >"$scratch/simulations" 2>&1
+  local simulator=$!
+  STELE_OMIT_SUITES=$scratch/quick "${cargo_test[@]}" -- "${long_simulations[@]/#/--skip=}" 2>&1 |
+    tee -a "$scratch/log" || status=$?
   wait "$simulator" || status=$?
-  cat "$scratch/simulations"
-  # The failures are thousands of lines up by now.
-  grep -aE -A 12 '^---- .* stdout ----$|has overflowed its stack$' "$scratch/tests" | cut -c 1-300 || true
-  grep -aE '^test .* FAILED$|^error: test failed' "$scratch/tests" || true
-fi
+  tee -a "$scratch/log" <"$scratch/simulations"
+}
 
-echo "Tests skipped: $(wc -l <"$STELE_SKIP_LOG")"
-sort "$STELE_SKIP_LOG" | uniq -c
+summarize() {
+  # The failures are thousands of lines up by now.
+  grep -aE -A 12 '^---- .* stdout ----$|has overflowed its stack$' "$scratch/log" | cut -c 1-300 || true
+  grep -aE '^test .* FAILED$|^error: test failed' "$scratch/log" || true
+  sort "$STELE_SKIP_LOG" | uniq -c
+  LC_ALL=C awk -v skipped="$(wc -l <"$STELE_SKIP_LOG")" -v status="$status" -v seconds="$SECONDS" \
+    -f scripts/test-summary.awk "$scratch/log"
+}
+
+case "$*" in
+  "") run_quick ;;
+  --rest) run_rest ;;
+  --all)
+    run_quick
+    run_rest
+    ;;
+  --build)
+    build_all
+    exit
+    ;;
+  *)
+    echo "usage: scripts/test.sh [--rest | --all | --build]" >&2
+    exit 2
+    ;;
+esac
+summarize
 exit "$status"

@@ -57,7 +57,6 @@ def cargo_environment(target: Path) -> dict[str, str]:
     return {
         **os.environ,
         "CARGO_TARGET_DIR": str(target),
-        "CARGO_PROFILE_DEV_DEBUG": "false",
         "RUSTC_WRAPPER": str(ROOT / "scripts/rustc-wrapper.sh"),
         "RUST_TEST_THREADS": os.environ.get("RUST_TEST_THREADS", str((os.cpu_count() or 1) + 4)),
         "PATH": f"{os.environ['PATH']}:{ROOT / 'target/tools/debian'}",

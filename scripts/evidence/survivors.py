@@ -25,6 +25,7 @@ TIMEOUT_SECONDS: dict[Outcome, int] = {"sim": 2400, "e2e": 300}
 SUITES: dict[tuple[str, str], Outcome] = {
     ("sim", "simulation"): "sim",
     ("testkit", "e2e"): "e2e",
+    ("etcd", "quick"): "e2e",
     **{("etcdutl", name): "e2e" for name in ["bbolt", "crash", "integration"]},
 }
 

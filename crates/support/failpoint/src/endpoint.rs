@@ -244,11 +244,11 @@ mod tests {
         );
     }
 
-    /// Runs as a child process of the test below: prints its address, and evaluates a failpoint
-    /// until that panics.
-    #[test]
-    #[ignore = "exits the process"]
-    fn passes_for_ever() {
+    /// Set in the child process of the test below.
+    const CHILD_VARIABLE: &str = "FAILPOINT_TEST_CHILD";
+
+    /// Prints its address, and evaluates a failpoint until that panics.
+    fn pass_for_ever() -> ! {
         eprintln!("serving {}", serve("127.0.0.1:0").unwrap());
         loop {
             beforeCommit.pass();
@@ -257,14 +257,17 @@ mod tests {
 
     #[test]
     fn panic_exits_after_response_without_cleanup() {
+        if std::env::var_os(CHILD_VARIABLE).is_some() {
+            pass_for_ever();
+        }
         for _ in 0..20 {
             let mut child = Command::new(std::env::current_exe().unwrap())
                 .args([
-                    "--ignored",
                     "--nocapture",
                     "--exact",
-                    "endpoint::tests::passes_for_ever",
+                    "endpoint::tests::panic_exits_after_response_without_cleanup",
                 ])
+                .env(CHILD_VARIABLE, "1")
                 .stdout(Stdio::null())
                 .stderr(Stdio::piped())
                 .spawn()

@@ -1,6 +1,6 @@
 //! Tests that run simulated clusters.
 //!
-//! `scripts/test.sh` runs `fixed_seeds` and `injected_bugs` at the lowest priority, concurrently with
+//! `scripts/test.sh --rest` runs `fixed_seeds` and `injected_bugs` at the lowest priority, concurrently with
 //! the other tests. They must therefore not depend on real time.
 
 mod fixed_seeds;

@@ -17,6 +17,8 @@ pub mod timeline;
 mod watchers;
 mod worker;
 
+pub use watchers::is_served_by_stele;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

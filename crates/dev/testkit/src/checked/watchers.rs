@@ -210,7 +210,7 @@ impl Watcher {
 ///
 /// Only Stele has the Inspect service. Tests replace binaries under load, so its response counts
 /// only if the stream is still served afterwards, which shows that both reached the same process.
-async fn is_served_by_stele(clients: &Clients, stream: &mut WatchStream) -> bool {
+pub async fn is_served_by_stele(clients: &Clients, stream: &mut WatchStream) -> bool {
     let probe = async {
         clients.inspect().top(TopRequest::default()).await.ok()?;
         // A stream's first watcher has the ID 0.
@@ -392,31 +392,4 @@ async fn until_progress(watcher: &mut Watcher) -> Result<bool, Status> {
         }
     }
     Ok(false)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::grpc::watch_key;
-    use crate::{Server, Version, interop, need, own};
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn stream_is_attributed_to_the_process_that_opened_it() {
-        let mut server = Server::fresh(need!(interop::etcd(Version::V37)));
-        let open =
-            async |clients: &Clients| WatchStream::open(clients, watch_key("k", 0)).await.unwrap();
-        let clients = Clients::new(&server.url());
-        let mut old = open(&clients).await;
-        assert!(!is_served_by_stele(&clients, &mut old).await);
-
-        server.kill();
-        server.restart_as(own::etcd()).unwrap();
-        let clients = Clients::new(&server.url());
-        assert!(!is_served_by_stele(&clients, &mut old).await);
-        let mut new = open(&clients).await;
-        assert_eq!(
-            is_served_by_stele(&clients, &mut new).await,
-            !own::is_real()
-        );
-    }
 }

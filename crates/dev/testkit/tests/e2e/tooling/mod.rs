@@ -1,8 +1,8 @@
 //! Tests of the manual, the demo, the packages, the profiles and the test harness itself.
 
+mod attribution;
 mod demo;
 mod guard;
-mod layers;
 mod manual;
 mod package;
 mod profiles;
