@@ -15,7 +15,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use threads::InlineTask;
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::bypass::Bypass;
@@ -24,6 +23,7 @@ use super::listener::Raw;
 use super::normalize::Normalized;
 use super::paced::{Paced, Unflushed};
 use super::security::{Secured, Security, Stream};
+use super::threads::Slot;
 use super::{
     Handler, Incoming, Prepared, ResponseFuture, VARYING_HEADER, header_dump, yield_policy,
 };
@@ -123,15 +123,14 @@ impl Drain {
 }
 
 /// Serves a connection until it closes or, once `stop` is canceled, until its requests have
-/// finished. `permit` counts toward the port's connection limit for as long as the socket is open,
-/// which a WebSocket can extend beyond this call.
+/// finished.
 pub(super) async fn serve(
     raw: Raw,
     security: Security,
     options: Options,
     handler: impl Handler,
     mut stop: CancellationToken,
-    permit: OwnedSemaphorePermit,
+    slot: Slot,
 ) {
     let trace = Trace::new(raw.ends().remote);
     let detected = tokio::select! {
@@ -142,7 +141,7 @@ pub(super) async fn serve(
     let Some((mut io, first)) = detected else {
         return;
     };
-    io.permit = Some(permit);
+    io.slot = Some(slot);
     let mut connection_service = ConnectionService {
         handler,
         secured: io.secured.clone(),

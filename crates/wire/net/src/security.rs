@@ -11,9 +11,9 @@ use http::Request;
 use http2::{LinkSpeed, SendProgress};
 use tls::{Rejection, ServerStream, ServerTls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::listener::{MAX_UNSENT_BYTES, Raw};
+use super::threads::Slot;
 use super::{Listener, tcp_info};
 
 /// Timeout for the first byte of a connection. It equals etcd's timeout for request headers.
@@ -104,7 +104,7 @@ impl Security {
             _ if !tls::looks_like_tls(first) => Some(Stream {
                 kind: Kind::Plain(raw),
                 secured: None,
-                permit: None,
+                slot: None,
                 resets_on_drop: None,
             }),
             Some(tls) => tls.accept(raw).await.ok(),
@@ -139,7 +139,7 @@ impl Tls {
                 common_name,
                 verified_name,
             })),
-            permit: None,
+            slot: None,
             resets_on_drop: None,
         })
     }
@@ -150,8 +150,7 @@ pub(super) struct Stream {
     kind: Kind,
     /// The client identity, if the connection uses TLS.
     pub secured: Option<Arc<Secured>>,
-    /// Counts the connection toward its port's limit until it is closed.
-    pub permit: Option<OwnedSemaphorePermit>,
+    pub slot: Option<Slot>,
     /// Whether the connection is reset if it is dropped without a shutdown. An HTTP/1.0 client takes a
     /// normal close for the end of its response.
     pub resets_on_drop: Option<Arc<AtomicBool>>,

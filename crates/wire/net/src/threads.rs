@@ -11,6 +11,7 @@ use tokio::runtime::RuntimeMetrics;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::listener::{AsyncListener, DetachedStream};
 use super::yield_policy;
@@ -174,6 +175,13 @@ async fn run(mut jobs: mpsc::Receiver<Job>, abort: CancellationToken) {
     }
 }
 
+/// Counts a connection toward its port's limit, and makes a shutdown wait for it. It belongs to the
+/// socket, because a WebSocket outlives the task of its connection.
+pub(super) struct Slot {
+    _permit: OwnedSemaphorePermit,
+    _tracked: TaskTrackerToken,
+}
+
 /// The configuration for serving the connections of a listener.
 #[derive(Clone)]
 struct ListenerConfig<H> {
@@ -237,7 +245,11 @@ async fn assign(
                 handler,
                 options,
             } = config;
-            let serve = connection::serve(raw, security, options, handler, stop, permit);
+            let slot = Slot {
+                _permit: permit,
+                _tracked: for_job.connections.token(),
+            };
+            let serve = connection::serve(raw, security, options, handler, stop, slot);
             for_job.connections.spawn(threads::task(serve));
         }
         Err(error) => tracing::warn!(%error, "cannot serve a connection"),
