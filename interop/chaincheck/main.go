@@ -11,6 +11,10 @@
 //
 // These print chains and revocation lists that no CA library would write, one case per line, with
 // the verdicts and the client's identity. See report in judge.go for the fields.
+//
+// Usage: chaincheck hosts
+//
+// This prints which DNS SANs are valid for which hosts.
 package main
 
 import (
@@ -230,6 +234,9 @@ func main() {
 	switch os.Args[1] {
 	case "encodings":
 		reportEncodings()
+		return
+	case "hosts":
+		reportHosts()
 		return
 	case "mutations":
 		reportMutations(must(strconv.Atoi(os.Args[2])))

@@ -22,12 +22,31 @@ pub(crate) async fn addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     if let Ok(address) = host.parse() {
         return vec![SocketAddr::new(address, port)];
     }
-    let look_up = |host: &str| (host, 0).to_socket_addrs().into_iter().flatten().collect();
     let mut found = outcome(join(host, look_up)).await;
     for address in &mut found {
         address.set_port(port);
     }
     found
+}
+
+/// Resolves a name, and blocks. Go finds a name with a final dot in the hosts file, whereas the
+/// system resolver does not.
+fn look_up(host: &str) -> Vec<SocketAddr> {
+    let listed = host.strip_suffix('.').map(in_hosts_file);
+    let listed = listed.filter(|found| !found.is_empty());
+    listed.unwrap_or_else(|| (host, 0).to_socket_addrs().into_iter().flatten().collect())
+}
+
+fn in_hosts_file(name: &str) -> Vec<SocketAddr> {
+    let address = |line: &str| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let address = SocketAddr::new(words.next()?.parse().ok()?, 0);
+        let is_listed = words.any(|word| word.trim_end_matches('.').eq_ignore_ascii_case(name));
+        is_listed.then_some(address)
+    };
+    let file = std::fs::read("/etc/hosts").unwrap_or_default();
+    let text = String::from_utf8_lossy(&file);
+    text.lines().filter_map(address).collect()
 }
 
 async fn outcome(mut pending: Pending) -> Vec<SocketAddr> {

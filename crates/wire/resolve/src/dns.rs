@@ -137,13 +137,6 @@ impl Dns {
 
     /// Resolves a host name or IP literal to one address. IPv4 is preferred, as in Go.
     pub async fn address(&self, host: &str) -> Result<IpAddr, LookupError> {
-        // The system resolver does not match a name with a trailing dot, which SRV targets have,
-        // against the hosts file.
-        if let Some(name) = host.strip_suffix('.')
-            && let Some(address) = in_hosts_file(&std::fs::read(HOSTS).unwrap_or_default(), name)
-        {
-            return Ok(address);
-        }
         let failed = |cause: &str| LookupError {
             name: host.to_owned(),
             server: self.servers[0],
@@ -226,10 +219,10 @@ pub(crate) fn hosts_entries(text: &[u8]) -> Vec<(IpAddr, String)> {
 }
 
 /// Looks up a name without a trailing dot in the contents of a hosts file.
-fn in_hosts_file(text: &[u8], name: &str) -> Option<IpAddr> {
+pub(crate) fn in_hosts_file(text: &[u8], name: &str) -> Vec<IpAddr> {
     let entries = hosts_entries(text).into_iter();
     let matching = entries.filter(|(_, known)| known.eq_ignore_ascii_case(name));
-    preferred(matching.map(|(address, _)| address))
+    matching.map(|(address, _)| address).collect()
 }
 
 /// Returns a name server's socket address. A link-local address is scoped to the interface named
@@ -408,7 +401,8 @@ mod tests {
     #[test]
     fn resolves_names_from_hosts_file() {
         let hosts = b"# a\n::1 m1\n10.0.0.1\tM1.test m1 # m9\nx m2\nfd00::2 m3.test.\n\xff\n";
-        let find = |name| in_hosts_file(hosts, name).map(|address| address.to_string());
+        let find =
+            |name| preferred(in_hosts_file(hosts, name).into_iter()).map(|ip| ip.to_string());
         assert_eq!(find("m1").unwrap(), "10.0.0.1");
         assert_eq!(find("m1.test").unwrap(), "10.0.0.1");
         assert_eq!(find("m3.test").unwrap(), "fd00::2");

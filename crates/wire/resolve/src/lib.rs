@@ -9,7 +9,7 @@ mod dns;
 mod lookup;
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use go_compat::Url;
@@ -69,9 +69,10 @@ fn resolve_all(urls: &[String], deadline: Instant) -> Result<BTreeSet<String>, S
 }
 
 /// Resolves a host to its first address, preferring IPv4. Retries until the deadline.
-fn look_up(url: &str, host: &str, deadline: Instant) -> Result<SocketAddr, String> {
+fn look_up(url: &str, parsed: &Url, deadline: Instant) -> Result<SocketAddr, String> {
+    let host = parsed.host.as_str();
     loop {
-        let found: Result<Vec<_>, _> = host.to_socket_addrs().map(Iterator::collect);
+        let found = lookup::all_addresses(parsed.hostname());
         let error = match &found {
             Ok(found) => match found.iter().find(|a| a.is_ipv4()).or(found.first()) {
                 Some(address) => return Ok(*address),
@@ -105,7 +106,7 @@ fn resolve(text: &str, deadline: Instant) -> Result<String, String> {
     }
     let host = match canonical_ip(host) {
         Some(host) => host,
-        None => look_up(text, &url.host, deadline)?
+        None => look_up(text, &url, deadline)?
             .ip()
             .to_canonical()
             .to_string(),

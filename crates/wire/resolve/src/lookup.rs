@@ -13,7 +13,7 @@ use std::time::Duration;
 use primitives::Mutex;
 use tokio::sync::watch;
 
-use crate::dns::{Dns, HOSTS, hosts_entries};
+use crate::dns::{Dns, HOSTS, hosts_entries, in_hosts_file};
 
 /// Maximum number of concurrent lookups of one kind, each of which has a thread. More fail at once.
 const MAX_LOOKUPS: usize = 256;
@@ -26,16 +26,26 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse() {
         return Ok(vec![SocketAddr::new(address, port)]);
     }
-    let look_up = |host: &String| {
-        let found = (host.as_str(), 0).to_socket_addrs();
-        found.map(Vec::from_iter).map_err(|error| error.to_string())
-    };
+    let look_up = |host: &String| all_addresses(host).map_err(|error| error.to_string());
     let found = threads::local::<InFlight<_, _>>().join(host.to_owned(), look_up)?;
     let mut found = outcome(found).await?.map_err(io::Error::other)?;
     for address in &mut found {
         address.set_port(port);
     }
     Ok(found)
+}
+
+/// Returns the addresses of a host name or IP literal, with port 0. Blocks.
+///
+/// Go finds a name with a final dot in the hosts file, whereas the system resolver does not.
+pub(crate) fn all_addresses(host: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Some(name) = host.strip_suffix('.') {
+        let listed = in_hosts_file(&std::fs::read(HOSTS).unwrap_or_default(), name);
+        if !listed.is_empty() {
+            return Ok(listed.into_iter().map(|ip| (ip, 0).into()).collect());
+        }
+    }
+    (host, 0).to_socket_addrs().map(Vec::from_iter)
 }
 
 /// Returns all names of an address. As in Go, these are its names in the hosts file, or else its

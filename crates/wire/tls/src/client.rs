@@ -1,11 +1,9 @@
 //! Client side of TLS connections.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::pki_types::ServerName;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,6 +15,7 @@ use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::{self, WatchedPair};
 use crate::trust_file::{now, watch_trust};
 use crate::verify::allowlist::Allowlist;
+use crate::verify::dialed_host::DialedHost;
 use crate::verify::server_verifier::ConnectionVerifier;
 use crate::verify::trust::TrustStore;
 use crate::watched::{Watched, latest_of};
@@ -59,9 +58,6 @@ impl From<HandshakeError> for io::Error {
         Self::other(error)
     }
 }
-
-/// Placeholder server name that suppresses SNI, which is never sent for IP addresses.
-pub(crate) const NO_SNI_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 struct Inner {
     options: ClientOptions,
@@ -150,19 +146,14 @@ impl ClientTls {
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let host = self.0.options.server_name.as_deref().unwrap_or(host);
-        let bare = host
-            .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'))
-            .unwrap_or(host);
-        let bare = bare.strip_suffix('.').unwrap_or(bare);
-        if bare.is_empty() {
+        let dialed = DialedHost::new(host);
+        if dialed.is_empty() {
             let text = format!("tls: invalid server name {}", go_compat::quote(host));
             return Err(HandshakeError(text));
         }
-        // If rustls rejects the name, as it does `etcd.1`, send no SNI, as for an IP address.
-        let name = ServerName::try_from(bare).map_or(NO_SNI_ADDRESS.into(), |name| name.to_owned());
+        let name = dialed.server_name();
         let (config, verifier) = self
-            .connection_config(bare)
+            .connection_config(dialed)
             .await
             .map_err(|error| HandshakeError(error.to_string()))?;
         let handshake = TlsConnector::from(config).connect(name, io);
@@ -176,14 +167,14 @@ impl ClientTls {
     /// Builds the configuration of one connection from the latest files.
     async fn connection_config(
         &self,
-        host: &str,
+        host: DialedHost,
     ) -> Result<(Arc<ClientConfig>, Arc<ConnectionVerifier>), Error> {
         let inner = &self.0;
         let (trust, pair) = tokio::try_join!(inner.trust.latest(), latest_of(inner.pair.as_ref()))?;
         let provider = inner.protocol.provider();
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Arc::new(ConnectionVerifier::new(
-            host.to_owned(),
+            host,
             trust,
             Arc::clone(&inner.allowlist),
             algorithms,

@@ -11,7 +11,7 @@ use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureSch
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use crate::client::{NO_SNI_ADDRESS, to_handshake_error};
+use crate::client::to_handshake_error;
 use crate::files::read;
 use crate::formats::certificate::{Certificate, Usage};
 use crate::formats::loadable::Loadable;
@@ -19,6 +19,7 @@ use crate::formats::pem;
 use crate::formats::public_key::{KeyKind, MAX_RSA_BITS, PublicKey};
 use crate::trust_file::now;
 use crate::verify::allowlist::Allowlist;
+use crate::verify::dialed_host::DialedHost;
 use crate::verify::presented::Presented;
 use crate::verify::trust::TrustStore;
 use crate::verify::verify_error::VerifyError;
@@ -83,7 +84,7 @@ impl Chain {
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::clone(&recorder) as _)
                 .with_no_client_auth();
-        let name = ServerName::try_from(host).map_or(NO_SNI_ADDRESS.into(), |name| name.to_owned());
+        let name = DialedHost::new(host).server_name();
         let connector = TlsConnector::from(Arc::new(config));
         let error = connector.connect(name, io).await.err();
         let mut recorded = recorder.0.lock();
@@ -111,9 +112,9 @@ impl Chain {
         }
     }
 
-    /// Checks that the certificate is valid for a host name or an IP address.
+    /// Checks that the certificate is valid for `host`, as a client that dials `host` does.
     pub fn check_host(&self, host: &str) -> Result<(), String> {
-        let checked = self.leaf()?.check_host(host);
+        let checked = DialedHost::new(host).check(&self.leaf()?);
         checked.map_err(|error| error.to_string())
     }
 

@@ -1,6 +1,7 @@
 //! Verification of certificates and of the names in them.
 
 pub(crate) mod allowlist;
+pub(crate) mod dialed_host;
 pub(crate) mod hosts;
 mod name_constraints;
 mod path;

@@ -11,13 +11,14 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, Sig
 
 use crate::formats::certificate::{Certificate, Usage};
 use crate::verify::allowlist::Allowlist;
+use crate::verify::dialed_host::DialedHost;
 use crate::verify::presented::Presented;
 use crate::verify::trust::TrustStore;
 
 /// Verifies the server certificate of one connection.
 pub(crate) struct ConnectionVerifier {
     /// The host that the certificate must be valid for.
-    host: String,
+    host: DialedHost,
     /// `None` accepts any certificate.
     trust: Option<Arc<TrustStore>>,
     allowlist: Arc<Allowlist>,
@@ -30,7 +31,7 @@ const NOT_ALLOWED: &str = "client certificate authentication failed";
 
 impl ConnectionVerifier {
     pub(crate) fn new(
-        host: String,
+        host: DialedHost,
         trust: Option<Arc<TrustStore>>,
         allowlist: Arc<Allowlist>,
         algorithms: WebPkiSupportedAlgorithms,
@@ -56,7 +57,7 @@ impl ConnectionVerifier {
             return Ok(());
         };
         (trust.verify(&chain, now, &self.algorithms))
-            .and_then(|()| leaf.check_host(&self.host))
+            .and_then(|()| self.host.check(leaf))
             .map_err(|error| format!("tls: failed to verify certificate: {error}"))?;
         if self.allowlist.permits(leaf.common_name(), &leaf.names()) {
             return Ok(());

@@ -10,4 +10,5 @@ mod client_certificates;
 mod encodings;
 mod files;
 mod handshake;
+mod host_names;
 mod random_chains;

@@ -1,12 +1,14 @@
-//! The names of peers: reverse records, silent DNS and Unix sockets.
+//! The names of peers: reverse records, absolute names, silent DNS and Unix sockets.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use testkit::certs::{Ca, dns};
 use testkit::mocks::dns::{DnsServer, Zone};
-use testkit::{Server, own, wait};
+use testkit::ports::Port;
+use testkit::{Server, Version, interop, need, own, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::strs;
@@ -83,6 +85,58 @@ fn peer_certificate_may_match_any_name_in_the_hosts_file() {
 fn peer_certificate_may_match_a_forward_lookup_if_the_reverse_lookup_is_silent() {
     let zone = Zone::default().silent("77.0.0.127.in-addr.arpa");
     assert_accepts_peer(&zone.host("pod.ns.test", PEER), "pod.ns.test");
+}
+
+#[test]
+fn peer_certificate_may_match_an_absolute_name_in_dns_or_the_hosts_file() {
+    for add_name in [Zone::host, Zone::host_in_file] {
+        let zone = add_name(Zone::default(), "pod.ns.test", PEER);
+        assert_accepts_peer(&zone, "pod.ns.test.");
+    }
+}
+
+/// The URLs and the SAN have a final dot, and the entry in the hosts file has none.
+#[test]
+fn members_with_absolute_names_are_replaced_as_the_check_promises() {
+    const HOST: &str = "m.corp.test.";
+    let real = need!(interop::etcd(Version::V37));
+    let zone = Zone::default().host_in_file("m.corp.test", Ipv4Addr::LOCALHOST);
+    let names = need_kernel!(DnsServer::for_child_processes(&zone));
+    let (dir, wrapper) = (tempfile::tempdir().unwrap(), names.wrapper());
+    let peer_flags = peer_tls(dir.path(), &[HOST]);
+    let file = |name: &str| dir.path().join(name).display().to_string();
+    let url = |port: &Port| format!("https://{HOST}:{}", port.number());
+    let members = ["a", "b"].map(|name| (name, Port::reserve(), Port::reserve()));
+    let cluster = (members.each_ref()).map(|(name, _, peer)| format!("{name}={}", url(peer)));
+    let endpoints = members.each_ref().map(|(_, client, _)| url(client));
+    let mut servers = members.map(|(name, client, peer)| {
+        Server::builder(&real)
+            .secure_clients()
+            .secure_peers()
+            .wrapper(&strs(&wrapper))
+            .args(&strs(&peer_flags))
+            .arg(format!("--cert-file={}", file("peer.crt")))
+            .arg(format!("--key-file={}", file("peer.key")))
+            .arg(format!("--name={name}"))
+            .arg(format!("--advertise-client-urls={}", url(&client)))
+            .arg(format!("--initial-advertise-peer-urls={}", url(&peer)))
+            .arg(format!("--initial-cluster={}", cluster.join(",")))
+            .spawn_at(client, peer)
+    });
+    let succeeds = |endpoint: &str, args: &[&str]| {
+        let mut command = Command::new(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(own::etcdctl()).args(args);
+        command.args(["--endpoints", endpoint, "--cacert", &file("ca")]);
+        let mut last = None;
+        let mut run = || last.insert(command.output().unwrap()).status.success();
+        let done = wait::until(wait::TIMEOUT, || run().then_some(()));
+        assert!(done.is_some(), "{args:?}: {last:?}");
+    };
+    succeeds(&endpoints[0], &["check", "migration"]);
+    for (server, endpoint) in servers.iter_mut().zip(&endpoints) {
+        server.respawn_as(own::etcd());
+        succeeds(endpoint, &["put", "k", "v"]);
+    }
 }
 
 #[test]
