@@ -16,4 +16,5 @@ pub(crate) mod pem;
 pub(crate) mod public_key;
 pub(crate) mod raw_hello;
 pub(crate) mod revocation_list;
+pub(crate) mod revocation_text;
 mod time;

@@ -1,4 +1,4 @@
-//! Certificates, keys and revocation lists from PEM files, with Go's error messages.
+//! Certificates and keys from PEM files, with Go's error messages.
 
 use go_compat::pem::{blocks, lenient_blocks};
 use rustls::pki_types::{
@@ -93,42 +93,6 @@ pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     Err(Error::Malformed(text))
 }
 
-/// The first line of a revocation list.
-const BEGIN_LIST: &str = "-----BEGIN X509 CRL-----";
-
-/// Returns whether a revocation list in PEM format begins anywhere in `file`.
-pub(crate) fn has_revocation_list(file: &[u8]) -> bool {
-    String::from_utf8_lossy(&go_compat::pem::to_ascii(file)).contains(BEGIN_LIST)
-}
-
-/// Returns the revocation lists of a PEM file, or `None` if that would leave one out: a block is
-/// damaged, or there is binary data beside the blocks.
-pub(crate) fn revocation_lists(file: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let text = go_compat::pem::to_ascii(file);
-    let has_der = text.iter().any(|byte| (1..b'\t').contains(byte));
-    // Files without a final newline may have been concatenated.
-    let text = String::from_utf8_lossy(&text);
-    let text = text.replace(
-        &format!("-----{BEGIN_LIST}"),
-        &format!("-----\n{BEGIN_LIST}"),
-    );
-    let mut lists = Vec::new();
-    // Unlike Go, this finds a list that is indented or follows a comment, as templates produce them.
-    for (at, _) in text.match_indices(BEGIN_LIST) {
-        let body = text[at..].split(BEGIN_LIST).nth(1)?;
-        let lines: Vec<_> = body.lines().map(str::trim_start).collect();
-        let block = format!("{BEGIN_LIST}{}", lines.join("\n"));
-        let before = text[..at].trim_end_matches([' ', '\t']);
-        match labelled(block.as_bytes(), "X509 CRL").next() {
-            Some(list) => lists.push(list),
-            None if before.is_empty() || before.ends_with(['\n', '\r']) => return None,
-            // The list is commented out.
-            None => {}
-        }
-    }
-    (lists.is_empty() || !has_der).then_some(lists)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -149,24 +113,6 @@ mod tests {
         for file in marked(KEY) {
             assert!(key(&file).is_ok());
         }
-        let list = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n";
-        for file in marked(list) {
-            assert_eq!(revocation_lists(&file).unwrap(), [[0; 3]]);
-        }
-    }
-
-    #[test]
-    fn a_revocation_list_counts_wherever_on_its_line_it_begins() {
-        let list = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n";
-        let prefixed = |prefix| format!("\n{list}").replace('\n', &format!("\n{prefix}"));
-        let count = |second: &str| {
-            revocation_lists(format!("{list}{second}").as_bytes()).map(|lists| lists.len())
-        };
-        for second in [prefixed("  "), prefixed("\t"), format!("# CA 2{list}")] {
-            assert_eq!(count(&second), Some(2), "{second}");
-        }
-        assert_eq!(count(&prefixed("  ").replace("AAAA", "!")), None);
-        assert_eq!(count(&prefixed("# ")), Some(1));
     }
 
     fn error_message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {

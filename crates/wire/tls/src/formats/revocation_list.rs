@@ -46,6 +46,10 @@ impl RevocationList {
             let list = (fields.nested(constructed(0))).and_then(|mut field| field.sequence());
             check_extensions(list.ok_or("x509: malformed extensions")?)?;
         }
+        // Go ignores unknown fields, but entries with a damaged tag look like one.
+        if serials.is_empty() && !fields.is_empty() {
+            return Err("x509: malformed crl: unknown data in place of the entries".to_owned());
+        }
         Ok(Self {
             serials,
             next_update,

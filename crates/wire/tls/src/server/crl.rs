@@ -8,7 +8,10 @@ use crate::formats::certificate::Certificate;
 use crate::formats::der::{Reader, SEQUENCE};
 use crate::formats::revocation_list::RevocationList;
 use crate::watched::Parsed;
-use crate::{Error, formats::pem};
+use crate::{Error, formats::revocation_text};
+
+/// The number of arbitrary bytes, such as a terminator, that may follow the last DER list.
+const MAX_TRAILER_BYTES: usize = 7;
 
 /// The serial numbers in a CRL file. As in etcd, the list's issuer and expiry are ignored.
 #[derive(Debug, Default)]
@@ -21,10 +24,11 @@ impl Revoked {
         let lists = match RevocationList::read(&mut Reader(bytes)) {
             Ok(_) => der_lists(bytes)?,
             Err(error) => {
-                let blocks = pem::revocation_lists(bytes).ok_or_else(incomplete)?;
-                if blocks.is_empty() {
-                    return Err(Error::Malformed(error));
-                }
+                let blocks = match revocation_text::lists(bytes) {
+                    Ok(blocks) if !blocks.is_empty() => blocks,
+                    Err(damage) if !Reader(bytes).is_at(SEQUENCE) => return Err(malformed(damage)),
+                    _ => return Err(Error::Malformed(error)),
+                };
                 let mut lists = Vec::new();
                 for block in blocks {
                     lists.extend(der_lists(&block)?);
@@ -52,8 +56,8 @@ impl Revoked {
     }
 }
 
-fn incomplete() -> Error {
-    Error::Malformed("x509: malformed crl".to_owned())
+fn malformed(text: &str) -> Error {
+    Error::Malformed(text.to_owned())
 }
 
 /// Reads one list or more. Go ignores whatever follows the first. Ignoring another list, even a
@@ -61,15 +65,15 @@ fn incomplete() -> Error {
 fn der_lists(bytes: &[u8]) -> Result<Vec<RevocationList>, Error> {
     let mut input = Reader(bytes);
     let mut lists = vec![RevocationList::read(&mut input).map_err(Error::Malformed)?];
-    while !input.is_empty() {
+    while Reader(input.0.trim_ascii_start()).is_at(SEQUENCE) {
         input.0 = input.0.trim_ascii_start();
-        if input.is_at(SEQUENCE) {
-            lists.push(RevocationList::read(&mut input).map_err(Error::Malformed)?);
-        } else if pem::has_revocation_list(input.0) {
-            return Err(incomplete());
-        } else {
-            break;
-        }
+        lists.push(RevocationList::read(&mut input).map_err(Error::Malformed)?);
+    }
+    let rest = input.0;
+    if rest.len() > MAX_TRAILER_BYTES
+        && !revocation_text::lists(rest).map_err(malformed)?.is_empty()
+    {
+        return Err(malformed("x509: malformed crl: the file mixes DER and PEM"));
     }
     Ok(lists)
 }

@@ -141,6 +141,11 @@ fn describe(identity: &Identity) -> String {
     text
 }
 
+/// Returns whether the reference lists this difference from Go.
+fn is_intended(ours: &Verdict) -> bool {
+    (ours.as_ref()).is_err_and(|error| error.to_string().ends_with("in place of the entries"))
+}
+
 /// Checks every case that the generator prints for these arguments.
 async fn compare(generator: &Path, args: &[&str]) {
     let mut command = Command::new(generator);
@@ -159,7 +164,7 @@ async fn compare(generator: &Path, args: &[&str]) {
             ("server", as_server, case.go_as_server),
             ("client", as_client, case.go_as_client),
         ] {
-            if ours.as_deref().ok() != go.starts_with("ok").then_some(go) {
+            if ours.as_deref().ok() != go.starts_with("ok").then_some(go) && !is_intended(&ours) {
                 differences.push(format!("{}, as a {role}: {ours:?}, Go: {go}", case.name));
             }
         }

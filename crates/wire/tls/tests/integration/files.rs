@@ -271,28 +271,6 @@ async fn every_list_in_a_der_file_revokes() {
     }
 }
 
-#[tokio::test]
-async fn no_list_in_a_file_is_silently_left_out() {
-    let dir = Dir::new();
-    let ca = Ca::new("ca");
-    let [alice, bob] = ["alice", "bob"].map(|name| ca.issue(name, |_| {}));
-    let ((der, pem), (bob_der, bob_pem)) = (ca.revoke(&[&alice]), ca.revoke(&[&bob]));
-    let (pem, bob_pem) = (pem.as_bytes(), bob_pem.as_bytes());
-    for (case, parts) in [
-        ("cut PEM", [pem, &bob_pem[..100]]),
-        ("no final newline", [pem.trim_ascii_end(), bob_pem]),
-        ("PEM and DER", [pem, &bob_der]),
-        ("cut DER", [&der, &bob_der[..100]]),
-        ("DER and PEM", [&der, bob_pem]),
-    ] {
-        let mut files = dir.trusting("server", &ca.server(), &ca);
-        files.crl = dir.put("crl", parts.concat());
-        let client = client(&dir.trusting("client", &bob, &ca));
-        let outcome = handshake(&server(&files), &client).await;
-        assert!(outcome.server.is_err(), "{case}");
-    }
-}
-
 /// Adds an authority information access that is not a sequence, so that Go cannot parse the result.
 fn make_invalid(params: &mut rcgen::CertificateParams) {
     let oid = [1, 3, 6, 1, 5, 5, 7, 1, 1];

@@ -12,3 +12,4 @@ mod files;
 mod handshake;
 mod host_names;
 mod random_chains;
+mod revocation_files;

@@ -1,0 +1,124 @@
+//! Revocation lists in a text file.
+//!
+//! A PEM reader skips whatever it does not recognize, but a skipped list would admit the
+//! certificates that it revokes. This module therefore also searches the rest of the file for the
+//! remains of a list. Notes, other PEM blocks and lists that are commented out may stay.
+
+use go_compat::pem::{Block, lenient_blocks, to_ascii};
+
+use crate::formats::der::{Reader, SEQUENCE};
+use crate::formats::revocation_list::RevocationList;
+
+const BEGIN: &str = "-----BEGIN ";
+const LABEL: &str = "X509 CRL";
+/// The number of consecutive zero bytes that no text has, even in UTF-16 or UTF-32.
+const MIN_ZEROED_BYTES: usize = 8;
+/// The length from which a word counts as a line of base64. PEM writes 64 characters per line.
+const MIN_BASE64_CHARS: usize = 60;
+
+const ZEROED: &str = "x509: malformed crl: the file has zeroed bytes";
+const BINARY: &str = "x509: malformed crl: the file has binary data that is not a list";
+const UNRECOGNIZED: &str = "x509: malformed crl: the file has a damaged or unrecognized list";
+
+/// Returns the lists of a file in DER format. Fails if that might leave one out.
+pub(crate) fn lists(file: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
+    let is_zeroed = |bytes: &[u8]| bytes == [0; MIN_ZEROED_BYTES];
+    if file.windows(MIN_ZEROED_BYTES).any(is_zeroed) {
+        return Err(ZEROED);
+    }
+    let text = to_ascii(file);
+    // Every list in DER format has tags in this range.
+    if text.iter().any(|byte| (1..b'\t').contains(byte)) {
+        return Err(BINARY);
+    }
+    let (blocks, rest) = split(&String::from_utf8_lossy(&text));
+    let (lists, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|one| one.name == LABEL);
+    if others.iter().any(hides_list) || has_remains(&rest) {
+        return Err(UNRECOGNIZED);
+    }
+    Ok(lists.into_iter().map(|list| list.der).collect())
+}
+
+/// Returns the readable blocks, and the text with an empty comment in place of each. Unlike Go,
+/// this finds a block that is indented or follows other text on its line, as in templates.
+fn split(text: &str) -> (Vec<Block>, String) {
+    let mut parts = text.split(BEGIN);
+    let (mut blocks, mut rest) = (Vec::new(), parts.next().unwrap_or_default().to_owned());
+    for part in parts {
+        if let Some((block, after)) = first_block(part) {
+            blocks.push(block);
+            rest.extend(["\n#\n", after]);
+        } else {
+            rest.extend([BEGIN, part]);
+        }
+    }
+    (blocks, rest)
+}
+
+/// Reads the block whose label starts `part`. Also returns the text after the block.
+fn first_block(part: &str) -> Option<(Block, &str)> {
+    let lines: Vec<_> = part.lines().map(str::trim_start).collect();
+    let block = lenient_blocks(format!("{BEGIN}{}", lines.join("\n")).as_bytes()).pop()?;
+    let (_, after) = part.split_once(&format!("-----END {}-----", block.name))?;
+    Some((block, after))
+}
+
+/// Returns whether a block with another label is a list, or contains one as PKCS #7 can.
+fn hides_list(block: &Block) -> bool {
+    let starts_list = |at: usize| {
+        let mut input = Reader(&block.der[at..]);
+        input.is_at(SEQUENCE) && RevocationList::read(&mut input).is_ok()
+    };
+    letters(&block.name).contains("CRL") || (0..block.der.len()).any(starts_list)
+}
+
+/// Returns whether the text outside the readable blocks has a marker or the content of a list.
+fn has_remains(text: &str) -> bool {
+    let visible = text.replace(
+        |c: char| !c.is_ascii_graphic() && !c.is_ascii_whitespace(),
+        "",
+    );
+    let lines = visible.split(['\r', '\n']).map(str::trim);
+    let mut lines = lines.filter(|line| !line.is_empty()).peekable();
+    while let Some(line) = lines.next() {
+        let is_remnant = if line.starts_with(['#', ';']) || line.starts_with("//") {
+            // A list may begin on the line of a comment that lacked its newline.
+            let is_content = |next: &&str| !next.starts_with("//") && next.chars().all(is_base64);
+            letters(line).ends_with("BEGINX509CRL") && lines.peek().is_none_or(is_content)
+        } else {
+            has_marker(line) || line.split_ascii_whitespace().any(is_base64_line)
+        };
+        if is_remnant {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns whether a line has a marker of a list, whatever its dashes and spaces have become, or is
+/// a first line that was cut short.
+fn has_marker(line: &str) -> bool {
+    let letters = letters(line);
+    letters.contains("BEGINX509CRL")
+        || letters.starts_with("ENDX509CRL")
+        || (!letters.is_empty() && format!("{BEGIN}{LABEL}").starts_with(line))
+}
+
+/// Requires both cases, because notes may have fingerprints in hexadecimal.
+fn is_base64_line(word: &str) -> bool {
+    let word = word.trim_matches(|c: char| !c.is_ascii_alphanumeric());
+    word.len() >= MIN_BASE64_CHARS
+        && word.chars().all(|c| is_base64(c) && c != '=')
+        && word.contains(|c: char| c.is_ascii_lowercase())
+        && word.contains(|c: char| c.is_ascii_uppercase())
+}
+
+fn is_base64(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=')
+}
+
+/// Returns only the letters and digits of `text`, in upper case.
+fn letters(text: &str) -> String {
+    let letters = text.chars().filter(char::is_ascii_alphanumeric);
+    letters.map(|c| c.to_ascii_uppercase()).collect()
+}
