@@ -58,7 +58,7 @@ func reportNames() {
 	}
 	for _, tag := range []byte{tagOctets, tagUTF8, tagNumeric, tagPrintable, tagTeletex, tagIA5, 26, 27, 28, tagBMP, 0x2c, 0x8c} {
 		for _, content := range []string{
-			"root", "12 3", "a_b@", "*&'?", "\xc3\xa9", "r\xe9", "root\x00", "\x00r\x00o\x00o\x00t",
+			"root", "12 3", "a_b", "a@b", "*&'?", "\xc3\xa9", "r\xe9", "root\x00", "\x00r\x00o\x00o\x00t",
 			"\x00r\x00\x00", "\x00r\x00\x00\x00\x00", "\x00r\x00", "\xd8\x3d\xde\x00", "\xff\xfe", "\xfd\xd0",
 		} {
 			value := text(tag, content)
@@ -279,6 +279,12 @@ func reportPools() {
 func reportLists() {
 	for _, serial := range []string{"0090", "0091", "02", "01", "90", "ff70", "fe", "000090", "", "00"} {
 		try("revoked "+serial, func(s *scenario) { s.revoke(integer(7), raw(tagInteger, serial)) })
+	}
+	for _, serial := range []string{"90", "70", "91"} {
+		try("negative serial number, revoked "+serial, func(s *scenario) {
+			*s.leaf.serial = *raw(tagInteger, "90")
+			s.revoke(raw(tagInteger, serial))
+		})
 	}
 	try("revoked serial number zero", func(s *scenario) { *s.leaf.serial = *integer(0); s.revoke(integer(0)) })
 	for index, edit := range []func(list *document, entries *node){

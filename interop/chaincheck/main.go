@@ -15,6 +15,10 @@
 // Usage: chaincheck hosts
 //
 // This prints which DNS SANs are valid for which hosts.
+//
+// Negative serial numbers are enabled, because Stele accepts them.
+//
+//go:debug x509negativeserial=1
 package main
 
 import (

@@ -23,7 +23,7 @@ use crate::verify::dialed_host::DialedHost;
 use crate::verify::presented::Presented;
 use crate::verify::trust::TrustStore;
 use crate::verify::verify_error::VerifyError;
-use crate::{Error, Protocol, TlsFiles};
+use crate::{Error, Protocol, TlsFiles, portability};
 
 const SUPPORTED_RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=MAX_RSA_BITS;
 /// The longest ECDSA signature by a P-224 key. One by a P-256 key is as short once in 2^48 times.
@@ -61,6 +61,11 @@ impl Authorities {
     /// Loads a PEM bundle.
     pub fn from_file(path: &str) -> Result<Self, Error> {
         TrustStore::new(pem::certificates(&read(path)?), now()).map(Self)
+    }
+
+    /// Returns why etcd 3.7 rejects one of the CAs, if it is of a kind that only Stele accepts.
+    pub fn rejected_by_etcd(&self) -> Option<&'static str> {
+        portability::rejected_by_etcd(self.0.certificates())
     }
 }
 
@@ -100,6 +105,11 @@ impl Chain {
     pub fn is_automatic(&self) -> bool {
         self.leaf()
             .is_ok_and(|leaf| leaf.is_self_issued() && leaf.subject.is_organization("etcd"))
+    }
+
+    /// Returns why etcd 3.7 rejects the chain, if it is of a kind that only Stele accepts.
+    pub fn rejected_by_etcd(&self) -> Option<&'static str> {
+        portability::rejected_by_etcd(&self.0)
     }
 
     /// Checks that a member can load the certificate's private key.

@@ -25,6 +25,7 @@ mod go;
 pub mod inspect;
 mod observer;
 mod pair;
+mod portability;
 mod protocol;
 #[cfg(feature = "server")]
 mod server;

@@ -9,7 +9,7 @@ use crate::formats::certificate::Certificate;
 use crate::formats::loadable::{Loadable, earliest_expiry};
 use crate::observer::{Material, Observer};
 use crate::watched::{Parsed, Watched};
-use crate::{Error, formats::pem};
+use crate::{Error, formats::pem, portability};
 
 /// A certificate and key whose files are checked for changes at every handshake.
 pub(crate) type WatchedPair = Watched<Arc<CertifiedKey>>;
@@ -58,6 +58,7 @@ fn parse(
             "the certificate file has an invalid certificate; members and Go clients will reject it"
         );
     }
+    portability::warn_about_file(path, &chain);
     let expiry = earliest_expiry(&chain);
     Ok((CertifiedKey::new(chain, key), expiry))
 }

@@ -6,11 +6,11 @@ use std::time::SystemTime;
 
 use rustls::pki_types::CertificateDer;
 
-use crate::Error;
 use crate::formats::loadable::earliest_expiry;
 use crate::observer::{Material, Observer};
 use crate::verify::trust::TrustStore;
 use crate::watched::Watched;
+use crate::{Error, portability};
 
 /// Watches a CA bundle, and loads it immediately so that errors are reported early. `read` extracts
 /// the certificates from the file.
@@ -36,6 +36,7 @@ pub(crate) fn watch_trust(
                 "the trusted CA file has an invalid certificate, which is not trusted"
             );
         }
+        portability::warn_about_file(&file, trust.certificates());
         if trust.has_no_anchors() {
             let text = "no authority in it can sign certificates, or all have expired";
             if !first.load(Ordering::Relaxed) {

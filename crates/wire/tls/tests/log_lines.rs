@@ -86,6 +86,17 @@ async fn rejections_are_logged_with_etcd_fields() {
         "{line}"
     );
 
+    // A client whose certificate only Stele accepts is reported once.
+    let bob = client(&dir.trusting("bob", &ca.issue_negative("bob"), &ca));
+    for _ in 0..2 {
+        handshake(&port, &bob).await.identity();
+    }
+    let end = "\"msg\":\"etcd rejects a certificate that Stele accepts\",\"common-name\":\"bob\",\
+               \"reason\":\"it has a negative serial number\"}";
+    assert!(last_log_line(&log).ends_with(end));
+    let text = std::fs::read_to_string(&log).unwrap();
+    assert_eq!(text.matches(end).count(), 1);
+
     // Invalid files are reported once.
     dir.put("server.key", "junk");
     port.refresh();

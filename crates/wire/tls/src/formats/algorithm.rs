@@ -15,6 +15,8 @@ pub(crate) const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 const ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4];
 /// The OID 2.16.840.1.101.3.4.2, below which the SHA-2 hashes are.
 const SHA2: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
+/// The OID 2.16.840.1.101.3.4.3, below which the ML-DSA parameter sets are.
+const NIST_SIGNATURES: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 3];
 
 /// An OID with optional parameters.
 #[derive(Clone, Copy)]
@@ -44,8 +46,18 @@ impl<'a> Algorithm<'a> {
         self.oid.starts_with(ECDSA)
     }
 
-    /// Returns rustls's identifier of this signature algorithm, or `None` if Go does not accept it
-    /// in a chain. Go ignores the parameters of ECDSA and of RSA with PKCS #1 padding.
+    /// Returns rustls's identifier if this is ML-DSA, whose keys and signatures share one.
+    pub(crate) fn ml_dsa_id(&self) -> Option<AlgorithmIdentifier> {
+        match (self.oid.strip_prefix(NIST_SIGNATURES)?, self.parameters) {
+            ([17], []) => Some(alg_id::ML_DSA_44),
+            ([18], []) => Some(alg_id::ML_DSA_65),
+            ([19], []) => Some(alg_id::ML_DSA_87),
+            _ => None,
+        }
+    }
+
+    /// Returns rustls's identifier of this signature algorithm, or `None` if it is not accepted in
+    /// a chain. Go ignores the parameters of ECDSA and of RSA with PKCS #1 padding.
     pub(crate) fn signature_id(&self) -> Option<AlgorithmIdentifier> {
         match (self.oid.strip_prefix(PKCS1), self.oid.strip_prefix(ECDSA)) {
             (Some([10]), _) => pss_id(self.parameters),
@@ -56,7 +68,7 @@ impl<'a> Algorithm<'a> {
             (_, Some([3, 3])) => Some(alg_id::ECDSA_SHA384),
             (_, Some([3, 4])) => Some(alg_id::ECDSA_SHA512),
             _ if self.oid == ED25519 && self.parameters.is_empty() => Some(alg_id::ED25519),
-            _ => None,
+            _ => self.ml_dsa_id(),
         }
     }
 

@@ -7,7 +7,7 @@ use crate::formats::alt_names::AltName;
 use crate::formats::der::{INTEGER, Integer, Reader, SEQUENCE, constructed, primitive};
 use crate::formats::extensions::Extensions;
 use crate::formats::name::Name;
-use crate::formats::public_key::PublicKey;
+use crate::formats::public_key::{KeyKind, PublicKey};
 use crate::formats::time;
 use crate::verify::hosts::SubjectAltNames;
 use crate::verify::verify_error::VerifyError;
@@ -21,7 +21,7 @@ pub(crate) enum Usage {
     Client,
 }
 
-/// A certificate that Go can parse.
+/// A certificate that is well-formed by Go's rules, apart from [`Certificate::rejected_by_etcd`].
 pub(crate) struct Certificate<'a> {
     pub(crate) der: &'a [u8],
     /// The part of `der` that the issuer has signed.
@@ -49,9 +49,6 @@ impl<'a> Certificate<'a> {
         let mut fields = Reader(signed.content);
         let version = read_version(&mut fields)?;
         let serial = (fields.integer(INTEGER)).ok_or("x509: malformed serial number")?;
-        if serial.is_negative() {
-            return Err("x509: negative serial number".to_owned());
-        }
         let algorithm = read_algorithm(&mut fields, &mut outer)?;
         let issuer = read_name(&mut fields)?;
         let mut validity = fields.sequence().ok_or("x509: malformed validity")?;
@@ -79,6 +76,19 @@ impl<'a> Certificate<'a> {
             key,
             extensions,
         })
+    }
+
+    /// Returns why etcd 3.7 rejects this certificate, if it is of a kind that only Stele accepts.
+    pub(crate) fn rejected_by_etcd(&self) -> Option<&'static str> {
+        if self.serial.is_negative() {
+            Some("it has a negative serial number")
+        } else if self.subject.has_printable_underscore || self.issuer.has_printable_underscore {
+            Some("it has an underscore in a PrintableString")
+        } else if matches!(self.key.kind, KeyKind::MlDsa(_)) {
+            Some("it has an ML-DSA key")
+        } else {
+            (self.algorithm.ml_dsa_id()).map(|_| "it has an ML-DSA signature")
+        }
     }
 
     /// Returns whether this certificate may sign others. Versions 1 and 2 cannot state this and are

@@ -3,6 +3,7 @@
 //! Certificates and revocation lists are read with [`der::Reader`], by the rules of Go's
 //! `crypto/x509`. An input either parses completely or is rejected, so no later check can mistake
 //! a part that was not understood for one that is absent. Errors are Go's messages.
+//! The module `portability` warns about the few certificates that only Stele accepts.
 
 pub(crate) mod algorithm;
 pub(crate) mod alt_names;

@@ -30,7 +30,8 @@ pub(crate) enum KeyKind {
     P384,
     P521,
     Ed25519,
-    /// A key that may be in a certificate, but with which Go verifies nothing.
+    MlDsa(AlgorithmIdentifier),
+    /// A key that may be in a certificate, but with which nothing is verified.
     Unusable,
 }
 
@@ -50,7 +51,8 @@ impl<'a> PublicKey<'a> {
         let mut fields = Reader(info).sequence().ok_or("x509: malformed spki")?;
         let algorithm =
             (fields.sequence()).ok_or("x509: malformed public key algorithm identifier")?;
-        let Algorithm { oid, parameters } = Algorithm::parse(algorithm)?;
+        let algorithm = Algorithm::parse(algorithm)?;
+        let Algorithm { oid, parameters } = algorithm;
         let bits = fields.bits().ok_or("x509: malformed subjectPublicKey")?;
         let mut bytes = bits.right_aligned().into_owned();
         let kind = match oid {
@@ -66,7 +68,7 @@ impl<'a> PublicKey<'a> {
                 bytes = canonical;
                 kind
             }
-            _ => KeyKind::Unusable,
+            _ => (algorithm.ml_dsa_id()).map_or(KeyKind::Unusable, KeyKind::MlDsa),
         };
         Ok(Self { oid, kind, bytes })
     }
@@ -78,6 +80,7 @@ impl<'a> PublicKey<'a> {
             KeyKind::P384 => Some(alg_id::ECDSA_P384),
             KeyKind::P521 => Some(alg_id::ECDSA_P521),
             KeyKind::Ed25519 => Some(alg_id::ED25519),
+            KeyKind::MlDsa(id) => Some(id),
             KeyKind::P224 | KeyKind::Unusable => None,
         }
     }

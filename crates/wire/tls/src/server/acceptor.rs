@@ -16,6 +16,7 @@ use tokio_rustls::StartHandshake;
 use crate::go::Offer;
 use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::WatchedPair;
+use crate::portability::WarnedClients;
 use crate::server::client_verifier::{ConnectionVerifier, Verification};
 use crate::server::crl::Revoked;
 use crate::server::hello::HelloError;
@@ -178,6 +179,7 @@ struct Inner {
     allowlist: Arc<Allowlist>,
     revoked: Option<Watched<Revoked>>,
     check_remote: bool,
+    warned: WarnedClients,
 }
 
 enum TrustSource {
@@ -234,6 +236,7 @@ impl ServerTls {
             trust,
             allowlist: Arc::new(allowlist),
             revoked,
+            warned: WarnedClients::default(),
         }));
         if let Some(Err(error)) = tls.0.revoked.as_ref().map(Watched::get) {
             tracing::error!(
@@ -305,6 +308,9 @@ impl ServerTls {
             return Err(Rejection::new(text)
                 .with_server_name(&server_name)
                 .with_names(verification.names));
+        }
+        if let Some(reason) = verification.rejected_by_etcd {
+            (self.0.warned).warn(&verification.identity.common_name, reason);
         }
         let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         Ok(Accepted {

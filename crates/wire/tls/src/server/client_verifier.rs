@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::formats::certificate::Usage;
+use crate::formats::certificate::{Certificate, Usage};
 use crate::server::identity::Identity;
 use crate::server::server_name;
 use crate::verify::allowlist::Allowlist;
@@ -27,6 +27,8 @@ pub(crate) struct Verification {
     pub(crate) identity: Identity,
     /// The certificate's SANs. Set once a path to a trusted CA has been found.
     pub(crate) names: Option<SubjectAltNames>,
+    /// Why etcd would reject the chain, if it is of a kind that only Stele accepts.
+    pub(crate) rejected_by_etcd: Option<&'static str>,
     pub(crate) error: Option<String>,
 }
 
@@ -91,6 +93,8 @@ impl ConnectionVerifier {
             ip_addresses: names.addresses.clone(),
         };
         verification.names = Some(names);
+        verification.rejected_by_etcd =
+            (presented.certificates()).find_map(Certificate::rejected_by_etcd);
         if permitted {
             return Ok(());
         }

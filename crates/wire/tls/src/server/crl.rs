@@ -44,8 +44,11 @@ impl Revoked {
     /// Checks that no certificate of the chain is revoked. Returns etcd's error message otherwise.
     pub(crate) fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         for der in chain {
-            let serial = Certificate::parse(der)?.serial.magnitude();
-            if self.0.contains(&serial) {
+            let number = Certificate::parse(der)?.serial;
+            let serial = number.magnitude();
+            // A negative serial number usually comes from a CA that omits the leading zero of a
+            // positive one. Its lists may have that positive number.
+            if self.0.contains(&serial) || (number.is_negative() && self.0.contains(number.0)) {
                 return Err(format!(
                     "transport: certificate serial {} revoked",
                     go_compat::hex_bytes(&serial)

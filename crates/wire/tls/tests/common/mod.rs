@@ -49,6 +49,11 @@ impl Ca {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
+    pub fn with_key(name: &str, key: KeyPair) -> Self {
+        let params = ca_params(name, BasicConstraints::Unconstrained);
+        Self(CertifiedIssuer::self_signed(params, key).unwrap())
+    }
+
     pub fn expired(name: &str) -> Self {
         let mut params = ca_params(name, BasicConstraints::Unconstrained);
         params.not_after = rcgen::date_time_ymd(2020, 1, 1);
@@ -86,6 +91,16 @@ impl Ca {
     /// Issues a certificate for both server and client use, after applying `change` to its
     /// parameters.
     pub fn issue(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Leaf {
+        self.issue_for(&KeyPair::generate().unwrap(), name, change)
+    }
+
+    /// Like [`Self::issue`], for a given key.
+    pub fn issue_for(
+        &self,
+        key: &KeyPair,
+        name: &str,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Leaf {
         let mut params = params(name);
         let mut serial = vec![0x0a];
         serial.extend(name.bytes().take(15));
@@ -95,9 +110,8 @@ impl Ca {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         change(&mut params);
-        let key = KeyPair::generate().unwrap();
         Leaf {
-            cert: params.signed_by(&key, &self.0).unwrap().pem(),
+            cert: params.signed_by(key, &self.0).unwrap().pem(),
             key: key.serialize_pem(),
             serial,
         }
@@ -116,7 +130,7 @@ impl Ca {
         let leaf = self.issue(name, |_| {});
         let der = from_pem(&leaf.cert);
         let (content, _) = content(&der);
-        let (tbs, after_tbs) = content_of_first(content);
+        let (tbs, _) = content_of_first(content);
         let mut old = Vec::new();
         let mut rest = tbs;
         while !rest.is_empty() {
@@ -127,7 +141,31 @@ impl Ca {
             }
             rest = &rest[len..];
         }
-        let tbs = sequence(&old);
+        self.sign_again(leaf, sequence(&old))
+    }
+
+    /// Replaces bytes in a certificate with as many others, for encodings that rcgen never writes.
+    pub fn patch(&self, leaf: Leaf, from: &[u8], to: &[u8]) -> Leaf {
+        let der = from_pem(&leaf.cert);
+        let mut tbs = content_of_first(content(&der).0).0.to_vec();
+        let at = tbs.windows(from.len()).position(|bytes| bytes == from);
+        tbs[at.unwrap()..][..from.len()].copy_from_slice(to);
+        self.sign_again(leaf, sequence(&tbs))
+    }
+
+    /// Issues a server certificate with the serial number -0x6fff, which is encoded as 0x9001.
+    pub fn issue_negative(&self, name: &str) -> Leaf {
+        let leaf = self.issue(name, |params| {
+            params.serial_number = Some(SerialNumber::from(vec![0x10, 1]));
+            params.subject_alt_names = vec![ip("127.0.0.1")];
+        });
+        self.patch(leaf, &[2, 2, 0x10, 1], &[2, 2, 0x90, 1])
+    }
+
+    /// Gives a certificate another signed part.
+    fn sign_again(&self, leaf: Leaf, tbs: Vec<u8>) -> Leaf {
+        let der = from_pem(&leaf.cert);
+        let (_, after_tbs) = content_of_first(content(&der).0);
         let (_, algorithm_len) = self::content(after_tbs);
         let signature = self.0.key().sign(&tbs).unwrap();
         let mut bits = vec![0x03];

@@ -11,5 +11,6 @@ mod encodings;
 mod files;
 mod handshake;
 mod host_names;
+mod portability;
 mod random_chains;
 mod revocation_files;

@@ -12,6 +12,8 @@ use super::survey::MAX_URLS_PER_MEMBER;
 /// Fetches certificates, and holds the CAs to verify them against.
 pub struct Inspector {
     authorities: Authorities,
+    /// The file that `authorities` come from; may be empty.
+    ca_file: String,
     /// Whether `authorities` are the members' own, rather than those that this client trusts.
     has_peer_ca: bool,
     /// The client certificate of this command; may be empty.
@@ -22,12 +24,16 @@ pub struct Inspector {
 impl Inspector {
     /// Loads `peer_ca`, or the CA file of `tls` if it is empty: most clusters have only one CA.
     pub fn new(tls: &Tls, peer_ca: &str, timeout: Duration) -> Result<Self, tls::Error> {
-        let authorities = match peer_ca {
-            "" => Authorities::from_file(&tls.ca_file).unwrap_or_default(),
-            path => Authorities::from_file(path)?,
+        let (authorities, ca_file) = match peer_ca {
+            "" => (
+                Authorities::from_file(&tls.ca_file).unwrap_or_default(),
+                &*tls.ca_file,
+            ),
+            path => (Authorities::from_file(path)?, path),
         };
         Ok(Self {
             authorities,
+            ca_file: ca_file.to_owned(),
             has_peer_ca: !peer_ca.is_empty(),
             own_file: tls.cert_file.clone(),
             timeout,
@@ -49,17 +55,26 @@ impl Inspector {
             .min_by_key(|one| matches!(one.acceptance, Acceptance::Unseen(_)))
     }
 
-    /// Inspects the client certificate of this command, as a sample of those that clients use.
-    pub fn own_certificate(&self) -> Option<Certificate> {
-        let own = Chain::from_file(&self.own_file).ok()?;
-        let Err(Unverified::Rejected(reason)) = own.verify_client(&self.authorities) else {
-            return None;
+    /// Inspects the files of this command: the CAs, and its client certificate as a sample of those
+    /// that clients use. Returns only those that deserve a warning.
+    pub fn own_files(&self) -> impl Iterator<Item = Certificate> {
+        let authorities = Certificate {
+            kind: "CA file",
+            location: self.ca_file.clone(),
+            acceptance: Acceptance::Accepted,
+            rejected_by_etcd: self.authorities.rejected_by_etcd(),
         };
-        Some(Certificate {
+        let own = Chain::from_file(&self.own_file).map(|own| Certificate {
             kind: "client certificate",
             location: self.own_file.clone(),
-            acceptance: Acceptance::Doubtful(reason),
-        })
+            acceptance: match own.verify_client(&self.authorities) {
+                Err(Unverified::Rejected(reason)) => Acceptance::Doubtful(reason),
+                _ => Acceptance::Accepted,
+            },
+            rejected_by_etcd: own.rejected_by_etcd(),
+        });
+        (own.into_iter().chain([authorities]))
+            .filter(|one| one.acceptance != Acceptance::Accepted || one.rejected_by_etcd.is_some())
     }
 
     async fn inspect(
@@ -72,6 +87,10 @@ impl Inspector {
         let urls = urls.iter().filter(is_secure).take(MAX_URLS_PER_MEMBER);
         let inspect = async |url: &String| {
             let fetched = tokio::time::timeout(self.timeout, fetch(url)).await;
+            let rejected_by_etcd = match &fetched {
+                Ok(Ok((chain, _))) => chain.rejected_by_etcd(),
+                _ => None,
+            };
             let acceptance = match fetched {
                 Ok(Ok((chain, host))) => judge(&chain, &host),
                 Ok(Err(NotPresented::Incompatible(error))) => Acceptance::Rejected(format!(
@@ -85,6 +104,7 @@ impl Inspector {
                 kind,
                 location: url.clone(),
                 acceptance,
+                rejected_by_etcd,
             }
         };
         join_all(urls.map(inspect)).await

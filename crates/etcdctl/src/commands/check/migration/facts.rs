@@ -112,6 +112,8 @@ pub struct Certificate {
     /// The URL at which it is presented, or its file.
     pub location: String,
     pub acceptance: Acceptance,
+    /// Why etcd 3.7 rejects it, if it is of a kind that only Stele accepts.
+    pub rejected_by_etcd: Option<&'static str>,
 }
 
 /// A build of Stele.

@@ -450,6 +450,7 @@ pub fn tls(certificates: &[Certificate], has_peers: bool) -> Finding {
     let findings: Vec<Finding> = certificates
         .iter()
         .map(|one| certificate(one, has_peers))
+        .chain(certificates.iter().filter_map(rejected_by_etcd))
         .collect();
     let Some(status) = findings.iter().map(|finding| finding.status).max() else {
         return Status::Passed.because("no member uses TLS");
@@ -465,6 +466,16 @@ pub fn tls(certificates: &[Certificate], has_peers: bool) -> Finding {
         }
     }
     status.because(messages.join("; ")).advise(advice.join(" "))
+}
+
+fn rejected_by_etcd(certificate: &Certificate) -> Option<Finding> {
+    let Certificate { kind, location, .. } = certificate;
+    let reason = certificate.rejected_by_etcd?;
+    let message = format!("etcd 3.7 rejects a certificate of {kind} {location}: {reason}");
+    Some(Status::Warning.because(message).advise(
+        "Stele accepts such certificates. Reissue them before you use current Go clients, or a \
+         newer etcd than the members run now.",
+    ))
 }
 
 fn certificate(certificate: &Certificate, has_peers: bool) -> Finding {

@@ -62,7 +62,7 @@ pub async fn cluster(
     let inspections = listed.iter().zip(&members);
     let inspections = inspections.map(|(listed, one)| certificates(access, inspector, listed, one));
     let mut certificates = join_all(inspections).await.concat();
-    certificates.extend(inspector.own_certificate());
+    certificates.extend(inspector.own_files());
     let history = history::compare(&members, &targets, hasher, hash_timeout).await;
     let learners = match history {
         Ok(History::Single | History::Equal { .. }) => {

@@ -17,6 +17,8 @@ struct Recipe {
     ca_key: &'static str,
     key: &'static str,
     digest: &'static str,
+    /// The serial numbers of the CA and of the certificate.
+    serials: [i8; 2],
     extensions: &'static str,
 }
 
@@ -26,6 +28,7 @@ const GOOD: Recipe = Recipe {
     ca_key: P256,
     key: P256,
     digest: "sha256",
+    serials: [1, 2],
     extensions: "subjectAltName=DNS:localhost,IP:127.0.0.1",
 };
 
@@ -37,13 +40,15 @@ impl Recipe {
             ca_key,
             key,
             digest,
+            serials: [ca_serial, serial],
             extensions,
         } = self;
         let script = format!(
-            "openssl req -x509 -newkey {ca_key} -nodes -keyout ca.key -out ca.crt -subj /CN=ca -days 2
+            "openssl req -x509 -newkey {ca_key} -nodes -keyout ca.key -out ca.crt -subj /CN=ca -days 2 \
+               -set_serial {ca_serial}
              openssl req -newkey {key} -nodes -keyout tls.key -out tls.csr -subj /CN=localhost
              printf '{extensions}\\n' >tls.ext
-             openssl x509 -req -in tls.csr -CA ca.crt -CAkey ca.key -set_serial 2 -{digest} -days 2 \
+             openssl x509 -req -in tls.csr -CA ca.crt -CAkey ca.key -set_serial {serial} -{digest} -days 2 \
                -extfile tls.ext -out tls.crt"
         );
         third_party::prepare(Command::new("sh").args(["-ec", &script]).current_dir(dir))?;
@@ -154,6 +159,30 @@ fn good_certificates_pass_as_far_as_they_can_be_seen() {
     let untrusted = [["tls", "failed", "unknown authority"]];
     await_report(server, &[&ca(other.path())], NOT_SAFE, &untrusted);
     assert!(!startup_log(server).contains(WARNING));
+}
+
+#[test]
+fn certificates_that_only_current_etcd_rejects_are_safe_with_a_warning() {
+    for (serials, place, file) in [
+        ([1, -2], "peer URL", "tls.crt"),
+        ([-1, 2], "CA file", "ca.crt"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut servers = need!(start(Recipe { serials, ..GOOD }, dir.path()));
+        let ca = format!("--peer-cacert={}/ca.crt", dir.path().display());
+        let message = format!("etcd 3.7 rejects a certificate of {place}");
+        let findings = [&message, "negative serial number"].map(|text| ["tls", "warning", text]);
+        await_report(&servers[0], &[&ca], SAFE, &findings);
+        for server in &mut servers {
+            let log = startup_log(server);
+            let is_warning = |line: &str| line.contains("etcd rejects a") && line.contains(file);
+            assert!(
+                log.lines().any(is_warning) && !log.contains(WARNING),
+                "{log}"
+            );
+        }
+        ctl(&servers[0], "put k v");
+    }
 }
 
 #[test]
