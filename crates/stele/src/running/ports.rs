@@ -273,10 +273,17 @@ impl PortOpener<'_> {
         }
         let mut tls = None;
         if urls.iter().any(|(url, _)| url.is_tls()) {
+            let serves_http = (urls.iter()).any(|(url, to)| url.is_tls() && *to != Traffic::Grpc);
             // etcd detects these errors only when it starts serving the port, after the member has
             // joined its cluster.
             let server = self
                 .server(files, ServerOptions::client(), "client")
+                .and_then(|server| {
+                    if serves_http {
+                        self.protocol.check_http2()?;
+                    }
+                    Ok(server)
+                })
                 .map_err(|error| StartError::Fatal {
                     message: "listener failed",
                     error: error.to_string(),

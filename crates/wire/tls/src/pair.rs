@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::sign::CertifiedKey;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::{CertifiedKey, SigningKey};
 
 use crate::formats::certificate::Certificate;
 use crate::formats::loadable::{Loadable, earliest_expiry};
@@ -40,17 +41,11 @@ fn parse(
     provider: &CryptoProvider,
 ) -> Result<Parsed<CertifiedKey>, Error> {
     let chain = pem::chain(cert)?;
-    let key = pem::key(key)?;
+    let keys = pem::keys(key)?;
     let leaf = Loadable::parse(&chain[0])?;
     // Go reports a fault of the certificate before any of the key.
     let error = |text: &str| Error::Malformed(leaf.fault.as_deref().unwrap_or(text).to_owned());
-    let key = provider
-        .key_provider
-        .load_private_key(key)
-        .map_err(|_| error("tls: failed to parse private key"))?;
-    if let Some(public) = key.public_key() {
-        leaf.check_key(&public).map_err(error)?;
-    }
+    let key = matching_key(&keys, &leaf, provider).map_err(error)?;
     if let Some(fault) = chain.iter().find_map(|der| Certificate::parse(der).err()) {
         tracing::warn!(
             path = %path,
@@ -61,4 +56,29 @@ fn parse(
     portability::warn_about_file(path, &chain);
     let expiry = earliest_expiry(&chain);
     Ok((CertifiedKey::new(chain, key), expiry))
+}
+
+/// Returns the key that belongs to `leaf`. An error is about the first key, which Go reads.
+fn matching_key(
+    keys: &[Vec<u8>],
+    leaf: &Loadable<'_>,
+    provider: &CryptoProvider,
+) -> Result<Arc<dyn SigningKey>, &'static str> {
+    const UNREADABLE: &str = "tls: failed to parse private key";
+    let load = |der: &Vec<u8>| {
+        let encodings = [
+            PrivateKeyDer::Pkcs8(der.clone().into()),
+            PrivateKeyDer::Pkcs1(der.clone().into()),
+            PrivateKeyDer::Sec1(der.clone().into()),
+        ];
+        let parse = |key| provider.key_provider.load_private_key(key).ok();
+        let key = encodings.into_iter().find_map(parse).ok_or(UNREADABLE)?;
+        if let Some(public) = key.public_key() {
+            leaf.check_key(&public)?;
+        }
+        Ok(key)
+    };
+    let mut loaded = keys.iter().map(load);
+    let first = loaded.next().unwrap_or(Err(UNREADABLE));
+    first.or_else(|error| loaded.find_map(Result::ok).ok_or(error))
 }

@@ -84,9 +84,9 @@ impl Protocol {
         &self.suite_names
     }
 
-    /// Checks that the suite list includes one that HTTP/2 requires. etcd does not start without
-    /// one.
-    pub(crate) fn check_http2(&self) -> Result<(), Error> {
+    /// Checks that the suite list includes one that HTTP/2 requires. etcd demands that of the
+    /// TLS ports that serve its HTTP API, but not of those that serve only gRPC or metrics.
+    pub fn check_http2(&self) -> Result<(), Error> {
         const HTTP2_REQUIRED_SUITES: [&str; 2] = [
             "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
             "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",

@@ -194,6 +194,7 @@ fn clients_security(config: &mut Config) -> Result<Security, String> {
     tracing::info!("tls-info" = %files, "gRPC proxy server TLS");
     let server = files
         .require(&config.listen)
+        .and_then(|()| protocol.check_http2())
         .and_then(|()| ServerTls::new(files, &protocol, ServerOptions::client()));
     match server {
         Ok(server) => Ok(Security::Tls(Tls {

@@ -1,26 +1,18 @@
 //! Certificates and keys from PEM files, with Go's error messages.
 
 use go_compat::pem::{blocks, lenient_blocks};
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
-};
+use rustls::pki_types::CertificateDer;
 
 use crate::Error;
 use crate::formats::loadable::Loadable;
 use crate::formats::public_key::UNSUPPORTED_CURVE;
 
-/// Returns the content of every block with this label.
-fn labelled(file: &[u8], label: &str) -> impl Iterator<Item = Vec<u8>> {
-    lenient_blocks(file)
-        .into_iter()
-        .filter(move |block| block.name == label)
-        .map(|block| block.der)
-}
-
 /// Returns the certificates of a file, in order.
 pub(crate) fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
-    labelled(text, "CERTIFICATE")
-        .map(CertificateDer::from)
+    lenient_blocks(text)
+        .into_iter()
+        .filter(|block| block.name == "CERTIFICATE")
+        .map(|block| CertificateDer::from(block.der))
         .collect()
 }
 
@@ -66,21 +58,19 @@ pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static
         .collect()
 }
 
-/// Returns the first private key in a key file.
-pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
-    for block in lenient_blocks(text) {
-        return Ok(match block.name.as_str() {
-            "PRIVATE KEY" => PrivatePkcs8KeyDer::from(block.der).into(),
-            "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(block.der).into(),
-            "EC PRIVATE KEY" => PrivateSec1KeyDer::from(block.der).into(),
-            _ => continue,
-        });
+/// Returns the content of each private key in a key file, and fails if there is none. As in Go, the
+/// label says only that a block is a private key, and nothing about its encoding.
+pub(crate) fn keys(text: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    let keys: Vec<_> = lenient_blocks(text)
+        .into_iter()
+        .filter(|block| block.name == "PRIVATE KEY" || block.name.ends_with(" PRIVATE KEY"))
+        .map(|block| block.der)
+        .collect();
+    if !keys.is_empty() {
+        return Ok(keys);
     }
     let text = match &names(text)[..] {
         [] => "tls: failed to find any PEM data in key input".to_owned(),
-        names if names.iter().any(|name| name.ends_with(" PRIVATE KEY")) => {
-            "tls: failed to parse private key".to_owned()
-        }
         [name] if name == "CERTIFICATE" => {
             "tls: found a certificate rather than a key in the PEM for the private key".to_owned()
         }
@@ -111,7 +101,7 @@ mod tests {
             assert_eq!(chain(&file).unwrap().len(), 1);
         }
         for file in marked(KEY) {
-            assert!(key(&file).is_ok());
+            assert!(keys(&file).is_ok());
         }
     }
 
@@ -130,31 +120,26 @@ mod tests {
         );
         assert!(error_message(chain(KEY.as_bytes())).contains("may have been switched"));
         assert_eq!(
-            error_message(key(b"junk")),
+            error_message(keys(b"junk")),
             "tls: failed to find any PEM data in key input"
         );
         assert!(
-            error_message(key(CERTIFICATE.as_bytes())).contains("certificate rather than a key")
+            error_message(keys(CERTIFICATE.as_bytes())).contains("certificate rather than a key")
         );
         let others = CERTIFICATE.replace("CERTIFICATE", "A B") + CERTIFICATE;
         assert!(
-            error_message(key(others.as_bytes()))
+            error_message(keys(others.as_bytes()))
                 .ends_with("of the following types: [A B CERTIFICATE]")
         );
         let other = CERTIFICATE.replace("CERTIFICATE", "A B");
         assert!(error_message(chain(other.as_bytes())).ends_with("of the following types: [A B]"));
-        let locked = KEY.replace("PRIVATE", "ENCRYPTED PRIVATE");
-        assert_eq!(
-            error_message(key(locked.as_bytes())),
-            "tls: failed to parse private key"
-        );
     }
 
     #[test]
     fn skips_unrelated_sections() {
         let both = format!("{KEY}{CERTIFICATE}{CERTIFICATE}");
         assert_eq!(chain(both.as_bytes()).unwrap().len(), 2);
-        assert!(key(format!("{CERTIFICATE}{KEY}").as_bytes()).is_ok());
+        assert!(keys(format!("{CERTIFICATE}{KEY}").as_bytes()).is_ok());
     }
 
     #[test]

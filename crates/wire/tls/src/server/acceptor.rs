@@ -202,9 +202,6 @@ impl ServerTls {
         options: ServerOptions,
     ) -> Result<Self, Error> {
         files.check_server()?;
-        if options.http2 {
-            protocol.check_http2()?;
-        }
         let watch_pair = |material, cert: &str, key: &str| {
             pair::watch(material, cert, key, protocol.provider(), &options.observer)
         };

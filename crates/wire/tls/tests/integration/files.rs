@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use tls::{Error, Material, Observer, Protocol, ServerOptions, ServerTls, TlsFiles};
+use tls::{Material, Observer, Protocol, ServerOptions, ServerTls, TlsFiles};
 
 use crate::common::{self, Ca, Dir, anonymous_client, client, handshake, server};
 
@@ -51,14 +51,23 @@ fn startup_errors_match_etcd() {
     );
 }
 
-#[test]
-fn client_listener_requires_http2_suite() {
-    let dir = Dir::new();
-    let files = dir.pair("server", &Ca::new("ca").server());
-    let protocol = Protocol::new("", "", &["TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"]).unwrap();
-    let result = ServerTls::new(&files, &protocol, ServerOptions::client());
-    assert_eq!(result.err(), Some(Error::SuiteOfHttp2));
-    assert!(ServerTls::new(&files, &protocol, ServerOptions::peer()).is_ok());
+#[tokio::test]
+async fn a_key_is_found_beside_an_encrypted_or_foreign_one() {
+    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let leaf = ca.server();
+    let files = dir.pair("server", &leaf);
+    let encrypted = common::to_pem("ENCRYPTED PRIVATE KEY", &[0x30, 0]);
+    let foreign = ca.server().key.replace("PRIVATE", "OLD PRIVATE");
+    for (other, error) in [
+        (encrypted, "tls: failed to parse private key"),
+        (foreign, "tls: private key does not match public key"),
+    ] {
+        dir.put("server.key", &other);
+        assert_eq!(startup_error(&files), error);
+        dir.put("server.key", other + &leaf.key);
+        let outcome = handshake(&server(&files), &anonymous_client(&dir, &ca)).await;
+        outcome.identity();
+    }
 }
 
 #[tokio::test]

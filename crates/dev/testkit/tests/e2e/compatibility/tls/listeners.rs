@@ -1,8 +1,10 @@
 //! All kinds of listeners, tested with etcd's `etcdctl`.
 
+use std::process::Command;
+
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
-use testkit::{Etcdctl, Server, need, own, wait};
+use testkit::{Etcdctl, Server, need, own, third_party, wait};
 
 use super::{Pki, lines, text};
 
@@ -147,6 +149,61 @@ fn grpc_and_http_can_use_separate_tls_ports() {
     assert_eq!(traffic.len(), 2);
     assert!(traffic.contains(&("grpc".to_owned(), true)));
     assert!(traffic.contains(&("http".to_owned(), true)));
+}
+
+#[test]
+fn grpc_and_metrics_ports_need_no_aes_128_suite() {
+    let real = need!(interop::etcd(Version::V37));
+    let etcdctl = need!(interop::etcdctl(Version::V37));
+    let pki = Pki::new();
+    for binary in [own::etcd(), real] {
+        let ports = [Port::reserve(), Port::reserve()];
+        let [http, metrics] = ports
+            .each_ref()
+            .map(|port| format!("127.0.0.1:{}", port.number()));
+        let server = pki
+            .open(&binary)
+            .arg("--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
+            .arg("--tls-max-version=TLS1.2")
+            .arg(format!("--listen-client-http-urls=http://{http}"))
+            .arg(format!("--listen-metrics-urls=https://{metrics}"))
+            .start()
+            .unwrap();
+        run(&server.etcdctl(&etcdctl), &pki.flags(None), "put a 1").ok();
+        let mut connect = Command::new("openssl");
+        connect.args(["s_client", "-cipher", "AES256", "-connect", &metrics]);
+        let output = connect.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+#[test]
+fn a_private_key_may_have_the_label_of_any_encoding() {
+    let real = need!(interop::etcd(Version::V37));
+    let pki = Pki::new();
+    // The keys are in SEC 1, PKCS #1 and PKCS #8 format.
+    let script = r"
+        openssl ecparam -name prime256v1 -genkey -noout -out 1.key
+        openssl genrsa 2048 | openssl rsa -traditional -out 2.key
+        openssl genpkey -algorithm ed25519 -out 3.key
+        for n in 1 2 3; do openssl req -x509 -key $n.key -subj /CN=a -out $n.crt; done
+        sed -i 's/EC PRIVATE/PRIVATE/' 1.key
+        sed -i 's/RSA PRIVATE/EC PRIVATE/' 2.key
+        sed -i 's/PRIVATE/ED25519 PRIVATE/' 3.key";
+    let mut generate = Command::new("sh");
+    need!(third_party::prepare(
+        generate.args(["-ec", script]).current_dir(pki.path())
+    ));
+    for binary in [own::etcd(), real] {
+        let mut builder = Server::builder(binary).secure_clients().secure_peers();
+        for (number, prefix) in [(1, ""), (2, "peer-"), (3, "peer-client-")] {
+            let stem = format!("{}/{number}", pki.path().display());
+            builder = builder
+                .arg(format!("--{prefix}cert-file={stem}.crt"))
+                .arg(format!("--{prefix}key-file={stem}.key"));
+        }
+        builder.start().unwrap();
+    }
 }
 
 #[test]

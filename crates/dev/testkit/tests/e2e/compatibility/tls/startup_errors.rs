@@ -65,6 +65,8 @@ fn invalid_files_and_flags_fail_startup_like_etcd() {
             port.number()
         ),
     ];
+    let aes_256 = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
+    let http_port = "--listen-client-http-urls=unixs://http.sock";
     let cases: Vec<Configure> = vec![
         client(&[]),
         client(&[cert]),
@@ -76,11 +78,8 @@ fn invalid_files_and_flags_fail_startup_like_etcd() {
         client(&[cert, key, "--trusted-ca-file=/nowhere/ca.crt"]),
         client(&[cert, key, &client_pair]),
         client(&[cert, key, "--cipher-suites=TLS_NONE"]),
-        client(&[
-            cert,
-            key,
-            "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
-        ]),
+        client(&[cert, key, aes_256]),
+        client(&[cert, key, aes_256, http_port]),
         client(&["--auto-tls", "--self-signed-cert-validity=0"]),
         client(&[cert, key, &both[0], &both[1]]),
         peer(&[]),
