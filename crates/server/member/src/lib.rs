@@ -31,6 +31,7 @@ mod observers;
 pub mod os;
 mod peer_api;
 mod peers;
+mod permitted;
 mod propose;
 mod rpc;
 mod runtime;

@@ -229,8 +229,10 @@ impl Member {
             .filter(|guard| guard.may_refuse(&op))
         {
             // A refusal reveals the result of a compare, so the permissions come first.
-            Box::pin(gate::check_before_proposing(self, caller, &op)).await?;
-            guard.judge(&op).await?;
+            let op = &op;
+            let check = || gate::check_before_proposing(self, caller, op);
+            let judge = move |_| async move { Ok(guard.judge(op).await) };
+            Box::pin(self.read_permitted(check, judge)).await??;
         }
         let info = self.identify_proposer(caller, &op).await?;
         self.proposer.propose(info, op, None).await

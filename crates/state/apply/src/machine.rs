@@ -683,9 +683,23 @@ impl StateMachine {
     /// Replaces the database with a snapshot from the leader and reloads all state, as if all
     /// entries up to the snapshot's position had been applied. After an error the member must stop.
     pub fn restore(&mut self, database: &Path, corrupt: &mvcc::CorruptList) -> Result<(), Fatal> {
-        let failed = |error: &dyn std::fmt::Display| Fatal::Restore(error.to_string());
         self.kv.suspend();
-        let position = self.backend.replace(database).map_err(|e| failed(&e))?;
+        let announce = || self.auth.view().begin_replacement();
+        let replaced = self.backend.replace_announced(database, announce);
+        let (position, replacement) = replaced.map_err(|e| Fatal::Restore(e.to_string()))?;
+        self.reload(position, corrupt)?;
+        replacement.finish();
+        Ok(())
+    }
+
+    /// Loads all state from a new database. Clients read nothing meanwhile, so no order of the steps
+    /// can pair keys with the wrong permissions.
+    fn reload(
+        &mut self,
+        position: Option<Position>,
+        corrupt: &mvcc::CorruptList,
+    ) -> Result<(), Fatal> {
+        let failed = |error: &dyn std::fmt::Display| Fatal::Restore(error.to_string());
         let settings = self.membership.read().settings();
         let membership =
             Membership::load(settings, self.backend.as_ref()).map_err(|e| failed(&e))?;
@@ -693,6 +707,7 @@ impl StateMachine {
         // meanwhile. They see the leases from before the snapshot, as on any lagging member.
         let attached = self.kv.restore_with(Arc::clone(&self.backend), corrupt);
         let attached = attached.map_err(|e| failed(&e))?;
+        failpoint::pass!(applyAfterRestoreKeys);
         {
             let mut lessor = kv::lock(&self.lessor);
             lessor.recover(&self.backend).map_err(|e| failed(&e))?;

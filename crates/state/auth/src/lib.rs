@@ -13,6 +13,7 @@
 //! * Permission checks never take a lock or wait.
 //! * This crate uses the request messages, but is independent of Raft and gRPC.
 
+mod generation;
 pub mod gosort;
 mod grant_tree;
 mod identity;
@@ -29,6 +30,7 @@ mod user_map;
 mod users;
 mod view;
 
+pub use generation::{Generation, Replacement};
 pub use identity::{AuthInfo, Caller, Credentials, credentials};
 pub use op::AuthOp;
 pub use password::{

@@ -8,6 +8,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use aws_lc_rs::digest;
 
+use crate::generation::{Counter, Generation, Replacement};
 use crate::identity::{AuthInfo, Credentials};
 use crate::permissions::Permissions;
 use crate::response::Login;
@@ -38,6 +39,7 @@ pub struct AuthView {
     permissions: ArcSwap<Permissions>,
     /// A copy of the flag in `permissions`, since every request reads it.
     enabled: AtomicBool,
+    generation: Counter,
     provider: TokenProvider,
 }
 
@@ -47,6 +49,7 @@ impl AuthView {
         Arc::new(Self {
             permissions: ArcSwap::default(),
             enabled: AtomicBool::new(false),
+            generation: Counter::default(),
             provider,
         })
     }
@@ -55,6 +58,21 @@ impl AuthView {
         let enabled = permissions.enabled();
         self.permissions.store(permissions);
         self.enabled.store(enabled, Ordering::Release);
+        // Without authentication, nobody can have lost a permission.
+        if enabled {
+            self.generation.record_change();
+        }
+    }
+
+    /// Returns the generation of the permissions.
+    pub fn generation(&self) -> Generation {
+        self.generation.get()
+    }
+
+    /// Announces that the keys and the permissions are about to be replaced by those of another
+    /// database.
+    pub fn begin_replacement(&self) -> Replacement {
+        self.generation.begin_replacement()
     }
 
     /// Returns the current permissions for a single check. Use [`AuthView::permissions_owned`] to

@@ -10,9 +10,10 @@ use auth::{AuthOp, AuthResponse};
 use super::{Caller, Requirement};
 
 /// The Auth service, and authorization for the other services.
-pub trait Auth {
+pub trait Auth: Sync {
     /// Checks a caller's permission for a request that the member does not check itself, that is,
-    /// any method without a [`Caller`] parameter.
+    /// any method without a [`Caller`] parameter. A request whose response reveals keys or their
+    /// names must use [`Auth::read_as`] instead.
     ///
     /// A member that does not know the cluster's users yet fails with [`Error::NoLeader`], which is
     /// not a denial. Only [`Requirement::Overview`] is exempt.
@@ -21,6 +22,18 @@ pub trait Auth {
         caller: &Caller,
         requirement: Requirement<'_>,
     ) -> impl Future<Output = Result<(), Error>> + Send;
+
+    /// Runs `read`, and returns its result only if the caller meets `requirement` in the state that
+    /// was read. Waits while the member installs a snapshot.
+    fn read_as<T, R>(
+        &self,
+        caller: &Caller,
+        requirement: Requirement<'_>,
+        read: impl FnOnce() -> R + Send,
+    ) -> impl Future<Output = Result<T, Error>> + Send
+    where
+        T: Send,
+        R: Future<Output = Result<T, Error>> + Send;
 
     /// Replaces a token by the user it identifies, for a call that waits longer than the token may
     /// live. Permissions are still checked on each request. Any other caller is returned unchanged.

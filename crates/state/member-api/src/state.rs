@@ -167,7 +167,7 @@ pub trait State {
         std::future::ready(Ok(()))
     }
 
-    /// Returns whether reads wait for the index of a received snapshot.
+    /// Returns whether reads wait for the installation of a received snapshot.
     fn is_rebuilding(&self) -> bool {
         false
     }

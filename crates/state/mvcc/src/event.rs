@@ -40,6 +40,8 @@ pub trait EventSink: Send + Sync {
     fn on_events(&self, revision: i64, events: Arc<[Event]>);
     /// Reports that revisions below `revision` can no longer be read.
     fn compacted(&self, revision: i64);
+    /// Reports that the store has the contents of another database. Earlier events may not be in it.
+    fn restored(&self);
     /// Returns whether [`Event::prev`] is worth a read of the database.
     fn wants_previous(&self) -> bool {
         false

@@ -212,6 +212,9 @@ impl Writer {
         self.store
             .compaction
             .reset(compactions.finished, compactions.unfinished());
+        if let Some(sink) = self.store.sink() {
+            sink.restored();
+        }
         self.start();
         drop(old);
         Ok(restored.leases)

@@ -147,12 +147,6 @@ impl Hub {
         Arc::new(Sink(Arc::downgrade(&self.shared)))
     }
 
-    /// Reports that a snapshot from the leader has replaced the store's contents. Watchers catch up
-    /// from the new history, starting at the next revision that they need.
-    pub fn restored(&self) {
-        self.shared.restored();
-    }
-
     /// Returns the store's history.
     pub fn history(&self) -> Arc<dyn History> {
         self.shared.history()
@@ -234,6 +228,13 @@ impl mvcc::EventSink for Sink {
     fn compacted(&self, revision: i64) {
         if let Some(shared) = self.0.upgrade() {
             shared.set_compacted(revision);
+        }
+    }
+
+    /// Watchers catch up from the new history, starting at the next revision that they need.
+    fn restored(&self) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.restored();
         }
     }
 

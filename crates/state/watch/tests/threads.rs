@@ -304,7 +304,6 @@ fn watchers_continue_after_the_store_was_replaced() {
         leader.put("a");
     }
     member.writer.restore(Arc::clone(&leader.backend)).unwrap();
-    member.hub.restored();
     assert_eq!(revisions(&mut receiver), [5, 6, 7]);
 }
 

@@ -373,7 +373,17 @@ impl Backend {
     /// be called between two entries by the thread that owns the writer. After an error the old
     /// database stays in use, unless [`Backend::failure`] reports a failure.
     pub fn replace(&self, path: &Path) -> Result<Option<Position>, Error> {
-        replace::run(&self.shared, path)
+        Ok(self.replace_announced(path, || ())?.0)
+    }
+
+    /// Like [`Backend::replace`], but calls `announce` after all waits for the disk, just before
+    /// readers can see the new database. It must not use the backend.
+    pub fn replace_announced<T>(
+        &self,
+        path: &Path,
+        announce: impl FnOnce() -> T,
+    ) -> Result<(Option<Position>, T), Error> {
+        replace::run(&self.shared, path, announce)
     }
 
     /// Flushes all changes and returns the Maintenance service's hash over all buckets.

@@ -8,7 +8,11 @@ use crate::shared::BackendState;
 use crate::{Error, Position};
 
 /// Replaces the current file with the one at `path`. An error before the rename changes nothing.
-pub(crate) fn run(shared: &BackendState, path: &Path) -> Result<Option<Position>, Error> {
+pub(crate) fn run<T>(
+    shared: &BackendState,
+    path: &Path,
+    announce: impl FnOnce() -> T,
+) -> Result<(Option<Position>, T), Error> {
     // Neither a defragmentation of the old file nor a partial compaction batch may end up in the
     // new database.
     let _cancel_defrag = shared.cancel_defrag();
@@ -43,6 +47,7 @@ pub(crate) fn run(shared: &BackendState, path: &Path) -> Result<Option<Position>
     if let Err(error) = shared.fs.sync_dir(&shared.dir()) {
         return Err(shared.fail(&Error::io(path, error)));
     }
+    let announced = announce();
     let old = std::mem::replace(&mut store.db, db);
     shared.set_handle(store.db.clone());
     shared.refresh_sizes(&store.db);
@@ -52,5 +57,5 @@ pub(crate) fn run(shared: &BackendState, path: &Path) -> Result<Option<Position>
     drop((old, replaced));
     // The new database is open and has replaced the old one.
     failpoint::pass!(applyAfterOpenSnapshot);
-    Ok(position)
+    Ok((position, announced))
 }

@@ -61,6 +61,9 @@ names! {
     applyBeforeOpenSnapshot
     /// After a received database is opened as the backend.
     applyAfterOpenSnapshot
+    /// After the index of a received database is built, before its leases and permissions are
+    /// loaded. etcd lacks this failpoint.
+    applyAfterRestoreKeys
     /// Before a normal entry is applied.
     beforeApplyOneEntryNormal
     /// Before a conf change is applied.

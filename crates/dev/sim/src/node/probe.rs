@@ -118,6 +118,10 @@ impl EventSink for Sink {
     fn compacted(&self, revision: i64) {
         self.1.compacted(revision);
     }
+
+    fn restored(&self) {
+        self.1.restored();
+    }
 }
 
 /// Waits for the store's compaction thread, which keeps the run deterministic. Returns `false` on a

@@ -8,8 +8,6 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use crate::cache;
-
 /// Controls the syncs of a server that was started with [`crate::Builder::syncs`]. Each fault replaces
 /// the previous one, and applies to the files whose path contains `part`.
 #[derive(Clone, Debug)]
@@ -28,7 +26,7 @@ impl SyncFaults {
     /// Returns a command that runs its arguments under the launcher.
     pub(crate) fn launcher(&self) -> Command {
         static PATH: OnceLock<PathBuf> = OnceLock::new();
-        let mut command = Command::new(PATH.get_or_init(compile));
+        let mut command = Command::new(PATH.get_or_init(|| super::compile("syncs", &[])));
         command.arg(&self.control);
         command
     }
@@ -65,26 +63,6 @@ impl SyncFaults {
             .and_then(|()| std::fs::rename(&new, &self.control))
             .expect("the server's directory is writable");
     }
-}
-
-/// Compiles the launcher, and returns its path.
-fn compile() -> PathBuf {
-    let dir = cache::dir("syncs");
-    let source = cache::workspace().join("crates/dev/testkit/src/inject/syncs.c");
-    let (path, temp) = (
-        dir.join("launcher"),
-        dir.join(std::process::id().to_string()),
-    );
-    let output = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
-        .args(["-pthread", "-O1", "-Wall", "-Werror", "-o"])
-        .args([&temp, &source])
-        .output()
-        .expect("there is a C compiler");
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stderr}");
-    // Other processes may be compiling it concurrently.
-    std::fs::rename(temp, &path).expect("the target directory is writable");
-    path
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use member::extension::Readable;
 use member_api::{Caller, Frontend};
 use mvcc::{EventKind, KeyRanges, Page, Store, Usage};
 use serde::Deserialize;
@@ -57,12 +58,10 @@ impl<F: Frontend> Console<F> {
         caller: &Caller,
         read: impl FnOnce(&Store, &KeyRanges) -> Response + Send + 'static,
     ) -> Response {
-        let visible = self.sources.inspector.readable_keys(caller).await?;
-        let store = Arc::clone(self.sources.inspector.store());
-        self.sources
-            .inspector
-            .inspect(move || read(&store, &visible))
-            .await?
+        let inspector = &self.sources.inspector;
+        let store = Arc::clone(inspector.store());
+        let browse = |readable: Readable| inspector.inspect(move || read(&store, &readable.keys));
+        inspector.read(caller, browse).await?
     }
 
     pub(super) async fn children(&self, caller: &Caller, request: Listing) -> Response {

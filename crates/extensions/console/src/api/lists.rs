@@ -9,8 +9,8 @@ use api::etcdserverpb::LeaseTimeToLiveRequest;
 use api::stelepb::Watcher;
 use backend::{Bucket, View};
 use futures_util::future::join_all;
-use member::extension::Inspector;
-use member_api::{Caller, Frontend};
+use member::extension::{Inspector, Readable};
+use member_api::{Caller, Frontend, Requirement};
 use mvcc::KeyRanges;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -40,11 +40,12 @@ pub(super) struct Leases {
 
 impl<F: Frontend> Console<F> {
     pub(super) async fn leases(&self, caller: &Caller, request: Leases) -> Response {
-        let visible = self.sources.inspector.readable_keys(caller).await?;
-        let visible = (!self.is_root(caller).await).then_some(visible);
-        let inspector = self.sources.inspector.clone();
-        let list = move || list_leases(&inspector, visible.as_ref(), request.offset);
-        let (count, page) = self.sources.inspector.inspect(list).await?;
+        let inspector = &self.sources.inspector;
+        let list = |Readable { keys, is_root }| {
+            let (visible, source) = ((!is_root).then_some(keys), inspector.clone());
+            inspector.inspect(move || list_leases(&source, visible.as_ref(), request.offset))
+        };
+        let (count, page) = inspector.read(caller, list).await?;
         let leases = page.into_iter().map(|(id, mut lease)| async move {
             let query = self
                 .member
@@ -59,35 +60,39 @@ impl<F: Frontend> Console<F> {
 
     /// Lists all watchers for root, and their own for other users.
     pub(super) async fn watchers(&self, caller: &Caller) -> Response {
-        let user = if self.is_root(caller).await {
-            None
+        let (user, need) = if self.is_root(caller).await {
+            (None, Requirement::Root)
         } else {
-            Some(
-                self.member
-                    .user_name(caller)
-                    .ok_or(api::Error::PermissionDenied)?,
-            )
+            let user = self.member.user_name(caller);
+            let user = user.ok_or(api::Error::PermissionDenied)?;
+            (Some(user), Requirement::User)
         };
         let hub = Arc::clone(self.member.watch_hub());
         let list = move || {
             let (count, watchers) = hub.watchers(user.as_deref(), MAX_WATCHERS);
             json!({ "count": count, "watchers": watchers.iter().map(watcher).collect::<Value>() })
         };
-        Ok(self.sources.inspector.inspect(list).await?)
+        let read = || self.sources.inspector.inspect(list);
+        Ok(self.member.read_as(caller, need, read).await?)
     }
 
     /// Lists users and roles from the database, because the Auth service would need a proposal for
     /// each.
     pub(super) async fn access(&self, caller: &Caller) -> Response {
-        // As for keys, the member must not be quarantined, and catches up first.
-        self.sources.inspector.readable_keys(caller).await?;
-        let view = self.sources.inspector.store().database();
-        let list = move || {
-            let (users, more_users) = accounts(&view, Bucket::AuthUsers, user)?;
-            let (roles, more_roles) = accounts(&view, Bucket::AuthRoles, role)?;
-            Ok(json!({ "users": users, "roles": roles, "has_more": more_users || more_roles }))
+        let inspector = &self.sources.inspector;
+        let list = |Readable { is_root, .. }| {
+            let view = inspector.store().database();
+            inspector.inspect(move || -> Response {
+                if !is_root {
+                    return Err(api::Error::PermissionDenied.into());
+                }
+                let (users, more_users) = accounts(&view, Bucket::AuthUsers, user)?;
+                let (roles, more_roles) = accounts(&view, Bucket::AuthRoles, role)?;
+                Ok(json!({ "users": users, "roles": roles, "has_more": more_users || more_roles }))
+            })
         };
-        self.sources.inspector.inspect(list).await?
+        // As for keys, the member must not be quarantined, and catches up first.
+        inspector.read(caller, list).await?
     }
 }
 

@@ -86,7 +86,7 @@ impl<F: Frontend> Console<F> {
             }
             Route::Leases => self.leases(caller, read(body, MAX_BODY_BYTES).await?).await,
             Route::Watchers => self.watchers(caller).await,
-            Route::Top => self.top(read(body, MAX_BODY_BYTES).await?).await,
+            Route::Top => self.top(caller, read(body, MAX_BODY_BYTES).await?).await,
             Route::Access => self.access(caller).await,
             _ => Err(Failure::not_found()),
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::AlarmType;
 use api::stelepb::{BackupStatusResponse, LimitUsage};
+use auto_defrag::GrowthWarning;
 use bytes::Bytes;
 use futures_util::future::join;
 use member_api::{Caller, Frontend};
@@ -80,6 +81,20 @@ impl<F: Frontend> Console<F> {
         self.sources.inspector.inspect(sum).await
     }
 
+    /// Returns the two reports that name keys, and whether the caller is root and so may see the names.
+    async fn key_reports(
+        &self,
+        caller: &Caller,
+    ) -> (Option<GrowthWarning>, Option<prefix_limits::Status>, bool) {
+        let growth = self.sources.space.growth_warning();
+        let limits = self.sources.limits.as_ref().map(|limits| limits.status());
+        // The reports may describe a snapshot that is still being installed, and the overview must not
+        // wait for that. The check follows them, so that its permissions are no older than they are.
+        let has_names = growth.is_some() || limits.is_some();
+        let is_root = !(has_names && self.member.is_rebuilding()) && self.is_root(caller).await;
+        (growth, limits, is_root)
+    }
+
     /// Reports what any user can learn from the Status call and `/metrics`. Only root sees key
     /// names, file names and the backups.
     pub(super) async fn overview(&self, caller: &Caller) -> Response {
@@ -87,9 +102,9 @@ impl<F: Frontend> Console<F> {
             mut members,
             backup,
         } = self.reports().await;
-        let (gauges, is_root) = (self.member.gauges(), self.is_root(caller).await);
+        let gauges = self.member.gauges();
+        let (mut growth, limits, is_root) = self.key_reports(caller).await;
         let backup = backup.filter(|_| is_root);
-        let mut growth = self.sources.space.growth_warning();
         if !is_root {
             if let Some(growth) = &mut growth {
                 growth.prefix.clear();
@@ -98,7 +113,6 @@ impl<F: Frontend> Console<F> {
             let files = vitals.flat_map(|vitals| &mut vitals.certificates);
             files.for_each(|file| file.path.clear());
         }
-        let limits = self.sources.limits.as_ref().filter(|_| is_root);
         let raft = self.member.raft_status();
         let facts = Facts {
             id: self.sources.view.id,
@@ -117,7 +131,7 @@ impl<F: Frontend> Console<F> {
             members,
             alarms: self.member.alarms(),
             growth,
-            prefixes: limits.map(|limits| limits.status()).unwrap_or_default(),
+            prefixes: limits.filter(|_| is_root).unwrap_or_default(),
             backup_error: backup
                 .iter()
                 .flatten()

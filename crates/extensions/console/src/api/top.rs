@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use api::stelepb::{SlowRequest, TopRequest, TopResponse, Traffic};
-use futures_util::future::join_all;
-use member_api::Frontend;
+use futures_util::future::{FutureExt as _, join_all};
+use member_api::{Caller, Frontend, Requirement};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::lists::watcher;
 use crate::Console;
@@ -29,7 +30,12 @@ pub(super) struct Top {
 }
 
 impl<F: Frontend> Console<F> {
-    pub(super) async fn top(&self, request: Top) -> Response {
+    pub(super) async fn top(&self, caller: &Caller, request: Top) -> Response {
+        let read = || self.top_lists(request).map(Ok);
+        Ok(self.member.read_as(caller, Requirement::Root, read).await?)
+    }
+
+    async fn top_lists(&self, request: Top) -> Value {
         let view = &self.sources.view;
         let mut members: Vec<_> = view.membership().members().cloned().collect();
         members.retain(|member| member.id == view.id || member.is_started() && !request.is_local);
@@ -47,7 +53,7 @@ impl<F: Frontend> Console<F> {
         }
         let mut report = report(&tops);
         report["missing"] = missing.into();
-        Ok(report)
+        report
     }
 
     /// Returns a member's lists, or why they are missing.
@@ -67,7 +73,13 @@ impl<F: Frontend> Console<F> {
         }
         let top = reporter.fetch_top(&member.peer_urls, request, PEER_TIMEOUT);
         let top = top.await.map_err(|_| "does not respond")?;
-        top.ok_or("runs etcd or an older Stele")
+        let top = top.ok_or("runs etcd or an older Stele")?;
+        // The lists may be newer than this member's permissions. Without a leader, it has to use those.
+        let view = &self.sources.view;
+        if view.leader() != 0 && timeout(PEER_TIMEOUT, view.catch_up()).await.is_err() {
+            return Err("is not shown until this member has caught up with its leader");
+        }
+        Ok(top)
     }
 }
 

@@ -1,8 +1,11 @@
 //! One version of a key, decoded if Kubernetes has written it.
 
+use std::future::ready;
+
 use api::RawKv;
 use api::etcdserverpb::RangeRequest;
 use kube_objects::{ManagedFields, Object, Options, SecretData, Value as Decoded};
+use member::extension::Readable;
 use member_api::{Caller, Frontend};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -47,8 +50,8 @@ impl<F: Frontend> Console<F> {
 
     async fn find(&self, caller: &Caller, request: &Lookup) -> Result<Option<RawKv>, Failure> {
         let inspector = &self.sources.inspector;
-        let visible = inspector.readable_keys(caller).await?;
-        if !visible.contains(&request.key.0) {
+        let may_read = |readable: Readable| ready(Ok(readable.keys.contains(&request.key.0)));
+        if !inspector.read(caller, may_read).await? {
             return Err(api::Error::PermissionDenied.into());
         }
         if request.key.0.is_empty() {

@@ -13,9 +13,12 @@ use super::tally::Tally;
 impl<F: Frontend> Services<F> {
     pub(super) async fn top(&self, call: &mut Call, tally: &Tally) -> Result<TopResponse, Status> {
         let request: TopRequest = self.receive_with(call, tally, |_| Needs::LocalData).await?;
-        self.member
-            .authorize(&call.caller(), Requirement::Root)
-            .await?;
+        let (caller, read) = (call.caller(), || self.top_lists(request));
+        let top = self.member.read_as(&caller, Requirement::Root, read);
+        Ok(top.await?)
+    }
+
+    async fn top_lists(&self, request: TopRequest) -> Result<TopResponse, api::Error> {
         let activity = self
             .settings
             .activity

@@ -66,11 +66,10 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashResponse, Status> {
         let pb::HashRequest {} = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        self.member
-            .authorize(&call.caller(), Requirement::Root)
-            .await?;
-        let started = Instant::now();
-        let hash = self.member.hash().await?;
+        let (caller, started) = (call.caller(), Instant::now());
+        let read = || self.member.hash();
+        let hash = self.member.read_as(&caller, Requirement::Root, read);
+        let hash = hash.await?;
         self.metrics
             .mvcc
             .hash_duration
@@ -87,11 +86,10 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashKvResponse, Status> {
         let request: pb::HashKvRequest = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        self.member
-            .authorize(&call.caller(), Requirement::Root)
-            .await?;
-        let started = Instant::now();
-        let response = self.member.hash_kv(request.revision).await?;
+        let (caller, started) = (call.caller(), Instant::now());
+        let read = || self.member.hash_kv(request.revision);
+        let response = self.member.read_as(&caller, Requirement::Root, read);
+        let response = response.await?;
         self.metrics
             .mvcc
             .hash_rev_duration

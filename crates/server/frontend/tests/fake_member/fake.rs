@@ -305,6 +305,20 @@ impl Auth for Fake {
         }
     }
 
+    async fn read_as<T, R>(
+        &self,
+        caller: &Caller,
+        need: Requirement<'_>,
+        read: impl FnOnce() -> R + Send,
+    ) -> Result<T, Error>
+    where
+        T: Send,
+        R: Future<Output = Result<T, Error>> + Send,
+    {
+        self.authorize(caller, need).await?;
+        read().await
+    }
+
     async fn auth(&self, _: &Caller, _: AuthOp) -> Result<AuthResponse, Error> {
         Err(Error::AuthNotEnabled)
     }

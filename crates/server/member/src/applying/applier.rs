@@ -283,7 +283,6 @@ impl Applier {
         self.machine.adopt_stored_version();
         compat::update_baseline(member);
         tracing::info!("applySnapshot: opened snapshot backend");
-        member.hub.restored();
         member.extensions.notify(Extension::database_replaced);
         // Streams stay open: the appends that follow the snapshot are already in transit on them.
         let membership = member.membership();

@@ -27,6 +27,7 @@ pub use self::powers::{
 pub use self::view::{DatabaseFile, Inspector, MemberView, Storage};
 pub use crate::corruption::{Condition, Findings};
 pub use crate::peers::Peer;
+pub use crate::rpc::inspect::Readable;
 pub use apply::Fingerprint;
 
 /// The calls from the core to an extension. None of them may block.

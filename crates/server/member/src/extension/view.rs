@@ -10,9 +10,8 @@ use apply::{Digests, Fingerprints, Quota};
 use member_api::{Caller, ShutdownNotice, State as _};
 use membership::Membership;
 use metrics::Metrics;
-use mvcc::KeyRanges;
 
-use super::Condition;
+use super::{Condition, Readable};
 use crate::{Intervals, Limits, Member, Runtime};
 
 /// A member's identity, membership and progress, and its clocks, tasks and metrics.
@@ -233,9 +232,17 @@ impl Inspector {
         permissions.enabled() && !permissions.has_user(name)
     }
 
-    /// Returns the keys that `caller` may read, after catching up if that is possible.
-    pub async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, api::Error> {
-        self.0.readable_keys(caller).await
+    /// Runs `read` with what `caller` may read, after catching up if that is possible. Fails if that
+    /// no longer holds for the state that was read.
+    pub async fn read<T, R>(
+        &self,
+        caller: &Caller,
+        read: impl FnOnce(Readable) -> R,
+    ) -> Result<T, api::Error>
+    where
+        R: Future<Output = Result<T, api::Error>>,
+    {
+        self.0.read_readable(caller, read).await
     }
 
     /// Returns whether the roles of `caller` allow it to write `key`.

@@ -67,7 +67,26 @@ impl Auth for Member {
         if requirement != Requirement::Overview {
             self.check_knows_users(caller)?;
         }
-        self.check_requirement(caller, requirement).await
+        let check = || self.check_requirement(caller, requirement);
+        match requirement {
+            // A watcher is never checked again, and reads the history as soon as it exists.
+            Requirement::Watch(..) => self.check_settled(check).await.map(drop),
+            _ => check().await,
+        }
+    }
+
+    async fn read_as<T, R>(
+        &self,
+        caller: &Caller,
+        requirement: Requirement<'_>,
+        read: impl FnOnce() -> R + Send,
+    ) -> Result<T, Error>
+    where
+        T: Send,
+        R: Future<Output = Result<T, Error>> + Send,
+    {
+        let check = || self.authorize(caller, requirement);
+        self.read_permitted(check, |()| read()).await
     }
 
     async fn pin_identity(&self, caller: &Caller) -> Caller {

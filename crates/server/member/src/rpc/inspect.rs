@@ -11,6 +11,7 @@ use mvcc::KeyRanges;
 use tokio::sync::Semaphore;
 
 use crate::Member;
+use crate::permitted::Grant;
 
 /// Maximum number of children in one response.
 const MAX_CHILDREN: u32 = 10_000;
@@ -25,6 +26,21 @@ pub(crate) struct Inspections(Arc<Semaphore>);
 impl Default for Inspections {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(MAX_RUNNING)))
+    }
+}
+
+/// What a caller may read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Readable {
+    /// The keys that the caller's roles cover.
+    pub keys: KeyRanges,
+    /// Whether the caller has the root role, as everyone does without authentication.
+    pub is_root: bool,
+}
+
+impl Grant for Readable {
+    fn covers(&self, earlier: &Self) -> bool {
+        self.is_root || self == earlier
     }
 }
 
@@ -48,17 +64,28 @@ impl Inspect for Member {
     }
 
     async fn usage(&self, caller: &Caller, request: UsageRequest) -> Result<UsageResponse, Error> {
-        let (visible, store) = (self.readable_keys(caller).await?, Arc::clone(&self.store));
+        let read = |readable| self.usage_of(readable, request);
+        self.read_readable(caller, read).await
+    }
+}
+
+impl Member {
+    async fn usage_of(
+        &self,
+        Readable { keys, is_root }: Readable,
+        request: UsageRequest,
+    ) -> Result<UsageResponse, Error> {
+        let store = Arc::clone(&self.store);
         let limit = match request.limit {
             0 => MAX_CHILDREN,
             limit => limit.min(MAX_CHILDREN),
         };
-        let limits = self.limit_usage(caller, &request).await?;
+        let limits = self.limit_usage(is_root, &request).await?;
         let (prefix, from) = (request.prefix.clone(), request.from);
         let list = move || {
             store
                 .browser()
-                .children(&visible, &prefix, &from, limit as usize)
+                .children(&keys, &prefix, &from, limit as usize)
         };
         let page = self.inspect(list).await?;
         let children = page.children.into_iter();
@@ -72,22 +99,17 @@ impl Inspect for Member {
             limits,
         })
     }
-}
 
-impl Member {
     /// Returns the limits for a first page. Only root gets them, because they count all keys.
     async fn limit_usage(
         &self,
-        caller: &Caller,
+        is_root: bool,
         request: &UsageRequest,
     ) -> Result<Vec<LimitUsage>, Error> {
-        let Some(guard) = self.extensions.guard().filter(|_| request.from.is_empty()) else {
+        let is_wanted = is_root && request.from.is_empty();
+        let Some(guard) = self.extensions.guard().filter(|_| is_wanted) else {
             return Ok(Vec::new());
         };
-        let info = self.identify(caller).await?;
-        if self.auth.permissions().is_admin((&info).into()).is_err() {
-            return Ok(Vec::new());
-        }
         let prefix = request.prefix.clone();
         self.inspect(move || guard.limits(&prefix)).await
     }
@@ -103,20 +125,32 @@ impl Member {
         self.runtime.blocking("inspect", work).await
     }
 
-    /// Returns the keys that `caller` may read. The member first catches up if it can, so that
+    /// Runs `read` with what `caller` may read. The member first catches up if it can, so that
     /// callers see their own writes; without a quorum, diagnosis must still work.
-    pub(crate) async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, Error> {
+    pub(crate) async fn read_readable<T, R>(
+        &self,
+        caller: &Caller,
+        read: impl FnOnce(Readable) -> R,
+    ) -> Result<T, Error>
+    where
+        R: Future<Output = Result<T, Error>>,
+    {
         self.check_local_data(caller)?;
         if self.has_leader() {
             self.runtime
                 .timeout(CATCH_UP_TIMEOUT, self.linearizable())
                 .await;
         }
+        self.read_permitted(|| self.readable(caller), read).await
+    }
+
+    async fn readable(&self, caller: &Caller) -> Result<Readable, Error> {
         let info = self.identify(caller).await?;
-        self.auth
-            .permissions()
-            .readable_ranges((&info).into())
-            .map(KeyRanges)
+        let permissions = self.auth.permissions();
+        Ok(Readable {
+            keys: KeyRanges(permissions.readable_ranges((&info).into())?),
+            is_root: permissions.is_admin((&info).into()).is_ok(),
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
+use auth::AuthInfo;
 use member_api::{Caller, DeferredRange, Kv, Partial, Rest};
 use metrics::slowlog;
 use pb::response_op::Response as ResponseOp;
@@ -17,8 +18,6 @@ use crate::corruption::records::retry_after_repair;
 /// Reads of more keys than this run on the large-range pool instead of a frontend thread.
 const MAX_INLINE_RANGE_KEYS: i64 = 1000;
 
-/// How often a read checks whether the index of a snapshot from the leader is ready.
-const REBUILD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The error message for a response that cannot be completed.
 const ABANDONED: &str =
     "etcdserver: the response was read too slowly, and its revision is no longer available";
@@ -41,11 +40,9 @@ impl Kv for Member {
         request: pb::RangeRequest,
     ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         let started = self.runtime.now();
-        // A shallow copy, for a retry and for the slow-request log.
-        let original = request.clone();
-        let mut result = self.timed_range(caller, request, started).await;
+        let read = || self.timed_range(caller, &request, started);
+        let mut result = read().await;
         if result.as_ref().is_err_and(is_transient) {
-            let read = || self.timed_range(caller, original.clone(), started);
             result = Box::pin(self.retry(read)).await;
         }
         let took = self.runtime.since(started);
@@ -58,7 +55,7 @@ impl Kv for Member {
                 let size = size(partial);
                 format!("range_response_count:{count} size:{size}")
             });
-            let request = || slowlog::RequestText::of_range(&original);
+            let request = || slowlog::RequestText::of_range(&request);
             let (metrics, prefix) = (&self.metrics, "read-only range ");
             slowlog::read_took_too_long(metrics, took, expected, prefix, request, summary);
         }
@@ -162,15 +159,13 @@ impl Kv for Member {
 }
 
 impl Member {
-    /// Repeats a read that has failed with a [transient](is_transient) error.
+    /// Repeats a read that has failed with a [transient](is_transient) error. The read itself waits for
+    /// the installation of a snapshot.
     async fn retry<T, F>(&self, read: impl Fn() -> F) -> Result<T, api::Error>
     where
         F: Future<Output = Result<T, api::Error>>,
     {
         loop {
-            while self.store.is_rebuilding() && !self.is_stopping() {
-                self.runtime.sleep(REBUILD_POLL_INTERVAL).await;
-            }
             match retry_after_repair(self, &read).await {
                 Err(error) if apply::is_rebuilding(&error) && !self.is_stopping() => {}
                 result => return result,
@@ -246,35 +241,36 @@ impl Member {
     async fn timed_range(
         &self,
         caller: &Caller,
-        request: pb::RangeRequest,
+        request: &pb::RangeRequest,
         began: Instant,
     ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         self.wait_until_readable(caller, request.serializable)
             .await?;
         let readable_at = self.runtime.now();
-        let mut partial = if self.auth.enabled() {
-            // Boxed, to keep the future small in the common case without auth.
-            Box::pin(self.authorized_range(caller, request)).await?
-        } else {
-            self.range_applied(request).await?
+        let check = || self.check_range(caller, request);
+        let read = |info: Option<AuthInfo>| async move {
+            let partial = self.range_applied(request.clone()).await?;
+            self.auth.still_current(info.as_ref()).map(|()| partial)
         };
+        let mut partial = self.read_permitted(check, read).await?;
         self.fill_header(&mut partial.response.header);
         record_read_latency(began, readable_at, self.runtime.now());
         Ok(partial)
     }
 
-    async fn authorized_range(
+    async fn check_range(
         &self,
         caller: &Caller,
-        request: pb::RangeRequest,
-    ) -> Result<Partial<pb::RangeResponse>, api::Error> {
+        request: &pb::RangeRequest,
+    ) -> Result<Option<AuthInfo>, api::Error> {
+        if !self.auth.enabled() {
+            return Ok(None);
+        }
         let info = self.identify(caller).await?;
         self.auth
             .permissions()
-            .check_range((&info).into(), &request)?;
-        let response = self.range_applied(request).await?;
-        self.auth.still_current(info.as_ref())?;
-        Ok(response)
+            .check_range((&info).into(), request)?;
+        Ok(info)
     }
 
     /// Serves a range from the applied state, on the large-range pool if necessary.
@@ -402,16 +398,22 @@ impl Member {
         self.wait_until_readable(caller, member_api::is_serializable(request))
             .await?;
         let readable_at = self.runtime.now();
-        let info = self.identify(caller).await?;
-        // The branches contain only ranges, so no lease is looked up.
-        let keys = |_| [] as [&[u8]; 0];
-        self.auth
-            .permissions()
-            .check_txn((&info).into(), request, &keys)?;
-        let response = self.txn_applied(request).await?;
-        let ranges = request.compare.len() + response.response.responses.len();
-        self.metrics.mvcc.read(ranges);
-        self.auth.still_current(info.as_ref())?;
+        let check = || async move {
+            let info = self.identify(caller).await?;
+            // The branches contain only ranges, so no lease is looked up.
+            let keys = |_| [] as [&[u8]; 0];
+            self.auth
+                .permissions()
+                .check_txn((&info).into(), request, &keys)?;
+            Ok(info)
+        };
+        let read = |info: Option<AuthInfo>| async move {
+            let response = self.txn_applied(request).await?;
+            let ranges = request.compare.len() + response.response.responses.len();
+            self.metrics.mvcc.read(ranges);
+            self.auth.still_current(info.as_ref()).map(|()| response)
+        };
+        let response = self.read_permitted(check, read).await?;
         record_read_latency(began, readable_at, self.runtime.now());
         Ok(response)
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
+use bytes::Bytes;
 use lease::Renewal;
 use member_api::{Auth as _, Caller, Lease, Requirement, State as _};
 
@@ -116,31 +117,41 @@ impl Lease for Member {
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
         self.check_quarantine(caller)?;
-        self.authorize(caller, Requirement::User).await?;
-        let info = self.identify(caller).await?;
-        let revision = self.auth.revision();
-        if request.keys && self.auth.enabled() {
-            // Every member knows the keys attached to a lease.
-            let lessor = self.lessor();
-            let keys = |lease| lessor.keys(lease).into_iter().flatten();
-            self.auth
-                .permissions()
-                .check_lease_read((&info).into(), request.id, &keys)?;
+        if !request.keys {
+            self.authorize(caller, Requirement::User).await?;
+            return self.find_time_to_live(request).await;
         }
-        let response = self.find_time_to_live(request).await?;
-        if request.keys {
-            self.check_auth_revision(revision)?;
-        }
-        Ok(response)
+        // Every member knows the keys attached to a lease.
+        let ids = &[request.id];
+        let check = || self.check_lease_reads(caller, Requirement::User, ids);
+        let read = |()| async move {
+            let revision = self.auth.revision();
+            let response = self.find_time_to_live(request).await?;
+            self.check_leaders_keys(caller, &response).await?;
+            self.check_auth_revision(revision).map(|()| response)
+        };
+        self.read_permitted(check, read).await
     }
 
     async fn lease_leases(&self, caller: &Caller) -> Result<Vec<i64>, api::Error> {
         self.check_quarantine(caller)?;
-        self.authorize(caller, Requirement::Overview).await?;
-        let is_open = self.has_open_overview();
-        let caller = if is_open { &Caller::Anonymous } else { caller };
-        let info = self.identify(caller).await?;
-        let revision = self.auth.revision();
+        if self.has_open_overview() {
+            return Ok(self.list_leases().await);
+        }
+        let read = || async move {
+            let revision = self.auth.revision();
+            let leases = self.list_leases().await;
+            let check = || self.check_lease_reads(caller, Requirement::Overview, &leases);
+            self.check_settled(check).await?;
+            self.check_auth_revision(revision).map(|()| leases)
+        };
+        self.read_as(caller, Requirement::Overview, read).await
+    }
+}
+
+impl Member {
+    /// Returns the IDs of all leases, in the order of their expiry.
+    async fn list_leases(&self) -> Vec<i64> {
         let (listing, revoking_after) = {
             let lessor = self.lessor();
             let applied = lessor.is_revoking().then(|| self.applied());
@@ -152,24 +163,43 @@ impl Lease for Member {
             let limit = self.limits.request_timeout;
             let _ = self.wait_applied_for(applied + 1, limit).await;
         }
-        let leases = listing.sorted();
-        if is_open {
-            return Ok(leases);
-        }
-        if self.auth.enabled() {
-            let lessor = self.lessor();
-            let keys = |lease| lessor.keys(lease).into_iter().flatten();
-            let permissions = self.auth.permissions();
-            for id in &leases {
-                permissions.check_lease_read((&info).into(), *id, &keys)?;
-            }
-        }
-        self.check_auth_revision(revision)?;
-        Ok(leases)
+        listing.sorted()
     }
-}
 
-impl Member {
+    /// Fails unless the caller meets `requirement`, and may read the keys of all of these leases.
+    async fn check_lease_reads(
+        &self,
+        caller: &Caller,
+        requirement: Requirement<'_>,
+        ids: &[i64],
+    ) -> Result<(), api::Error> {
+        self.authorize(caller, requirement).await?;
+        if !self.auth.enabled() {
+            return Ok(());
+        }
+        let info = self.identify(caller).await?;
+        let (lessor, permissions) = (self.lessor(), self.auth.permissions());
+        let keys = |lease| lessor.keys(lease).into_iter().flatten();
+        (ids.iter()).try_for_each(|id| permissions.check_lease_read((&info).into(), *id, &keys))
+    }
+
+    /// Fails unless the caller may read the keys in the leader's response. If they are newer than this
+    /// member's state, the member first catches up with the permissions that came with them.
+    async fn check_leaders_keys(
+        &self,
+        caller: &Caller,
+        response: &pb::LeaseTimeToLiveResponse,
+    ) -> Result<(), api::Error> {
+        // The lock is taken for each key, because a lease may have millions, and apply needs it.
+        let is_known = |key: &Bytes| self.lessor().lease_of(key) == Some(response.id);
+        if !response.keys.iter().all(is_known) {
+            self.linearizable().await?;
+        }
+        let info = self.identify(caller).await?;
+        let keys = |_| &response.keys;
+        (self.auth.permissions()).check_lease_read((&info).into(), response.id, &keys)
+    }
+
     /// Fails unless the caller may renew all of these leases.
     async fn authorize_renewals(&self, caller: &Caller, ids: &[i64]) -> Result<(), api::Error> {
         if !self.auth.enabled() {

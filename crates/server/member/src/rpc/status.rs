@@ -74,7 +74,7 @@ impl State for Member {
     }
 
     fn is_rebuilding(&self) -> bool {
-        self.store.is_rebuilding()
+        !self.auth.generation().is_settled()
     }
 
     fn is_learner(&self) -> bool {

@@ -145,6 +145,8 @@ impl EventSink for Sink {
     }
 
     fn compacted(&self, _revision: i64) {}
+
+    fn restored(&self) {}
 }
 
 struct World {

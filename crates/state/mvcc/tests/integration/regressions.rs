@@ -991,6 +991,8 @@ impl mvcc::EventSink for PreviousWanted {
 
     fn compacted(&self, _: i64) {}
 
+    fn restored(&self) {}
+
     fn wants_previous(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }

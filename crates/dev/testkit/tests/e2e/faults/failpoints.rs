@@ -66,6 +66,7 @@ const PANIC_FAILPOINTS: &[(&str, Trigger, Role)] = &[
     ("snapDBRenameBeforeDirSync", Snapshot, Follower),
     ("applyBeforeOpenSnapshot", Snapshot, Follower),
     ("applyAfterOpenSnapshot", Snapshot, Follower),
+    ("applyAfterRestoreKeys", Snapshot, Follower),
     ("beforeApplyOneEntryNormal", Load, Any),
     ("beforeApplyOneConfChange", ConfChange, Any),
     ("beforeCommit", Load, Any),
@@ -326,7 +327,7 @@ async fn three_members_recover_from_panic_at_each_failpoint() {
     cluster.assert_same_history().await;
 }
 
-/// The server lists exactly the failpoints that this file tests. Their names are etcd's.
+/// The server lists exactly the failpoints that this file tests.
 #[test]
 #[ignore = "needs the failpoint build: just failpoints"]
 fn every_failpoint_is_listed_and_tested() {
@@ -339,6 +340,12 @@ fn every_failpoint_is_listed_and_tested() {
     let tried: BTreeSet<&str> = tried.collect();
     let listed: BTreeSet<&str> = listed.iter().map(String::as_str).collect();
     assert_eq!(listed, tried);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn keys_keep_their_permissions_while_a_snapshot_is_installed() {
+    super::outdated_permissions::assert_at_failpoints().await;
 }
 
 fn builder() -> testkit::Builder {

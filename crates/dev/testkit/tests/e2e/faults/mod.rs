@@ -15,6 +15,7 @@ mod large_restart;
 mod leadership;
 mod memory_budget;
 mod new_watchers;
+mod outdated_permissions;
 mod refusals;
 mod request_ids;
 mod sigkill;
