@@ -140,6 +140,9 @@ impl Settings {
             compaction_sleep: config.compaction_sleep_interval,
             serve_corrupt: config.integrity_report_only,
             hashes_stored_bytes: config.feature_gates.is_enabled(Feature::CompactHashCheck),
+            // An invalid release fails the start elsewhere.
+            keys_only_keeps_leases: membership::select_release(&config.act_as_release)
+                .is_ok_and(crate::compat::keys_only_keeps_leases),
             ..mvcc::Config::default()
         };
         Self {

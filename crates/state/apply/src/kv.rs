@@ -17,8 +17,8 @@ pub(crate) fn lock(lessor: &Mutex<Lessor>) -> MutexGuard<'_, Lessor> {
     lessor.lock()
 }
 
-/// Converts a range request to the store's range options.
-pub fn range_options(request: &pb::RangeRequest) -> mvcc::RangeOptions {
+/// Converts a range request to the options for `store`.
+pub fn range_options(store: &mvcc::Store, request: &pb::RangeRequest) -> mvcc::RangeOptions {
     mvcc::RangeOptions {
         limit: request.limit,
         revision: request.revision,
@@ -35,6 +35,7 @@ pub fn range_options(request: &pb::RangeRequest) -> mvcc::RangeOptions {
             _ => mvcc::SortTarget::Key,
         },
         keys_only: request.keys_only,
+        keeps_leases: store.keys_only_keeps_leases(),
         count_only: request.count_only,
         min_mod_revision: request.min_mod_revision,
         max_mod_revision: request.max_mod_revision,

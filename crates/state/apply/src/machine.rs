@@ -431,7 +431,7 @@ impl StateMachine {
                 txn.range(
                     &request.key,
                     &request.range_end,
-                    &kv::range_options(&request),
+                    &kv::range_options(txn.store(), &request),
                 )
                 .map(|result| Response::Range(kv::range_response(result).response))
                 .map_err(kv::store_error)

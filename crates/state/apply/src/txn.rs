@@ -81,7 +81,7 @@ fn read_at(
     let mut whole = empty_response(succeeded, ops.len());
     whole.response.header = kv::header(reader.revision);
     for range in ranges() {
-        let mut options = kv::range_options(range);
+        let mut options = kv::range_options(reader.store, range);
         if options.revision <= 0 {
             options.revision = reader.revision;
         }
@@ -383,7 +383,7 @@ fn execute_range(
     txn.range_deferring(
         &range.key,
         &range.range_end,
-        &kv::range_options(range),
+        &kv::range_options(txn.store(), range),
         deferral,
     )
     .map(kv::range_response)

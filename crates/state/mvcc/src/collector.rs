@@ -52,7 +52,7 @@ impl<'c> Collector<'c> {
     /// Makes room for a range of `keys` keys if all will be sorted. Growing would triple the memory.
     pub fn expect(&mut self, keys: usize) {
         let options = self.query.options;
-        if !options.is_ascending() && options.limit <= 0 && !options.has_filters() {
+        if !options.is_streamed() && options.limit <= 0 && !options.has_filters() {
             self.rows.reserve_exact(keys);
         }
     }
@@ -63,7 +63,7 @@ impl<'c> Collector<'c> {
         if !rows::passes(&meta, options) {
             return ControlFlow::Continue(());
         }
-        if !options.is_ascending() {
+        if !options.is_streamed() {
             self.rows.push(row());
             let is_complete = self.rows.len() >= options.read_limit();
             return if is_complete {
@@ -93,7 +93,7 @@ impl<'c> Collector<'c> {
         ControlFlow::Break(())
     }
 
-    /// Sorts and truncates the rows of a read that is not in key order.
+    /// Sorts and truncates the rows of a read that is not streamed.
     ///
     /// They were collected up to [`RangeOptions::read_limit`]. With a sort target other than the key
     /// but no sort order, the result therefore comes from the first keys, not from the lowest
@@ -103,10 +103,13 @@ impl<'c> Collector<'c> {
         rows::sort(self.store, epoch, values, &mut self.rows, options)?;
         self.more = self.rows.len() > options.max_pairs();
         self.rows.truncate(options.max_pairs());
+        if options.keys_only && !options.needs_no_records() {
+            self.rows = rows::with_leases_only(self.store, epoch, values, &self.rows)?;
+        }
         Ok(())
     }
 
-    /// Returns all rows of a read that is not in key order, without loading them.
+    /// Returns all rows of a read that is not streamed, without loading them.
     pub fn into_sorted(mut self, values: &ValueSource) -> Result<Vec<Row>, Error> {
         self.sort(values)?;
         Ok(self.rows)
@@ -117,7 +120,7 @@ impl<'c> Collector<'c> {
     pub fn finish(mut self, values: &ValueSource) -> Result<Option<RangeResult>, Error> {
         let (store, query) = (self.store, self.query);
         let mut source = self.first_deferred.take().map(Source::Scan);
-        if !query.options.is_ascending() {
+        if !query.options.is_streamed() {
             self.sort(values)?;
             let pool = &store.config.responses;
             let fits = |row: &&Row| self.deferral.try_spend(row.size(), pool);

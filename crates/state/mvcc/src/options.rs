@@ -43,6 +43,8 @@ pub struct RangeOptions {
     pub sort_target: SortTarget,
     /// Omit values. As in etcd 3.7, leases are omitted too unless the result is sorted by value.
     pub keys_only: bool,
+    /// With `keys_only`, keep the leases in any order, as earlier releases do. That reads the records.
+    pub keeps_leases: bool,
     /// Return only the count.
     pub count_only: bool,
     /// Minimum mod revision; 0 means no bound.
@@ -87,7 +89,7 @@ impl RangeOptions {
     }
 
     /// Returns whether the result is in ascending key order.
-    pub(crate) fn is_ascending(&self) -> bool {
+    fn is_ascending(&self) -> bool {
         self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
     }
 
@@ -109,7 +111,13 @@ impl RangeOptions {
 
     /// Returns whether the index alone can serve the read, without loading any records.
     pub(crate) fn needs_no_records(&self) -> bool {
-        self.keys_only && self.sort_target != SortTarget::Value
+        self.keys_only && !self.keeps_leases && self.sort_target != SortTarget::Value
+    }
+
+    /// Returns whether the pairs and their lengths are known in the order of the scan. Otherwise all
+    /// rows are collected first. The index lacks the leases, and so the length of a pair with only that.
+    pub(crate) fn is_streamed(&self) -> bool {
+        self.is_ascending() && (!self.keys_only || self.needs_no_records())
     }
 }
 

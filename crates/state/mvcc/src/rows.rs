@@ -1,7 +1,7 @@
 //! Intermediate rows of a range read, and etcd's rules for filtering and sorting them.
 
 use api::RawKv;
-use backend::Bucket;
+use backend::{Bucket, View};
 
 use crate::index::{Entry, KeyMeta, Location};
 use crate::record;
@@ -268,7 +268,7 @@ fn sort_by<T, K: Ord>(items: &mut [T], options: &RangeOptions, target: impl Fn(&
 }
 
 /// Returns the rows in the order of their values, which are compared in the mapped file instead of
-/// being loaded. With `keys_only`, the rows get their final pairs.
+/// being loaded.
 fn sorted_by_value(
     store: &Store,
     epoch: u64,
@@ -276,12 +276,53 @@ fn sorted_by_value(
     rows: &[Row],
     options: &RangeOptions,
 ) -> Result<Vec<Row>, Error> {
+    let (view, mut order) = (view_for(values, rows), Vec::with_capacity(rows.len()));
+    each_stored(store, epoch, view.as_ref(), rows, |row, stored| {
+        order.push((record::parse_with_value(stored)?.1, row));
+        Ok(())
+    })?;
+    sort_by(&mut order, options, |(value, _)| *value);
+    Ok(order.into_iter().map(|(_, row)| row.clone()).collect())
+}
+
+/// Returns the rows with the pairs of a `keys_only` read that keeps the leases. Loads no value.
+pub(crate) fn with_leases_only(
+    store: &Store,
+    epoch: u64,
+    values: &ValueSource,
+    rows: &[Row],
+) -> Result<Vec<Row>, Error> {
+    let (view, mut finished) = (view_for(values, rows), Vec::with_capacity(rows.len()));
+    each_stored(store, epoch, view.as_ref(), rows, |row, stored| {
+        let record::Parsed { key, lease, .. } = record::parse(stored)?;
+        finished.push(Row {
+            meta: row.meta,
+            kv: Some(with_lease_only(key, row.meta, lease)),
+            is_hot: false,
+        });
+        Ok(())
+    })?;
+    Ok(finished)
+}
+
+/// Returns a view with the records of the rows that are not loaded, if there are any.
+fn view_for(values: &ValueSource, rows: &[Row]) -> Option<View> {
     let missing = rows.iter().filter(|row| row.kv.is_none());
     let newest = missing.map(|row| row.meta.modified).max();
-    let view = newest.map(|newest| values.view_until(newest));
-    let (mut order, mut corrupt) = (Vec::with_capacity(rows.len()), None);
+    newest.map(|newest| values.view_until(newest))
+}
+
+/// Visits each row with its record, without copying that. Registers all corrupt records before it fails.
+fn each_stored<'r>(
+    store: &Store,
+    epoch: u64,
+    view: Option<&'r View>,
+    rows: &'r [Row],
+    mut visit: impl FnMut(&'r Row, &'r [u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut corrupt = None;
     for row in rows {
-        let stored = match (&row.kv, &view) {
+        let stored = match (&row.kv, view) {
             (None, Some(view)) => {
                 let stored = view.borrow(Bucket::Key, row.meta.modified.key(false).as_ref())?;
                 is_usable(store, epoch, row.meta, stored)
@@ -291,23 +332,11 @@ fn sorted_by_value(
             (kv, _) => kv.as_ref().map(|kv| &kv.encoded()[..]),
         };
         match stored {
-            Some(stored) => order.push((record::parse_with_value(stored)?.1, stored, row)),
+            Some(stored) => visit(row, stored)?,
             None => corrupt = corrupt.or(Some(row.meta.modified)),
         }
     }
-    if let Some(revision) = corrupt {
-        return Err(Error::CorruptRecord(revision));
-    }
-    sort_by(&mut order, options, |(value, ..)| *value);
-    let finish = |(_, stored, row): (&[u8], &[u8], &Row)| {
-        let mut row = row.clone();
-        if options.keys_only {
-            let record::Parsed { key, lease, .. } = record::parse(stored)?;
-            row.kv = Some(with_lease_only(key, row.meta, lease));
-        }
-        Ok(row)
-    };
-    order.into_iter().map(finish).collect()
+    corrupt.map_or(Ok(()), |revision| Err(Error::CorruptRecord(revision)))
 }
 
 /// Converts loaded rows to pairs.

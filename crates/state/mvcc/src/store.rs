@@ -40,6 +40,8 @@ pub struct Config {
     /// Compactions read all records for their hash, as etcd does, so that it reveals corruption in
     /// the file. Otherwise they derive it from the checksums in the index.
     pub hashes_stored_bytes: bool,
+    /// The [`RangeOptions::keeps_leases`](crate::RangeOptions::keeps_leases) of clients' reads.
+    pub keys_only_keeps_leases: bool,
 }
 
 impl Default for Config {
@@ -53,6 +55,7 @@ impl Default for Config {
             known_corrupt: CorruptList::default(),
             serve_corrupt: false,
             hashes_stored_bytes: false,
+            keys_only_keeps_leases: false,
         }
     }
 }
@@ -186,6 +189,11 @@ impl Store {
     /// Returns whether the database is small enough to stay in the page cache.
     pub fn fits_in_page_cache(&self) -> bool {
         self.backend().fits_in_page_cache()
+    }
+
+    /// Returns [`Config::keys_only_keeps_leases`].
+    pub const fn keys_only_keeps_leases(&self) -> bool {
+        self.config.keys_only_keeps_leases
     }
 
     /// Returns the reader of the keys as a hierarchy.

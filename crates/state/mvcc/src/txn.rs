@@ -56,7 +56,8 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    fn store(&self) -> &Arc<Store> {
+    /// Returns the store, which lacks the changes of this transaction.
+    pub fn store(&self) -> &Arc<Store> {
         self.writer.store()
     }
 

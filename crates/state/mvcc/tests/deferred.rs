@@ -53,16 +53,24 @@ fn read() -> impl Strategy<Value = Read> {
         or_zero(4),
         order,
         target,
-        prop::bool::weighted(0.2),
+        (prop::bool::weighted(0.3), any::<bool>()),
         or_zero(8),
     );
     let options = options.prop_map(
-        |(limit, revision, sort_order, sort_target, keys_only, min_mod_revision)| RangeOptions {
+        |(
+            limit,
+            revision,
+            sort_order,
+            sort_target,
+            (keys_only, keeps_leases),
+            min_mod_revision,
+        )| RangeOptions {
             limit,
             revision,
             sort_order,
             sort_target,
             keys_only,
+            keeps_leases,
             min_mod_revision,
             ..RangeOptions::default()
         },

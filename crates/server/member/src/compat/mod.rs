@@ -94,6 +94,11 @@ pub(crate) fn has_open_overview(release: Version) -> bool {
     release < Version::V3_5
 }
 
+/// Returns whether the pairs of a `keys_only` read have their leases in `release`.
+pub(crate) fn keys_only_keeps_leases(release: Version) -> bool {
+    release.cluster() <= Version::V3_6
+}
+
 /// Returns whether `release` responds to pre-votes.
 pub(crate) fn has_pre_vote(release: Version) -> bool {
     release >= Version::V3_1

@@ -332,7 +332,7 @@ impl Member {
         if is_page(request) && request.limit <= MAX_INLINE_RANGE_KEYS {
             return request.limit;
         }
-        let options = apply::range_options(request);
+        let options = apply::range_options(&self.store, request);
         if is_alone && (self.store).has_create_order(&request.key, &request.range_end, &options) {
             return request.limit;
         }
@@ -448,7 +448,8 @@ fn range_now(
     store: &mvcc::Store,
     request: &pb::RangeRequest,
 ) -> Result<Partial<pb::RangeResponse>, api::Error> {
-    let (options, mut deferral) = (apply::range_options(request), mvcc::Deferral::default());
+    let options = apply::range_options(store, request);
+    let mut deferral = mvcc::Deferral::default();
     let result = store.range_deferring(&request.key, &request.range_end, &options, &mut deferral);
     result
         .map(apply::range_response)

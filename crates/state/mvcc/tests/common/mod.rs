@@ -241,7 +241,7 @@ impl Model {
         if options.keys_only {
             for kv in &mut kvs {
                 kv.value = Bytes::new();
-                if options.sort_target != SortTarget::Value {
+                if !options.keeps_leases && options.sort_target != SortTarget::Value {
                     kv.lease = 0;
                 }
             }

@@ -51,17 +51,25 @@ fn options() -> impl Strategy<Value = RangeOptions> {
         -2..12_i64,
         order,
         target,
-        (flag(), flag()),
+        (flag(), any::<bool>(), flag()),
         (bound(), bound(), bound(), bound()),
     )
         .prop_map(
-            |(limit, back, sort_order, sort_target, (keys_only, count_only), bounds)| {
+            |(
+                limit,
+                back,
+                sort_order,
+                sort_target,
+                (keys_only, keeps_leases, count_only),
+                bounds,
+            )| {
                 RangeOptions {
                     limit,
                     revision: back,
                     sort_order,
                     sort_target,
                     keys_only,
+                    keeps_leases,
                     count_only,
                     min_mod_revision: bounds.0,
                     max_mod_revision: bounds.1,

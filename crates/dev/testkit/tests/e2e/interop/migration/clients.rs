@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use api::RawKv;
+use api::etcdserverpb::{self as pb, request_op::Request};
 use serde_json::{Value, json};
 use testkit::interop::Version;
 use testkit::raw::http::{Until, exchange, request};
@@ -110,6 +112,80 @@ async fn json_routes_errors_and_metric_names_are_those_of_the_release() {
     use Version::{V32, V33, V34, V35, V36};
     for version in [V32, V33, V34, V35, V36] {
         routes_errors_and_metrics(version).await;
+    }
+}
+
+/// Returns the leases in the responses to `keys_only` reads: alone, at a past revision, sorted, and in
+/// both kinds of transactions.
+async fn keys_only_leases(server: &Server) -> Vec<Vec<i64>> {
+    let mut clients = writable(server).await;
+    clients.grant(7, 600).await.unwrap();
+    let put = |key: &'static str, lease| pb::PutRequest {
+        key: key.into(),
+        value: "value".into(),
+        lease,
+        ..Default::default()
+    };
+    let mut revision = 0;
+    for (key, lease) in [("k/a", 7), ("k/b", 7), ("k/b", 0)] {
+        let response = clients.kv.put(put(key, lease)).await.unwrap().into_inner();
+        revision = response.header.unwrap().revision;
+    }
+    let mut reads = [(); 5].map(|()| keys_only("k/", "k0"));
+    reads[0] = keys_only("k/a", "");
+    reads[1].revision = revision - 1;
+    reads[2].limit = 1;
+    (reads[3].sort_order, reads[3].sort_target) = (2, 3);
+    let mut ranges = Vec::new();
+    for read in reads.clone() {
+        ranges.push(clients.kv.range(read).await.unwrap().into_inner());
+    }
+    for write in [None, Some(Request::RequestPut(put("k/c", 7)))] {
+        let operations = write
+            .into_iter()
+            .chain(reads.clone().map(Request::RequestRange));
+        let success = operations.map(|it| pb::RequestOp { request: Some(it) });
+        let txn = pb::TxnRequest {
+            success: success.collect(),
+            ..Default::default()
+        };
+        for operation in clients.kv.txn(txn).await.unwrap().into_inner().responses {
+            if let Some(pb::response_op::Response::ResponseRange(range)) = operation.response {
+                ranges.push(range);
+            }
+        }
+    }
+    let mut pairs = ranges.iter().flat_map(|range| &range.kvs);
+    assert!(pairs.all(|kv| kv.value_slice().is_empty()));
+    let leases = |range: &pb::RangeResponse| range.kvs.iter().map(RawKv::lease).collect();
+    ranges.iter().map(leases).collect()
+}
+
+fn keys_only(key: &'static str, range_end: &'static str) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: key.into(),
+        range_end: range_end.into(),
+        keys_only: true,
+        ..Default::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_only_has_the_leases_up_to_3_6() {
+    for (version, lease) in [(Version::V34, 7), (Version::V36, 7), (Version::V37, 0)] {
+        let real = Server::fresh(need!(testkit::interop::etcd(version)));
+        let flag = format!("--act-as-release={}", version.minor());
+        let stele = Server::builder(own::etcd()).arg(flag).start().unwrap();
+        let leases = keys_only_leases(&stele).await;
+        assert_eq!(leases, keys_only_leases(&real).await, "{version:?}");
+
+        // These releases have no RangeStream, but it must agree with Range.
+        let mut kv = writable(&stele).await.kv;
+        let mut chunks = kv.range_stream(keys_only("k/", "k0")).await.unwrap();
+        let chunk = chunks.get_mut().message().await.unwrap().unwrap();
+        let pairs = chunk.range_response.unwrap().kvs;
+        let leases: Vec<_> = pairs.iter().map(RawKv::lease).collect();
+        assert_eq!(leases, [lease, 0, lease], "{version:?}");
     }
 }
 
