@@ -108,6 +108,10 @@ pub const FEATURES: [(Feature, &str, Stage, bool); 9] = [
 /// Gates that set all features of a stage at once.
 pub const GROUPS: [(&str, Stage); 2] = [("AllAlpha", Stage::Alpha), ("AllBeta", Stage::Beta)];
 
+/// Gates of etcd 3.8, which are accepted and have no effect. A defragmentation never blocks clients.
+/// They are not in [`FEATURES`], so that the metric of the gates stays that of 3.7.
+pub const IGNORED_GATES: [&str; 1] = ["NonBlockingDefrag"];
+
 /// The state of all feature gates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeatureGates {
@@ -182,6 +186,7 @@ fn known(name: &str) -> Result<&'static str, String> {
     let features = FEATURES.into_iter().map(|(_, known, ..)| known);
     features
         .chain(GROUPS.into_iter().map(|(group, _)| group))
+        .chain(IGNORED_GATES)
         .find(|known| *known == name)
         .ok_or_else(|| format!("unrecognized feature gate: {name}"))
 }
@@ -220,6 +225,14 @@ mod tests {
             gates("LeaseCheckpoint=1").unwrap().to_string(),
             "LeaseCheckpoint=true"
         );
+    }
+
+    #[test]
+    fn gate_of_3_8_is_accepted_and_changes_no_feature() {
+        for text in ["NonBlockingDefrag=true", "NonBlockingDefrag=false"] {
+            assert!(gates(text).unwrap().all().eq(FeatureGates::default().all()));
+        }
+        assert!(gates("NonBlockingDefrag=maybe").is_err());
     }
 
     #[test]

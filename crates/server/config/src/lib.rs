@@ -40,7 +40,7 @@ pub use config::{
     TracingConfig,
 };
 pub use flag::{FileKey, Flag, Section};
-pub use gates::{FEATURES, Feature, FeatureGates, GROUPS, Stage};
+pub use gates::{FEATURES, Feature, FeatureGates, GROUPS, IGNORED_GATES, Stage};
 pub use kind::{Kind, Value};
 pub use outcome::{Exit, Input, Outcome, Start, Version, failure_records, parse, parse_embedded};
 pub use removed::{Fate, RemovedOption, removed_options};

@@ -30,8 +30,9 @@ fn server_options() -> Vec<String> {
     let removed = config::removed_options()
         .iter()
         .map(|option| format!("flag etcd --{}", option.name));
-    let gates = config::FEATURES.iter();
-    lines.extend(removed.chain(gates.map(|(_, name, ..)| format!("feature-gate {name}"))));
+    let gates = config::FEATURES.iter().map(|(_, name, ..)| *name);
+    let gates = gates.chain(config::IGNORED_GATES);
+    lines.extend(removed.chain(gates.map(|name| format!("feature-gate {name}"))));
     lines
 }
 

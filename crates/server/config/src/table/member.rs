@@ -192,6 +192,7 @@ flags![
         "feature-gates",
         Kind::Gates,
         "",
-        "Enable or disable features: Name=true,Other=false. The features and their defaults:",
+        "Enable or disable features: Name=true,Other=false.\n\
+         NonBlockingDefrag of etcd 3.8 is accepted and ignored. The features and their defaults:",
     ),
 ];
