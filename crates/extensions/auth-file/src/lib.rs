@@ -52,6 +52,9 @@ pub enum Login {
     NoPassword,
     /// The user has this password.
     Password(String),
+    /// The password file is damaged. A new user gets a password that nobody knows, and an existing
+    /// user keeps its own.
+    Damaged,
     /// The cluster has rejected the password that was tried.
     OtherPassword,
 }

@@ -18,8 +18,10 @@ const MAX_FILE_BYTES: u64 = 4 << 20;
 /// Maximum length of a name, as in the auth store, and of a key.
 const MAX_NAME_BYTES: usize = 32768;
 const BYTE_ORDER_MARK: &str = "\u{feff}";
-const ZEROED: &str =
-    "the password is only zero bytes, which lets anyone log in with an empty password; change it";
+const ZEROED: &str = "the file begins or ends with zero bytes";
+const ONLY_MARK: &str = "the password is only a byte order mark";
+const DAMAGE_EFFECT: &str = "a new user cannot log in with any password, and an existing user keeps \
+    its password; repair the file and apply it";
 
 /// A problem with an auth file. The message has the path and the line, and never a password.
 #[derive(Debug, thiserror::Error)]
@@ -200,7 +202,7 @@ impl AuthFile {
         let login = match (user.password_file.value(), user.no_password) {
             (None, false) => Login::Unknown,
             (None, true) => Login::NoPassword,
-            (Some(file), false) => Login::Password(self.read_password(file)?),
+            (Some(file), false) => self.read_password(file)?,
             (Some(file), true) => {
                 return Err(self.error_at(file, "no-password excludes password-file"));
             }
@@ -219,18 +221,19 @@ impl AuthFile {
         Ok(())
     }
 
-    fn read_password(&mut self, name: &Spanned<String>) -> Result<String, Error> {
+    fn read_password(&mut self, name: &Spanned<String>) -> Result<Login, Error> {
         let path = self.path.with_file_name("").join(&name.value);
         let in_file = |problem: &str| format!("{}: {problem}", path.display());
         let error = |problem: &str| self.error_at(name, &in_file(problem));
         let content = read(&path).map_err(|cause| error(&cause.to_string()))?;
+        if let Some(damage) = self.damage(&content) {
+            self.warn_at(name, &in_file(&format!("{damage}, so {DAMAGE_EFFECT}")));
+            return Ok(Login::Damaged);
+        }
         let text = Text::decode(&content).map_err(|cause| error(&cause.problem))?;
         let mut lines = text.as_str().lines();
         let password = match (lines.next().unwrap_or_default(), lines.next()) {
             (_, Some(_)) => return Err(error("the password has more than one line")),
-            ("", _) if self.is_start && content.starts_with(BYTE_ORDER_MARK.as_bytes()) => {
-                BYTE_ORDER_MARK
-            }
             ("", _) => return Err(error("the password is empty")),
             (password, _) => password,
         };
@@ -241,7 +244,25 @@ impl AuthFile {
         if let Some(problem) = invisible_part(password) {
             self.warn_at(name, &in_file(problem));
         }
-        Ok(password.to_owned())
+        Ok(Login::Password(password.to_owned()))
+    }
+
+    /// Describes the damage to a password file that must neither be used nor stop a member.
+    ///
+    /// A power loss can leave zero bytes in place of data. bcrypt equates them with the empty password,
+    /// and what remains beside them may be short enough to guess.
+    fn damage(&self, content: &[u8]) -> Option<&'static str> {
+        let decoded = go_compat::decode_bom(content);
+        let text = decoded.strip_suffix(b"\n").unwrap_or(&decoded[..]);
+        let text = text.strip_suffix(b"\r").unwrap_or(text);
+        let mark = BYTE_ORDER_MARK.as_bytes();
+        if text.starts_with(b"\0") || text.ends_with(b"\0") {
+            Some(ZEROED)
+        } else if text == mark || text.is_empty() && self.is_start && content.starts_with(mark) {
+            Some(ONLY_MARK)
+        } else {
+            None
+        }
     }
 }
 
@@ -252,19 +273,9 @@ fn is_invisible(c: char) -> bool {
         || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// Returns whether a password has only zero bytes, as a file can after a power loss. bcrypt does not
-/// distinguish it from the empty password.
-fn is_zeroed(password: &str) -> bool {
-    password.bytes().all(|byte| byte == 0)
-}
-
 /// Describes the part of a password that its author cannot see in an editor, and would not type.
 fn invisible_part(password: &str) -> Option<&'static str> {
-    if password == BYTE_ORDER_MARK {
-        Some("the password is only a byte order mark, which anyone can guess; change it")
-    } else if is_zeroed(password) {
-        Some(ZEROED)
-    } else if password.contains(is_invisible) {
+    if password.contains(is_invisible) {
         Some(
             "the password contains invisible characters; type it again, and save the file as UTF-8",
         )

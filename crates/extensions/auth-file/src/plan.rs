@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use api::authpb::{Permission, UserAddOptions, permission::Type};
 use api::etcdserverpb as pb;
 use auth::AuthOp;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use go_compat::quote;
 
@@ -73,6 +74,15 @@ pub(crate) fn leave_and_rejoin(name: &str, roles: &BTreeSet<String>) -> Vec<Chan
     plan.0
 }
 
+/// Returns a password that nobody learns. Unlike a user without a password, its user can be given a
+/// real one later.
+#[allow(clippy::disallowed_methods)] // a secret, not a decision
+fn unknown_password() -> Result<String, &'static str> {
+    let mut bytes = [0; 32];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| "needs a random password, which failed")?;
+    Ok(BASE64_STANDARD.encode(bytes))
+}
+
 impl Plan {
     fn push(&mut self, op: AuthOp, description: String) -> &mut Change {
         let (at, is_pruning) = (self.0.len(), false);
@@ -138,6 +148,7 @@ impl Plan {
     ) -> Result<(), &'static str> {
         match (new, old) {
             (Login::Password(password), None) => self.add_user(name, Some(password)),
+            (Login::Damaged, None) => self.add_user(name, Some(&unknown_password()?)),
             (Login::NoPassword, None) => self.add_user(name, None),
             (_, None) => return Err("is new, and needs password-file or no-password"),
             (Login::Password(password), Some(Login::OtherPassword)) => {

@@ -1,5 +1,7 @@
 //! A bad file gets an error with its line, before anything changes.
 
+use api::{Error, etcdserverpb as pb};
+use testkit::grpc::Clients;
 use testkit::{Server, own, wait};
 
 use super::{FAST_HASHES, Files, ROOT, assert_fails, retry, run, status};
@@ -138,12 +140,10 @@ fn a_member_starts_with_a_likely_mistake_and_names_it() {
 - {name: a, password-file: mark}
 - {name: b, password-file: spaced}
 - {name: c, password-file: pasted}
-- {name: d, password-file: zeroed}
 roles:
 - {name: r, permissions: [{access: read, key: a, range-end: }]}",
     );
     files.write("mark", "\u{feff}");
-    files.write("zeroed", "\0\0\0\0");
     files.write("pasted", "\u{200b}hunter2");
     files.write("spaced", "hunter2 \r\n");
     let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
@@ -152,7 +152,6 @@ roles:
         "byte order mark",
         "white space",
         "invisible",
-        "only zero bytes",
         "range-end has no value",
     ] {
         server.wait_for_log(problem);
@@ -160,13 +159,76 @@ roles:
     assert!(!server.log().contains("hunter2"));
     retry(&server, &["--user=b:hunter2 ", "user", "get", "b"]);
 
-    files.write("auth.yaml", "users:\n- {name: e, password-file: zeroed}\n");
-    let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
-    assert_eq!(output.code, 0, "{}", output.err());
-    assert!(output.err().contains("only zero bytes"));
-
     files.write("auth.yaml", "users:\n- name: b\n  password-file:\n");
     let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
     assert!(output.err().contains("line 2: password-file has no value"));
     output.ok();
+}
+
+/// Asserts that a password does not let a user in.
+async fn assert_refused(server: &Server, name: &str, password: &str) {
+    let request = pb::AuthenticateRequest {
+        name: name.to_owned(),
+        password: password.to_owned(),
+    };
+    let login = Clients::new(&server.url()).auth.authenticate(request).await;
+    let error = login.err().as_ref().map(Error::from_status);
+    assert_eq!(error, Some(Error::AuthFailed), "{name}: {password:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_password_file_lets_nobody_in_and_changes_no_stored_user() {
+    let long = "\0".repeat(4096);
+    let damaged = [
+        "\0",
+        "\0\0\0\0\n",
+        &long,
+        "h\0\0\0",
+        "\0\0\0r\r\n",
+        "\u{feff}\0",
+    ];
+    let files = Files::new("");
+    let list = |prefix: &str| {
+        let user = |n| format!("- {{name: {prefix}{n}, password-file: file{n}}}\n");
+        (0..damaged.len()).map(user).collect::<Vec<_>>().concat()
+    };
+    for (n, content) in damaged.iter().enumerate() {
+        files.write(&format!("file{n}"), content);
+    }
+    files.write("mark", "\u{feff}");
+    let stored = "users:
+- {name: root, password-file: secret, roles: [root]}
+- {name: kept, password-file: other}
+- {name: marked, password-file: mark}
+";
+    files.write("auth.yaml", format!("{stored}{}", list("seeded")));
+    let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
+    let mut server = server.start().unwrap();
+    server.wait_for_log("zero bytes");
+    assert_refused(&server, "marked", "\u{feff}").await;
+
+    files.write("mark", "repaired");
+    files.write("other", "\0\0\0\0\0\0\0");
+    server.restart().unwrap();
+    files.write("auth.yaml", format!("{stored}{}", list("applied")));
+    let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
+    assert_eq!(output.code, 0, "{}", output.err());
+    assert!(output.err().contains("zero bytes"));
+    retry(&server, &["--user=kept:other", "user", "get", "kept"]);
+    retry(
+        &server,
+        &["--user=marked:repaired", "user", "get", "marked"],
+    );
+    assert_refused(&server, "kept", "").await;
+    for prefix in ["seeded", "applied"] {
+        for (n, content) in damaged.iter().enumerate() {
+            let (name, line) = (format!("{prefix}{n}"), content.trim_end());
+            retry(&server, &[ROOT, "user", "get", &name]);
+            for password in ["", "\0", line, line.trim_matches('\0')] {
+                assert_refused(&server, &name, password).await;
+            }
+        }
+    }
+    let again = retry(&server, &[ROOT, "auth", "apply", &files.path()]);
+    assert!(again.ends_with("No changes\n"), "{again}");
 }
