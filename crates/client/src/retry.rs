@@ -108,7 +108,7 @@ impl Client {
     ) -> Result<Bytes, Status> {
         let mut sent = 0;
         loop {
-            let mut connection = self.pick(strategy, deadline).await?;
+            let connection = self.pick(strategy, deadline).await?;
             *peer = Arc::clone(&connection.peer);
             self.shared.config.observer.observe(&Event::Routed {
                 endpoint: &connection.endpoint,
@@ -116,7 +116,7 @@ impl Client {
             let body = RequestBody::One(Some(body.clone()?));
             let headers = self.options.headers(self.shared.token.get(), deadline);
             let limit = self.shared.config.receive_limit();
-            let liveness = Arc::clone(&connection.liveness);
+            let liveness = &connection.liveness;
             let may_resend = sent < MAX_UNPROCESSED_RESENDS;
             let responded = OnceLock::new();
             let exchange = std::pin::pin!(async {
@@ -136,7 +136,7 @@ impl Client {
                 tokio::select! {
                     biased;
                     result = exchange => result,
-                    status = self.response_stalled(&liveness, &responded), if repeat != Repeat::Unsafe => Err(status),
+                    status = self.response_stalled(liveness, &responded), if repeat != Repeat::Unsafe => Err(status),
                 }
             };
             let result = with_deadline(deadline, exchange).await;
@@ -190,7 +190,7 @@ impl Client {
         &self,
         strategy: PickStrategy,
         deadline: Option<Instant>,
-    ) -> Result<Connection, Status> {
+    ) -> Result<Arc<Connection>, Status> {
         if has_passed(deadline) {
             return Err(Status::deadline());
         }

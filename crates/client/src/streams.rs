@@ -10,14 +10,14 @@ use bytes::Bytes;
 use http::Response;
 use hyper::body::Incoming;
 use prost::Message;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::retry::{Repeat, final_error};
 use crate::rpc::{LEASE_KEEP_ALIVE, OBSERVE};
 use crate::transport::balancer::PickStrategy;
 use crate::transport::body::RequestBody;
-use crate::transport::connection::SendFailure;
+use crate::transport::connection::{Connection, SendFailure, connection_closed};
 use crate::transport::frame::{decode, encode};
 use crate::transport::liveness::Liveness;
 use crate::transport::response::{ResponseReader, with_deadline};
@@ -47,21 +47,29 @@ enum State {
 
 /// The member that serves a stream.
 struct ServingMember {
-    liveness: Arc<Liveness>,
+    /// Keeps the connection monitored after a GOAWAY or the removal of its endpoint.
+    connection: Arc<Connection>,
     /// Completes when the stream should fail, so that its owner opens one to another member.
     stalled: Pin<Box<dyn Future<Output = Status> + Send>>,
 }
 
 impl ServingMember {
-    fn new(client: &Client, liveness: Arc<Liveness>, can_resume: bool) -> Self {
-        let (client, monitored) = (client.clone(), Arc::clone(&liveness));
+    fn new(client: &Client, connection: Arc<Connection>, can_resume: bool) -> Self {
+        let (client, monitored) = (client.clone(), Arc::clone(&connection.liveness));
         let stalled = Box::pin(async move {
             if !can_resume {
                 return std::future::pending().await;
             }
             client.stalled(&monitored).await
         });
-        Self { liveness, stalled }
+        Self {
+            connection,
+            stalled,
+        }
+    }
+
+    fn liveness(&self) -> &Arc<Liveness> {
+        &self.connection.liveness
     }
 
     /// Runs `work` until the deadline or a stall.
@@ -134,7 +142,7 @@ impl<A: Message + Default> Messages<A> {
                 State::Over(error) => return error.take().map_or(Ok(None), Err),
             };
             if let Err((status, _)) = &next {
-                self.member.liveness.record_failure(status, self.deadline);
+                self.member.liveness().record_failure(status, self.deadline);
             }
             match next {
                 Ok(Some(message)) => {
@@ -153,7 +161,7 @@ impl<A: Message + Default> Messages<A> {
 
     /// Steers new requests away from this stream's member until it responds again.
     pub(crate) fn mark_suspect(&self) {
-        self.member.liveness.mark_suspect();
+        self.member.liveness().mark_suspect();
     }
 
     /// Retries the call if no response has arrived yet and the failure allows it. Returns whether
@@ -244,7 +252,7 @@ impl Client {
         body: RequestBody,
         deadline: Option<Instant>,
     ) -> Result<(PendingHeaders, ServingMember), Error> {
-        let mut connection = match self.pick(PickStrategy::RoundRobin, deadline).await {
+        let connection = match self.pick(PickStrategy::RoundRobin, deadline).await {
             Ok(connection) => connection,
             Err(status) => {
                 self.shared.config.observer.observe(&Event::StreamFailed {
@@ -257,8 +265,30 @@ impl Client {
         let headers = self.options.headers(self.shared.token.get(), deadline);
         // A download would have to start over, so it stays with its member.
         let can_resume = matches!(body, RequestBody::Many(_)) || method == OBSERVE;
-        let member = ServingMember::new(self, Arc::clone(&connection.liveness), can_resume);
-        Ok((Box::pin(connection.send(method, headers, body)), member))
+        let head = Box::pin(connection.send(method, headers, body));
+        Ok((head, ServingMember::new(self, connection, can_resume)))
+    }
+
+    /// Awaits `head` in a task, until the returned future is dropped.
+    ///
+    /// An unsent request stays in `head`, with the receiver of its queue. A caller that sends before
+    /// it reads would otherwise fill that queue and wait forever.
+    fn await_in_background(&self, head: PendingHeaders) -> PendingHeaders {
+        let (mut sender, receiver) = oneshot::channel();
+        self.shared.balancer.runtime().spawn(async move {
+            tokio::select! {
+                result = head => drop(sender.send(result)),
+                () = sender.closed() => {}
+            }
+        });
+        Box::pin(async {
+            receiver.await.unwrap_or_else(|_| {
+                Err(SendFailure {
+                    unprocessed: false,
+                    status: connection_closed(),
+                })
+            })
+        })
     }
 
     /// Makes a server-streaming call.
@@ -313,12 +343,12 @@ impl Client {
             requests: Requests {
                 queue,
                 limit: self.shared.config.send_limit(),
-                urgent: (method == LEASE_KEEP_ALIVE).then(|| Arc::clone(&member.liveness)),
+                urgent: (method == LEASE_KEEP_ALIVE).then(|| Arc::clone(member.liveness())),
                 kind: PhantomData,
             },
             responses: Messages {
                 client: self.clone(),
-                state: State::Waiting(head),
+                state: State::Waiting(self.await_in_background(head)),
                 member,
                 deadline,
                 retry: None,

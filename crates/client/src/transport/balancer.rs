@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::endpoint::Endpoint;
 use crate::retry::with_jitter;
 use crate::transport::connection::{Connection, Connector};
-use crate::transport::liveness::{self, Liveness};
+use crate::transport::liveness::Liveness;
 use crate::{Event, Observer};
 
 /// Time that the first endpoint gets before the others are dialed as well.
@@ -62,7 +62,7 @@ struct ConnectionEvents {
 struct Slot {
     endpoint: Endpoint,
     started: std::sync::atomic::AtomicBool,
-    connection: Arc<Mutex<Option<Connection>>>,
+    connection: Arc<Mutex<Option<Arc<Connection>>>>,
     removed: CancellationToken,
 }
 
@@ -111,7 +111,7 @@ impl Balancer {
         &self,
         strategy: PickStrategy,
         deadline: Option<Instant>,
-    ) -> Result<Connection, String> {
+    ) -> Result<Arc<Connection>, String> {
         let first_call = self.calls.fetch_add(1, Ordering::Relaxed) == 0;
         if !first_call {
             self.connect_all();
@@ -137,7 +137,7 @@ impl Balancer {
         }
     }
 
-    async fn wait(&self, first_call: bool) -> Connection {
+    async fn wait(&self, first_call: bool) -> Arc<Connection> {
         if first_call {
             self.start(1);
             let changed = self.events.changed.notified();
@@ -162,14 +162,14 @@ impl Balancer {
     }
 
     /// Returns an open connection, if there is one.
-    fn ready(&self, strategy: PickStrategy) -> Option<Connection> {
+    fn ready(&self, strategy: PickStrategy) -> Option<Arc<Connection>> {
         let slots = self.slots.read();
         let step = usize::from(strategy == PickStrategy::RoundRobin);
         let cursor = self.cursor.fetch_add(step, Ordering::Relaxed);
         let mut open = (0..slots.len()).filter_map(|offset| {
             slots[cursor.wrapping_add(offset) % slots.len()].open_connection()
         });
-        let is_trusted = |connection: &Connection| !connection.liveness.is_suspect();
+        let is_trusted = |connection: &Arc<Connection>| !connection.liveness.is_suspect();
         let picked = match strategy {
             PickStrategy::RoundRobin => open
                 .clone()
@@ -183,7 +183,7 @@ impl Balancer {
             return Some(picked);
         };
         // During an election, the only member that refuses nothing may be the frozen leader.
-        let has_served_since = |other: &Connection| {
+        let has_served_since = |other: &Arc<Connection>| {
             is_trusted(other)
                 && other.liveness.recent_refusal().is_none()
                 && other.liveness.last_read() > refused
@@ -194,6 +194,11 @@ impl Balancer {
     pub(crate) fn endpoint_count(&self) -> usize {
         let slots = self.slots.read();
         slots.len()
+    }
+
+    /// Returns the runtime that runs the connection tasks.
+    pub(crate) const fn runtime(&self) -> &Handle {
+        &self.runtime
     }
 
     /// Waits until a connection has stalled and another one can take over.
@@ -239,7 +244,7 @@ impl Balancer {
 }
 
 impl Slot {
-    fn open_connection(&self) -> Option<Connection> {
+    fn open_connection(&self) -> Option<Arc<Connection>> {
         let connection = self.connection.lock().clone();
         connection.filter(|connection| !connection.is_closed())
     }
@@ -264,11 +269,11 @@ impl Drop for Slot {
 async fn keep_connected(
     connector: Connector,
     endpoint: Endpoint,
-    shared_connection: Arc<Mutex<Option<Connection>>>,
+    shared_connection: Arc<Mutex<Option<Arc<Connection>>>>,
     events: Arc<ConnectionEvents>,
     removed: CancellationToken,
 ) {
-    let set = |connection: Option<Connection>| {
+    let set = |connection: Option<Arc<Connection>>| {
         *shared_connection.lock() = connection;
     };
     let mut backoff = MIN_BACKOFF;
@@ -280,17 +285,17 @@ async fn keep_connected(
             connected = connector.connect(&endpoint) => connected,
         };
         match connected {
-            Ok((connection, mut driver)) => {
+            Ok((connection, driver)) => {
+                let mut driver = std::pin::pin!(driver);
                 events.observer.observe(&Event::Connected {
                     endpoint: &endpoint.text,
                     peer: &connection.peer,
                 });
-                set(Some(connection.clone()));
+                set(Some(connection));
                 events.changed.notify_waiters();
                 let is_removed = tokio::select! {
                     () = &mut driver => false,
                     () = removed.cancelled() => true,
-                    never = liveness::monitor(connection) => match never {},
                 };
                 set(None);
                 if is_removed {

@@ -1,7 +1,7 @@
 //! HTTP/2 connection to one member.
 
 use std::error::Error as _;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::Code;
@@ -11,12 +11,14 @@ use http::{HeaderMap, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use primitives::Mutex;
 use tls::ClientTls;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::endpoint::Endpoint;
 use crate::transport::body::RequestBody;
 use crate::transport::dial::{Route, dial_route, first_success, routes};
-use crate::transport::liveness::Liveness;
+use crate::transport::liveness::{self, Liveness};
 use crate::transport::ping_timer::PingTimer;
 use crate::transport::preface::Preface;
 use crate::{Config, Peer, Status};
@@ -43,16 +45,19 @@ pub(crate) struct Connector {
     keepalive_without_calls: bool,
 }
 
-/// An established connection.
-#[derive(Clone)]
+/// An established connection. Its endpoint's slot and the calls in flight share it. It is monitored,
+/// and stays open, until the last of them drops it.
 pub(crate) struct Connection {
-    sender: SendRequest<RequestBody>,
+    /// The only sender of hyper's request queue, until the connection takes no more requests. It
+    /// must never be cloned; see [`drive`].
+    sender: Mutex<Option<SendRequest<RequestBody>>>,
     scheme: Scheme,
     authority: Authority,
     /// The endpoint as configured.
     pub endpoint: Arc<str>,
     pub peer: Arc<Peer>,
     pub liveness: Arc<Liveness>,
+    _stop_monitor: DropGuard,
 }
 
 /// A request that failed before the response headers arrived.
@@ -75,11 +80,12 @@ impl Connector {
         }
     }
 
-    /// Connects to an endpoint. The returned future drives the connection until it closes.
+    /// Connects to an endpoint. The returned future drives the connection until it takes no more
+    /// requests. After a GOAWAY, the calls in flight outlast it.
     pub(crate) async fn connect(
         &self,
         endpoint: &Endpoint,
-    ) -> Result<(Connection, impl Future<Output = ()> + Send + use<>), String> {
+    ) -> Result<(Arc<Connection>, impl Future<Output = ()> + Send + use<>), String> {
         // The race includes the handshakes: a frozen member's kernel still accepts connections.
         let connect = async {
             let routes = routes(endpoint, true).await?;
@@ -95,7 +101,7 @@ impl Connector {
         &self,
         endpoint: &Endpoint,
         route: Route,
-    ) -> Result<(Connection, impl Future<Output = ()> + Send + use<>), String> {
+    ) -> Result<(Arc<Connection>, impl Future<Output = ()> + Send + use<>), String> {
         let liveness = Arc::new(Liveness::new());
         let (io, peer) = dial_route(endpoint, route, self.tls.as_ref(), Some(&liveness)).await?;
         let (io, mut ready) = Preface::new(io, Arc::clone(&liveness));
@@ -119,13 +125,13 @@ impl Connector {
                 .timer(timer)
                 .keep_alive_while_idle(self.keepalive_without_calls);
         }
-        let (sender, connection) = builder
+        let (sender, dispatcher) = builder
             .handshake(TokioIo::new(io))
             .await
             .map_err(|error| error.to_string())?;
-        let mut connection = Box::pin(async move {
+        let mut dispatcher = Box::pin(async move {
             // In-flight calls receive the error themselves.
-            let _ = connection.await;
+            let _ = dispatcher.await;
         });
         tokio::select! {
             biased;
@@ -133,16 +139,17 @@ impl Connector {
                 Ok(preface) => preface?,
                 Err(_) => return Err("error reading server preface: EOF".to_owned()),
             },
-            () = &mut connection => {
+            () = &mut dispatcher => {
                 return Err(match ready.try_recv() {
                     Ok(Err(message)) => message,
                     _ => "error reading server preface: EOF".to_owned(),
                 });
             }
         }
-        let connection_to = Connection {
+        let dropped = CancellationToken::new();
+        let connection = Arc::new(Connection {
             endpoint: endpoint.text.as_str().into(),
-            sender,
+            sender: Mutex::new(Some(sender)),
             scheme: if self.tls.is_some() {
                 Scheme::HTTPS
             } else {
@@ -151,20 +158,36 @@ impl Connector {
             authority: Authority::try_from(endpoint.server_name())
                 .unwrap_or_else(|_| Authority::from_static("localhost")),
             peer: Arc::new(peer),
-            liveness,
-        };
-        Ok((connection_to, connection))
+            liveness: Arc::clone(&liveness),
+            _stop_monitor: dropped.clone().drop_guard(),
+        });
+        let monitor = liveness::monitor(liveness, Arc::downgrade(&connection));
+        tokio::spawn(async move { dropped.run_until_cancelled(monitor).await });
+        let driver = drive(dispatcher, Arc::downgrade(&connection));
+        Ok((connection, driver))
+    }
+}
+
+/// Runs hyper's dispatcher, which takes requests from the queue, and then drops the queue's sender.
+///
+/// A request that enters the queue just as the dispatcher ends stays there until the last sender is
+/// dropped (hyperium/hyper#4122). hyper then returns it as unsent.
+async fn drive(dispatcher: impl Future<Output = ()>, connection: Weak<Connection>) {
+    dispatcher.await;
+    if let Some(connection) = connection.upgrade() {
+        *connection.sender.lock() = None;
     }
 }
 
 impl Connection {
     pub(crate) fn is_closed(&self) -> bool {
-        self.sender.is_closed()
+        let sender = self.sender.lock();
+        sender.as_ref().is_none_or(SendRequest::is_closed)
     }
 
     /// Sends a request and waits for the response headers.
     pub(crate) fn send(
-        &mut self,
+        &self,
         path: &'static str,
         headers: HeaderMap,
         body: RequestBody,
@@ -178,8 +201,14 @@ impl Connection {
         // This fails only if a part is missing, and all three are set.
         *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
         *request.headers_mut() = headers;
-        let sent = self.sender.try_send_request(request);
+        let sent = (self.sender.lock().as_mut()).map(|sender| sender.try_send_request(request));
         async {
+            let Some(sent) = sent else {
+                return Err(SendFailure {
+                    unprocessed: true,
+                    status: connection_closed(),
+                });
+            };
             sent.await.map_err(|mut error| {
                 let unsent = error.take_message().is_some();
                 let error = error.into_error();
@@ -211,10 +240,15 @@ pub(super) fn was_not_processed(error: &hyper::Error) -> bool {
     })
 }
 
+/// Returns the status that grpc-go reports for a connection that has closed.
+pub(crate) fn connection_closed() -> Status {
+    Status::new(Code::Unavailable, "error reading from server: EOF")
+}
+
 /// Returns the status that grpc-go reports for a broken connection or stream.
 pub(crate) fn transport_status(error: &hyper::Error) -> Status {
     let Some(error) = http2_error(error) else {
-        return Status::new(Code::Unavailable, "error reading from server: EOF");
+        return connection_closed();
     };
     if let Some(error) = error.get_io() {
         let message = match error.kind() {

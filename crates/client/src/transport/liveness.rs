@@ -2,10 +2,12 @@
 //!
 //! HTTP/2 keepalive pings cannot do this in time: gRPC allows one ping in 10 s, which is longer
 //! than many leases live. The monitor sends a health check instead, and only while a request is
-//! waiting on a silent connection.
+//! waiting on a silent connection. After a GOAWAY no health check can be sent, so silence alone
+//! decides.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -158,8 +160,7 @@ impl Liveness {
     }
 
     /// Unless bytes arrive, marks the connection suspect after one step and stalled after the last.
-    async fn time_probe(&self) -> Infallible {
-        let sent = Instant::now();
+    async fn time_probe(&self, sent: Instant) -> Infallible {
         for step in 1..=PROBE_STEPS {
             sleep(PROBE_STEP).await;
             if self.last_read() > sent {
@@ -174,18 +175,30 @@ impl Liveness {
     }
 }
 
-/// Probes a connection whenever it is silent while requests wait. Runs until it is dropped.
-pub(crate) async fn monitor(mut connection: Connection) -> Infallible {
+/// Probes a connection whenever it is silent while requests wait. It does not keep the connection
+/// open.
+pub(super) async fn monitor(liveness: Arc<Liveness>, connection: Weak<Connection>) {
     loop {
-        connection.liveness.silence().await;
+        liveness.silence().await;
         let headers = Options::default().headers(None, None);
         let body = RequestBody::One(Some(Bytes::from_static(PROBE_REQUEST)));
-        let probe = connection.send(PROBE_METHOD, headers, body);
+        let sent = Instant::now();
+        let send = |connection: Arc<Connection>| connection.send(PROBE_METHOD, headers, body);
+        let Some(probe) = connection.upgrade().map(send) else {
+            return;
+        };
+        let response = async {
+            // A probe that could not be sent proves nothing, so other bytes must arrive.
+            let has_failed = probe.await.is_err();
+            while has_failed && liveness.last_read() <= sent {
+                sleep(PROBE_STEP).await;
+            }
+        };
         tokio::select! {
-            _ = probe => {}
-            never = connection.liveness.time_probe() => match never {},
+            () = response => {}
+            never = liveness.time_probe(sent) => match never {},
         }
-        connection.liveness.stalled.send_replace(false);
+        liveness.stalled.send_replace(false);
     }
 }
 

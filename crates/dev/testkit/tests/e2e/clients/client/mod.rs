@@ -8,6 +8,7 @@ mod connecting;
 mod errors;
 mod exclusion;
 mod leases;
+mod lost_responses;
 mod pings;
 mod resilience;
 mod running;
