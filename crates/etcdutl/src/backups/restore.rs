@@ -154,7 +154,12 @@ impl Backups<'_> {
         let dirs = options.dirs();
         let (fs, log) = (dirs.file_system_to_create(), wal::Options::for_tools());
         let (interrupt, history) = (self.interrupt, self.histories[at].id);
-        let marker = Marker::restored_from(&self.url, moment.manifest());
+        let mut marker = Marker::restored_from(&self.url, moment.manifest());
+        // Going back to a moment before the encryption began does not turn it off.
+        match self.histories[at].is_encrypted(self.reader.store.as_ref()) {
+            Ok(end) => marker.is_encrypted |= end == Some(true),
+            Err(_) => marker.has_forgotten = true,
+        }
         options.run_with(&fs, log, other_files, interrupt, |path| {
             let file = fs
                 .open(path, OpenOptions::create())

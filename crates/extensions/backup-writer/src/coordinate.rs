@@ -89,13 +89,14 @@ async fn wait_for_first_read(backups: &Backups, interval: Duration, end: Duratio
     false
 }
 
-/// Waits until the peers with this member's URL know which history it has stored there, or should
-/// have polled for it.
+/// Waits until the peers know whether the backups are encrypted, and those with this member's URL
+/// know which history it has stored there, or until they should have polled for it.
 pub(super) async fn wait_for_peers(backups: &Backups) {
     let member = &backups.member;
     let own = backups.report();
     let knows = |peer: &Report| {
-        peer.stored == own.stored || url_id(&peer.status.url) != url_id(&own.status.url)
+        let is_elsewhere = url_id(&peer.status.url) != url_id(&own.status.url);
+        peer.was_encrypted == own.was_encrypted && (peer.stored == own.stored || is_elsewhere)
     };
     let pause = member.limits.election_timeout / EAGER_POLLS_PER_ELECTION;
     let wait = async {
@@ -121,6 +122,7 @@ fn learn(backups: &Backups, poll: &Poll, took: Duration) {
     // memory may be outdated, so a working writer overrides it, here and below.
     if !shared.is_writer || shared.status.progress.head.is_none() {
         shared.was_encrypted |= reports().any(|report| report.was_encrypted);
+        shared.has_forgotten |= reports().any(|report| report.has_forgotten);
     }
     // Until then, the peers may be those that `--force-new-cluster` has removed.
     if shared.current_at.is_none() {
@@ -144,8 +146,11 @@ fn learn(backups: &Backups, poll: &Poll, took: Duration) {
             backups.note_stored(&mut shared, history);
         }
         if report.is_writer && !report.has_yielded && has_head && !shared.is_writer {
-            shared.was_encrypted = report.status.is_encrypted;
-            shared.yielded.take_if(|_| !report.status.is_encrypted);
+            // A writer without recipients may be about to yield. It forgets the encryption only
+            // once it has written without.
+            let is_encrypted = report.status.is_encrypted || report.was_encrypted;
+            (shared.was_encrypted, shared.has_forgotten) = (is_encrypted, report.has_forgotten);
+            shared.yielded.take_if(|_| !is_encrypted);
             if let Some(clock) = report.clock {
                 backups.journal.clocks().align_with_peer(clock, took);
             }

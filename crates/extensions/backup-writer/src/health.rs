@@ -20,7 +20,7 @@ impl Shared {
     /// Returns why this member leaves the writing to others, if it does.
     pub(super) fn objection(&self, settings: &Settings) -> Option<&'static str> {
         let is_outranked = self.does_peer_encrypt && settings.may_object();
-        let by_peer = settings.plaintext.objection(Some(true));
+        let by_peer = settings.plaintext.objection_to_encrypted();
         self.yielded.or(by_peer.filter(|_| is_outranked))
     }
 

@@ -155,6 +155,8 @@ struct Shared {
     stored: Option<Id>,
     /// Whether the cluster's last known backup is encrypted.
     was_encrypted: bool,
+    /// Whether a damaged marker file has lost that knowledge, and no backup has been written since.
+    has_forgotten: bool,
     /// Whether a peer that can write has recipients.
     does_peer_encrypt: bool,
     /// Why the writer has refused to write, until a peer has written without encryption.
@@ -215,6 +217,7 @@ impl Backups {
             unrecordable: None,
             stored: None,
             was_encrypted: false,
+            has_forgotten: false,
             does_peer_encrypt: false,
             yielded: None,
             is_writer: false,
@@ -267,6 +270,7 @@ impl Backups {
             is_eligible: !condition.is_quarantined() && !member.is_stopping() && !has_yielded,
             has_yielded,
             was_encrypted: shared.was_encrypted,
+            has_forgotten: shared.has_forgotten,
             is_suspect: condition.is_quarantined() || is_in_doubt,
             is_current: shared
                 .current_at

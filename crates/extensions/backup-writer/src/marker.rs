@@ -9,10 +9,12 @@ use super::{Backups, Shared};
 /// run next to the original, so it does not continue the history.
 pub(super) fn load(backups: &Backups) {
     let Some((marker, is_own)) = backups.marker_file.read::<Marker>() else {
+        let is_damaged = backups.marker_file.exists();
+        backups.shared().has_forgotten = is_damaged;
         return;
     };
     let mut shared = backups.shared();
-    shared.was_encrypted = marker.is_encrypted;
+    (shared.was_encrypted, shared.has_forgotten) = (marker.is_encrypted, marker.has_forgotten);
     let url = url_id(&shared.status.url);
     if let Some((_, history)) = marker.stored.filter(|(at, _)| *at == url) {
         backups.note_stored(&mut shared, history);
@@ -42,6 +44,7 @@ pub(super) async fn store(backups: &Backups) {
             lineage,
             stored: (shared.stored).map(|history| (url_id(&shared.status.url), history)),
             is_encrypted: shared.was_encrypted,
+            has_forgotten: shared.has_forgotten,
         })
     };
     let Some(marker) = marker.filter(|_| marker != *written) else {

@@ -201,9 +201,13 @@ impl Driver {
                 poll_interval.min(interval)
             };
         (self.round_started, self.round_request) = (is_current.then_some(now), request);
-        let was_encrypted = self.backups.shared().was_encrypted;
+        let (was_encrypted, has_forgotten) = {
+            let shared = self.backups.shared();
+            (shared.was_encrypted, shared.has_forgotten)
+        };
         let round = Round {
             was_encrypted,
+            has_forgotten,
             lineage,
             is_current,
             is_forced: is_forced && is_current,
@@ -309,7 +313,7 @@ impl Driver {
             let is_news =
                 shared.stored != Some(lineage.history) || shared.was_encrypted != encrypts;
             self.backups.note_stored(&mut shared, lineage.history);
-            shared.was_encrypted = encrypts;
+            (shared.was_encrypted, shared.has_forgotten) = (encrypts, false);
             is_news
         };
         // A restart or a takeover right after a completed request must already know both.

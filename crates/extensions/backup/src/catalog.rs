@@ -231,7 +231,7 @@ impl History {
 
     /// Returns whether the end is encrypted, or `None` if the history is empty. If the last
     /// manifest is unreadable, any encrypted piece counts.
-    pub(crate) fn is_encrypted(&self, store: &dyn Store) -> Result<Option<bool>, Error> {
+    pub fn is_encrypted(&self, store: &dyn Store) -> Result<Option<bool>, Error> {
         let Some(tip) = self.tips().first().copied() else {
             return Ok(None);
         };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use crate::markers::to_json;
-use crate::{DataDir, Error, Marker};
+use crate::{DataDir, Error, Marker, files};
 
 /// The content of the marker file. The crate `backup`, which depends on this one, defines `H`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ impl<H: Serialize> BackupMarker<H> {
 }
 
 impl DataDir {
-    /// Reads the marker. An unreadable one counts as missing, which starts a new history.
+    /// Reads the marker. Returns `None` if it is missing or unreadable, which starts a new history.
     pub fn backup_marker<H: DeserializeOwned>(&self, fs: &dyn Fs) -> Option<BackupMarker<H>> {
         self.read_json(fs, Marker::BackupHistory).ok()?
     }
@@ -52,7 +52,12 @@ impl DataDir {
                 return Ok(());
             }
         }
-        // This loses the name of the parent, and whether it was encrypted.
+        // An empty file names no history, but shows that there was one, which may have been
+        // encrypted. Emptying it needs no space, even on a copy-on-write file system.
+        let path = self.marker(Marker::BackupHistory);
+        if fs.exists(&path) && files::write(fs, &path, &[]).is_ok() {
+            return Ok(());
+        }
         self.remove_marker(fs, Marker::BackupHistory)
     }
 

@@ -17,6 +17,8 @@ pub struct Report {
     pub has_yielded: bool,
     /// Whether the last backup that it knows of is encrypted, in any history and at any URL.
     pub was_encrypted: bool,
+    /// Whether a damaged marker file has lost that knowledge, and no backup has been written since.
+    pub has_forgotten: bool,
     /// Whether its data is corrupt, or differs from that of most voters.
     pub is_suspect: bool,
     /// Whether a quorum has recently confirmed that it is up to date.

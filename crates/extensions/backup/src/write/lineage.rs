@@ -62,6 +62,9 @@ pub struct Marker {
     /// Whether the backups were encrypted when the member last knew.
     #[serde(default)]
     pub is_encrypted: bool,
+    /// Whether a damaged file has lost that knowledge, and no backup has been written since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_forgotten: bool,
 }
 
 impl Marker {
@@ -78,6 +81,7 @@ impl Marker {
             lineage,
             stored: Some((url_id(url), manifest.history)),
             is_encrypted: manifest.encrypted,
+            has_forgotten: false,
         }
     }
 }

@@ -2,34 +2,7 @@
 
 use std::time::Duration;
 
-/// When a member without recipients writes unencrypted backups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Plaintext {
-    /// `--backup-encryption-recipient` is not set: unless the backups have been encrypted.
-    UnlessEncrypted,
-    /// The flag is empty, probably by mistake: only in a history that is unencrypted already.
-    ContinueOnly,
-    /// The flag is `none`.
-    Always,
-}
-
-impl Plaintext {
-    /// Returns why the member must not write, if it must not. `is_encrypted` describes the backups
-    /// so far, and is `None` if there are none.
-    pub fn objection(self, is_encrypted: Option<bool>) -> Option<&'static str> {
-        match (self, is_encrypted) {
-            (Self::Always, _) | (_, Some(false)) | (Self::UnlessEncrypted, None) => None,
-            (Self::UnlessEncrypted, Some(true)) => Some(
-                "the backups are encrypted, but it has no --backup-encryption-recipient; set it, or set it to \
-                 'none' to turn encryption off",
-            ),
-            (Self::ContinueOnly, _) => Some(
-                "its --backup-encryption-recipient is empty; set it to a public key, or to 'none' to write backups without \
-                 encryption",
-            ),
-        }
-    }
-}
+use super::Plaintext;
 
 /// When and how a member writes backups.
 #[derive(Clone, Debug)]

@@ -287,6 +287,7 @@ impl Rig {
             wants_full,
             suspects: self.suspects.clone(),
             was_encrypted: false,
+            has_forgotten: false,
         })
     }
 

@@ -161,6 +161,12 @@ impl MarkerFile {
         Some((marker.history, is_own))
     }
 
+    /// Returns whether the file exists, even if it cannot be read.
+    pub fn exists(&self) -> bool {
+        let Files { fs, dirs } = &self.0;
+        fs.exists(&dirs.marker(data_dir::Marker::BackupHistory))
+    }
+
     /// Replaces the history, atomically and durably. Calls must not overlap.
     pub fn write(&self, history: impl Serialize) -> Result<(), data_dir::Error> {
         self.0.dirs.write_backup_marker(&*self.0.fs, history)

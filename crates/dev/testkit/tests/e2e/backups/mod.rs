@@ -5,6 +5,7 @@ mod bad_files;
 mod directories;
 mod histories;
 mod load;
+mod plaintext;
 mod prediction;
 mod prune;
 mod recover;

@@ -8,7 +8,7 @@ use testkit::{Cluster, Server, files, own, scrape, wait};
 use super::{Backup, IDENTITY, back_up, ctl, wait_for_metric};
 
 /// The public key of `backup-format-1/test.key`.
-const RECIPIENT: &str =
+pub(super) const RECIPIENT: &str =
     "--backup-encryption-recipient=age1rvfxx4dj57vpqxc8epu9h3k4zzez7gp3a9ayt4qupcjxqrtz23qqvttsrg";
 
 pub(super) fn status(server: &Server) -> Option<Value> {
@@ -29,7 +29,7 @@ pub(super) fn writer(cluster: &Cluster) -> usize {
 }
 
 /// Waits until the status contains `part`, and the metric shows the problem with this `reason`.
-fn wait_for_problem(server: &Server, reason: &str, part: &str) {
+pub(super) fn wait_for_problem(server: &Server, reason: &str, part: &str) {
     let is_shown = || {
         let samples = &scrape::scrape(&server.endpoint())["stele_backup_problem"].samples;
         let mut samples = samples.iter();
@@ -43,7 +43,7 @@ fn wait_for_problem(server: &Server, reason: &str, part: &str) {
     assert!(shown.is_some(), "{reason}: {:?}", status(server));
 }
 
-fn assert_no_backup(server: &Server, part: &str) {
+pub(super) fn assert_no_backup(server: &Server, part: &str) {
     let fails = || {
         let output = ctl(server).run(["backup", "now", "--command-timeout=30s"]);
         assert_ne!(output.code, 0, "{}", output.out());

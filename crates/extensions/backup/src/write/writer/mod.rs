@@ -22,7 +22,7 @@ use super::witness::Capture;
 use super::{Clock, Ids, Journal, Lineage, Settings};
 use crate::format::RecipientSet;
 use crate::store::{Cancel, Store};
-use crate::{Error, History, Point, Time};
+use crate::{Error, Point, Time};
 
 /// Times in a history never decrease, so a history whose end is more than this many microseconds
 /// ahead of the clock cannot record the times of further changes.
@@ -66,6 +66,8 @@ pub struct Round {
     pub suspects: Vec<u64>,
     /// Whether the cluster's backups have been encrypted, in case the store no longer shows it.
     pub was_encrypted: bool,
+    /// Whether a damaged marker file has lost that knowledge.
+    pub has_forgotten: bool,
 }
 
 /// What a call on the [`Writer`] has achieved.
@@ -277,21 +279,7 @@ impl Writer {
         if !settings.may_object() {
             return Ok(None);
         }
-        let known = self
-            .chain
-            .is_encrypted
-            .or(round.was_encrypted.then_some(true));
-        let is_encrypted = match (known, round.lineage.parent) {
-            // A new history holds the same secrets as its parent.
-            (None, Some(parent)) => match History::list_end(store, parent) {
-                Err(Error::NewerFormat { .. }) => None,
-                parent => parent?
-                    .is_encrypted(store)?
-                    .filter(|is_encrypted| *is_encrypted),
-            },
-            _ => known,
-        };
-        Ok(settings.plaintext.objection(is_encrypted))
+        (settings.plaintext).objection(round, self.chain.is_encrypted, store)
     }
 
     /// Returns whether the backup already has the state at `point`, with the current settings of

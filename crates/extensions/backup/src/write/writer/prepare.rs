@@ -10,6 +10,7 @@ use crate::format::{CLOCK_TOLERANCE_MICROS, RecipientSet};
 use crate::write::Lineage;
 use crate::write::chain::Head;
 use crate::write::chunks::{Chunks, dump_state};
+use crate::write::plaintext::TURN_OFF;
 use crate::write::upload::Upload;
 use crate::write::witness::Capture;
 use crate::{ClockReading, Dating, Error, FORMAT, Id, Kind, Manifest, Origin, Recipients, Time};
@@ -65,7 +66,9 @@ impl Writer {
     }
 
     pub(super) fn recipients(&self) -> Result<Arc<Recipients>, Error> {
-        Recipients::load(&self.parts.settings.recipients).map(Arc::new)
+        let recipients = Recipients::load(&self.parts.settings.recipients);
+        let advise = |error| Error::Config(format!("{error}; {TURN_OFF}"));
+        recipients.map(Arc::new).map_err(advise)
     }
 
     /// Prepares the upload of all of `capture`, and pins it.
