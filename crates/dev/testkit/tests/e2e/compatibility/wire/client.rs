@@ -183,7 +183,7 @@ impl Client {
             Transport::WebSocket => self.send_web_socket(0x88, &1000_u16.to_be_bytes()).await,
             _ => {
                 self.write(&raw::frame(kind::DATA, END_STREAM, 1, &[]))
-                    .await
+                    .await;
             }
         }
     }

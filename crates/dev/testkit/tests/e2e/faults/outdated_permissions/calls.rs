@@ -184,7 +184,7 @@ impl Call {
 
 /// Calls that are in progress. Dropping them closes their connections.
 pub struct Calls {
-    calls: Vec<Arc<Call>>,
+    started: Vec<Arc<Call>>,
     tasks: JoinSet<Option<()>>,
     last_byte: Arc<Semaphore>,
 }
@@ -200,7 +200,7 @@ impl Calls {
     /// Like [`Calls::start`], but JSON requests lack their last byte until [`Calls::finish_requests`].
     pub fn start_slowly(server: &Server, token: Option<&str>, paths: Vec<String>) -> Self {
         let mut this = Self {
-            calls: Vec::new(),
+            started: Vec::new(),
             tasks: JoinSet::new(),
             last_byte: Arc::new(Semaphore::new(0)),
         };
@@ -211,7 +211,7 @@ impl Calls {
                 token: token.map(str::to_owned),
                 received: Mutex::default(),
             });
-            this.calls.push(Arc::clone(&call));
+            this.started.push(Arc::clone(&call));
             let last_byte = Arc::clone(&this.last_byte);
             this.tasks.spawn(async move {
                 match Method::of(&call.path) {
@@ -239,7 +239,7 @@ impl Calls {
     pub fn revealing(&self, counts_summaries: bool) -> BTreeSet<String> {
         let reveals =
             |call: &&Arc<Call>| call.has_secret() || counts_summaries && call.has_summary();
-        let calls = self.calls.iter().filter(reveals);
+        let calls = self.started.iter().filter(reveals);
         calls.map(|call| call.path.clone()).collect()
     }
 

@@ -230,7 +230,7 @@ impl Setup {
         let member = self.member();
         match &self.spawns {
             Some(spawns) if stage == 0 => {
-                spawns.run_until(|| Identity::of(member).inode != old.inode)
+                spawns.run_until(|| Identity::of(member).inode != old.inode);
             }
             Some(spawns) => spawns.run_until(|| Identity::of(member).revision != old.revision),
             None => wait_for("the failpoint", || {
