@@ -4,25 +4,31 @@
 //! certificates that it revokes. This module therefore also searches the rest of the file for the
 //! remains of a list. Notes, other PEM blocks and lists that are commented out may stay.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use go_compat::pem::{Block, lenient_blocks, to_ascii};
 
-use crate::formats::der::{Reader, SEQUENCE};
+use crate::formats::der::{INTEGER, OID, Reader, SEQUENCE};
 use crate::formats::revocation_list::RevocationList;
 
 const BEGIN: &str = "-----BEGIN ";
 const LABEL: &str = "X509 CRL";
-/// The number of consecutive zero bytes that no text has, even in UTF-16 or UTF-32.
+/// The start of a PEM list that was encoded again, as in a Kubernetes secret.
+const ENCODED_BEGIN: &str = "LS0tLS1CRUdJTiBYNTA5IENS";
+/// What starts a comment line.
+const COMMENTS: [&str; 4] = ["#", ";", "//", "REM "];
+/// The number of consecutive zero or erased bytes that no text has, even in UTF-16 or UTF-32.
 const MIN_ZEROED_BYTES: usize = 8;
-/// The length from which a word counts as a line of base64. PEM writes 64 characters per line.
-const MIN_BASE64_CHARS: usize = 60;
+/// The number of base64 characters that tell a list from a certificate or a key.
+const HEAD_CHARS: usize = 24;
 
-const ZEROED: &str = "x509: malformed crl: the file has zeroed bytes";
+const ZEROED: &str = "x509: malformed crl: the file has zeroed or erased bytes";
 const BINARY: &str = "x509: malformed crl: the file has binary data that is not a list";
 const UNRECOGNIZED: &str = "x509: malformed crl: the file has a damaged or unrecognized list";
 
 /// Returns the lists of a file in DER format. Fails if that might leave one out.
 pub(crate) fn lists(file: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
-    let is_zeroed = |bytes: &[u8]| bytes == [0; MIN_ZEROED_BYTES];
+    let is_zeroed =
+        |bytes: &[u8]| bytes == [0; MIN_ZEROED_BYTES] || bytes == [0xff; MIN_ZEROED_BYTES];
     if file.windows(MIN_ZEROED_BYTES).any(is_zeroed) {
         return Err(ZEROED);
     }
@@ -69,7 +75,8 @@ fn hides_list(block: &Block) -> bool {
         let mut input = Reader(&block.der[at..]);
         input.is_at(SEQUENCE) && RevocationList::read(&mut input).is_ok()
     };
-    letters(&block.name).contains("CRL") || (0..block.der.len()).any(starts_list)
+    letters(&block.name).to_ascii_uppercase().contains("CRL")
+        || (0..block.der.len()).any(starts_list)
 }
 
 /// Returns whether the text outside the readable blocks has a marker or the content of a list.
@@ -81,12 +88,13 @@ fn has_remains(text: &str) -> bool {
     let lines = visible.split(['\r', '\n']).map(str::trim);
     let mut lines = lines.filter(|line| !line.is_empty()).peekable();
     while let Some(line) = lines.next() {
-        let is_remnant = if line.starts_with(['#', ';']) || line.starts_with("//") {
-            // A list may begin on the line of a comment that lacked its newline.
+        let is_remnant = if COMMENTS.iter().any(|start| line.starts_with(start)) {
+            // A list may begin on the line of a comment that lacked its newline, or lie in that line.
             let is_content = |next: &&str| !next.starts_with("//") && next.chars().all(is_base64);
-            letters(line).ends_with("BEGINX509CRL") && lines.peek().is_none_or(is_content)
+            (letters(line).ends_with("BEGINX509CRL") && lines.peek().is_none_or(is_content))
+                || (has_marker(line) && has_content(line))
         } else {
-            has_marker(line) || line.split_ascii_whitespace().any(is_base64_line)
+            has_marker(line) || has_content(line)
         };
         if is_remnant {
             return true;
@@ -104,21 +112,35 @@ fn has_marker(line: &str) -> bool {
         || (!letters.is_empty() && format!("{BEGIN}{LABEL}").starts_with(line))
 }
 
-/// Requires both cases, because notes may have fingerprints in hexadecimal.
-fn is_base64_line(word: &str) -> bool {
-    let word = word.trim_matches(|c: char| !c.is_ascii_alphanumeric());
-    word.len() >= MIN_BASE64_CHARS
-        && word.chars().all(|c| is_base64(c) && c != '=')
-        && word.contains(|c: char| c.is_ascii_lowercase())
-        && word.contains(|c: char| c.is_ascii_uppercase())
+/// Returns whether a line has the start of a list in base64. Other base64, such as a checksum or a
+/// signature, is a note.
+fn has_content(line: &str) -> bool {
+    // Every sequence of more than 127 bytes begins with these characters.
+    let mut heads = (line.match_indices("MI")).filter_map(|(at, _)| line.get(at..at + HEAD_CHARS));
+    line.contains(ENCODED_BEGIN)
+        || heads.any(|head| {
+            BASE64_STANDARD
+                .decode(head)
+                .is_ok_and(|der| is_head_of_list(&der))
+        })
+}
+
+/// Returns whether `der` begins as a list does: two sequences, an optional version, and an algorithm.
+fn is_head_of_list(der: &[u8]) -> bool {
+    let mut input = Reader(der);
+    let enter = |input: &mut Reader<'_>| input.header().is_some_and(|(tag, _)| tag == SEQUENCE);
+    enter(&mut input)
+        && enter(&mut input)
+        && (!input.is_at(INTEGER) || input.int64(INTEGER) == Some(1))
+        && enter(&mut input)
+        && input.is_at(OID)
 }
 
 fn is_base64(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=')
 }
 
-/// Returns only the letters and digits of `text`, in upper case.
+/// Returns only the letters and digits of `text`.
 fn letters(text: &str) -> String {
-    let letters = text.chars().filter(char::is_ascii_alphanumeric);
-    letters.map(|c| c.to_ascii_uppercase()).collect()
+    text.chars().filter(char::is_ascii_alphanumeric).collect()
 }

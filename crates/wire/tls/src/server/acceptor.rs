@@ -237,6 +237,7 @@ impl ServerTls {
         }));
         if let Some(Err(error)) = tls.0.revoked.as_ref().map(Watched::get) {
             tracing::error!(
+                file = files.crl,
                 error = %error,
                 "the revocation list cannot be used; clients with certificates are refused"
             );

@@ -68,12 +68,19 @@ fn malformed(text: &str) -> Error {
 fn der_lists(bytes: &[u8]) -> Result<Vec<RevocationList>, Error> {
     let mut input = Reader(bytes);
     let mut lists = vec![RevocationList::read(&mut input).map_err(Error::Malformed)?];
-    while Reader(input.0.trim_ascii_start()).is_at(SEQUENCE) {
-        input.0 = input.0.trim_ascii_start();
-        lists.push(RevocationList::read(&mut input).map_err(Error::Malformed)?);
+    // Text can begin with the tag of a sequence too, which is the digit 0, but not with a long length.
+    while let rest @ ([SEQUENCE] | [SEQUENCE, 0 | 0x80.., ..]) = input.0.trim_ascii_start() {
+        input.0 = rest;
+        if (input.any()).is_none_or(|next| Certificate::parse(next.raw).is_err()) {
+            input.0 = rest;
+            lists.push(RevocationList::read(&mut input).map_err(Error::Malformed)?);
+        }
     }
     let rest = input.0;
+    // etcd accepts a list that is padded with zeros.
+    let is_padding = rest.iter().all(|byte| *byte == 0);
     if rest.len() > MAX_TRAILER_BYTES
+        && !is_padding
         && !revocation_text::lists(rest).map_err(malformed)?.is_empty()
     {
         return Err(malformed("x509: malformed crl: the file mixes DER and PEM"));

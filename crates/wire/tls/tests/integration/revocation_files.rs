@@ -83,6 +83,8 @@ async fn an_unrecognized_pem_list_makes_its_file_malformed() {
         pem.replace('\n', " ") + "\n",
         pem.replace('\n', "\\n") + "\n",
         to_pem("PKCS7", &[&[0x30, 0x80], &der[..]].concat()),
+        format!("# CA 2 {}\n", pem.replace('\n', " ")),
+        format!("{{\"result\":\"{}\"}}\n", content.replace('\n', "")),
         content,
         format!("{}\n", &pem[..13]),
         format!("{}\n", &pem[..100]),
@@ -113,7 +115,7 @@ async fn zeroed_or_binary_parts_make_a_file_malformed() {
         ("PEM and DER", &[pem, bob_der]),
         ("DER and PEM", &[der, bob_pem]),
         ("DER and damaged PEM", &[der, &bob_pem[3..]]),
-        ("DER and zeros", &[der, zeros]),
+        ("DER and erased bytes", &[der, &[0xff; 300]]),
         ("zeros between DER", &[der, &[0], bob_der]),
         ("text between DER", &[der, b"# CA 2\n", bob_der]),
         ("zeroed tag", &[der, &[0], &bob_der[1..]]),
@@ -158,12 +160,20 @@ async fn notes_and_other_blocks_may_surround_the_lists() {
         format!("{pem}{}{bob_pem}", fixture.ca.pem()),
         format!("{pem}{}{bob_pem}", prefixed("# ", &carol)),
         format!("{pem}{bob_pem}{}", prefixed("//", &carol)),
+        format!("{pem}{bob_pem}{}", prefixed("REM ", &carol)),
+        format!(
+            "Begin X509 CRL of CA 1\n{pem}{bob_pem}sha384: {}\n",
+            "MIxy".repeat(16)
+        ),
         format!("\u{feff}{pem}\u{feff}{bob_pem}\0").replace('\n', "\r\n"),
     ];
+    let certificate = go_compat::pem::blocks(fixture.ca.pem().as_bytes());
     let others = [
         utf16(&format!("\u{feff}{pem}{bob_pem}")),
         [der, &b"\n"[..], bob_der, b"\0"].concat(),
-        [der, bob_der, &b"\n# Issued on Monday.\n"[..]].concat(),
+        [der, bob_der, &b"\n01 Jan 2027, a Friday\n"[..]].concat(),
+        [der, bob_der, &[0; 300][..]].concat(),
+        [der, &certificate[0].der[..], bob_der].concat(),
     ];
     for file in texts.map(String::into_bytes).into_iter().chain(others) {
         let admitted = fixture.admitted(&fixture.start(&file)).await;

@@ -473,8 +473,8 @@ fn rejected_by_etcd(certificate: &Certificate) -> Option<Finding> {
     let reason = certificate.rejected_by_etcd?;
     let message = format!("etcd 3.7 rejects a certificate of {kind} {location}: {reason}");
     Some(Status::Warning.because(message).advise(
-        "Stele accepts such certificates. Reissue them before you use current Go clients, or a \
-         newer etcd than the members run now.",
+        "Stele accepts such certificates. Reissue them before you use current Go clients, or \
+         start a member with etcd 3.7.",
     ))
 }
 
