@@ -63,7 +63,7 @@ pub use body::Body;
 pub use client::{ClientError, ForwardError, PeerClient, RemoteCluster};
 pub use config::Config;
 pub use io::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, Io, PlainAcceptor, PlainDialer};
-pub use peer_api::{HashKv, HashKvError, LeaseError, PeerApi, PromoteError, Versions};
+pub use peer_api::{HashKv, HashKvError, LeaseError, LeaseLookup, PeerApi, PromoteError, Versions};
 pub use runtime::PeerRuntime;
 pub use server::{Listener, ListenerHandle, PeerServer, Reply};
 pub use sink::{BoxError, NoObserver, Observer, Sink, SnapshotFile};

@@ -44,6 +44,18 @@ pub enum HashKvError {
     Other(String),
 }
 
+/// The leader's response to a query for a lease. It extends etcd's `LeaseInternalResponse`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct LeaseLookup {
+    /// The remaining TTL, and the keys if they were requested.
+    #[prost(message, required, tag = "1")]
+    pub lease: LeaseTimeToLiveResponse,
+    /// The revision of the permissions that came with the keys. It is 0 without authentication, and
+    /// from etcd, which ignores this field.
+    #[prost(uint64, tag = "100")]
+    pub auth_revision: u64,
+}
+
 /// Why a forwarded lease request failed. The messages are part of the wire protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
@@ -127,7 +139,7 @@ pub trait PeerApi: Send + Sync + 'static {
     fn lease_time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
-    ) -> BoxFuture<'_, Result<LeaseTimeToLiveResponse, LeaseError>>;
+    ) -> BoxFuture<'_, Result<LeaseLookup, LeaseError>>;
     /// Returns whether a downgrade is in progress, after a linearizable read. The error is that of
     /// the read.
     fn downgrade_enabled(&self) -> BoxFuture<'_, Result<bool, String>>;

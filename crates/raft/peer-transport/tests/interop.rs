@@ -295,7 +295,7 @@ fn query_endpoints(plan: &Plan, go: &Server) {
     let remaining = runtime
         .block_on(client.lease_time_to_live(&url, request, SECOND))
         .unwrap();
-    assert_eq!((remaining.id, remaining.granted_ttl), (77, 600));
+    assert_eq!((remaining.lease.id, remaining.lease.granted_ttl), (77, 600));
     let voter = runtime.block_on(client.promote(&url, plan.id("rust"), None, SECOND));
     assert!(
         matches!(voter, Err(peer_transport::ForwardError::Remote(_))),

@@ -838,10 +838,10 @@ fn peer_api_requests_round_trip() {
         runtime.block_on(client.lease_time_to_live(&b.url, request, wait))
     };
     assert_eq!(
-        time_to_live(5, true).unwrap().keys,
+        time_to_live(5, true).unwrap().lease.keys,
         [Bytes::from_static(b"k")]
     );
-    assert!(time_to_live(5, false).unwrap().keys.is_empty());
+    assert!(time_to_live(5, false).unwrap().lease.keys.is_empty());
     assert_eq!(time_to_live(2, true), Err(LeaseError::NotFound.into()));
     assert_eq!(time_to_live(3, true), Err(LeaseError::NotPrimary.into()));
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use api::etcdserverpb::LeaseTimeToLiveRequest;
 use api::raftpb::Message;
 use peer_transport::routes::{RouteRequest, RouteResponse};
 use peer_transport::{
-    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, PromoteError,
-    SnapshotToSend, Versions,
+    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, LeaseLookup,
+    PromoteError, SnapshotToSend, Versions,
 };
 
 /// The pending response to a request to a peer.
@@ -71,7 +71,7 @@ pub trait Network: Send + Sync + 'static {
         url: &'a str,
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
-    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>>;
+    ) -> PeerFuture<'a, LeaseLookup, ForwardError<LeaseError>>;
     /// Fetches a member's hash at a revision.
     fn hash_kv<'a>(
         &'a self,

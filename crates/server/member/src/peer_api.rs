@@ -5,7 +5,9 @@ use std::sync::Arc;
 use api::etcdserverpb as pb;
 use member_api::{Caller, Cluster as _, Maintenance as _, Requirement};
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
-use peer_transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
+use peer_transport::{
+    BoxFuture, HashKv, HashKvError, LeaseError, LeaseLookup, PromoteError, Versions,
+};
 
 use crate::Member;
 use crate::leadership::Witness;
@@ -119,7 +121,7 @@ impl peer_transport::PeerApi for PeerService {
     fn lease_time_to_live(
         &self,
         request: pb::LeaseTimeToLiveRequest,
-    ) -> BoxFuture<'_, Result<pb::LeaseTimeToLiveResponse, LeaseError>> {
+    ) -> BoxFuture<'_, Result<LeaseLookup, LeaseError>> {
         Box::pin(async move {
             self.0
                 .time_to_live_for_peer(&request)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use api::etcdserverpb::LeaseTimeToLiveRequest;
 use api::raftpb::Message;
 use auto_defrag::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
 use auto_join::Announcement;
@@ -13,8 +13,8 @@ use member::{Network, PeerFuture, Runtime};
 use peer_transport::queues::Activity;
 use peer_transport::routes::{self, RouteRequest, RouteResponse};
 use peer_transport::{
-    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, PeerApi, PromoteError,
-    Sink, SnapshotToSend, Versions,
+    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, LeaseError, LeaseLookup, PeerApi,
+    PromoteError, Sink, SnapshotToSend, Versions,
 };
 use primitives::Mutex;
 use prost::Message as _;
@@ -233,7 +233,7 @@ impl Network for Peers {
         url: &'a str,
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
-    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
+    ) -> PeerFuture<'a, LeaseLookup, ForwardError<LeaseError>> {
         forwarded(self.call(Some(url), timeout, async move |api, _| {
             api.lease_time_to_live(request).await
         }))

@@ -4,10 +4,8 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-};
-use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
+use api::leasepb::LeaseInternalRequest;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
@@ -24,7 +22,9 @@ use crate::io::Dialer;
 use crate::peer_api::LeaseBatch;
 use crate::routes::{RouteRequest, RouteResponse};
 use crate::runtime::{PeerRuntime, run_on};
-use crate::{HashKv, HashKvError, LeaseError, PeerUrl, PromoteError, Versions, headers};
+use crate::{
+    HashKv, HashKvError, LeaseError, LeaseLookup, PeerUrl, PromoteError, Versions, headers,
+};
 
 /// Maximum response size for endpoints where etcd has no limit.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -353,7 +353,7 @@ impl PeerClient {
         url: &str,
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
-    ) -> Result<LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
+    ) -> Result<LeaseLookup, ForwardError<LeaseError>> {
         let id = request.id;
         let body = LeaseInternalRequest {
             lease_time_to_live_request: Some(request),
@@ -362,9 +362,8 @@ impl PeerClient {
             .post(url, "/leases/internal", body.encode_to_vec(), timeout)
             .await?;
         lease_status(&response)?;
-        let response = LeaseInternalResponse::decode(response.into_body()).map_err(malformed)?;
-        match response.lease_time_to_live_response {
-            Some(response) if response.id == id => Ok(response),
+        match LeaseLookup::decode(response.into_body()).map_err(malformed)? {
+            found if found.lease.id == id => Ok(found),
             _ => Err(ClientError::InvalidResponse("lease: TTL id mismatch".to_owned()).into()),
         }
     }

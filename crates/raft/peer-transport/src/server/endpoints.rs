@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
-use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use api::leasepb::LeaseInternalRequest;
 use bytes::{Bytes, BytesMut};
 use go_compat::{Escape, push_json_string};
 use http::{HeaderValue, Method, Request, StatusCode, header};
@@ -204,11 +204,9 @@ impl PeerServer {
             return reply::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
         };
         match self.api.lease_time_to_live(request).await {
-            Ok(mut response) => {
-                response.header = Some(ResponseHeader::default());
-                reply::protobuf(&LeaseInternalResponse {
-                    lease_time_to_live_response: Some(response),
-                })
+            Ok(mut found) => {
+                found.lease.header = Some(ResponseHeader::default());
+                reply::protobuf(&found)
             }
             Err(error) => lease_error(&error, StatusCode::INTERNAL_SERVER_ERROR),
         }

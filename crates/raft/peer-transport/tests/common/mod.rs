@@ -25,9 +25,9 @@ use consensus::{
 };
 use membership::Version;
 use peer_transport::{
-    BoxError, BoxFuture, Config, HashKv, HashKvError, LeaseError, Listener, ListenerHandle,
-    NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, PromoteError, Sink, SnapshotFile,
-    SnapshotToSend, Transport, Versions,
+    BoxError, BoxFuture, Config, HashKv, HashKvError, LeaseError, LeaseLookup, Listener,
+    ListenerHandle, NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, PromoteError,
+    Sink, SnapshotFile, SnapshotToSend, Transport, Versions,
 };
 use prost::Message as _;
 
@@ -288,7 +288,7 @@ impl PeerApi for TestApi {
     fn lease_time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
-    ) -> BoxFuture<'_, Result<LeaseTimeToLiveResponse, LeaseError>> {
+    ) -> BoxFuture<'_, Result<LeaseLookup, LeaseError>> {
         let result = match request.id {
             // A follower also knows the leases, so `NotFound` takes precedence over `NotPrimary`.
             0 | 2 => Err(LeaseError::NotFound),
@@ -305,7 +305,12 @@ impl PeerApi for TestApi {
                 ..Default::default()
             }),
         };
-        Box::pin(std::future::ready(result))
+        // etcd must ignore the field that it does not know.
+        let auth_revision = 3;
+        Box::pin(std::future::ready(result.map(|lease| LeaseLookup {
+            lease,
+            auth_revision,
+        })))
     }
 
     fn downgrade_enabled(&self) -> BoxFuture<'_, Result<bool, String>> {

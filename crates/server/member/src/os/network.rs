@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use api::etcdserverpb::LeaseTimeToLiveRequest;
 use api::raftpb::Message;
 use peer_transport::routes::{RouteRequest, RouteResponse};
 use peer_transport::{
-    ForwardError, HashKv, HashKvError, LeaseError, PromoteError, SnapshotToSend, Versions,
+    ForwardError, HashKv, HashKvError, LeaseError, LeaseLookup, PromoteError, SnapshotToSend,
+    Versions,
 };
 
 use crate::{Network, PeerFuture};
@@ -103,7 +104,7 @@ impl Network for SocketNetwork {
         url: &'a str,
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
-    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
+    ) -> PeerFuture<'a, LeaseLookup, ForwardError<LeaseError>> {
         Box::pin(self.client.lease_time_to_live(url, request, timeout))
     }
 

@@ -9,6 +9,7 @@ use apply::{Op, Response};
 use bytes::Bytes;
 use lease::Renewal;
 use member_api::{Auth as _, Caller, Lease, Requirement, State as _};
+use peer_transport::LeaseLookup;
 
 use crate::Member;
 use crate::leadership::Witness;
@@ -119,16 +120,16 @@ impl Lease for Member {
         self.check_quarantine(caller)?;
         if !request.keys {
             self.authorize(caller, Requirement::User).await?;
-            return self.find_time_to_live(request).await;
+            return Ok(self.find_time_to_live(request).await?.lease);
         }
         // Every member knows the keys attached to a lease.
         let ids = &[request.id];
         let check = || self.check_lease_reads(caller, Requirement::User, ids);
         let read = |()| async move {
             let revision = self.auth.revision();
-            let response = self.find_time_to_live(request).await?;
-            self.check_leaders_keys(caller, &response).await?;
-            self.check_auth_revision(revision).map(|()| response)
+            let found = self.find_time_to_live(request).await?;
+            self.check_leaders_keys(caller, &found).await?;
+            self.check_auth_revision(revision).map(|()| found.lease)
         };
         self.read_permitted(check, read).await
     }
@@ -183,21 +184,32 @@ impl Member {
         (ids.iter()).try_for_each(|id| permissions.check_lease_read((&info).into(), *id, &keys))
     }
 
-    /// Fails unless the caller may read the keys in the leader's response. If they are newer than this
-    /// member's state, the member first catches up with the permissions that came with them.
+    /// Fails unless the caller may read the keys in the leader's response. If both they and their
+    /// permissions are newer than this member's state, the member catches up first.
     async fn check_leaders_keys(
         &self,
         caller: &Caller,
-        response: &pb::LeaseTimeToLiveResponse,
+        found: &LeaseLookup,
     ) -> Result<(), api::Error> {
+        let response = &found.lease;
         // The lock is taken for each key, because a lease may have millions, and apply needs it.
         let is_known = |key: &Bytes| self.lessor().lease_of(key) == Some(response.id);
-        if !response.keys.iter().all(is_known) {
+        if found.auth_revision > self.enabled_auth_revision() && !response.keys.iter().all(is_known)
+        {
             self.linearizable().await?;
         }
         let info = self.identify(caller).await?;
         let keys = |_| &response.keys;
         (self.auth.permissions()).check_lease_read((&info).into(), response.id, &keys)
+    }
+
+    /// Returns the revision of the permissions, or 0 if authentication is off.
+    fn enabled_auth_revision(&self) -> u64 {
+        if self.auth.enabled() {
+            self.auth.revision()
+        } else {
+            0
+        }
     }
 
     /// Fails unless the caller may renew all of these leases.
@@ -365,7 +377,7 @@ impl Member {
     async fn find_time_to_live(
         &self,
         request: pb::LeaseTimeToLiveRequest,
-    ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
+    ) -> Result<LeaseLookup, api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let found = match self.leader_urls() {
@@ -381,9 +393,9 @@ impl Member {
                 }
                 None => None,
             };
-            if let Some(response) = found {
-                let header = Some(self.header());
-                return Ok(pb::LeaseTimeToLiveResponse { header, ..response });
+            if let Some(mut found) = found {
+                found.lease.header = Some(self.header());
+                return Ok(found);
             }
             self.wait_before_lease_retry(deadline).await?;
         }
@@ -394,7 +406,7 @@ impl Member {
         &self,
         urls: &[String],
         request: pb::LeaseTimeToLiveRequest,
-    ) -> Option<pb::LeaseTimeToLiveResponse> {
+    ) -> Option<LeaseLookup> {
         let timeout = self.limits.request_timeout;
         for url in urls {
             let forwarded = self.network.lease_time_to_live(url, request, timeout);
@@ -414,19 +426,26 @@ impl Member {
     fn time_to_live_locally(
         &self,
         request: &pb::LeaseTimeToLiveRequest,
-    ) -> Result<pb::LeaseTimeToLiveResponse, lease::Error> {
+    ) -> Result<LeaseLookup, lease::Error> {
         let lessor = self.lessor();
         let time = lessor.time_to_live(request.id, self.now())?;
         let mut keys = Vec::new();
         if request.keys {
             keys = lessor.keys(request.id)?.cloned().collect();
         }
-        Ok(pb::LeaseTimeToLiveResponse {
+        drop(lessor);
+        let lease = pb::LeaseTimeToLiveResponse {
             header: None,
             id: request.id,
             ttl: time.ttl,
             granted_ttl: time.granted_ttl,
             keys,
+        };
+        // Read after the keys, so that it is no older than they are.
+        let auth_revision = self.enabled_auth_revision();
+        Ok(LeaseLookup {
+            lease,
+            auth_revision,
         })
     }
 
@@ -434,7 +453,7 @@ impl Member {
     pub(crate) async fn time_to_live_for_peer(
         &self,
         request: &pb::LeaseTimeToLiveRequest,
-    ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
+    ) -> Result<LeaseLookup, api::Error> {
         self.wait_before_lookup(request.id).await?;
         failpoint::pass_async!(beforeLookupWhenForwardLeaseTimeToLive);
         self.time_to_live_locally(request)
@@ -455,10 +474,8 @@ impl Member {
 }
 
 /// Returns the response for a lease that does not exist.
-fn no_lease(id: i64) -> pb::LeaseTimeToLiveResponse {
-    pb::LeaseTimeToLiveResponse {
-        id,
-        ttl: -1,
-        ..Default::default()
-    }
+fn no_lease(id: i64) -> LeaseLookup {
+    let mut missing = LeaseLookup::default();
+    (missing.lease.id, missing.lease.ttl) = (id, -1);
+    missing
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use testkit::inject::links::Shape;
-use testkit::{Cluster, Server, own};
+use testkit::{Builder, Cluster, Server, own};
 use tokio::task::JoinSet;
 
 use super::{clients, eventually, put, until, until_leaderless};
@@ -106,4 +106,44 @@ async fn expiry_keeps_up_between_distant_members() {
         leases(leader).await.is_empty()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lagging_follower_names_the_keys_of_a_lease_if_it_lacks_no_permissions() {
+    let cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
+    let leader = cluster.leader().await;
+    let (leader, follower) = (&cluster.servers[leader], &cluster.servers[(leader + 1) % 3]);
+    follower.syncs().hang("/member/snap/db");
+    // The follower's apply stops at an auth change, which waits for the database.
+    let change = async || {
+        let request = pb::AuthRoleAddRequest {
+            name: "role".into(),
+        };
+        match clients(leader).auth.role_add(request).await {
+            Err(status) if api::Error::from_status(&status) != api::Error::RoleAlreadyExist => {
+                Err(status)
+            }
+            _ => Ok(()),
+        }
+    };
+    eventually(change).await;
+    let attach = async || {
+        let request = pb::LeaseGrantRequest { id: 0, ttl: 600 };
+        let lease = clients(leader)
+            .lease
+            .lease_grant(request)
+            .await?
+            .into_inner()
+            .id;
+        let request = pb::PutRequest {
+            key: "key".into(),
+            lease,
+            ..Default::default()
+        };
+        clients(leader).kv.put(request).await.map(|_| lease)
+    };
+    let lease = eventually(attach).await;
+    let (_, _, keys) = eventually(async || clients(follower).time_to_live(lease).await).await;
+    assert_eq!(keys, ["key"]);
+    follower.syncs().clear();
 }
