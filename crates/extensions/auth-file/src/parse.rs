@@ -21,7 +21,7 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 const ZEROED: &str = "the file begins or ends with zero bytes";
 const ONLY_MARK: &str = "the password is only a byte order mark";
 const DAMAGE_EFFECT: &str = "a new user cannot log in with any password, and an existing user keeps \
-    its password; repair the file and apply it";
+    its password, which is empty if it came from a zeroed file; repair the file and apply it";
 
 /// A problem with an auth file. The message has the path and the line, and never a password.
 #[derive(Debug, thiserror::Error)]
