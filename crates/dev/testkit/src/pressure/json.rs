@@ -27,7 +27,7 @@ pub(super) async fn unfinished_put(target: Target) -> Result<Ending, Ending> {
 
 /// Sends a WebSocket message without its last byte, and stalls.
 pub(super) async fn incomplete_message(target: Target) -> Result<Ending, Ending> {
-    let mut socket = open_web_socket(&target).await?;
+    let mut socket = open_web_socket(&target, "/v3/watch").await?;
     socket.write_all(&frame_header(MESSAGE_BYTES)).await?;
     stall_in_message(socket, br#"{"create_request":{"key":""#).await
 }
@@ -35,7 +35,7 @@ pub(super) async fn incomplete_message(target: Target) -> Result<Ending, Ending>
 /// Creates a watcher over a WebSocket, and stays idle.
 pub(super) async fn idle_watch(target: Target) -> Result<Ending, Ending> {
     const CREATE: &[u8] = br#"{"create_request":{"key":"aWRsZQ=="}}"#;
-    let mut socket = open_web_socket(&target).await?;
+    let mut socket = open_web_socket(&target, "/v3/watch").await?;
     let frame = [frame_header(CREATE.len()).as_slice(), CREATE].concat();
     socket.write_all(&frame).await?;
     read_until(&mut socket, br#""created":true"#).await?;
@@ -57,10 +57,10 @@ async fn stall_in_message(mut socket: TcpStream, start: &[u8]) -> Result<Ending,
     Ok(ended.map_or(Ending::Abandoned, |_| Ending::Rejected))
 }
 
-pub(super) async fn open_web_socket(target: &Target) -> Result<TcpStream, Ending> {
+pub(super) async fn open_web_socket(target: &Target, path: &str) -> Result<TcpStream, Ending> {
     let mut socket = TcpStream::connect(&target.endpoint).await?;
     let handshake = format!(
-        "GET /v3/watch HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+        "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n{}\r\n",
         target.authorization()
     );

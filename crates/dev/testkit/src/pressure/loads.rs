@@ -56,6 +56,8 @@ pub enum Load {
     JsonPrefixDelete,
     /// A value of 1.4 MB is replaced under 200 stalled JSON watchers with `prev_kv`.
     JsonLargeEvent,
+    /// The leader of an election gets a value of 1.4 MB under 200 stalled JSON observers.
+    JsonLargeLeader,
     /// Four clients put 600 values of 150 KB at once, over one link of 100 Mbit/s.
     ImportOverSharedLink,
     /// One client puts 3,000 values of 40 KB at once.
@@ -88,7 +90,7 @@ impl Load {
     ];
 
     /// The loads of careless clients.
-    pub const CARELESS: [Self; 16] = [
+    pub const CARELESS: [Self; 17] = [
         Self::SlowLists,
         Self::LargeTransaction,
         Self::PrefixDelete,
@@ -105,6 +107,7 @@ impl Load {
         Self::UnreadSmallResponses,
         Self::JsonPrefixDelete,
         Self::JsonLargeEvent,
+        Self::JsonLargeLeader,
     ];
 
     /// The loads that `bench --only memory` also runs at the same time. The others check who is
@@ -130,6 +133,7 @@ impl Load {
             Self::UnreadSmallResponses => "unread small responses",
             Self::JsonPrefixDelete => "prefix delete under JSON watchers",
             Self::JsonLargeEvent => "large event for JSON watchers",
+            Self::JsonLargeLeader => "large value for JSON observers",
             Self::ImportOverSharedLink => "well-behaved: import over a shared link",
             Self::ManySmallPuts => "well-behaved: many small puts",
             Self::PausedImport => "well-behaved: paused import",
@@ -207,6 +211,7 @@ impl Load {
             Self::PrefixDelete => return delete_watched_prefix(target).await,
             Self::JsonPrefixDelete => return json_watchers::prefix_delete(target).await,
             Self::JsonLargeEvent => return json_watchers::large_event(target).await,
+            Self::JsonLargeLeader => return json_watchers::large_leader(target).await,
             Self::LaggingWatchers => return lagging_watchers(target).await,
             Self::HugePasswords => return abandon_logins(target, 1_400_000).await,
             Self::AbandonedLogins => return abandon_logins(target, 10).await,

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use api::chunks::{Chunker, Owner, field_len};
 use api::etcdserverpb as pb;
 use api::v3electionpb as electionpb;
 use bytes::Bytes;
 use electionpb::LeaderKey;
 use member_api::{Caller, Frontend};
+use prost::Message as _;
 use tonic::Status;
 use watch::{Body, EventKind, WatchSpec};
 
 use super::call::Call;
+use super::frame;
 use super::recipe::{self, WaitQueue};
 use super::services::{ResponseSender, Services, single_message};
 use super::tally::Tally;
@@ -194,7 +197,7 @@ impl<F: Frontend> Services<F> {
             let Some(leading) = leading else { continue };
             // After a compaction, the read finds the leader that was already reported.
             if leading.kv != last {
-                out.send(&leading).await;
+                send_leader(&out, leading.header, leading.kv.as_ref()).await;
             }
             last = self.observe_leader(&caller, leading, &out).await?;
         }
@@ -255,11 +258,7 @@ impl<F: Frontend> Services<F> {
                             return Ok(last);
                         }
                         last = Some(event.kv.clone());
-                        out.send(&electionpb::LeaderResponse {
-                            header: Some(self.header_at(item.revision)),
-                            kv: last.clone(),
-                        })
-                        .await;
+                        send_leader(out, Some(self.header_at(item.revision)), last.as_ref()).await;
                     }
                 }
                 Body::Compacted { .. } => return Ok(last),
@@ -276,6 +275,27 @@ impl<F: Frontend> Services<F> {
             ..self.member.header()
         }
     }
+}
+
+/// Sends a `LeaderResponse`. A large value is not copied, so all observers share it.
+async fn send_leader(
+    out: &ResponseSender,
+    header: Option<pb::ResponseHeader>,
+    kv: Option<&api::RawKv>,
+) {
+    const KV_FIELD: u32 = 2;
+    let head = electionpb::LeaderResponse { header, kv: None };
+    let length = head.encoded_len() + kv.map_or(0, |kv| field_len(kv.encoded().len()));
+    let mut chunks = Chunker::new(frame::HEADER_BYTES + length);
+    chunks.put(&frame::header(length));
+    chunks.put_message(&head);
+    if let Some(kv) = kv {
+        chunks.put_field(KV_FIELD, kv.encoded(), Owner::Shared);
+    }
+    while !chunks.is_finished() {
+        out.outbox.send(chunks.take()).await;
+    }
+    out.tally.sent(length);
 }
 
 /// Returns a transaction that deletes the leader key if its create revision is unchanged.

@@ -158,6 +158,11 @@ impl<F: Frontend> Services<F> {
         &self.member
     }
 
+    /// Waits until the member begins to stop.
+    pub(crate) fn stopping(&self) -> impl Future<Output = ()> {
+        self.stop.cancelled()
+    }
+
     /// Returns the maximum size of a request message.
     pub(crate) fn max_receive_bytes(&self) -> usize {
         self.settings.max_receive_bytes()

@@ -52,6 +52,11 @@ fn large_event_for_many_json_watchers_arrives_in_one_chunk() {
 }
 
 #[test]
+fn large_value_for_many_observers_arrives_in_one_chunk() {
+    assert_eq!(served_within_budget(Load::JsonLargeLeader), 2);
+}
+
+#[test]
 fn watchers_that_lag_from_different_revisions() {
     assert_eq!(served_within_budget(Load::LaggingWatchers), 1000);
 }

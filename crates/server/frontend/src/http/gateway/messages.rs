@@ -1,7 +1,9 @@
 //! Reading of the messages of a gRPC response, whole or in parts.
 
+use std::collections::VecDeque;
+
 use bytes::{Buf as _, Bytes};
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, stream};
 use http::Response;
 use http_body_util::BodyExt as _;
 use in_flight::{Charge, InFlight};
@@ -16,6 +18,8 @@ pub(super) struct Messages {
     status: Option<Status>,
     /// Bytes received but not yet consumed.
     buffer: Bytes,
+    /// The chunks that follow `buffer`, if a preview has received them.
+    ahead: VecDeque<Bytes>,
     /// Counts the chunk that `buffer` is a part of, if it is large.
     charge: Charge,
 }
@@ -27,6 +31,7 @@ impl Messages {
             body,
             status: read_status(&parts.headers),
             buffer: Bytes::new(),
+            ahead: VecDeque::new(),
             charge: InFlight::responses().charge(0),
         }
     }
@@ -50,16 +55,22 @@ impl Messages {
 
     /// Returns a copy of the current message, which has `length` bytes and is still unread.
     pub async fn preview(&mut self, length: usize) -> Result<Preview, Status> {
-        let rest = self.body.preview();
-        if rest.is_none() && !self.fill(length).await {
-            return Err(self.truncation_error());
-        }
         let first = self.buffer.slice(..length.min(self.buffer.len()));
-        let first = futures_util::stream::iter([Ok(first)]);
-        Ok(match rest {
-            Some(rest) => first.chain(rest).boxed(),
-            None => first.boxed(),
-        })
+        let mut received = first.len();
+        let first = stream::iter([Ok(first)]);
+        if let Some(rest) = self.body.preview() {
+            return Ok(first.chain(rest).boxed());
+        }
+        // The other streams have their messages in memory, so the chunks are only references.
+        while received < length {
+            let data = self.receive().await;
+            let data = data.ok_or_else(|| self.truncation_error())?;
+            received += data.len();
+            self.ahead.push_back(data);
+        }
+        Ok(first
+            .chain(stream::iter(self.ahead.clone()).map(Ok))
+            .boxed())
     }
 
     /// Receives data until `length` bytes are buffered. Returns `false` if the body ends first.
@@ -76,9 +87,11 @@ impl Messages {
         self.buffer = Bytes::new();
         self.charge.set(0);
         while received < length {
-            let Some(data) = self.receive().await else {
-                return false;
+            let next = match self.ahead.pop_front() {
+                None => self.receive().await,
+                ahead => ahead,
             };
+            let Some(data) = next else { return false };
             received += data.len();
             parts.push(data);
         }

@@ -57,7 +57,7 @@ impl<F: Frontend> Gateway<F> {
     /// own member, so the limit applies to all gateway clients together. It does here too, so that
     /// the flag has the same effect.
     pub fn new(services: Arc<Services<F>>, dialect: Dialect, max_calls: u32) -> Arc<Self> {
-        let limited = max_calls != u32::MAX;
+        let limited = !matches!(max_calls, 0 | u32::MAX);
         Arc::new(Self {
             services,
             schema: Arc::new(Schema::for_client_api()),
@@ -186,14 +186,21 @@ impl<F: Frontend> Gateway<F> {
         let message = |name| self.schema.message(name).ok_or_else(broken);
         let (request, response) = (message(route.request)?, message(route.response)?);
         let max = self.services.max_receive_bytes();
+        let is_socket = matches!(body, RequestBody::Socket(_));
         let frames = JsonFrames::new(body, Arc::clone(&self.schema), request, max);
-        let (requests, mut upload): (crate::grpc::LocalMessages, _) =
-            if method.info().kind == Kind::BidiStream {
-                (Box::pin(frames), Upload::default())
-            } else {
-                let (first, upload) = deadline.run(frames.single()).await?;
-                (Box::pin(futures_util::stream::iter([Ok(first)])), upload)
+        let (requests, mut upload): (crate::grpc::LocalMessages, _) = if method.info().kind
+            == Kind::BidiStream
+        {
+            (Box::pin(frames), Upload::default())
+        } else {
+            let (first, upload) = tokio::select! {
+                biased;
+                request = deadline.run(frames.single()) => request?,
+                // A WebSocket may be open long before it has a request, and must not delay a stop.
+                () = self.services.stopping(), if is_socket => return Err(api::Error::Stopped.into()),
             };
+            (Box::pin(futures_util::stream::iter([Ok(first)])), upload)
+        };
         let permit = match &self.call_limit {
             None => None,
             Some(call_limit) => {

@@ -249,3 +249,24 @@ async fn an_error_in_the_old_format_is_one_web_socket_frame() {
     assert_eq!(aspects["events"], "headers, body, Close [], closed");
     assert_eq!(aspects.get("newline apart"), None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_limit_of_zero_streams_does_not_block_json_calls() {
+    let builder = Server::builder(own::etcd()).arg("--max-concurrent-streams=0");
+    Stage::start(builder, false, false)
+        .post_all(&script::PREPARATION)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_ends_a_web_socket_that_has_sent_no_request() {
+    let stage = Stage::start(Server::builder(own::etcd()), false, false);
+    let mut client = Scene::call(WebSocket, "Observe", "")
+        .play(&stage.address, false)
+        .await;
+    stage.server.signal(rustix::process::Signal::TERM);
+    client.read_until(wait::TIMEOUT, |_| false).await;
+    let aspects = client.transcript.aspects();
+    assert_eq!(aspects["events"], "headers, body, Close [], closed");
+    assert_eq!(aspects["last line"], "{code 14 and a newline");
+}
