@@ -20,9 +20,9 @@ const WATCH_PREFIX: Stream = Stream {
     request: r#"{"create_request":{"key":"anNvbi8=","range_end":"anNvbjA=","prev_kv":true}}"#,
     end_of_first: "true}}",
 };
-/// Watches the key `large`.
+/// Watches the key `event`, which the modest client does not write.
 const WATCH_KEY: Stream = Stream {
-    request: r#"{"create_request":{"key":"bGFyZ2U=","prev_kv":true}}"#,
+    request: r#"{"create_request":{"key":"ZXZlbnQ=","prev_kv":true}}"#,
     ..WATCH_PREFIX
 };
 /// Observes the election `vote`, whose leader has the value `v`.
@@ -56,7 +56,7 @@ pub(super) async fn prefix_delete(target: &Target) -> Result<Vec<Ending>, Ending
 }
 
 pub(super) async fn large_event(target: &Target) -> Result<Vec<Ending>, Ending> {
-    let (mut kv, put) = (target.clients().kv, setup::put("large", LARGE_VALUE_BYTES));
+    let (mut kv, put) = (target.clients().kv, setup::put("event", LARGE_VALUE_BYTES));
     (kv.put(put.clone()).await).map_err(|status| failed(&status))?;
     let watchers = Watcher::open_many(target, &WATCH_KEY, 200).await?;
     kv.put(put).await.map_err(|status| failed(&status))?;
