@@ -52,7 +52,7 @@ pub enum Login {
     NoPassword,
     /// The user has this password.
     Password(String),
-    /// The password file is damaged. A new user gets a password that nobody knows, and an existing
+    /// The password file is damaged. A new user gets a random, unknown password, and an existing
     /// user keeps its own.
     Damaged,
     /// The cluster has rejected the password that was tried.

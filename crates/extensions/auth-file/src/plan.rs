@@ -74,7 +74,7 @@ pub(crate) fn leave_and_rejoin(name: &str, roles: &BTreeSet<String>) -> Vec<Chan
     plan.0
 }
 
-/// Returns a password that nobody learns. Unlike a user without a password, its user can be given a
+/// Returns a random, unknown password. Unlike a user without a password, its user can be given a
 /// real one later.
 #[allow(clippy::disallowed_methods)] // a secret, not a decision
 fn unknown_password() -> Result<String, &'static str> {

@@ -1,4 +1,4 @@
-//! The generation of the permissions, which tells a reader whether its check still fits the keys.
+//! The generation of the permissions, which shows whether a reader's check is still valid for the keys.
 //!
 //! Keys and permissions are separate structures, and a snapshot from the leader replaces one after
 //! the other. The generation is a sequence lock around that. A reader notes it before a check, and

@@ -58,7 +58,7 @@ impl AuthView {
         let enabled = permissions.enabled();
         self.permissions.store(permissions);
         self.enabled.store(enabled, Ordering::Release);
-        // Without authentication, nobody can have lost a permission.
+        // Without authentication, no caller can have lost a permission.
         if enabled {
             self.generation.record_change();
         }

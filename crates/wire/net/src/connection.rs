@@ -94,7 +94,7 @@ impl Options {
         };
         let probing = !self.keepalive_interval.is_zero() && !self.keepalive_timeout.is_zero();
         http2::Options {
-            // Python's httpx runs one call at a time until it is told a limit.
+            // Python's httpx runs one call at a time until the server announces a limit.
             max_concurrent_streams: streams.or((!is_grpc_server).then_some(UNLIMITED_STREAMS)),
             // Dumping headers requires parsing them for every call, so disable the cache.
             varying: (!header_dump::is_enabled()).then_some(VARYING_HEADER),

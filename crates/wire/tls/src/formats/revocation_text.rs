@@ -18,7 +18,7 @@ const ENCODED_BEGIN: &str = "LS0tLS1CRUdJTiBYNTA5IENS";
 const COMMENTS: [&str; 4] = ["#", ";", "//", "REM "];
 /// The number of consecutive zero or erased bytes that no text has, even in UTF-16 or UTF-32.
 const MIN_ZEROED_BYTES: usize = 8;
-/// The number of base64 characters that tell a list from a certificate or a key.
+/// The number of base64 characters that distinguish a list from a certificate or a key.
 const HEAD_CHARS: usize = 24;
 
 const ZEROED: &str = "x509: malformed crl: the file has zeroed or erased bytes";

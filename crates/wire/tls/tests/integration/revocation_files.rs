@@ -45,7 +45,7 @@ impl Fixture {
         admitted
     }
 
-    /// Asserts that a starting listener admits nobody, and that a running one keeps its list.
+    /// Asserts that a starting listener admits no client, and that a running one keeps its list.
     async fn assert_malformed(&self, case: &str, file: &[u8]) {
         let running = self.start(&self.second.0);
         let starting = self.start(file);

@@ -32,7 +32,7 @@ const ELECTION: &str = "votes";
 const SKIPPED: &str = "put delete compact grant revoke keepalive auth login lock campaign proclaim \
     resign defrag member leadership moveleader downgrade backup health";
 
-/// Ends of the paths whose responses tell of the keys without naming them.
+/// Ends of the paths whose responses reveal data about the keys without naming them.
 const SUMMARIES: [&str; 5] = ["/hash", "/hashkv", "/leases", "/leaseleases", "/history"];
 
 /// How long calls get to reveal something. On a busy machine this can hide a fault, but it cannot
@@ -235,7 +235,7 @@ impl Calls {
     }
 
     /// Returns the paths that have revealed the secret, and with `counts_summaries` also those that
-    /// have told of the keys in another way.
+    /// have revealed the keys in another way.
     pub fn revealing(&self, counts_summaries: bool) -> BTreeSet<String> {
         let reveals =
             |call: &&Arc<Call>| call.has_secret() || counts_summaries && call.has_summary();

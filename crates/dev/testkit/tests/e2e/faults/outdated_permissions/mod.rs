@@ -26,7 +26,7 @@ const LAGGING: usize = 2;
 /// The failpoints between which the member has a part of the new state.
 const FAILPOINTS: [&str; 2] = ["applyAfterOpenSnapshot", "applyAfterRestoreKeys"];
 
-/// The routes that show the secret, or tell of the keys, to root.
+/// The routes that show the secret, or data about the keys, to root.
 const READERS: [&str; 30] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/RangeStream",
