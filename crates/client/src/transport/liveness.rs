@@ -160,10 +160,10 @@ impl Liveness {
     }
 
     /// Unless bytes arrive, marks the connection suspect after one step and stalled after the last.
-    async fn time_probe(&self, sent: Instant) -> Infallible {
+    async fn await_bytes(&self, since: Instant) {
         for step in 1..=PROBE_STEPS {
             sleep(PROBE_STEP).await;
-            if self.last_read() > sent {
+            if self.last_read() > since {
                 break;
             }
             self.suspect.store(true, Ordering::Relaxed);
@@ -171,7 +171,15 @@ impl Liveness {
                 self.stalled.send_replace(true);
             }
         }
-        std::future::pending().await
+    }
+
+    /// Times each silence while a probe is pending, because the member can hang after other bytes.
+    async fn time_probe(&self, sent: Instant) -> Infallible {
+        self.await_bytes(sent).await;
+        loop {
+            self.silence().await;
+            self.await_bytes(Instant::now()).await;
+        }
     }
 }
 
