@@ -14,7 +14,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use primitives::{Mutex, MutexGuard, Rng};
@@ -289,10 +289,10 @@ enum Direction {
 }
 
 /// The endpoints of one proxied connection, with access to the active faults.
-#[derive(Clone)]
 struct Link {
     cuts: Arc<Mutex<Faults>>,
-    from: Option<u64>,
+    /// The ID of the dialing member, once a request has named it.
+    from: OnceLock<u64>,
     to: usize,
 }
 
@@ -302,7 +302,17 @@ impl Link {
     }
 
     fn cut(&self) -> Option<Cut> {
-        self.cuts().get(self.from, self.to)
+        self.cuts().get(self.from.get().copied(), self.to)
+    }
+
+    /// Learns the dialing member from a request. A pooled connection may begin with a query that does
+    /// not name its sender, and carry Raft messages later.
+    fn identify(&self, request: &[u8]) {
+        if self.from.get().is_none()
+            && let Some(id) = sender(request)
+        {
+            self.from.get_or_init(|| id);
+        }
     }
 
     /// Returns the receiver of the data that flows in `direction`.
@@ -312,7 +322,8 @@ impl Link {
         }
         let dialer = self
             .from
-            .and_then(|id| self.cuts().members.get(&id).copied());
+            .get()
+            .and_then(|id| self.cuts().members.get(id).copied());
         dialer.map_or(Receiver::CallersOf(self.to), Receiver::Member)
     }
 
@@ -334,7 +345,7 @@ async fn listen(listener: TcpListener, to: usize, target: u16, cuts: Arc<Mutex<F
     while let Ok((stream, _)) = listener.accept().await {
         let link = Link {
             cuts: Arc::clone(&cuts),
-            from: None,
+            from: OnceLock::new(),
             to,
         };
         tokio::spawn(async move {
@@ -344,14 +355,14 @@ async fn listen(listener: TcpListener, to: usize, target: u16, cuts: Arc<Mutex<F
     }
 }
 
-async fn serve(mut stream: TcpStream, target: u16, mut link: Link) -> io::Result<()> {
+async fn serve(mut stream: TcpStream, target: u16, link: Link) -> io::Result<()> {
     let mut head = Vec::new();
     while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < MAX_HEAD_BYTES {
         if stream.read_buf(&mut head).await? == 0 {
             return Ok(());
         }
     }
-    link.from = sender(&head);
+    link.identify(&head);
     link.wait_until_open(head.len()).await?;
     let mut upstream = TcpStream::connect(("127.0.0.1", target)).await?;
     for socket in [&stream, &upstream] {
@@ -401,6 +412,9 @@ async fn read_chunks(
     let mut buffer = vec![0; 64 << 10];
     loop {
         let count = from.read(&mut buffer).await?;
+        if direction == Direction::Request && buffer[..count].starts_with(b"POST /raft") {
+            link.identify(&buffer[..count]);
+        }
         let receiver = link.receiver(direction);
         let (start, due) = link.cuts().transmit(receiver, count);
         let bytes = buffer[..count].to_vec();
@@ -510,6 +524,20 @@ mod tests {
         stream.read_exact(&mut echoed).await.unwrap();
         links.isolate(0, 0x3f, Cut::Reset);
         assert!(!matches!(stream.read(&mut echoed).await, Ok(1..)));
+    }
+
+    #[tokio::test]
+    async fn cut_applies_to_a_connection_whose_first_request_names_no_member() {
+        let (links, _) = echo().await;
+        let address = ("127.0.0.1", links.port(0));
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        links.cut(Some(0x1f), 0, Cut::Reset);
+        let mut query = *b"GET /version HTTP/1.1\r\n\r\n";
+        stream.write_all(&query).await.unwrap();
+        stream.read_exact(&mut query).await.unwrap();
+        let message = b"POST /raft HTTP/1.1\r\nX-Server-From: 1f\r\n\r\n";
+        stream.write_all(message).await.unwrap();
+        assert!(!matches!(stream.read(&mut query).await, Ok(1..)));
     }
 
     #[tokio::test]
