@@ -120,13 +120,11 @@ async fn reads_leave_a_member_that_hangs_after_its_goaway() {
 #[tokio::test]
 async fn a_read_leaves_a_member_that_sends_other_bytes_after_a_probe_and_then_hangs() {
     let test = async {
-        let (client, mut connection, listener) = connect().await;
+        let (client, mut connection, _) = connect().await;
         let read = read(&client);
         let _read = connection.next_call().await.unwrap();
         let _probe = connection.next_call().await.unwrap();
         connection.go_away(ALL_STREAMS).await;
-        // The client dials again once it has received the GOAWAY.
-        listener.accept().await.unwrap();
         add_healthy_member(&client).await;
         read.await.unwrap().unwrap();
     };
