@@ -35,6 +35,16 @@ figures *args:
     packaging/cargo.sh amd64 build --release --locked -p etcd -p etcdctl -p etcdutl -p manual
     cargo run --release -p bench -- figures --ours target/cross/amd64/x86_64-unknown-linux-gnu/release/etcd {{args}}
 
+# Searches for conditions in which Stele does worse than etcd: `just twin [SECONDS] [SEED]` (docs/internals/twin.md).
+twin *args:
+    cargo build --release -p etcd -p bench
+    target/release/bench twin {{args}}
+
+# Runs the scenarios of a file, such as a finding of `just twin`.
+twin-replay file *args:
+    cargo build --release -p etcd -p bench
+    target/release/bench twin-replay {{quote(file)}} {{args}}
+
 # Records the profile that the amd64 packages are optimized with (15 minutes).
 profile:
     packaging/pgo/record.sh

@@ -22,6 +22,9 @@ python3 -B -m unittest discover --quiet --start-directory scripts/evidence
   [ -z "$(gofmt -l decide)" ]
   # With the flags of interop/build.sh, the tests' etcd reuses the packages that this compiles.
   CGO_ENABLED=0 GOGC=400 go test -trimpath -vet=all ./decide
+  cd ../../steadyload
+  [ -z "$(gofmt -l .)" ]
+  CGO_ENABLED=0 GOGC=400 go test -trimpath -vet=all .
 )
 "$bin/actionlint" -shellcheck "$bin/shellcheck" .github/workflows/*.yml
 # Fails if a workflow calls a recipe that does not exist.

@@ -54,6 +54,18 @@ jobs:
       - uses: ./.github/actions/setup
       - run: just sim 3600
 
+  twin:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/setup
+      - run: just twin 3600
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: twin-findings
+          path: target/twin
+
   fuzz:
     runs-on: ubuntu-24.04
     steps:

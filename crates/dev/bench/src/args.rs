@@ -22,7 +22,7 @@ pub struct Args {
     #[arg(long, global = true, default_value = "target/release/etcd")]
     pub ours: PathBuf,
     /// Path of the server to compare with. Defaults to etcd 3.7 from `interop/`.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub go: Option<PathBuf>,
     /// Extra flags for Stele, separated by spaces.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
@@ -82,15 +82,8 @@ pub struct Args {
     /// Omit the clusters with both servers from the failovers.
     #[arg(long)]
     pub unmixed: bool,
-    /// Number of clusters that run at once in the degraded section; a third as many for link faults,
-    /// and half as many for failovers.
-    #[arg(long, default_value_t = 18)]
-    pub jobs: usize,
-    /// Keep the members' logs of the degraded section in this directory.
-    #[arg(long)]
-    pub keep_logs: Option<PathBuf>,
     /// Do not measure etcd in the kubernetes, capacity, idle, memory, fairness, growth and scale
-    /// sections, and in failovers.
+    /// sections.
     #[arg(long)]
     pub ours_only: bool,
     /// Sections to run. `scale` needs about 60 GB of disk space and runs only on request.
@@ -98,11 +91,14 @@ pub struct Args {
     pub only: Vec<Section>,
     /// Run only workloads whose name contains this string; separate alternatives with `|`. A final
     /// `$` matches the end of the name. In the cluster section, cluster names match too.
-    #[arg(long, default_value = "")]
+    #[arg(long, global = true, default_value = "")]
     pub filter: String,
     /// Write all measurements to this file as JSON.
     #[arg(long)]
     pub json: Option<PathBuf>,
+    /// How scenarios run.
+    #[command(flatten)]
+    pub twin: crate::twin::Options,
 }
 
 /// A subcommand.
@@ -110,6 +106,10 @@ pub struct Args {
 pub enum Command {
     /// Measure the published figures, and rewrite them in the README and the manual.
     Figures(crate::figures::Options),
+    /// Search for conditions in which Stele does worse than etcd.
+    Twin(crate::twin::Search),
+    /// Run saved scenarios of that search.
+    TwinReplay(crate::twin::Replay),
 }
 
 /// A group of measurements.
@@ -215,16 +215,6 @@ impl Args {
         let max = self.max_nodes.unwrap_or(u32::MAX).max(sizes[0]);
         let range = self.min_nodes..=max;
         sizes.into_iter().filter(move |it| range.contains(it))
-    }
-
-    /// Returns how long a fault of the degraded section lasts.
-    pub fn fault_time(&self) -> Duration {
-        Duration::from_secs_f64(self.seconds.unwrap_or(30.0))
-    }
-
-    /// Returns how long a member fails in a failover: twice the TTL of the leases.
-    pub fn failover_time(&self) -> Duration {
-        Duration::from_secs_f64(self.seconds.unwrap_or(20.0))
     }
 
     /// Returns how long servers idle before their memory is measured. Go runs a garbage collection

@@ -28,6 +28,7 @@
 //! * `history`: repeated compactions of a very large database under saturating writes.
 //!
 //! `bench figures` runs a selection of these, and writes the results into the documentation.
+//! `bench twin` searches for conditions in which Stele does worse than etcd.
 //!
 //! The servers are killed however this process exits (`testkit::guard`).
 //!
@@ -67,6 +68,7 @@ mod security;
 mod tails;
 mod throughput;
 mod tools;
+mod twin;
 mod upstream;
 mod usage;
 mod wire;
@@ -114,6 +116,12 @@ enum Error {
     /// The published figures are incomplete or cannot be written.
     #[error("{0}")]
     Figures(String),
+    /// A scenario is invalid, or did not pass.
+    #[error("{0}")]
+    Scenario(String),
+    /// The load of a scenario exited with this message.
+    #[error("{0}")]
+    Load(String),
     /// The server under measurement has exited.
     #[error("the server has exited")]
     ServerExited,
@@ -131,8 +139,11 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), Error> {
-    if let Some(Command::Figures(options)) = &args.command {
-        return figures::run(args, options);
+    match &args.command {
+        Some(Command::Figures(options)) => return figures::run(args, options),
+        Some(Command::Twin(options)) => return twin::search(args, options),
+        Some(Command::TwinReplay(options)) => return twin::replay(args, options),
+        None => {}
     }
     let binaries = pair::Binaries::find(args)?;
     let mut report = Report::new(args, &binaries);
@@ -154,7 +165,7 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Security => security::run(args, &binaries)?,
             Section::Cluster => cluster::run(args, &binaries)?,
             Section::Follower => follower::run(args, &binaries)?,
-            Section::Degraded => degraded::run(args, &binaries)?,
+            Section::Degraded => degraded::run(args)?,
             Section::Restore => restore::run(args, &binaries)?,
             Section::Tools => tools::run(args, &binaries)?,
         };

@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
 
-use self::parts::{CAPACITY, HISTORY, HISTORY_START, KUBERNETES, PARTS, Part, THROUGHPUT};
+use self::parts::{CAPACITY, HISTORY, HISTORY_START, KUBERNETES, PARTS, Part};
 use self::results::Results;
 use crate::args::Args;
 use crate::pair::Binaries;
@@ -31,7 +31,7 @@ const END_MARKER: &str = "<!-- end -->";
 /// The arguments of `bench figures`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
-    /// Measure only these parts, and use the saved results of the others.
+    /// Measure only these parts. The others use their saved results, or else keep their tables.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(PARTS.map(|part| part.name)))]
     parts: Vec<String>,
     /// Measure nothing, and rewrite the pages from the saved results.
@@ -42,7 +42,7 @@ pub struct Options {
     smoke: bool,
 }
 
-/// Measures the chosen parts, and rewrites the pages if all parts have results.
+/// Measures the chosen parts, and rewrites the regions of all parts that have results.
 pub fn run(args: &Args, options: &Options) -> Result<(), Error> {
     if !Path::new(PAGE_PATH).exists() {
         return Err(Error::Figures("run this in the repository's root".into()));
@@ -64,29 +64,20 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Error> {
             }
         }
     }
-    let missing = PARTS.iter().filter(|part| !path_of(part).exists());
-    let missing: Vec<&str> = missing.map(|part| part.name).collect();
-    if !missing.is_empty() {
-        let names = missing.join(",");
-        return Err(Error::Figures(format!(
-            "the pages still need --parts {names}"
-        )));
-    }
     let mut all = Vec::new();
-    for part in &PARTS {
-        all.push(serde_json::from_slice(&fs::read(path_of(part))?)?);
+    for part in PARTS.iter().filter(|part| path_of(part).exists()) {
+        all.push((part, serde_json::from_slice(&fs::read(path_of(part))?)?));
     }
     publish(&all, Path::new(pages_dir))?;
-    if options.smoke {
-        return Ok(());
+    match results_of(&all, &KUBERNETES) {
+        Some(results) if !options.smoke => readme::check_claim(results),
+        _ => Ok(()),
     }
-    readme::check_claim(results_of(&all, &KUBERNETES))
 }
 
-/// Returns the results of one part. `all` is in the order of [`PARTS`].
-fn results_of<'a>(all: &'a [Results], part: &Part) -> &'a Results {
-    let at = PARTS.iter().position(|it| it.name == part.name);
-    &all[at.expect("every part is listed")]
+fn results_of<'a>(all: &'a [(&Part, Results)], part: &Part) -> Option<&'a Results> {
+    let found = all.iter().find(|(it, _)| it.name == part.name);
+    found.map(|(_, results)| results)
 }
 
 fn measure(part: &Part, binaries: &Binaries, is_smoke: bool) -> Result<Results, Error> {
@@ -96,9 +87,6 @@ fn measure(part: &Part, binaries: &Binaries, is_smoke: bool) -> Result<Results, 
     command.args(part.arguments(is_smoke)).stdout(Stdio::null());
     command.arg("--ours").arg(&binaries.ours);
     command.arg("--json").arg(json.path());
-    if part.has_data_in_memory {
-        command.env("TMPDIR", "/dev/shm");
-    }
     let mut child = command.spawn()?;
     testkit::guard::watch(&child);
     let status = child.wait();
@@ -127,13 +115,16 @@ fn origin(binaries: &Binaries) -> Result<String, Error> {
     ))
 }
 
-/// Writes the pages and the chart below `dir`. `all` is in the order of [`PARTS`].
-fn publish(all: &[Results], dir: &Path) -> Result<(), Error> {
-    let names = PARTS.iter().map(|part| part.name);
-    let origins = regions::origins(names.zip(all.iter().map(|it| it.origin.as_str())));
-    let mut page = replace_region(&fs::read_to_string(PAGE_PATH)?, "origin", &origins)?;
+/// Writes the pages and the chart below `dir`.
+fn publish(all: &[(&Part, Results)], dir: &Path) -> Result<(), Error> {
+    let old_page = fs::read_to_string(PAGE_PATH)?;
+    let origins = regions::origins(PARTS.iter().map(|part| match results_of(all, part) {
+        Some(results) => (part.name, results.origin.as_str()),
+        None => (part.name, regions::published_origin(&old_page, part.name)),
+    }));
+    let mut page = replace_region(&old_page, "origin", &origins)?;
     let mut incomplete = Vec::new();
-    for (part, results) in PARTS.iter().zip(all) {
+    for (part, results) in all {
         let table = regions::table(part, results);
         page = replace_region(&page, part.name, &table)?;
         if part.name == HISTORY.name {
@@ -147,19 +138,17 @@ fn publish(all: &[Results], dir: &Path) -> Result<(), Error> {
             incomplete.push(part.name);
         }
     }
-    let image = format!(
-        "![{}]({})",
-        chart::TITLE,
-        CHART_PATH.replace("docs/", "../")
-    );
-    page = replace_region(&page, "chart", &image)?;
-    let [capacity, kubernetes, throughput] =
-        [CAPACITY, KUBERNETES, THROUGHPUT].map(|part| results_of(all, &part));
-    let mut readme = fs::read_to_string(README_PATH)?;
-    for (name, text) in readme::regions(kubernetes, throughput) {
-        readme = replace_region(&readme, name, &text)?;
+    if let Some(capacity) = results_of(all, &CAPACITY) {
+        let path = CHART_PATH.replace("docs/", "../");
+        page = replace_region(&page, "chart", &format!("![{}]({path})", chart::TITLE))?;
+        write(&dir.join(CHART_PATH), &chart::svg(capacity))?;
     }
-    write(&dir.join(CHART_PATH), &chart::svg(capacity))?;
+    let mut readme = fs::read_to_string(README_PATH)?;
+    for (part, results) in all {
+        if let Some((name, text)) = readme::region(part, results) {
+            readme = replace_region(&readme, name, &text)?;
+        }
+    }
     write(&dir.join(PAGE_PATH), &page)?;
     write(&dir.join(README_PATH), &readme)?;
     if incomplete.is_empty() {
@@ -223,6 +212,10 @@ mod tests {
         let parts = [("a", "Old."), ("b", "New."), ("c", "New.")];
         let text = regions::origins(parts.into_iter());
         assert_eq!(text, "New.\n\nException for `a`: Old.");
+        let page = replace_region(PAGE, "origin", &text).unwrap();
+        for (part, origin) in parts {
+            assert_eq!(regions::published_origin(&page, part), origin);
+        }
     }
 
     #[test]

@@ -29,8 +29,6 @@ pub struct Part {
     pub name: &'static str,
     /// The arguments. Unless they have a filter, the workloads of `rows` run.
     pub args: &'static [&'static str],
-    /// Whether the data is on a tmpfs, because many clusters would otherwise share one disk.
-    pub has_data_in_memory: bool,
     /// The heading of the first column.
     pub heading: &'static str,
     /// The label of each row, and its workload in the section's report.
@@ -41,7 +39,7 @@ pub struct Part {
 
 /// The arguments that override those of every part in a smoke test.
 const SMOKE_ARGS: &str = "--rounds=1 --seconds=1 --history=5 --max-nodes=50 --tail-keys=1000 \
-    --rate=100 --restart-keys=1000 --large-values=200 --jobs=4";
+    --rate=100 --restart-keys=1000 --large-values=200";
 
 impl Part {
     /// Returns the arguments of `bench`. The last occurrence of a flag counts.
@@ -77,7 +75,6 @@ pub const PARTS: [Part; 13] = [
 pub const CAPACITY: Part = Part {
     name: "capacity",
     args: &["--only=capacity", "--rounds=1"],
-    has_data_in_memory: false,
     heading: "Members",
     rows: &[
         ("1", capacity::CLUSTERS[0].0),
@@ -102,7 +99,6 @@ pub const KUBERNETES: Part = Part {
         "--seconds=15",
         "--history=0",
     ],
-    has_data_in_memory: false,
     heading: "Cluster",
     rows: &[
         GO_CLIENT_ROWS[0],
@@ -134,7 +130,6 @@ const HEAP: Part = Part {
         "--seconds=10",
         "--history=300",
     ],
-    has_data_in_memory: false,
     heading: "Cluster",
     rows: &[ONE_SMALL, ONE_LARGE, THREE_SMALL],
     columns: &[
@@ -148,7 +143,6 @@ const HEAP: Part = Part {
 pub const THROUGHPUT: Part = Part {
     name: "throughput",
     args: &["--only=throughput", "--rounds=3", "--seconds=2"],
-    has_data_in_memory: false,
     heading: "Workload",
     rows: &[
         ("Put, 1 client", workload::SEQUENTIAL_PUT.name),
@@ -173,7 +167,6 @@ const TAILS: Part = Part {
         "--seconds=3",
         "--tail-keys=100000",
     ],
-    has_data_in_memory: false,
     heading: "Concurrent work",
     rows: &[
         ("None", "nothing"),
@@ -192,7 +185,6 @@ const TAILS: Part = Part {
 const NOISY: Part = Part {
     name: "noisy",
     args: &["--only=fairness", "--rounds=1", "--seconds=2"],
-    has_data_in_memory: false,
     heading: "Flood",
     rows: &[
         ("Lists of 20,000 keys", "lists of 20,000 keys"),
@@ -212,7 +204,6 @@ const NOISY: Part = Part {
 const PRESSURE: Part = Part {
     name: "pressure",
     args: &["--only=memory", "--ours-only"],
-    has_data_in_memory: false,
     heading: "Load and budget",
     rows: &[
         ("Stalled lists, 64 MiB", "slow lists, 64 MiB"),
@@ -232,7 +223,6 @@ const PRESSURE: Part = Part {
 pub const HISTORY: Part = Part {
     name: "history",
     args: &["--only=history"],
-    has_data_in_memory: false,
     heading: "Cycle",
     rows: &[
         ("1", "cycle 1"),
@@ -278,7 +268,6 @@ const LARGE: Part = Part {
         "--large-values=670000",
         "--skip-profile",
     ],
-    has_data_in_memory: false,
     heading: "Step",
     rows: &[
         ("Compaction", "compaction under load"),
@@ -300,7 +289,6 @@ const LARGE: Part = Part {
 const DEGRADED: Part = Part {
     name: "degraded",
     args: &["--only=degraded", "--rounds=1"],
-    has_data_in_memory: true,
     heading: "Slow syncs",
     rows: &[
         ("650 ms on all, steady", "sync 650 ms on all, steady"),
@@ -316,15 +304,14 @@ const DEGRADED: Part = Part {
     columns: &[
         ("Puts served (%)", "puts %", Pair(0)),
         ("Reads (%)", "reads %", Pair(0)),
-        ("Renewals (%)", "renewals %", Pair(0)),
+        ("Leases lost", "leases lost", Pair(0)),
     ],
 };
 
 /// Repeated, because most gaps include a random election timeout.
 const FAILOVER: Part = Part {
     name: "failover",
-    args: &["--only=degraded", "--rounds=5", "--unmixed", "--jobs=20"],
-    has_data_in_memory: true,
+    args: &["--only=degraded", "--rounds=5", "--unmixed"],
     heading: "Fault of the leader",
     rows: &[
         ("Isolated", "failover: leader is isolated"),
@@ -346,7 +333,6 @@ const FAILOVER: Part = Part {
 const RESTART: Part = Part {
     name: "restart",
     args: &["--only=restart", "--rounds=1"],
-    has_data_in_memory: false,
     heading: "Stopped with",
     rows: &[
         ("SIGTERM", "start after a clean end"),
@@ -365,7 +351,6 @@ const RESTART: Part = Part {
 const IDLE: Part = Part {
     name: "idle",
     args: &["--only=idle", "--rounds=1", "--seconds=5"],
-    has_data_in_memory: false,
     heading: "Cluster",
     rows: &[("3 members", "three members")],
     columns: &[

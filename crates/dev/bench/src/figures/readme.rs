@@ -33,12 +33,11 @@ const RATES: Part = Part {
     ..THROUGHPUT
 };
 
-/// Returns the name and the text of each region.
-pub fn regions(kubernetes: &Results, throughput: &Results) -> [(&'static str, String); 2] {
-    [
-        ("cpu", measured(&CPU, kubernetes)),
-        ("throughput", measured(&RATES, throughput)),
-    ]
+/// Returns the name and the text of the region that shows a part, if there is one.
+pub fn region(part: &Part, results: &Results) -> Option<(&'static str, String)> {
+    let mut regions = [("cpu", &CPU), ("throughput", &RATES)].into_iter();
+    let (name, shown) = regions.find(|(_, shown)| shown.name == part.name)?;
+    Some((name, measured(shown, results)))
 }
 
 /// Renders the rows that have results. A run that lacks one fails, and the performance page shows it.
@@ -98,12 +97,12 @@ mod tests {
 
     #[test]
     fn readme_has_the_figures_of_the_performance_page() {
-        let kubernetes = published(&KUBERNETES);
-        for (name, text) in regions(&kubernetes, &published(&THROUGHPUT)) {
+        for part in [KUBERNETES, THROUGHPUT] {
+            let (name, text) = region(&part, &published(&part)).unwrap();
             let is_current = replace_region(README, name, &text).unwrap() == README;
             assert!(is_current, "the region `{name}` should be:\n{text}");
         }
-        check_claim(&kubernetes).unwrap();
+        check_claim(&published(&KUBERNETES)).unwrap();
     }
 
     #[test]

@@ -111,6 +111,20 @@ pub fn origins<'a>(parts: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     paragraphs.collect::<Vec<_>>().join("\n\n")
 }
 
+/// Returns the origin that the page states for a part. This reverses [`origins`].
+pub fn published_origin<'a>(page: &'a str, part: &str) -> &'a str {
+    let region = page
+        .split_once("do not edit: origin -->")
+        .unwrap_or_default()
+        .1;
+    let region = region.split_once("<!--").unwrap_or_default().0;
+    let mut lines = region.lines().filter(|line| !line.is_empty());
+    let usual = lines.next().unwrap_or_default();
+    let mut exceptions = lines.filter_map(|line| line.split_once(": "));
+    let own = exceptions.find(|(names, _)| names.contains(&format!("`{part}`")));
+    own.map_or(usual, |(_, origin)| origin)
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::parts::{CPU_PER_WRITE, THREE_SMALL};

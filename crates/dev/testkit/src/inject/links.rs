@@ -2,7 +2,7 @@
 //!
 //! Members advertise the proxy's address. The proxy identifies the dialing member by the
 //! `X-Server-From` header of Raft requests, so a cut can apply to one pair of members or to one
-//! direction. [`Cut::Stall`] holds bytes back and delivers them once healed, like temporary packet
+//! direction. TLS hides that header; see [`Links::identify_process`]. [`Cut::Stall`] holds bytes back and delivers them once healed, like temporary packet
 //! loss. [`Cut::Reset`] closes connections.
 //!
 //! An [`Impairment`] applies to all links at once: it delays data and breaks connections in the
@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::dialer;
 use crate::ports::Port;
 
 /// The behaviour of a cut link.
@@ -65,7 +66,12 @@ enum Receiver {
     Member(usize),
     /// The unidentified callers of the member at this index.
     CallersOf(usize),
+    /// The second member's end of a link that only the first one uses.
+    Pair(usize, usize),
 }
+
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The largest chunk that passes [`Cut::LargePackets`].
 const MAX_SMALL_PACKET_BYTES: usize = 1400;
@@ -89,8 +95,12 @@ struct Faults {
     changed: watch::Sender<()>,
     impairment: Impairment,
     shape: Shape,
+    /// The links with a shape of their own, by the indexes of the sender and the receiver.
+    pair_shapes: HashMap<(usize, usize), Shape>,
     /// Member indexes by ID.
     members: HashMap<u64, usize>,
+    /// The PID of each member that is identified by its process, by member ID.
+    processes: HashMap<u64, u32>,
     /// When each link will have transmitted the chunks that it has accepted.
     busy_until: HashMap<Receiver, Instant>,
     /// Number of connections that the impairment has broken.
@@ -127,7 +137,9 @@ impl Links {
             changed: watch::Sender::new(()),
             impairment: Impairment::default(),
             shape: Shape::default(),
+            pair_shapes: HashMap::new(),
             members: HashMap::new(),
+            processes: HashMap::new(),
             busy_until: HashMap::new(),
             broken_connections: 0,
             rng: Rng::new(u64::from(std::process::id())),
@@ -155,12 +167,12 @@ impl Links {
     }
 
     /// Reverses [`Links::close_port`].
-    ///
-    /// # Panics
-    /// If the port is open.
     pub async fn open_port(&self, index: usize) {
+        if self.tasks.lock().contains_key(&index) {
+            return;
+        }
         let listener = TcpListener::bind(("127.0.0.1", self.port(index))).await;
-        let listener = listener.expect("a reserved port can be listened on");
+        let listener = Listener(listener.expect("a reserved port can be listened on"));
         let proxy = listen(listener, index, self.targets[index], Arc::clone(&self.cuts));
         self.tasks.lock().insert(index, tokio::spawn(proxy));
     }
@@ -175,6 +187,14 @@ impl Links {
     pub fn cut(&self, from: Option<u64>, to: usize, kind: Cut) {
         let mut cuts = self.cuts.lock();
         cuts.cut.insert((from, to), kind);
+        cuts.changed.send_replace(());
+    }
+
+    /// Replaces all cuts at once. Each has the arguments of [`Links::cut`].
+    pub fn set_cuts(&self, all: impl IntoIterator<Item = (Option<u64>, usize, Cut)>) {
+        let all = all.into_iter().map(|(from, to, kind)| ((from, to), kind));
+        let mut cuts = self.cuts.lock();
+        cuts.cut = all.collect();
         cuts.changed.send_replace(());
     }
 
@@ -197,9 +217,6 @@ impl Links {
     }
 
     /// Reverses [`Links::stop_tunnel`], and removes all other cuts too.
-    ///
-    /// # Panics
-    /// If a port is open.
     pub async fn start_tunnel(&self) {
         self.heal();
         for port in 0..self.ports.len() {
@@ -219,6 +236,19 @@ impl Links {
         cuts.shape = shape;
     }
 
+    /// Gives two members a link of their own, which [`Links::set_shape`] does not affect. Both must
+    /// be passed to [`Links::identify`].
+    pub fn set_pair_shape(&self, [one, other]: [usize; 2], shape: Shape) {
+        let directions = [((one, other), shape), ((other, one), shape)];
+        self.cuts.lock().pair_shapes.extend(directions);
+    }
+
+    /// Attributes the connections that the process `pid` opens from now on to the member `id`. Unlike
+    /// the header, this covers TLS and the requests that name no member, such as lease renewals.
+    pub fn identify_process(&self, id: u64, pid: u32) {
+        self.cuts.lock().processes.insert(id, pid);
+    }
+
     /// Records the ID of the member at `index`, so that the connections it opens share their
     /// bandwidth with those it accepts. Raft streams are of the first kind, snapshots of the second.
     pub fn identify(&self, index: usize, id: u64) {
@@ -234,10 +264,9 @@ impl Links {
 
     /// Removes the cuts that name the member with this ID as the one that opens the connections.
     pub fn heal_from(&self, id: u64) {
-        self.cuts
-            .lock()
-            .cut
-            .retain(|(from, _), _| *from != Some(id));
+        let mut cuts = self.cuts.lock();
+        cuts.cut.retain(|(from, _), _| *from != Some(id));
+        cuts.changed.send_replace(());
     }
 
     /// Removes all cuts.
@@ -261,15 +290,22 @@ impl Faults {
         Duration::from_micros(self.rng.below(longest + 1) as u64)
     }
 
+    fn shape_of(&self, receiver: Receiver) -> Shape {
+        match receiver {
+            Receiver::Pair(from, to) => self.pair_shapes[&(from, to)],
+            _ => self.shape,
+        }
+    }
+
     /// Queues a chunk on a link, and returns when its transmission starts and when it arrives.
     fn transmit(&mut self, receiver: Receiver, bytes: usize) -> (Instant, Instant) {
-        let now = Instant::now();
-        let nanos = (bytes as u64 * 1_000_000_000).checked_div(self.shape.bytes_per_second);
+        let (now, shape) = (Instant::now(), self.shape_of(receiver));
+        let nanos = (bytes as u64 * 1_000_000_000).checked_div(shape.bytes_per_second);
         let busy_until = self.busy_until.entry(receiver).or_insert(now);
         let start = now.max(*busy_until);
         let end = start + Duration::from_nanos(nanos.unwrap_or(0));
         *busy_until = end;
-        (start, end + self.shape.round_trip / 2 + self.delay())
+        (start, end + shape.round_trip / 2 + self.delay())
     }
 
     /// Draws whether the next chunk breaks its connection.
@@ -317,14 +353,33 @@ impl Link {
 
     /// Returns the receiver of the data that flows in `direction`.
     fn receiver(&self, direction: Direction) -> Receiver {
-        if direction == Direction::Request {
-            return Receiver::Member(self.to);
+        let faults = self.cuts();
+        let dialer = self.from.get().and_then(|id| faults.members.get(id));
+        let (from, to) = match (direction, dialer) {
+            (Direction::Request, None) => return Receiver::Member(self.to),
+            (Direction::Response, None) => return Receiver::CallersOf(self.to),
+            (Direction::Request, Some(dialer)) => (*dialer, self.to),
+            (Direction::Response, Some(dialer)) => (self.to, *dialer),
+        };
+        if faults.pair_shapes.contains_key(&(from, to)) {
+            Receiver::Pair(from, to)
+        } else {
+            Receiver::Member(to)
         }
-        let dialer = self
-            .from
-            .get()
-            .and_then(|id| self.cuts().members.get(id).copied());
-        dialer.map_or(Receiver::CallersOf(self.to), Receiver::Member)
+    }
+
+    /// Learns the dialing member from the process that owns the other end of `stream`.
+    async fn identify_process(&self, stream: &TcpStream) -> io::Result<()> {
+        let processes = self.cuts().processes.clone();
+        if processes.is_empty() {
+            return Ok(());
+        }
+        let ports = (stream.peer_addr()?.port(), stream.local_addr()?.port());
+        let find = move || dialer::find(ports, processes);
+        if let Some(id) = tokio::task::spawn_blocking(find).await? {
+            self.from.get_or_init(|| id);
+        }
+        Ok(())
     }
 
     /// Waits while the link holds back a chunk of this size; fails if it is reset.
@@ -341,8 +396,17 @@ impl Link {
     }
 }
 
-async fn listen(listener: TcpListener, to: usize, target: u16, cuts: Arc<Mutex<Faults>>) {
-    while let Ok((stream, _)) = listener.accept().await {
+/// A socket that stops listening on drop, even if a process that is being spawned has inherited it.
+struct Listener(TcpListener);
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        let _ = socket2::SockRef::from(&self.0).shutdown(std::net::Shutdown::Both);
+    }
+}
+
+async fn listen(listener: Listener, to: usize, target: u16, cuts: Arc<Mutex<Faults>>) {
+    while let Ok((stream, _)) = listener.0.accept().await {
         let link = Link {
             cuts: Arc::clone(&cuts),
             from: OnceLock::new(),
@@ -356,8 +420,9 @@ async fn listen(listener: TcpListener, to: usize, target: u16, cuts: Arc<Mutex<F
 }
 
 async fn serve(mut stream: TcpStream, target: u16, link: Link) -> io::Result<()> {
+    link.identify_process(&stream).await?;
     let mut head = Vec::new();
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < MAX_HEAD_BYTES {
+    while !is_complete(&head) {
         if stream.read_buf(&mut head).await? == 0 {
             return Ok(());
         }
@@ -370,7 +435,8 @@ async fn serve(mut stream: TcpStream, target: u16, link: Link) -> io::Result<()>
         socket2::SockRef::from(socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
     }
     // The TCP handshake takes one round trip, and the head another half.
-    let round_trip = link.cuts().shape.round_trip;
+    let receiver = link.receiver(Direction::Request);
+    let round_trip = link.cuts().shape_of(receiver).round_trip;
     wait_until(Instant::now() + round_trip * 3 / 2).await;
     upstream.write_all(&head).await?;
     let (read, write) = stream.into_split();
@@ -380,6 +446,13 @@ async fn serve(mut stream: TcpStream, target: u16, link: Link) -> io::Result<()>
         result = copy(upstream_read, write, &link, Direction::Response) => result,
         result = wait_for_reset(&link) => result,
     }
+}
+
+/// Returns whether the first bytes of a connection have all that can identify the dialing member.
+fn is_complete(head: &[u8]) -> bool {
+    head.starts_with(&[TLS_HANDSHAKE])
+        || head.len() >= MAX_HEAD_BYTES
+        || head.windows(4).any(|end| end == b"\r\n\r\n")
 }
 
 /// A chunk of bytes in flight.
@@ -538,6 +611,26 @@ mod tests {
         let message = b"POST /raft HTTP/1.1\r\nX-Server-From: 1f\r\n\r\n";
         stream.write_all(message).await.unwrap();
         assert!(!matches!(stream.read(&mut query).await, Ok(1..)));
+    }
+
+    #[tokio::test]
+    async fn tls_connection_is_attributed_to_its_process_and_gets_the_shape_of_its_pair() {
+        let (links, _) = echo().await;
+        links.identify(1, 0x2f);
+        links.identify_process(0x2f, std::process::id());
+        let round_trip = Duration::from_millis(100);
+        let shape = Shape {
+            bytes_per_second: 0,
+            round_trip,
+        };
+        links.set_pair_shape([0, 1], shape);
+        let address = ("127.0.0.1", links.port(0));
+        let (start, mut stream) = (Instant::now(), TcpStream::connect(address).await.unwrap());
+        stream.write_u8(TLS_HANDSHAKE).await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), TLS_HANDSHAKE);
+        assert!(start.elapsed() >= 2 * round_trip);
+        links.set_cuts([(Some(0x2f), 0, Cut::Reset)]);
+        assert!(stream.read_u8().await.is_err());
     }
 
     #[tokio::test]

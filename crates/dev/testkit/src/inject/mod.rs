@@ -1,6 +1,7 @@
 //! Fault injection into servers, their disks and their network.
 
 pub mod damage;
+mod dialer;
 pub mod failpoints;
 pub mod links;
 pub mod spawns;

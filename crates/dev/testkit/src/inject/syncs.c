@@ -2,9 +2,10 @@
  *
  *     syncs CONTROL PROGRAM [ARGUMENT...]
  *
- * The file CONTROL holds "sleep|hang|fail MICROSECONDS [PART]", for files and directories whose path
- * contains PART. Syncs are normal while it is empty or missing. A seccomp filter passes the calls to
- * a supervisor process. PROGRAM keeps the launcher's PID. Needs Linux 5.19, but no privileges.
+ * Each line of the file CONTROL is "sleep|hang|fail MICROSECONDS [PART]", for files and directories
+ * whose path contains PART. The first line that matches applies, and a sync is normal if there is none.
+ * A seccomp filter passes the calls to a supervisor process. PROGRAM keeps the launcher's PID. Needs
+ * Linux 5.19, but no privileges.
  *
  * If the variable SYNCS_READS_INSTEAD is set, the faults apply to pread(2), and not to syncs. */
 #define _GNU_SOURCE
@@ -68,13 +69,17 @@ static int has_part(const struct seccomp_notif *call, const char *part) {
 }
 
 static enum fault current_fault(const struct seccomp_notif *call, long *micros) {
-    char name[16], part[256];
+    char line[512], name[16], part[256];
     FILE *file = fopen(control, "r");
     if (!file)
         return NONE;
-    int words = fscanf(file, "%15s %ld %255s", name, micros, part);
+    int words = 0, matches = 0;
+    while (!matches && fgets(line, sizeof line, file)) {
+        words = sscanf(line, "%15s %ld %255s", name, micros, part);
+        matches = words == 2 || (words == 3 && has_part(call, part));
+    }
     fclose(file);
-    if (words < 2 || (words == 3 && !has_part(call, part)))
+    if (!matches)
         return NONE;
     if (strcmp(name, "sleep"))
         return strcmp(name, "hang") ? FAIL : HANG;

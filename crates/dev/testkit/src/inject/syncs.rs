@@ -46,6 +46,16 @@ impl SyncFaults {
         self.set(&format!("hang 0 {part}"));
     }
 
+    /// Sets several faults at once. Each is a part and a delay, or `None` for a hang. A sync gets the
+    /// first fault whose part matches.
+    pub fn combine(&self, faults: &[(&str, Option<Duration>)]) {
+        let lines = faults.iter().map(|(part, delay)| match delay {
+            Some(time) => format!("sleep {} {part}", time.as_micros()),
+            None => format!("hang 0 {part}"),
+        });
+        self.set(&lines.collect::<Vec<_>>().join("\n"));
+    }
+
     /// Fails every later sync.
     pub fn fail(&self, part: &str) {
         self.set(&format!("fail 0 {part}"));
@@ -89,7 +99,7 @@ mod tests {
             assert!(!sync.output().unwrap().status.success());
             faults.fail("another-file");
             assert!(sync.status().unwrap().success());
-            faults.delay_all(delay);
+            faults.combine(&[("another-file", None), ("", Some(delay)), ("", None)]);
             let start = Instant::now();
             assert!(sync.status().unwrap().success() && start.elapsed() >= delay);
             faults.hang("one-file");

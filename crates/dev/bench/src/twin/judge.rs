@@ -1,0 +1,471 @@
+//! Decides whether Stele did worse than etcd.
+//!
+//! Only *harm* counts: something that a user notices, and that can be counted. Percentiles are too
+//! noisy on a shared machine.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::scenario::{FaultKind, Scenario};
+
+/// Stele's harm may exceed etcd's by this share, because harm that both suffer varies between runs.
+const RELATIVE_TOLERANCE: f64 = 0.2;
+/// The deadline of the load's requests, in seconds.
+const DEADLINE_S: f64 = 5.0;
+
+/// A kind of harm. More is worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Harm {
+    /// 1 if the setup or the audit failed.
+    Incomplete,
+    FailedRequests,
+    /// The failed requests that began at least 5 s after the last fault had ended.
+    FailuresAfterRecovery,
+    /// The writes that were refused for lack of space, if any, plus the failed requests. A write that
+    /// has failed takes no space, so the refusals alone would favour the side with more failures.
+    RefusedWrites,
+    /// The longest time without a response to a write, in seconds.
+    Gap,
+    NewTerms,
+    LostLeases,
+    /// The abandoned leases that outlived two TTLs and an election.
+    OverdueLeases,
+    CanceledQuietWatches,
+    CanceledBusyWatches,
+    CanceledLateWatches,
+    /// The watches that did not deliver their last event after the recovery.
+    StuckWatches,
+    NoSpaceAlarm,
+    CorruptAlarm,
+    FailedCommands,
+    Exits,
+    /// The seconds until a new member served, or until all members had the last write.
+    CatchUp,
+    /// The percentage by which a database exceeded its quota.
+    OverQuota,
+    /// The MiB by which a heap exceeded its bound.
+    OverHeapBound,
+}
+
+impl Harm {
+    /// Returns the name in reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Incomplete => "incomplete runs",
+            Self::FailedRequests => "failed requests",
+            Self::FailuresAfterRecovery => "failures after the recovery",
+            Self::RefusedWrites => "requests refused or failed",
+            Self::Gap => "gap s",
+            Self::NewTerms => "new terms",
+            Self::LostLeases => "leases lost",
+            Self::OverdueLeases => "leases overdue",
+            Self::CanceledQuietWatches => "quiet watches canceled",
+            Self::CanceledBusyWatches => "busy watches canceled",
+            Self::CanceledLateWatches => "late watches canceled",
+            Self::StuckWatches => "watches stuck",
+            Self::NoSpaceAlarm => "NOSPACE alarms",
+            Self::CorruptAlarm => "CORRUPT alarms",
+            Self::FailedCommands => "failed commands",
+            Self::Exits => "exits",
+            Self::CatchUp => "catch-up s",
+            Self::OverQuota => "% over the quota",
+            Self::OverHeapBound => "MiB over the heap's bound",
+        }
+    }
+
+    /// Returns by how much chance alone can make a run exceed the amount in `etcd`'s worst one.
+    fn tolerance(self, scenario: &Scenario, etcd: f64, has_etcd_elected: bool) -> f64 {
+        // An election begins after a random time between one timeout and two.
+        let election_s = scenario.longest_election_timeout().as_secs_f64().max(1.0);
+        let rate = scenario.requests_per_s();
+        match self {
+            Self::FailedRequests | Self::FailuresAfterRecovery if has_etcd_elected => {
+                rate * election_s
+            }
+            // A request may be in flight when a fault begins, and a split vote costs a term.
+            Self::FailedRequests | Self::FailuresAfterRecovery | Self::NewTerms => 1.0,
+            // The members fill their files a little differently.
+            Self::RefusedWrites => rate * 2.0,
+            Self::OverQuota => 10.0,
+            Self::Gap => election_s,
+            Self::CatchUp => 1.0 + election_s,
+            // If a fault strikes etcd's clients too, its timing decides about one more.
+            Self::FailedCommands | Self::OverdueLeases | Self::CanceledLateWatches => etcd.min(1.0),
+            _ => 0.0,
+        }
+    }
+}
+
+/// What happened in one run.
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    /// The harm that occurred.
+    pub harms: BTreeMap<Harm, f64>,
+    /// The breaches of a guarantee, such as a lost write.
+    pub violations: Vec<String>,
+    /// Details for the reader of a finding.
+    pub notes: Vec<String>,
+    /// Whether requests failed or leases were lost before the first fault or command.
+    pub is_overloaded: bool,
+    /// Whether the cores were saturated.
+    pub is_saturated: bool,
+    /// The average share of the time in which the cores were busy.
+    pub busy_share: f64,
+    /// The percentage of the steady puts that did not fail. It is published, but not judged.
+    pub puts_served: f64,
+    /// The same for the reads.
+    pub reads_served: f64,
+    /// The failed requests that began at least 5 s after the first fault. They are not judged either.
+    pub late_failures: usize,
+}
+
+impl Outcome {
+    /// Returns the outcome of a run that could not be completed.
+    pub fn incomplete(reason: String) -> Self {
+        Self {
+            harms: BTreeMap::from([(Harm::Incomplete, 1.0)]),
+            notes: vec![reason],
+            ..Self::default()
+        }
+    }
+
+    /// Records harm, unless there is none.
+    pub fn add(&mut self, harm: Harm, amount: f64) {
+        if amount > 0.0 {
+            self.harms.insert(harm, amount);
+        }
+    }
+
+    /// Returns the amount of a harm.
+    pub fn get(&self, harm: Harm) -> f64 {
+        self.harms.get(&harm).copied().unwrap_or(0.0)
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (harm, amount) in self.harms.iter().filter(|it| rounded(*it.1) > 0.0) {
+            write!(f, "{} {}, ", harm.name(), rounded(*amount))?;
+        }
+        write!(f, "cores {:.0}% busy", 100.0 * self.busy_share)?;
+        self.notes
+            .iter()
+            .try_for_each(|note| write!(f, "\n  {note}"))
+    }
+}
+
+fn rounded(amount: f64) -> f64 {
+    (amount * 100.0).round() / 100.0
+}
+
+/// The two runs of a scenario.
+#[derive(Clone, Debug, Default)]
+pub struct Pair {
+    /// The run in which the binary under test replaces some or all members.
+    pub ours: Outcome,
+    /// The run on etcd alone.
+    pub etcd: Outcome,
+}
+
+impl Pair {
+    /// Returns whether etcd may have escaped `harm` only because it served less than Stele.
+    fn hides(&self, harm: Harm) -> bool {
+        let unserved = |it: &Outcome| {
+            it.get(Harm::RefusedWrites)
+                .max(it.get(Harm::FailedRequests))
+        };
+        match harm {
+            // A write that fails takes no space.
+            Harm::NoSpaceAlarm | Harm::RefusedWrites => unserved(&self.etcd) > unserved(&self.ours),
+            // During an outage, no lease is abandoned and no late watch begins.
+            Harm::OverdueLeases | Harm::CanceledLateWatches => {
+                self.etcd.get(Harm::Gap) > self.ours.get(Harm::Gap) + DEADLINE_S
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns why the runs cannot be compared, if they cannot.
+    pub fn doubt(&self) -> Option<&'static str> {
+        if self.ours.is_saturated || self.etcd.is_saturated {
+            Some(SATURATED)
+        } else if self.etcd.get(Harm::Incomplete) > 0.0 {
+            Some("etcd's run was incomplete")
+        } else {
+            self.etcd
+                .is_overloaded
+                .then_some("etcd did not sustain the load")
+        }
+    }
+}
+
+/// The doubt that a run alone can remove.
+pub const SATURATED: &str = "the cores were saturated";
+
+/// Harm that Stele causes on purpose. `docs/internals/twin.md` explains each entry.
+struct TradeOff {
+    name: &'static str,
+    harm: Harm,
+    /// Returns how much more of that harm is accepted in a scenario.
+    allowance: fn(&Scenario) -> f64,
+}
+
+const TRADE_OFFS: [TradeOff; 1] = [TradeOff {
+    name: "pause at a hung database",
+    harm: Harm::Gap,
+    allowance: |scenario| {
+        let hung = scenario
+            .faults
+            .iter()
+            .filter(|it| it.kind == FaultKind::HungDatabase);
+        let mut victims = hung.flat_map(|fault| &fault.members);
+        let may_pause =
+            scenario.voters > 1 && victims.any(|it| !scenario.etcd_members.contains(it));
+        f64::from(may_pause) * 2.0 * scenario.longest_election_timeout().as_secs_f64()
+    },
+}];
+
+/// A harm of which Stele had more than etcd.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Excess {
+    /// The kind.
+    pub harm: Harm,
+    /// The amount in Stele's best run.
+    pub ours: f64,
+    /// The amount in etcd's worst run.
+    pub etcd: f64,
+}
+
+impl fmt::Display for Excess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ours, etcd) = (rounded(self.ours), rounded(self.etcd));
+        write!(f, "{} {ours}, against {etcd}", self.harm.name())
+    }
+}
+
+/// What the runs of a scenario show.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Verdict {
+    /// A guarantee was broken. This needs no repetition, and nothing excuses it.
+    Broken(Vec<String>),
+    /// No pair of runs can be compared, for this reason.
+    Undecided(&'static str),
+    /// Stele did worse in every run.
+    Worse(Vec<Excess>),
+    /// Stele did no worse, apart from the named trade-offs.
+    Passed(Vec<&'static str>),
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Broken(violations) => {
+                write!(f, "BROKEN: {} ({} in all)", violations[0], violations.len())
+            }
+            Self::Undecided(reason) => write!(f, "undecided: {reason}"),
+            Self::Worse(excesses) => {
+                let excesses: Vec<String> = excesses.iter().map(Excess::to_string).collect();
+                write!(f, "worse: {}", excesses.join("; "))
+            }
+            Self::Passed(names) if names.is_empty() => f.write_str("passed"),
+            Self::Passed(names) => write!(f, "passed, with the {}", names.join(" and the ")),
+        }
+    }
+}
+
+/// Judges all runs of a scenario.
+pub fn judge(scenario: &Scenario, pairs: &[Pair]) -> Verdict {
+    let mut violations = Vec::new();
+    for pair in pairs {
+        violations.extend(pair.ours.violations.iter().cloned());
+        violations.extend(
+            pair.etcd
+                .violations
+                .iter()
+                .map(|it| format!("on etcd alone, {it}")),
+        );
+    }
+    if !violations.is_empty() {
+        return Verdict::Broken(violations);
+    }
+    let decided: Vec<&Pair> = pairs.iter().filter(|pair| pair.doubt().is_none()).collect();
+    if decided.is_empty() {
+        return Verdict::Undecided(
+            pairs
+                .last()
+                .and_then(Pair::doubt)
+                .unwrap_or("it has not run"),
+        );
+    }
+    compare(scenario, &decided)
+}
+
+/// Compares Stele's best run with etcd's worst, so that one more pair can only remove a finding.
+pub fn compare(scenario: &Scenario, pairs: &[&Pair]) -> Verdict {
+    let (mut excesses, mut accepted) = (Vec::new(), Vec::new());
+    let has_etcd_elected = pairs.iter().any(|it| it.etcd.get(Harm::NewTerms) > 0.0);
+    for &harm in pairs[0].ours.harms.keys() {
+        if pairs.iter().any(|pair| pair.hides(harm)) {
+            continue;
+        }
+        let ours = pairs
+            .iter()
+            .map(|it| it.ours.get(harm))
+            .fold(f64::MAX, f64::min);
+        let etcd = pairs.iter().map(|it| it.etcd.get(harm)).fold(0.0, f64::max);
+        let limit =
+            etcd * (1.0 + RELATIVE_TOLERANCE) + harm.tolerance(scenario, etcd, has_etcd_elected);
+        if ours <= limit {
+            continue;
+        }
+        let covers = |it: &&TradeOff| it.harm == harm && ours <= limit + (it.allowance)(scenario);
+        match TRADE_OFFS.iter().find(covers) {
+            Some(trade_off) => accepted.push(trade_off.name),
+            None => excesses.push(Excess { harm, ours, etcd }),
+        }
+    }
+    if excesses.is_empty() {
+        Verdict::Passed(accepted)
+    } else {
+        Verdict::Worse(excesses)
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::super::file;
+    use super::*;
+
+    /// Returns a pair of runs with one kind of harm.
+    pub fn pair(harm: Harm, ours: f64, etcd: f64) -> Pair {
+        let mut pair = Pair::default();
+        pair.ours.add(harm, ours);
+        pair.etcd.add(harm, etcd);
+        pair
+    }
+
+    fn is_worse(pairs: &[Pair]) -> bool {
+        matches!(judge(&Scenario::default(), pairs), Verdict::Worse(_))
+    }
+
+    #[test]
+    fn harm_that_etcd_suffers_equally_is_no_finding() {
+        assert!(!is_worse(&[pair(Harm::LostLeases, 100.0, 90.0)]));
+        assert!(!is_worse(&[pair(Harm::Exits, 0.0, 1.0)]));
+        assert!(!is_worse(&[pair(Harm::FailedCommands, 2.0, 1.0)]));
+        assert!(is_worse(&[pair(Harm::LostLeases, 100.0, 50.0)]));
+    }
+
+    #[test]
+    fn one_lease_watch_alarm_command_or_exit_is_enough() {
+        for harm in [
+            Harm::Incomplete,
+            Harm::LostLeases,
+            Harm::OverdueLeases,
+            Harm::CanceledQuietWatches,
+            Harm::StuckWatches,
+            Harm::NoSpaceAlarm,
+            Harm::CorruptAlarm,
+            Harm::FailedCommands,
+            Harm::Exits,
+            Harm::OverHeapBound,
+        ] {
+            assert!(is_worse(&[pair(harm, 1.0, 0.0)]), "{harm:?}");
+        }
+    }
+
+    #[test]
+    fn full_quota_is_no_finding_if_etcd_served_fewer_requests() {
+        let mut runs = pair(Harm::RefusedWrites, 300.0, 0.0);
+        runs.ours.add(Harm::NoSpaceAlarm, 1.0);
+        assert!(is_worse(std::slice::from_ref(&runs)));
+        runs.etcd.add(Harm::FailedRequests, 400.0);
+        assert!(!is_worse(&[runs]));
+    }
+
+    #[test]
+    fn canceled_late_watch_is_no_finding_if_etcd_was_down_meanwhile() {
+        let mut runs = pair(Harm::CanceledLateWatches, 5.0, 0.0);
+        assert!(is_worse(std::slice::from_ref(&runs)));
+        runs.etcd.add(Harm::Gap, 20.0);
+        assert!(!is_worse(&[runs]));
+    }
+
+    #[test]
+    fn random_election_timeout_explains_failures_only_if_etcd_had_an_election() {
+        let mut runs = pair(Harm::FailedRequests, 10.0, 0.0);
+        assert!(is_worse(std::slice::from_ref(&runs)));
+        runs.etcd.add(Harm::NewTerms, 1.0);
+        assert!(!is_worse(&[runs]));
+        assert!(!is_worse(&[pair(Harm::Gap, 2.0, 1.0)]));
+        assert!(is_worse(&[pair(Harm::Gap, 2.5, 1.0)]));
+    }
+
+    #[test]
+    fn best_run_of_stele_must_be_worse_than_the_worst_of_etcd() {
+        let runs =
+            |all: [(f64, f64); 2]| all.map(|(ours, etcd)| pair(Harm::LostLeases, ours, etcd));
+        assert!(is_worse(&runs([(9.0, 0.0), (5.0, 1.0)])));
+        assert!(!is_worse(&runs([(9.0, 0.0), (0.0, 0.0)])));
+        assert!(!is_worse(&runs([(5.0, 0.0), (20.0, 6.0)])));
+    }
+
+    #[test]
+    fn saturated_or_overloaded_run_never_passes_and_excuses_nothing() {
+        let spoilers: [fn(&mut Pair); 4] = [
+            |it| it.ours.is_saturated = true,
+            |it| it.etcd.is_saturated = true,
+            |it| it.etcd.is_overloaded = true,
+            |it| it.etcd = Outcome::incomplete(String::new()),
+        ];
+        for spoil in spoilers {
+            let mut spoiled = Pair::default();
+            spoil(&mut spoiled);
+            let verdict = judge(&Scenario::default(), std::slice::from_ref(&spoiled));
+            assert!(matches!(verdict, Verdict::Undecided(_)), "{verdict}");
+            assert!(is_worse(&[spoiled, pair(Harm::Exits, 1.0, 0.0)]));
+        }
+    }
+
+    #[test]
+    fn lost_write_fails_even_in_one_saturated_run() {
+        let mut broken = Pair::default();
+        broken.ours.is_saturated = true;
+        broken.ours.violations.push("lost write".to_owned());
+        let verdict = judge(&Scenario::default(), &[Pair::default(), broken]);
+        assert_eq!(verdict, Verdict::Broken(vec!["lost write".to_owned()]));
+    }
+
+    #[test]
+    fn trade_off_is_named_and_covers_only_its_harm_fault_and_amount() {
+        let verdict = |fields: &str, runs: Pair| {
+            let scenario = file::parse(&format!("- {{{fields}}}")).unwrap().remove(0);
+            judge(&scenario, &[runs])
+        };
+        let hung = "faults: [{kind: hung-database, members: [0]}]";
+        let pause = || pair(Harm::Gap, 2.0, 0.1);
+        assert_eq!(
+            verdict(hung, pause()),
+            Verdict::Passed(vec!["pause at a hung database"])
+        );
+        for (fields, runs) in [
+            (hung, pair(Harm::Gap, 4.0, 0.1)),
+            (hung, pair(Harm::LostLeases, 1.0, 0.0)),
+            ("faults: [{kind: hung-wal, members: [0]}]", pause()),
+            (&format!("{hung}, etcd_members: [0]"), pause()),
+        ] {
+            assert!(
+                matches!(verdict(fields, runs), Verdict::Worse(_)),
+                "{fields}"
+            );
+        }
+    }
+
+    #[test]
+    fn manual_explains_every_trade_off() {
+        let page = include_str!("../../../../../docs/internals/twin.md");
+        for TradeOff { name, .. } in TRADE_OFFS {
+            assert!(page.contains(&format!("| {name} |")), "{name}");
+        }
+    }
+}
