@@ -3,8 +3,8 @@
 #
 # A Cargo profile applies one level to a crate and to its tests. The libraries need optimization,
 # because servers run under load, but optimizing the tests would quadruple their compile time. The
-# exceptions are the simulation in `consensus` and the model check in `auto-join`, which run much longer
-# than they compile, and `api`, whose tests check how much stack its optimized code needs.
+# exceptions are the simulation in `consensus` and the model checks in `auto-join` and `lease`, which run much
+# longer than they compile, and `api`, whose tests check how much stack its optimized code needs.
 if [[ " $* " == *" --test "* && $* == *auto-join/src/lib.rs* ]]; then
   exec "$@" -C opt-level=2 -C debug-assertions=on
 fi
@@ -13,7 +13,7 @@ if [[ " $* " == *" opt-level=1 "* && " $* " != *" debug-assertions=on "* ]]; the
   exec "$@" -C opt-level=0 -C debug-assertions=off
 fi
 if [[ " $* " == *" --test "* && " $* " == *" opt-level="[12]" "* && " $* " == *" debug-assertions=on "* &&
-  $* != *consensus/tests/sim/* && $* != *wire/api/src/lib.rs* ]]; then
+  $* != *consensus/tests/sim/* && $* != *lease/tests/* && $* != *wire/api/src/lib.rs* ]]; then
   exec "$@" -C opt-level=0
 fi
 exec "$@"

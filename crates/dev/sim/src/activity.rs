@@ -47,9 +47,16 @@ impl World {
     pub fn deliver_notices(&mut self) {
         for (member, id, notice) in std::mem::take(&mut self.network.notices) {
             let responds = self.network.find(id).is_some_and(|it| self.is_awake(it));
+            let is_etcd = self
+                .network
+                .find(id)
+                .is_some_and(|it| self.hosts[it].is_etcd);
             let Some(process) = self.hosts[member].enter(self.now) else {
                 continue;
             };
+            if is_etcd && matches!(notice, Notice::Opened) {
+                process.peers.etcd_ids.lock().insert(id);
+            }
             let mut peers = process.peers.activity.lock();
             let activity = peers
                 .entry(id)

@@ -18,6 +18,7 @@ mod monitor;
 mod propose;
 mod ready;
 mod responses;
+mod rounds;
 mod stalls;
 mod timers;
 
@@ -74,6 +75,8 @@ struct LeaderState {
     /// The context of the read that the leader awaits, and the tick at which it stops waiting; see
     /// [`Core::doubt_leadership`].
     confirmation: Option<(u64, u64)>,
+    /// The context and the stamp of each round in flight; see [`Core::confirm_leadership`].
+    rounds: Vec<(u64, u64)>,
     /// See [`Core::is_paused`].
     is_paused: bool,
 }
@@ -676,8 +679,8 @@ impl Core {
             {
                 self.acknowledged_term = self.acknowledged_term.max(message.term);
             }
-            let mut message = translate::message_out(message);
-            self.monitor.sending(&mut message);
+            let message = translate::message_out(message);
+            self.monitor.sending(&message);
             transitions::log_sent(self.config.id, &message);
             if message.r#type == api::raftpb::MessageType::MsgSnap as i32 {
                 self.request_snapshot_send(message);
@@ -718,7 +721,8 @@ fn raft_config(config: &Config, applied: u64) -> raft::Config {
         check_quorum: true,
         pre_vote: config.pre_vote,
         min_election_tick: 0,
-        max_election_tick: 0,
+        // Exclusive. A follower that is unfit to lead waits one tick longer than any other.
+        max_election_tick: 2 * config.election_ticks as usize + 1,
         read_only_option: raft::ReadOnlyOption::Safe,
         skip_bcast_commit: false,
         batch_append: false,

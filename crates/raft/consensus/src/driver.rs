@@ -155,6 +155,7 @@ impl Driver {
         if now >= self.next_tick {
             self.detect_long_pause(now);
             self.core.tick();
+            self.sinks.events.ticked();
             self.update_retention();
             self.rejected = 0;
             self.next_tick += self.tick;
@@ -241,6 +242,9 @@ impl Driver {
         self.core.propose(queue.proposals.drain(..));
         if !queue.reads.is_empty() {
             self.core.read_index(&queue.reads);
+        }
+        if let Some(stamp) = queue.round {
+            self.core.confirm_leadership(stamp);
         }
         queue.clear();
         self.queue = queue;
@@ -403,6 +407,9 @@ impl Driver {
         }
         if out.is_log_incomplete {
             self.sinks.events.log_incomplete();
+        }
+        if let Some((term, stamp)) = out.confirmed {
+            self.sinks.events.confirmed(term, stamp);
         }
         for outcome in out.reads {
             self.sinks.reads.read_done(outcome);

@@ -52,6 +52,8 @@ pub(crate) struct Queue {
     pub messages: Vec<Message>,
     pub message_bytes: usize,
     pub reads: Vec<u64>,
+    /// The stamp of the last request to confirm the leadership.
+    pub round: Option<u64>,
     pub controls: Vec<Control>,
     /// Members reported as unreachable, without duplicates.
     pub unreachable: Vec<u64>,
@@ -72,6 +74,7 @@ impl threads::Input for Queue {
         self.proposals.is_empty()
             && self.messages.is_empty()
             && self.reads.is_empty()
+            && self.round.is_none()
             && self.controls.is_empty()
             && self.unreachable.is_empty()
             && self.down.is_empty()

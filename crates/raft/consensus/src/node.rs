@@ -65,6 +65,11 @@ pub trait Events: Send + Sync {
     fn leadership(&self, _change: LeadershipChange) {}
     /// This leader is about to replicate `entries`, which may be committed before its own WAL has them.
     fn replicating(&self, _entries: &[Entry]) {}
+    /// A quorum has answered the round of [`Node::confirm_leadership`] with this stamp, and this member
+    /// has led `term` since it was sent.
+    fn confirmed(&self, _term: u64, _stamp: u64) {}
+    /// A heartbeat interval has passed.
+    fn ticked(&self) {}
     /// An entry of the current term was committed for the first time. It may not be applied yet.
     fn first_commit_in_term(&self, _term: u64) {}
     /// A leader has revealed lost entries ([`Start::may_be_old_copy`]), and this member has stopped
@@ -288,6 +293,16 @@ impl Node {
             .enqueue(|queue| queue.reads.extend_from_slice(ids))?;
         self.run_waiting();
         Ok(())
+    }
+
+    /// Asks for a round of heartbeats; see [`Events::confirmed`]. Stamps must rise, because a later
+    /// request can take the place of this one. A request may be dropped. The round may start on the
+    /// calling thread; see [`Node::run_waiting`].
+    pub fn confirm_leadership(&self, stamp: u64) {
+        let request = |queue: &mut Queue| queue.round = queue.round.max(Some(stamp));
+        if self.inner.inbox.enqueue(request).is_ok() {
+            self.run_waiting();
+        }
     }
 
     /// Returns a read index immediately if this member is the leader and the sole voter.

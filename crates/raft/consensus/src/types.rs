@@ -174,6 +174,8 @@ pub struct Output {
     pub apply: Vec<ApplyBatch>,
     /// Finished read index requests.
     pub reads: Vec<ReadOutcome>,
+    /// The term and the stamp of the last answered round; see [`crate::Core::confirm_leadership`].
+    pub confirmed: Option<(u64, u64)>,
     /// Set if the leader, role or term changed.
     pub leadership: Option<LeadershipChange>,
     /// The current term, if one of its entries was committed for the first time.
@@ -182,7 +184,7 @@ pub struct Output {
     pub is_log_incomplete: bool,
     /// The new value of [`crate::Core::is_stuck`], if it changed.
     pub stuck: Option<bool>,
-    /// Apply or a leader's WAL has stalled. The caller should ask the peers whether they apply, and
+    /// Apply has stalled. The caller should ask the peers whether they apply, and
     /// report that with [`crate::Core::apply_surveyed`].
     pub wants_apply_survey: bool,
     /// IDs of dropped proposals.
@@ -199,6 +201,7 @@ impl Output {
             && self.log_reads.is_empty()
             && self.apply.is_empty()
             && self.reads.is_empty()
+            && self.confirmed.is_none()
             && self.leadership.is_none()
             && self.first_commit_in_term.is_none()
             && !self.is_log_incomplete

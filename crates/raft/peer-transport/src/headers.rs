@@ -19,6 +19,12 @@ pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 /// and so has the response to such a request.
 pub(crate) const EARLY_ELECTION: HeaderName = HeaderName::from_static("x-stele-early-election");
 
+/// Returns whether a request has the user agent of Go's HTTP client. Stele sends none.
+pub(crate) fn is_from_etcd(headers: &HeaderMap) -> bool {
+    let agent = headers.get("user-agent");
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Go-http-client/"))
+}
+
 /// Response body for a request from an incompatible release.
 pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";
 /// Response body for a request from another cluster.

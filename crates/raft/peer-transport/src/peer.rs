@@ -21,6 +21,8 @@ pub(crate) struct Peer {
     paused: AtomicBool,
     /// Whether the member's last stream was opened with [`headers::EARLY_ELECTION`].
     allows_early_election: AtomicBool,
+    /// Whether the last stream request from the member came from etcd.
+    pub is_etcd: AtomicBool,
 }
 
 impl Peer {
@@ -31,6 +33,7 @@ impl Peer {
             streams: Streams::default(),
             paused: AtomicBool::new(false),
             allows_early_election: AtomicBool::new(false),
+            is_etcd: AtomicBool::new(false),
         });
         let link = &peer.link;
         tracing::info!("remote-peer-id" = %Hex(link.id), "starting remote peer");

@@ -124,11 +124,7 @@ pub trait PeerApi: Send + Sync + 'static {
     }
     /// Renews a lease locally, after waiting up to 1 s for the committed entries to be applied.
     /// Returns the TTL in seconds.
-    fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>>;
-    /// Like [`PeerApi::renew_lease`], for a request from an etcd member.
-    fn renew_lease_for_etcd(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {
-        self.renew_lease(id)
-    }
+    fn renew_lease(&self, id: i64, is_from_etcd: bool) -> BoxFuture<'_, Result<i64, LeaseError>>;
     /// Renews those of the leases that need no waiting. Returns a TTL in seconds for each ID, or 0 if
     /// that lease was not renewed. A negative TTL means that it does not exist.
     fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<i64>> {

@@ -214,6 +214,16 @@ impl Transport {
         self.members.peer(id)?.link.activity.since()
     }
 
+    /// Returns whether the peer with this ID, or else any peer, ran etcd when it last opened a stream.
+    pub fn is_etcd(&self, id: Option<u64>) -> bool {
+        let known = self.members.read();
+        let mut peers = known
+            .peers
+            .iter()
+            .filter(|it| id.is_none_or(|id| *it.0 == id));
+        peers.any(|(_, peer)| peer.is_etcd.load(std::sync::atomic::Ordering::Relaxed))
+    }
+
     /// Returns the number of active peers.
     pub fn active_peers(&self) -> usize {
         let known = self.members.read();

@@ -644,11 +644,16 @@ fn requests_to_stopped_member_do_not_hang() {
                 ..Default::default()
             },
         );
+        let mut renewals = shared.lease_keep_alive(&Caller::Anonymous, false);
+        member_api::KeepAlive::push(&mut renewals, 1);
+        let reply =
+            |cx: &mut std::task::Context<'_>| member_api::KeepAlive::poll_reply(&mut renewals, cx);
+        let renewal = async { std::future::poll_fn(reply).await.result };
         let limit = Duration::from_secs(5);
         (
             tokio::time::timeout(limit, put).await,
             tokio::time::timeout(limit, shared.linearizable()).await,
-            tokio::time::timeout(limit, shared.lease_renew(&Caller::Anonymous, 1)).await,
+            tokio::time::timeout(limit, renewal).await,
         )
     });
     assert!(

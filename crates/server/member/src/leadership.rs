@@ -2,7 +2,6 @@
 //! leader.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use consensus::LeadershipChange;
@@ -11,7 +10,6 @@ use primitives::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::Member;
-use crate::propose::read_index::Awaits;
 
 /// How often to check for a leader change while a forwarded request is in flight.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,16 +19,6 @@ const FIRST_CAMPAIGN_DELAY: Duration = Duration::from_millis(50);
 
 /// Receives a member's view of the leadership. A stopped member knows no leader.
 pub type LeaderReceiver = watch::Receiver<consensus::Leadership>;
-
-/// Another member that has considered this one the leader since a client sent its renewal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Witness {
-    /// There is none to rely on.
-    None,
-    /// The etcd member that has forwarded the renewal. It forwards those of a stream one at a time, so
-    /// they cannot share a ReadIndex round, and it responds to a round only between its syncs.
-    EtcdPeer,
-}
 
 /// The current leadership, and the times of its most recent changes.
 #[derive(Debug, Default)]
@@ -99,6 +87,7 @@ impl Member {
             self.proposer.route.lose();
         }
         self.proposer.availability_changed.notify_waiters();
+        self.wake_renewals();
         self.leadership.current.send_replace(change.now);
     }
 
@@ -200,61 +189,22 @@ impl Member {
         }
     }
 
-    /// Confirms with a quorum that this member is the leader. A leader that was partitioned or
-    /// paused believes for a while that it still leads, and must neither renew nor expire leases.
+    /// Confirms with a quorum that this member is the leader, and has applied everything that is
+    /// committed. A leader that was partitioned or paused believes for a while that it still leads.
     ///
     /// The result must not be cached: pausing a virtual machine also pauses its clock, so the
     /// member cannot measure how old the result is.
     pub(crate) async fn confirm_leadership(&self) -> bool {
-        self.confirm_leadership_by(self.linearizable()).await
-    }
-
-    /// Like [`Self::confirm_leadership`], but waits only briefly for apply. A lease must not expire
-    /// because its renewal was waiting for another client's slow request.
-    pub(crate) async fn confirm_leadership_for_renewal(&self, witness: Witness) -> bool {
-        self.confirm_leadership_by(async {
-            if witness == Witness::None || !self.is_quorum_with_any_peer() {
-                self.read_index(Awaits::Confirmation).await?;
-            }
-            // The wait lets a whole batch see the committed grants and revocations. After it has timed
-            // out once, renewals skip it until apply has caught up.
-            let skip_until = &self.renewals.skip_wait_until;
-            let limit = self.limits.election_timeout / 10;
-            if self.applied() >= skip_until.load(Ordering::Relaxed)
-                && self.wait_applied_committed(limit).await.is_err()
-            {
-                skip_until.store(self.node.status().committed, Ordering::Relaxed);
-            }
-            Ok(())
-        })
-        .await
-    }
-
-    /// Returns whether this member and any other one form a quorum. A forwarded renewal does not name
-    /// its sender.
-    fn is_quorum_with_any_peer(&self) -> bool {
-        let membership = self.membership();
-        membership.members().count() <= 3
-            && membership.members().all(|member| !member.is_learner)
-            && membership.local().is_some()
-            && !self.node.status().has_uncommitted_change
-    }
-
-    async fn confirm_leadership_by(
-        &self,
-        round: impl Future<Output = Result<(), api::Error>>,
-    ) -> bool {
         let term = self.node.term();
         let still_leads = || self.is_leader() && self.node.term() == term;
         if !still_leads() {
             return false;
         }
-        // A deposed leader may never finish the round, and an etcd member that has forwarded a renewal
-        // turns to the successor only after a response.
+        // A deposed leader may never finish the round.
         let deposed = self.proposer.wait_until(|| !still_leads());
         let outcome = tokio::select! {
             biased;
-            outcome = round => outcome,
+            outcome = self.linearizable() => outcome,
             () = deposed => Err(api::Error::LeaderChanged),
         };
         if let Err(error) = outcome {

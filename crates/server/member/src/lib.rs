@@ -33,6 +33,7 @@ mod peer_api;
 mod peers;
 mod permitted;
 mod propose;
+mod renewals;
 mod rpc;
 mod runtime;
 mod serving;

@@ -23,10 +23,9 @@ use crate::leadership::Leadership;
 use crate::local_data::LocalData;
 use crate::peer_api::PeerService;
 use crate::propose::proposer::Proposer;
-use crate::propose::read_index::Awaits;
 use crate::propose::read_rounds::ReadRounds;
+use crate::renewals::Renewals;
 use crate::rpc::inspect::Inspections;
-use crate::rpc::renewals::Renewals;
 use crate::serving::Serving;
 use crate::space::Space;
 use crate::tasks::background::Signals;
@@ -295,20 +294,12 @@ impl Member {
     }
 
     /// Waits until everything that was committed when the call began is applied locally.
-    pub(crate) fn linearizable(&self) -> impl Future<Output = Result<(), api::Error>> {
-        self.read_index(Awaits::Apply)
-    }
-
-    /// Obtains a read index that covers everything committed when the call began.
-    pub(crate) async fn read_index(&self, awaits: Awaits) -> Result<(), api::Error> {
+    pub(crate) async fn linearizable(&self) -> Result<(), api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
         // A sole voter is its own quorum, so its commit index is the read index.
         if let Some(index) = self.node.read_index_now() {
-            if awaits == Awaits::Confirmation {
-                return Ok(());
-            }
             return match self.reads.wait_applied(index, || self.applied()) {
                 None => Ok(()),
                 Some(wait) => wait.await,
@@ -317,7 +308,7 @@ impl Member {
         if !self.proposer.baseline.has_read_index() {
             return Box::pin(gate::read_through_log(self)).await;
         }
-        let wait = self.reads.join(awaits);
+        let wait = self.reads.join();
         wait.submit_later(&self.read_rounds);
         wait.await
     }
@@ -366,6 +357,7 @@ impl Member {
     fn fail_requests(&self) {
         self.proposer.pending.fail_all(&api::Error::Stopped);
         self.reads.fail_all(&api::Error::Stopped);
+        self.wake_renewals();
         self.proposer.availability_changed.notify_waiters();
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
+use lease::Outcome;
 use member_api::{Caller, Cluster as _, Maintenance as _, Requirement};
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use peer_transport::{
@@ -10,7 +11,7 @@ use peer_transport::{
 };
 
 use crate::Member;
-use crate::leadership::Witness;
+use crate::renewals::Mode;
 
 /// Implements [`peer_transport::PeerApi`] for a member.
 pub(crate) struct PeerService(pub Arc<Member>);
@@ -96,21 +97,19 @@ impl peer_transport::PeerApi for PeerService {
         })
     }
 
-    fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {
+    fn renew_lease(&self, id: i64, is_from_etcd: bool) -> BoxFuture<'_, Result<i64, LeaseError>> {
+        let mode = if is_from_etcd {
+            Mode::AloneFromEtcd
+        } else {
+            Mode::Alone
+        };
+        let deadline = self.0.runtime.now() + self.0.limits.request_timeout;
         Box::pin(async move {
-            self.0
-                .renew_for_peer(id, Witness::None)
-                .await
-                .map_err(lease_error)
-        })
-    }
-
-    fn renew_lease_for_etcd(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {
-        Box::pin(async move {
-            self.0
-                .renew_for_peer(id, Witness::EtcdPeer)
-                .await
-                .map_err(lease_error)
+            let outcomes = self.0.renew_as_leader(&[id], mode, deadline).await;
+            match outcomes.map_err(lease_error)?[..] {
+                [Some(Outcome::Renewed(ttl))] => Ok(ttl),
+                _ => Err(LeaseError::NotFound),
+            }
         })
     }
 

@@ -23,12 +23,12 @@ pub enum Renewal {
     Renewed {
         /// The granted TTL in seconds.
         ttl: i64,
-        /// The lease has a checkpoint, applied or in flight, which would shorten it after an election. The
-        /// caller must propose a checkpoint with remaining TTL 0 and respond only once that is applied.
+        /// The lease has a checkpoint, which would shorten it after an election.
         clear_checkpoint: bool,
     },
-    /// The lease has expired and cannot be renewed; its revocation is in flight. The caller waits
-    /// until [`Lessor::revoke`] has removed it or the lessor is demoted.
+    /// The full TTL has been restored, but a checkpoint from before that is in flight.
+    Checkpointing,
+    /// The lease has expired and cannot be renewed; its revocation is in flight.
     Expired,
 }
 
@@ -55,7 +55,7 @@ pub struct Expired {
 /// The log determines which leases exist and which keys are attached to them, so this state is
 /// equal on all members. Timers run only on the primary (the leader) and are not replicated. All
 /// times are monotonic durations since an epoch that the caller chooses.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Lessor {
     config: Config,
     table: Table,
@@ -64,8 +64,8 @@ pub struct Lessor {
     primary: Option<Primary>,
     /// Number of promotions so far.
     promotions: u64,
-    /// Whether a [`Self::revoke`] still awaits its [`Self::detach_revoked`].
-    is_revoking: bool,
+    /// The lease whose [`Self::revoke`] still awaits its [`Self::detach_revoked`].
+    revoking: Option<i64>,
 }
 
 impl Lessor {
@@ -82,7 +82,7 @@ impl Lessor {
             items: HashMap::new(),
             primary: None,
             promotions: 0,
-            is_revoking: false,
+            revoking: None,
         }
     }
 
@@ -133,13 +133,13 @@ impl Lessor {
                 .iter()
                 .all(|key| self.items.get(key) == Some(&id))
         );
-        self.is_revoking = true;
+        self.revoking = Some(id);
         Ok(sorted(lease.keys))
     }
 
-    /// Returns whether a lease is revoked but its keys may still be visible.
-    pub fn is_revoking(&self) -> bool {
-        self.is_revoking
+    /// Returns the lease that is revoked although its keys may still be visible, if any.
+    pub fn revoking(&self) -> Option<i64> {
+        self.revoking
     }
 
     /// Detaches the keys that [`Self::revoke`] has returned. Until then, [`Self::lease_of`] reports
@@ -150,7 +150,7 @@ impl Lessor {
             keys.iter()
                 .all(|key| self.lease_of(key).is_none_or(|of| of == id))
         );
-        self.is_revoking = false;
+        self.revoking = None;
         // A scan reads the table in order, whereas each removal is a cache miss.
         if keys.len() > self.items.capacity() / MAX_SCANNED_PER_KEY {
             self.items.retain(|_, attached_to| *attached_to != id);
@@ -297,9 +297,12 @@ impl Lessor {
         primary.last_renewal = primary.last_renewal.max(now);
         let expiry = primary.last_renewal.saturating_add(seconds(lease.ttl));
         primary.start(lease, handle, expiry, now, &self.config);
+        if lease.timing.is_checkpointing {
+            return Ok(Renewal::Checkpointing);
+        }
         Ok(Renewal::Renewed {
             ttl: lease.ttl,
-            clear_checkpoint: lease.remaining_ttl > 0 || lease.timing.has_checkpoint,
+            clear_checkpoint: lease.remaining_ttl > 0,
         })
     }
 
@@ -366,11 +369,21 @@ impl Lessor {
     }
 
     /// Returns up to `limit` checkpoints to propose, as (ID, remaining seconds). Returns none
-    /// unless this lessor is the primary and checkpoints are enabled.
+    /// unless this lessor is the primary and checkpoints are enabled. The caller must see to it that they
+    /// are applied in this term, and then call [`Lessor::end_checkpoints`].
     pub fn due_checkpoints(&mut self, now: Duration, limit: usize) -> Vec<(i64, i64)> {
         match &mut self.primary {
             Some(primary) => primary.due_checkpoints(&mut self.table, now, limit, &self.config),
             None => Vec::new(),
+        }
+    }
+
+    /// Notes that no entry with these results of [`Lessor::due_checkpoints`] is in flight any more.
+    pub fn end_checkpoints(&mut self, checkpoints: &[(i64, i64)]) {
+        for (id, _) in checkpoints {
+            if let Some(lease) = self.table.get_mut(*id) {
+                lease.timing.is_checkpointing = false;
+            }
         }
     }
 
@@ -398,7 +411,6 @@ impl Lessor {
             primary.schedule_checkpoint(lease, handle, now, &self.config);
         }
         lease.remaining_ttl = remaining_ttl;
-        lease.timing.has_checkpoint = remaining_ttl > 0;
         if persist {
             records.put(
                 Bucket::Lease,

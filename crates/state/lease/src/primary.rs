@@ -15,7 +15,7 @@ const MAX_WORK_PER_CALL: usize = 4 * 1024;
 ///
 /// After a promotion the leases have no timers yet; [`Primary::expired`] walks the table in steps
 /// and sets them. Until then, a lease's expiry is derived from the promotion time.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Primary {
     pub(crate) term: u64,
     promotion: u64,
@@ -230,7 +230,7 @@ impl Primary {
             let remaining = left.as_secs() as i64 + i64::from(left.subsec_nanos() > 0);
             // A lease that was just renewed needs no checkpoint.
             if remaining < lease.ttl {
-                lease.timing.has_checkpoint = true;
+                lease.timing.is_checkpointing = true;
                 due.push((lease.id, remaining));
             }
             if left > interval {

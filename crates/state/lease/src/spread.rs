@@ -15,7 +15,7 @@ pub(crate) const MAX_EXPIRIES_PER_SECOND: u32 = 750;
 pub(crate) const MIN_LEASES_TO_SPREAD: usize = 1000;
 
 /// Assigns expiry times so that no second gets too many.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Spread {
     used: HashMap<u64, u32>,
     /// Maps each full second to a later second at which the search for room continues.

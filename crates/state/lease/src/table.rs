@@ -8,7 +8,7 @@ use hashbrown::{HashMap, HashSet};
 use crate::timers::{Handle, NO_SLOT};
 
 /// One lease as kept in memory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Lease {
     pub id: i64,
     /// The granted TTL in seconds, already raised to the minimum.
@@ -29,8 +29,8 @@ pub(crate) struct Timing {
     pub expiry_slot: u64,
     /// The slot of the checkpoint timer.
     pub checkpoint_slot: u64,
-    /// Whether a checkpoint was decided and not cleared since. It may not be applied yet.
-    pub has_checkpoint: bool,
+    /// Whether a checkpoint was decided, and may not be applied yet.
+    pub is_checkpointing: bool,
 }
 
 impl Timing {
@@ -39,18 +39,18 @@ impl Timing {
         expiry: Duration::MAX,
         expiry_slot: NO_SLOT,
         checkpoint_slot: NO_SLOT,
-        has_checkpoint: false,
+        is_checkpointing: false,
     };
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Entry {
     generation: u32,
     lease: Option<Lease>,
 }
 
 /// A generational arena of leases, with an index by ID.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     by_id: HashMap<i64, u32>,
     entries: Vec<Entry>,

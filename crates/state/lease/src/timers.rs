@@ -21,7 +21,7 @@ pub(crate) struct Handle {
 pub(crate) const NO_SLOT: u64 = u64::MAX;
 
 /// Pending timers, grouped by slot.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct TimerQueue {
     slots: BTreeMap<u64, Vec<Handle>>,
 }

@@ -29,7 +29,7 @@ pub use cluster::Cluster;
 pub use extensions::{ActivityRecorder, Backup, BackupFuture, FinishedRequest};
 pub use inspect::Inspect;
 pub use kv::{Kv, is_read_only, is_serializable};
-pub use lease::Lease;
+pub use lease::{KeepAlive, KeepAliveReply, Lease};
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
 pub use mvcc::DeferredRange;
 pub use state::{Entrant, Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};

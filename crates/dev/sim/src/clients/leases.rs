@@ -1,9 +1,10 @@
 //! Lease holders.
 
+use std::future::poll_fn;
 use std::time::Duration;
 
 use api::etcdserverpb::LeaseGrantRequest;
-use member_api::{Lease as _, State as _};
+use member_api::{KeepAlive as _, Lease as _, State as _};
 use testkit::checked::history::LeaseHistory;
 
 use super::Outcome;
@@ -72,7 +73,14 @@ impl World {
             admit(&member, false).await.ok()?;
             let ttl = match member.lease_renew_now(lease, at) {
                 Some(ttl) => ttl,
-                None => member.lease_renew(&caller, lease).await.ok()?,
+                None => {
+                    // As in a burst from a client, an unknown lease shares the stream.
+                    let mut stream = member.lease_keep_alive(&caller, true);
+                    stream.push(-lease);
+                    stream.push(lease);
+                    poll_fn(|cx| stream.poll_reply(cx)).await.result.ok()?;
+                    poll_fn(|cx| stream.poll_reply(cx)).await.result.ok()?.ttl
+                }
             };
             (ttl > 0).then_some(Outcome::Renewed(lease, now))
         });

@@ -1,7 +1,7 @@
 //! Simulated [`Network`]: everything that the member sends goes into an outbox, which the world
 //! delivers, delays or loses. The target's production [`PeerApi`] serves each request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,6 +63,10 @@ pub struct Peers {
     pub outbox: Mutex<Vec<Outgoing>>,
     /// The state of the connections to each peer, by ID.
     pub activity: Mutex<BTreeMap<u64, Activity>>,
+    /// The peers that stood in for etcd when they last opened a stream.
+    pub etcd_ids: Mutex<BTreeSet<u64>>,
+    /// Whether this process stands in for etcd, and so forwards renewals as etcd does.
+    pub is_etcd: bool,
     /// The receiver of incoming messages.
     pub sink: Mutex<Option<Arc<dyn Sink>>>,
     garbler: Arc<Garbler>,
@@ -77,6 +81,8 @@ impl Peers {
             garbler: Arc::clone(garbler),
             outbox: Mutex::default(),
             activity: Mutex::default(),
+            etcd_ids: Mutex::default(),
+            is_etcd: false,
             sink: Mutex::default(),
             hides_claims,
         }
@@ -169,6 +175,11 @@ impl Network for Peers {
         self.activity.lock().get(&id)?.since()
     }
 
+    fn is_etcd(&self, id: Option<u64>) -> bool {
+        let peers = self.etcd_ids.lock();
+        id.map_or(!peers.is_empty(), |id| peers.contains(&id))
+    }
+
     fn active_peers(&self) -> usize {
         self.activity
             .lock()
@@ -207,8 +218,9 @@ impl Network for Peers {
         id: i64,
         timeout: Duration,
     ) -> PeerFuture<'a, i64, ForwardError<LeaseError>> {
+        let is_from_etcd = self.is_etcd;
         forwarded(self.call(Some(url), timeout, async move |api, _| {
-            api.renew_lease(id).await
+            api.renew_lease(id, is_from_etcd).await
         }))
     }
 
@@ -218,6 +230,9 @@ impl Network for Peers {
         ids: &'a [i64],
         timeout: Duration,
     ) -> PeerFuture<'a, Vec<i64>> {
+        if self.is_etcd {
+            return Box::pin(async { Err(ClientError::NoResponse) });
+        }
         let ids = ids.to_vec();
         let call = self.call(first(urls), timeout, async move |api, is_etcd| {
             if is_etcd {

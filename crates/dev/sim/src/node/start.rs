@@ -205,7 +205,9 @@ pub(super) fn start(
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
     let hides_claims = start.bug == InjectedBug::Claims;
-    let peers = Arc::new(Peers::new(&runtime, start.garbler, hides_claims));
+    let mut peers = Peers::new(&runtime, start.garbler, hides_claims);
+    peers.is_etcd = start.is_etcd;
+    let peers = Arc::new(peers);
     let (to_main, events) = channel();
     let env = Environment {
         runtime: Arc::clone(&runtime),

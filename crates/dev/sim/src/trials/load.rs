@@ -55,6 +55,9 @@ pub(super) struct Meter {
     elections: usize,
 }
 
+/// The terms that an election may take. Random timeouts split about one vote in a hundred.
+const MAX_TERMS_PER_ELECTION: u64 = 4;
+
 impl Meter {
     pub fn start(world: &World) -> Self {
         Self {
@@ -137,14 +140,13 @@ impl Meter {
         world.term().saturating_sub(self.term)
     }
 
-    /// Fails if more than `max` leaders have been elected. An election can take several terms,
-    /// because random timeouts can split the vote. If `max` is 0, no term may begin at all.
+    /// Fails if more than `max` leaders have been elected, or if their elections took too many terms.
     pub fn limit_elections(&self, world: &World, max: usize) -> Result<(), String> {
         let (won, terms) = (
             world.oracle.elections() - self.elections,
             self.new_terms(world),
         );
-        if won > max || max == 0 && terms > 0 {
+        if won > max || terms > max as u64 * MAX_TERMS_PER_ELECTION {
             return Err(format!(
                 "{won} leaders are elected in {terms} new terms, where {max} are allowed"
             ));

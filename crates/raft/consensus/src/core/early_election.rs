@@ -10,6 +10,9 @@
 //!
 //! All voters learn of a crash at the same moment, and would split the vote. Each therefore
 //! supports only the best candidate that it knows of. If that one fails, the usual timer takes over.
+//!
+//! A candidate syncs its WAL before it asks for pre-votes. If that disk hangs, it could not announce
+//! a new term, and would ignore a live leader of the old one until the disk recovers.
 
 use std::cmp::Reverse;
 
@@ -28,6 +31,8 @@ pub(super) struct EarlyElection {
     evidence: Option<Evidence>,
     /// The best early pre-vote request, and the tick of its arrival. It can precede the evidence.
     best: Option<(eraftpb::Message, u64)>,
+    /// Whether the next Ready, which has this member's pre-vote requests, must wait for a sync.
+    pub must_test_disk: bool,
 }
 
 /// This member has found its leader to be down.
@@ -118,9 +123,11 @@ impl Core {
         if self.may_campaign()
             && !self.is_unfit_to_lead()
             && best.as_ref().is_none_or(|it| rank(it) < self.own_rank())
-            && let Err(error) = self.node.campaign()
         {
-            tracing::debug!(target: "raft", %error, "campaign refused");
+            match self.node.campaign() {
+                Ok(()) => self.early.must_test_disk = true,
+                Err(error) => tracing::debug!(target: "raft", %error, "campaign refused"),
+            }
         }
         if let Some(request) = best.filter(|_| self.node.raft.state == StateRole::Follower) {
             self.step_raft(request);

@@ -6,7 +6,6 @@ use raft::{ProgressState, StateRole};
 
 use super::Core;
 use super::catch_up::is_recovery_request;
-use super::monitor::Hint;
 use crate::reads::RemoteRead;
 use crate::{StepError, transitions, translate};
 
@@ -14,7 +13,6 @@ impl Core {
     /// Steps a message from a peer. An error means that the message was rejected without being
     /// stepped.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
-        let hint = Hint::read(&message);
         let message = translate::message_in(message, self.config.id)?;
         // A forwarded proposal can return with this member as its sender.
         if message.from != self.config.id && self.forced_out.contains(&message.from) {
@@ -27,7 +25,7 @@ impl Core {
             return Ok(());
         }
         if message.term >= self.node.raft.term {
-            self.monitor.received(&message, hint, self.ticks);
+            self.monitor.received(&message, self.ticks);
         }
         self.note_transfer(&message);
         match message.get_msg_type() {

@@ -27,33 +27,8 @@ pub struct ApplySurvey {
     pub applied: u64,
     /// The peers that have applied everything that they know to be committed.
     pub up_to_date: Vec<u64>,
-    /// The peers that have responded that they have not. An unreachable peer is in neither list.
-    pub behind: Vec<u64>,
     /// Whether this member is defragmenting its database.
     pub is_defragmenting: bool,
-}
-
-/// What a follower tells its leader in the `vote` field of a heartbeat response. etcd neither sets
-/// nor reads that field in peer messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hint {
-    /// The sender's apply has stalled. The field holds the sender's own ID.
-    ApplyStalled,
-}
-
-impl Hint {
-    /// Reads the hint of a message. The ID of any other member means nothing; earlier releases send
-    /// that of a voter which is campaigning.
-    pub fn read(message: &Message) -> Option<Self> {
-        (message.vote == message.from).then_some(Self::ApplyStalled)
-    }
-
-    /// Returns the `vote` field for a heartbeat response of member `from`.
-    fn vote(self, from: u64) -> u64 {
-        match self {
-            Self::ApplyStalled => from,
-        }
-    }
 }
 
 /// What the monitor asks the core to do.
@@ -69,8 +44,6 @@ pub(super) enum Action {
     Pause,
     /// End the pause.
     Resume,
-    /// Transfer the leadership to this voter.
-    Transfer(u64),
 }
 
 /// What the monitor may read of the core.
@@ -177,22 +150,18 @@ impl Monitor {
     }
 
     /// Notes a peer's message of the current term or a later one.
-    pub fn received(&mut self, message: &eraftpb::Message, hint: Option<Hint>, now: u64) {
+    pub fn received(&mut self, message: &eraftpb::Message, now: u64) {
         self.health.received(message, now);
         if let Some(leader) = &mut self.leader {
-            leader.received(message, hint);
+            leader.received(message);
         }
     }
 
-    /// Notes an outgoing message, and adds this member's hint to a heartbeat response.
-    pub fn sending(&mut self, message: &mut Message) {
-        match (message.r#type(), self.health.hint) {
-            (MessageType::MsgProp | MessageType::MsgReadIndex, _) => {
-                self.health.has_requested = true;
-            }
-            (MessageType::MsgHeartbeatResp, Some(hint)) => message.vote = hint.vote(message.from),
-            _ => {}
-        }
+    /// Notes an outgoing message.
+    pub fn sending(&mut self, message: &Message) {
+        let kind = message.r#type();
+        self.health.has_requested |=
+            matches!(kind, MessageType::MsgProp | MessageType::MsgReadIndex);
     }
 
     /// Notes that messages to member `id` were lost.
@@ -205,9 +174,6 @@ impl Monitor {
     /// Notes which peers apply.
     pub fn surveyed(&mut self, survey: &ApplySurvey, now: u64, timeout: u64) {
         self.health.surveyed(survey, now, timeout);
-        if let Some(leader) = &mut self.leader {
-            leader.surveyed(survey);
-        }
     }
 
     pub fn is_stuck(&self) -> bool {

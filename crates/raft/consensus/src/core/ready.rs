@@ -197,8 +197,8 @@ impl Core {
         );
 
         for state in ready.take_read_states() {
-            if let Some(leader) = &mut self.leader {
-                (leader.confirmation).take_if(|(it, _)| state.request_ctx == it.to_be_bytes());
+            if self.on_confirmed(&state.request_ctx) {
+                continue;
             }
             let completed = self.reads.on_response(&state.request_ctx, state.index);
             self.out.reads.extend(completed.local);
@@ -218,7 +218,8 @@ impl Core {
             now.extend(later.extract_if(.., |message| is_independent_of_log(message)));
         }
         self.send(now);
-        if vote_changed || snapshot.is_some() || !written.is_empty() {
+        let tests_disk = std::mem::take(&mut self.early.must_test_disk);
+        if vote_changed || snapshot.is_some() || !written.is_empty() || tests_disk {
             self.commit_unsaved = false;
             self.commit_saved_at = self.ticks;
             self.unpersisted_bytes += bytes;

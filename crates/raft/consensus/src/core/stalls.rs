@@ -46,7 +46,6 @@ impl Core {
                     self.set_paused(false);
                     self.doubt_leadership();
                 }
-                Action::Transfer(to) => self.transfer_leader(to),
             }
         }
     }

@@ -93,25 +93,19 @@ impl Core {
     }
 
     /// Replaces the election timeout that `raft` drew with one derived from the seed. A new one is
-    /// drawn when the role, term or leader changes. A member that would be a bad leader lets the
+    /// drawn when the role, term or leader changes. A follower that would be a bad leader lets the
     /// others campaign first.
     pub(super) fn redraw_election_timeout(&mut self) {
-        let raft = &self.node.raft;
+        let (raft, ticks) = (&self.node.raft, self.config.election_ticks as usize);
         let key = (raft.state, raft.term, raft.leader_id);
         if key != self.election_timeout.1 {
             if raft.state == StateRole::Candidate {
                 self.candidacy.began_at = self.ticks;
             }
-            let ticks = u64::from(self.config.election_ticks);
-            let is_reluctant = raft.state == StateRole::Follower
-                && raft.leader_id == raft::INVALID_ID
-                && self.is_unfit_to_lead();
-            let delay = if is_reluctant {
-                ticks - 1
-            } else {
-                self.rng.below(ticks)
-            };
-            self.election_timeout = ((ticks + delay) as usize, key);
+            self.election_timeout = (ticks + self.rng.below(ticks as u64) as usize, key);
+        }
+        if raft.state == StateRole::Follower && self.is_unfit_to_lead() {
+            self.election_timeout.0 = 2 * ticks;
         }
         self.node
             .raft

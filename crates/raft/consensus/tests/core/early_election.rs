@@ -160,3 +160,16 @@ fn better_candidate_withholds_its_pre_vote_only_for_one_timeout() {
         assert_eq!(of_kind(&out, MessageType::MsgPreVoteResp).len(), responses);
     }
 }
+
+/// Only the leader's tunnel has restarted. In a quiet cluster, nothing has revealed the hung WAL yet.
+#[test]
+fn follower_whose_wal_hangs_returns_to_a_live_leader() {
+    let mut group = Group::new(3);
+    group.member(2).wal_hangs = true;
+    group.loses = |it| it.from == 1 || it.to == 1;
+    (2..=3).for_each(|id| group.member(id).core.report_down(1));
+    group.run(3);
+    group.loses = |_| false;
+    group.run(10 * TIMEOUT);
+    assert!(group.leaderless().is_empty());
+}

@@ -41,8 +41,8 @@ pub struct Member {
     pub apply_hangs: bool,
     pub is_defragmenting: bool,
     pub reads: Vec<ReadOutcome>,
-    /// Whether its messages lack hints, as etcd's do.
-    pub is_etcd: bool,
+    /// The rounds that a quorum has answered.
+    pub confirmed: Vec<(u64, u64)>,
     pub disk: Disk,
     unsynced: Vec<Persist>,
     delivered: u64,
@@ -69,7 +69,7 @@ impl Group {
             apply_hangs: false,
             is_defragmenting: false,
             reads: Vec::new(),
-            is_etcd: false,
+            confirmed: Vec::new(),
             disk: Disk::default(),
             unsynced: Vec::new(),
             delivered: 0,
@@ -138,7 +138,6 @@ impl Group {
     /// Polls all members, and then delivers their messages. Returns whether any had output.
     fn exchange(&mut self) -> bool {
         let up_to_date = self.ids(|core| core.applied_index() == core.committed());
-        let behind = self.ids(|core| core.applied_index() < core.committed());
         let (mut messages, mut is_busy) = (Vec::new(), false);
         for member in &mut self.members {
             if !member.wal_hangs {
@@ -154,7 +153,6 @@ impl Group {
                 member.core.apply_surveyed(&ApplySurvey {
                     applied: member.core.applied_index(),
                     up_to_date: up_to_date.clone(),
-                    behind: behind.clone(),
                     is_defragmenting: member.is_defragmenting,
                 });
             }
@@ -166,10 +164,8 @@ impl Group {
             member.delivered = last.map_or(member.delivered, |entry| entry.index);
             member.unsynced.extend(out.persist);
             member.reads.extend(out.reads);
-            messages.extend(out.messages.into_iter().map(|it| Message {
-                vote: if member.is_etcd { 0 } else { it.vote },
-                ..it
-            }));
+            member.confirmed.extend(out.confirmed);
+            messages.extend(out.messages);
         }
         for message in messages {
             if !(self.loses)(&message) {

@@ -7,6 +7,7 @@ mod hostile;
 mod incomplete_log;
 mod lagging;
 mod responses;
+mod rounds;
 mod slow_disks;
 mod slow_leader;
 mod stalls;

@@ -5,7 +5,7 @@ use consensus::Config;
 
 use crate::group::{Group, TIMEOUT};
 use crate::stalls::{assert_calm, has_entries};
-use crate::{acknowledge, append, core, leader, message, of_kind, proposals, settle};
+use crate::{append, core, message, settle};
 
 /// A sync that does not end within any test.
 const HUNG: u64 = 1_000_000;
@@ -173,7 +173,6 @@ fn slow_leader_that_is_cut_off_from_a_voter_is_replaced() {
         for ticks in [15, 22, 39] {
             for mut group in groups(count) {
                 group.loses = is_cut;
-                (2..=count).for_each(|id| group.member(id).is_etcd = true);
                 group.run(3 * TIMEOUT);
                 group.member(1).disk.ticks = ticks;
                 load(&mut group, 10 * TIMEOUT);
@@ -318,51 +317,63 @@ fn hung_leader_is_replaced_once_its_followers_reach_each_other_again() {
 }
 
 #[test]
-fn follower_whose_apply_hangs_does_not_succeed_a_slow_leader() {
-    for is_etcd in [false, true] {
-        for (ticks, hung) in [(15, 2), (15, 3), (HUNG, 2), (HUNG, 3)] {
-            for mut group in groups(3) {
-                let member = group.member(hung);
-                (member.is_etcd, member.apply_hangs) = (is_etcd, true);
-                group.member(1).disk.ticks = ticks;
-                load(&mut group, 2 * TIMEOUT);
-                assert_eq!(group.leader(), (5 - hung, 4));
-            }
+fn follower_whose_apply_hangs_lets_the_other_succeed_a_slow_leader() {
+    for (ticks, hung) in [(15, 2), (15, 3), (HUNG, 2), (HUNG, 3)] {
+        for mut group in groups(3) {
+            group.member(hung).apply_hangs = true;
+            load(&mut group, 3 * TIMEOUT);
+            group.member(1).disk.ticks = ticks;
+            load(&mut group, TIMEOUT + ELECTION);
+            assert_eq!(group.leader().0, 5 - hung);
         }
     }
 }
 
-/// The successor would wait for the slow leader's vote.
+/// A transfer would end the term, although its target cannot be elected.
 #[test]
-fn slow_leader_transfers_nothing_if_the_follower_whose_apply_hung_has_died() {
-    let mut group = Group::new(3);
-    group.member(3).apply_hangs = true;
-    load(&mut group, 2 * TIMEOUT);
-    group.loses = |it| it.to == 3 || it.from == 3;
-    group.member(1).disk.ticks = 25;
-    load(&mut group, 10 * TIMEOUT);
-    assert_eq!(group.leader(), (1, 3));
+fn slow_leader_keeps_its_term_if_the_healthy_follower_reaches_only_it() {
+    for mut group in groups(3) {
+        group.loses = |it| link(it) == (2, 3);
+        group.member(3).apply_hangs = true;
+        load(&mut group, 3 * TIMEOUT);
+        group.member(1).disk.ticks = 25;
+        let service = load(&mut group, 30 * TIMEOUT);
+        assert_eq!(group.leader(), (1, 3));
+        assert!(service.gap <= 25, "{service:?}");
+    }
 }
 
 #[test]
-fn follower_whose_apply_hangs_is_the_successor_as_a_last_resort() {
+fn hung_leader_is_replaced_even_if_no_follower_applies() {
     let mut group = Group::new(3);
     (2..=3).for_each(|id| group.member(id).apply_hangs = true);
     group.member(1).wal_hangs = true;
-    assert_eq!(load(&mut group, 11 * TIMEOUT).stalled, 0);
-    assert_eq!(group.leader(), (1, 3));
     load(&mut group, TIMEOUT + ELECTION);
     assert_replaced(&group);
 }
 
 #[test]
-fn hung_leader_tries_another_successor_after_a_failed_transfer() {
-    let mut group = Group::new(5);
-    group.loses = |it| it.to == 2 && it.r#type() == MessageType::MsgTimeoutNow;
-    group.member(5).apply_hangs = true;
+fn pauses_double_until_followers_with_longer_timeouts_campaign() {
+    for (patient, factor, timeouts) in [(2, 5, 32), (3, 5, 32), (2, 20, 120)] {
+        let mut group = Group::with(3, |id| Config {
+            election_ticks: TIMEOUT as u32 * if id >= patient { factor } else { 1 },
+            ..Config::new(id)
+        });
+        group.member(1).wal_hangs = true;
+        load(&mut group, timeouts * TIMEOUT);
+        assert_replaced(&group);
+    }
+}
+
+#[test]
+fn pauses_stay_bounded_if_no_follower_ever_campaigns() {
+    let mut group = Group::with(3, |id| Config {
+        election_ticks: TIMEOUT as u32 * if id > 1 { 1000 } else { 1 },
+        ..Config::new(id)
+    });
     group.member(1).wal_hangs = true;
-    load(&mut group, 7 * TIMEOUT);
-    assert_eq!(group.leader(), (3, 4));
+    let gap = load(&mut group, 250 * TIMEOUT).gap;
+    assert_eq!(gap.div_ceil(TIMEOUT), 48);
 }
 
 #[test]
@@ -469,26 +480,9 @@ fn leader_stays_while_entries_arrive_between_the_breaks() {
     assert_eq!(group.leader(), (1, 3));
 }
 
-/// Earlier releases also name a voter that is campaigning.
-#[test]
-fn only_a_followers_own_id_in_its_vote_field_is_a_hint() {
-    for (vote, transferee) in [(0, 0), (1, 0), (3, 0), (9, 0), (2, 3)] {
-        let mut core = leader();
-        core.propose(proposals(1));
-        core.poll();
-        for _ in 0..=TIMEOUT {
-            (2..=3).for_each(|id| acknowledge(&mut core, id, 12));
-            let response = message(MessageType::MsgHeartbeatResp, 2, 3);
-            core.step(Message { vote, ..response }).unwrap();
-            core.tick();
-        }
-        assert_eq!(core.transferee(), transferee, "vote {vote}");
-    }
-}
-
 /// Earlier releases send heartbeat responses to the other followers when entries do not arrive.
 #[test]
-fn follower_ignores_heartbeat_responses_and_reports_only_its_own_stalled_apply() {
+fn follower_ignores_heartbeat_responses() {
     let mut core = core(&[1, 2, 3], &[]);
     core.step(append(10, 11, 10)).unwrap();
     settle(&mut core);
@@ -497,16 +491,4 @@ fn follower_ignores_heartbeat_responses_and_reports_only_its_own_stalled_apply()
         core.step(message(kind, 3, term)).unwrap();
         assert_eq!(core.poll().messages, []);
     }
-    let mut votes = Vec::new();
-    for _ in 0..2 * TIMEOUT {
-        let heartbeat = Message {
-            commit: 11,
-            ..message(MessageType::MsgHeartbeat, 2, 2)
-        };
-        core.step(heartbeat).unwrap();
-        votes.push(of_kind(&core.poll(), MessageType::MsgHeartbeatResp)[0].vote);
-        core.tick();
-    }
-    votes.dedup();
-    assert_eq!(votes, [0, 1]);
 }

@@ -150,9 +150,7 @@ impl PeerServer {
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
-        let agent = request.headers().get("user-agent");
-        let is_from_etcd =
-            agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Go-http-client/"));
+        let is_from_etcd = headers::is_from_etcd(request.headers());
         let request: LeaseKeepAliveRequest = match read_message(request, self.read_timeout()).await
         {
             Ok(request) => request,
@@ -160,12 +158,7 @@ impl PeerServer {
         };
         let id = request.id;
         failpoint::pass_async!(beforeServeHTTPLeaseRenew);
-        let renewal = if is_from_etcd {
-            self.api.renew_lease_for_etcd(id)
-        } else {
-            self.api.renew_lease(id)
-        };
-        match renewal.await {
+        match self.api.renew_lease(id, is_from_etcd).await {
             Ok(ttl) => reply::protobuf(&LeaseKeepAliveResponse {
                 id,
                 ttl,
@@ -183,6 +176,7 @@ impl PeerServer {
     {
         match read_message(request, self.read_timeout()).await {
             Ok(LeaseBatch { values: ids }) => {
+                failpoint::pass_async!(beforeServeHTTPLeaseRenew);
                 let values = self.api.renew_leases(ids).await;
                 reply::protobuf(&LeaseBatch { values })
             }

@@ -186,6 +186,9 @@ impl PeerServer {
             return reply::error(StatusCode::PRECONDITION_FAILED, "to field mismatch");
         }
         peer.note_early_election(request.headers());
+        let is_etcd = headers::is_from_etcd(request.headers());
+        peer.is_etcd
+            .store(is_etcd, std::sync::atomic::Ordering::Relaxed);
         let mut reply = Reply::new(Body::stream(StreamWriter::attach(peer, kind)));
         if request.headers().contains_key(headers::EARLY_ELECTION) {
             headers::allow_early_election(reply.headers_mut());

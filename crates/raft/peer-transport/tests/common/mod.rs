@@ -275,7 +275,7 @@ impl PeerApi for TestApi {
         Box::pin(std::future::ready(result))
     }
 
-    fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {
+    fn renew_lease(&self, id: i64, _: bool) -> BoxFuture<'_, Result<i64, LeaseError>> {
         let result = match id {
             0 => Err(LeaseError::NotPrimary),
             1 => Err(LeaseError::CatchUpTimeout),

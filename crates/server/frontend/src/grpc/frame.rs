@@ -89,6 +89,11 @@ impl BoundaryFlag {
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
+
+    /// Clears the flag until the next read has to wait.
+    pub fn clear(&self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
 }
 
 /// An incremental reader of a request's messages.
@@ -138,13 +143,6 @@ impl Messages {
     /// Returns a flag that from now on tracks whether the reader is at a message boundary.
     pub fn boundary_flag(&mut self) -> BoundaryFlag {
         self.boundary.get_or_insert_default().clone()
-    }
-
-    /// Clears that flag until the next read has to wait.
-    pub fn clear_boundary(&self) {
-        if let Some(BoundaryFlag(boundary)) = &self.boundary {
-            boundary.store(false, Ordering::Relaxed);
-        }
     }
 
     /// Polls until a read would find bytes, an error or the end of the request. The bytes stay

@@ -1,105 +1,56 @@
-//! The slow path of a LeaseKeepAlive stream.
-//!
-//! A renewal may take several round trips between members, and a stream may carry thousands of
-//! leases. All requests that have arrived are therefore renewed as one batch.
+//! The slow path of a LeaseKeepAlive stream, which moves messages between the client and the
+//! member's [`KeepAlive`].
 
-use std::pin::{Pin, pin};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb as pb;
-use futures_util::{FutureExt as _, StreamExt as _};
 use in_flight::{Charge, InFlight};
-use member_api::{Caller, Frontend};
+use member_api::{Frontend, KeepAlive, KeepAliveReply};
 use tonic::{Code, Status};
 
 use super::call::Call;
-use super::frame::Messages;
 use super::services::{ResponseSender, Services};
 use super::wake_gated::WakeGated;
 
-/// Maximum number of requests in a batch.
-const MAX_BATCH_REQUESTS: usize = 4096;
-/// Maximum number of a batch's leases that are renewed individually at a time. A follower of an etcd
-/// leader needs a connection for each, so the peer transport must keep this many idle connections.
-const MAX_CONCURRENT_RENEWALS: usize = 32;
-/// Maximum time between a renewal and its response. A client counts the TTL from the response, and
-/// would overestimate the life of its lease.
-const MAX_RENEWAL_AGE: Duration = Duration::from_millis(500);
+/// Maximum number of requests without a response.
+const MAX_PENDING_REQUESTS: usize = 4096;
+/// Number of those that do not depend on free memory.
+const GUARANTEED_PENDING_REQUESTS: usize = 256;
 /// Minimum age of a stream that a shutdown ends. Go's `KeepAliveOnce` opens a stream for one renewal, and does not
 /// repeat it after `server stopped`.
 const MIN_AGE_AT_STOP: Duration = Duration::from_millis(500);
-/// Memory that a batch uses for each request, and for each individual renewal.
-const BYTES_PER_REQUEST: usize = 64;
-const BYTES_PER_RENEWAL: usize = 2048;
-/// Number of requests in a batch that do not depend on free memory.
-const GUARANTEED_BATCH_REQUESTS: usize = 256;
 
-/// A request to renew one lease.
-#[derive(Clone, Copy)]
-struct Request {
-    id: i64,
-    /// Its length on the wire, in bytes.
-    length: usize,
-}
-
-/// Requests that are renewed together.
+/// The requests without a response.
 #[derive(Default)]
-struct Batch {
-    requests: Vec<Request>,
-    /// How the stream ends after these requests, if it does.
-    end: Option<Result<(), Status>>,
+struct Pending {
+    /// Their lengths on the wire, in bytes.
+    lengths: VecDeque<usize>,
     charge: Option<Charge>,
 }
 
-impl Batch {
-    /// Waits for a request, and adds those that have arrived with it.
-    async fn read(&mut self, messages: &mut Messages) {
-        let mut next = Some(messages.next::<pb::LeaseKeepAliveRequest>().await);
-        while let Some(message) = next {
-            match message {
-                Ok(Some((pb::LeaseKeepAliveRequest { id }, length))) => {
-                    self.requests.push(Request { id, length });
-                }
-                end => self.end = Some(end.map(drop)),
-            }
-            let count = self.requests.len();
-            let has_room = count < GUARANTEED_BATCH_REQUESTS
-                || (count < MAX_BATCH_REQUESTS && !InFlight::requests().is_overdrawn());
-            if self.end.is_some() || !has_room {
-                break;
-            }
-            next = messages.next().now_or_never();
-        }
-        // An inline response would overtake those of this batch.
-        messages.clear_boundary();
-        let count = self.requests.len();
-        if count > 1 {
-            let renewals = count.min(MAX_CONCURRENT_RENEWALS);
-            let bytes = count * BYTES_PER_REQUEST + renewals * BYTES_PER_RENEWAL;
-            self.charge = Some(InFlight::requests().charge(bytes));
-        }
+impl Pending {
+    fn has_room(&self) -> bool {
+        let count = self.lengths.len();
+        count < GUARANTEED_PENDING_REQUESTS
+            || (count < MAX_PENDING_REQUESTS && !InFlight::requests().is_overdrawn())
     }
 
-    /// Empties the batch. Only a single request's memory is kept for the next one.
-    fn clear(&mut self) {
-        if self.requests.len() > 1 {
-            self.requests = Vec::new();
-            self.charge = None;
+    /// Charges the memory of the renewals. That of a single one counts as part of the stream.
+    fn account(&mut self, renewals: &impl KeepAlive) {
+        if self.lengths.len() > 1 {
+            let charge = self
+                .charge
+                .get_or_insert_with(|| InFlight::requests().charge(0));
+            charge.set(renewals.bytes());
+        } else if self.lengths.is_empty() && self.charge.take().is_some() {
+            self.lengths = VecDeque::new();
         }
-        self.requests.clear();
     }
-}
-
-/// Sends the responses of one stream.
-struct Responder<'a, F> {
-    services: &'a Services<F>,
-    caller: Caller,
-    origin: watch::Origin,
-    /// Whether the client requires a leader, and reopens the stream on another member.
-    leaves_if_stuck: bool,
-    out: ResponseSender,
 }
 
 impl<F: Frontend> Services<F> {
@@ -109,37 +60,42 @@ impl<F: Frontend> Services<F> {
         mut call: Call,
         out: ResponseSender,
     ) -> Result<(), Status> {
-        let responder = Responder {
-            services: &self,
-            caller: call.caller(),
-            origin: self.origin(&call),
-            leaves_if_stuck: call.requires_leader() && call.fails_over(),
-            out,
-        };
-        let earliest_end = responder.out.tally.started() + MIN_AGE_AT_STOP;
+        let (caller, origin) = (call.caller(), self.origin(&call));
+        let leaves_if_stuck = call.requires_leader() && call.fails_over();
+        let mut renewals = self.member.lease_keep_alive(&caller, leaves_if_stuck);
+        let earliest_end = out.tally.started() + MIN_AGE_AT_STOP;
         let mut stopped = pin!(async {
             self.stop.cancelled().await;
             // Boxed, to keep the future of every stream small.
             Box::pin(tokio::time::sleep_until(earliest_end.into())).await;
         });
         let mut stopped = WakeGated::new(stopped.as_mut());
-        let mut batch = Batch::default();
+        let (mut pending, boundary) = (Pending::default(), call.messages.boundary_flag());
+        // How the stream ends after the pending requests, once that is known.
+        let mut end = None;
         loop {
+            let reply = poll_fn(|cx| {
+                // An inline response would overtake those of the pending requests.
+                boundary.clear();
+                renewals.poll_reply(cx)
+            });
             tokio::select! {
                 biased;
-                () = &mut stopped => return Err(Error::Stopped.into()),
-                () = batch.read(&mut call.messages) => {}
+                () = &mut stopped, if end.is_none() && pending.has_room() => end = Some(Err(Error::Stopped.into())),
+                message = call.messages.next(), if end.is_none() && pending.has_room() => match message {
+                    Ok(Some((pb::LeaseKeepAliveRequest { id }, length))) => {
+                        renewals.push(id);
+                        pending.lengths.push_back(length);
+                    }
+                    last => end = Some(last.map(drop).inspect_err(|status| self.record_failure(status))),
+                },
+                reply = reply, if !pending.lengths.is_empty() => {
+                    let length = pending.lengths.pop_front().unwrap_or_default();
+                    self.respond(reply, length, &origin, &out).await?;
+                }
+                else => return end.unwrap_or(Ok(())),
             }
-            match batch.requests[..] {
-                [] => {}
-                [request] => responder.renew_one(request).await?,
-                // Boxed, to keep the future of every stream small.
-                _ => Box::pin(responder.renew_all(&batch.requests)).await?,
-            }
-            if let Some(end) = batch.end.take() {
-                return end.inspect_err(|status| self.record_failure(status));
-            }
-            batch.clear();
+            pending.account(&renewals);
         }
     }
 
@@ -152,104 +108,24 @@ impl<F: Frontend> Services<F> {
                 .inc();
         }
     }
-}
 
-impl<F: Frontend> Responder<'_, F> {
-    /// Awaits a renewal. With `leaves_if_stuck`, fails once the renewal has taken an election
-    /// timeout and the member is stuck, so that the client tries another member. A stream whose renewals
-    /// succeed must stay open: its client may have no other endpoint, and cannot log in here again.
-    async fn unless_stuck<T>(
-        &self,
-        renewal: Pin<&mut impl Future<Output = T>>,
-    ) -> Result<T, Error> {
-        let stuck = async {
-            loop {
-                tokio::time::sleep(self.services.settings.election_timeout).await;
-                if self.services.member.is_stuck() {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            renewed = renewal => Ok(renewed),
-            // After `no leader`, Go's client would stop renewing the leases that require one.
-            () = stuck, if self.leaves_if_stuck => Err(Error::Timeout),
-        }
-    }
-
-    async fn renew_one(&self, request: Request) -> Result<(), Status> {
-        let member = &self.services.member;
-        // The header reflects the state before the renewal.
-        let header = member.header();
-        let ttl = self
-            .unless_stuck(pin!(member.lease_renew(&self.caller, request.id)))
-            .await
-            .flatten();
-        self.respond(header, request, ttl).await
-    }
-
-    async fn renew_all(&self, mut requests: &[Request]) -> Result<(), Status> {
-        while !requests.is_empty() {
-            requests = &requests[self.renew_prefix(requests).await?..];
-        }
-        Ok(())
-    }
-
-    /// Renews the leases, and responds until a renewal has waited too long for earlier ones. Returns
-    /// the number of responses, which is at least one.
-    async fn renew_prefix(&self, requests: &[Request]) -> Result<usize, Status> {
-        let member = &self.services.member;
-        let header = member.header();
-        let ids: Vec<i64> = requests.iter().map(|request| request.id).collect();
-        let mut ttls = self
-            .unless_stuck(pin!(member.lease_renew_batch(&self.caller, &ids)))
-            .await?;
-        let batch_renewed = Instant::now();
-        ttls.resize(ids.len(), 0);
-        let is_left = |(id, ttl): (i64, &i64)| (*ttl == 0).then_some(id);
-        let left: Vec<i64> = ids.into_iter().zip(&ttls).filter_map(is_left).collect();
-        let mut individual = futures_util::stream::iter(left)
-            .map(|id| async move { (member.lease_renew(&self.caller, id).await, Instant::now()) })
-            .buffered(MAX_CONCURRENT_RENEWALS);
-        for (sent, (request, ttl)) in requests.iter().zip(ttls).enumerate() {
-            let (ttl, renewed) = match ttl {
-                1.. => (Ok(ttl), batch_renewed),
-                ..0 => (Ok(0), batch_renewed),
-                0 => self
-                    .unless_stuck(pin!(individual.next()))
-                    .await?
-                    .ok_or(Error::Stopped)?,
-            };
-            if sent > 0 && matches!(ttl, Ok(1..)) && renewed.elapsed() > MAX_RENEWAL_AGE {
-                return Ok(sent);
-            }
-            self.respond(header, *request, ttl).await?;
-        }
-        Ok(requests.len())
-    }
-
+    /// Sends the response to a request of `length` bytes.
     async fn respond(
         &self,
-        header: pb::ResponseHeader,
-        request: Request,
-        ttl: Result<i64, Error>,
+        KeepAliveReply { id, result }: KeepAliveReply,
+        length: usize,
+        origin: &watch::Origin,
+        out: &ResponseSender,
     ) -> Result<(), Status> {
-        let Request { id, length } = request;
-        self.out.tally.received(length);
-        if ttl.is_err() {
-            // The error ends the stream, whose audit record names this lease.
-            let request = pb::LeaseKeepAliveRequest { id };
-            self.out.tally.audit(|entry| entry.request(&request));
+        out.tally.received(length);
+        // An error ends the stream, whose audit record names this lease.
+        let request = pb::LeaseKeepAliveRequest { id };
+        let response = result.inspect_err(|_| out.tally.audit(|entry| entry.request(&request)))?;
+        if response.ttl > 0 {
+            self.metrics.lease.renewed();
         }
-        let (header, ttl) = (Some(header), ttl?);
-        if ttl > 0 {
-            self.services.metrics.lease.renewed();
-        }
-        let response = pb::LeaseKeepAliveResponse { header, id, ttl };
-        let sent = self.out.send(&response).await;
-        self.services
-            .record_keep_alive(&self.origin, Instant::now(), length, sent);
+        let sent = out.send(&response).await;
+        self.record_keep_alive(origin, Instant::now(), length, sent);
         Ok(())
     }
 }

@@ -24,8 +24,6 @@ use watch::{Event, EventKind, History, HistoryChunk, HistoryError, Hold, Hub, Lo
 
 pub const CLUSTER_ID: u64 = 0x00ab;
 pub const MEMBER_ID: u64 = 0x00cd;
-/// A lease that takes a second to be found missing. The revision increases meanwhile.
-pub const SLOW_LEASE: i64 = i64::MIN;
 
 /// A request that reached the fake, recorded for tests to inspect.
 #[derive(Clone, Debug, PartialEq)]
@@ -416,22 +414,8 @@ impl Lease for Fake {
         Err(Error::LeaseNotFound)
     }
 
-    async fn lease_renew(&self, _: &Caller, id: i64) -> Result<i64, Error> {
-        match id {
-            0 => Err(Error::NoLeader),
-            SLOW_LEASE => {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                self.revision.fetch_add(1, Ordering::SeqCst);
-                Ok(0)
-            }
-            id if id < 0 => Ok(0),
-            id => Ok(id + 1),
-        }
-    }
-
-    async fn lease_renew_batch(&self, _: &Caller, ids: &[i64]) -> Vec<i64> {
-        let renew = |id: &i64| if *id > 0 && id % 2 == 0 { id + 1 } else { 0 };
-        ids.iter().map(renew).collect()
+    fn lease_keep_alive<'a>(&'a self, _: &'a Caller, _: bool) -> impl member_api::KeepAlive + 'a {
+        crate::renewals::FakeRenewals::new(self.header())
     }
 
     fn lease_renew_now(&self, id: i64, _: std::time::Instant) -> Option<i64> {

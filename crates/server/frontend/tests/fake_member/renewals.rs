@@ -1,16 +1,56 @@
 //! Tests of keep-alive streams whose first request arrives together with their headers, as from the
 //! Go client's `KeepAliveOnce`. A client library cannot guarantee that.
 
+use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
+use member_api::{KeepAlive, KeepAliveReply};
 use prost::Message;
 
 use crate::fake::TestServer;
 use crate::raw::framed;
+
+/// Gives a positive ID the next higher TTL, and fails for ID 0. No other lease exists.
+pub struct FakeRenewals {
+    header: pb::ResponseHeader,
+    ids: VecDeque<i64>,
+}
+
+impl FakeRenewals {
+    pub fn new(header: pb::ResponseHeader) -> Self {
+        let ids = VecDeque::new();
+        Self { header, ids }
+    }
+}
+
+impl KeepAlive for FakeRenewals {
+    fn push(&mut self, id: i64) {
+        self.ids.push_back(id);
+    }
+
+    fn poll_reply(&mut self, _: &mut Context<'_>) -> Poll<KeepAliveReply> {
+        // That lease is answered only once the stream has read another request.
+        if self.ids == [PATIENT_LEASE] {
+            return Poll::Pending;
+        }
+        let (id, header) = (self.ids.pop_front().unwrap(), Some(self.header));
+        let ttl = if id > 0 { id + 1 } else { 0 };
+        let response = (id != 0).then_some(pb::LeaseKeepAliveResponse { header, id, ttl });
+        let result = response.ok_or(api::Error::NoLeader);
+        Poll::Ready(KeepAliveReply { id, result })
+    }
+
+    fn bytes(&self) -> usize {
+        0
+    }
+}
+
+const PATIENT_LEASE: i64 = -1000;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -124,6 +164,20 @@ fn further_requests_are_served_however_they_are_split() {
         assert_eq!([stream.next(), stream.next()], [Ok(5), Ok(0)], "{split}");
         stream.expect_end(OK);
     }
+}
+
+#[test]
+fn requests_are_read_while_a_renewal_waits_and_do_not_overtake_it() {
+    let server = TestServer::start();
+    let mut stream = Stream::open(
+        &server,
+        &[],
+        0,
+        &[request(-1), request(PATIENT_LEASE)].concat(),
+    );
+    assert_eq!(stream.next(), Ok(0));
+    stream.send(0, &request(4));
+    assert_eq!([stream.next(), stream.next()], [Ok(0), Ok(5)]);
 }
 
 #[test]

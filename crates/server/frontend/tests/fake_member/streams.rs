@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
-use crate::fake::{CORRUPT_CHUNK, MAX_REQUEST_BYTES, Recorded, SLOW_CHUNK, SLOW_LEASE, TestServer};
+use crate::fake::{CORRUPT_CHUNK, MAX_REQUEST_BYTES, Recorded, SLOW_CHUNK, TestServer};
 use crate::raw::{self, framed};
 
 async fn all<T>(mut stream: Streaming<T>) -> Vec<T> {
@@ -358,20 +358,4 @@ async fn shutdown_closes_streams_and_lets_calls_finish() {
     );
     let server = stopped.await.unwrap();
     assert!(std::net::TcpStream::connect(server.client).is_err());
-}
-
-#[tokio::test]
-async fn leases_behind_a_slow_renewal_are_renewed_again() {
-    let server = TestServer::start();
-    let mut lease = LeaseClient::new(server.channel().await);
-    // The fake renews even IDs in the batch, and odd ones individually.
-    for (id, revision) in [(4, 8), (5, 9)] {
-        let requests = [SLOW_LEASE, id].map(|id| pb::LeaseKeepAliveRequest { id });
-        let stream = lease.lease_keep_alive(tokio_stream::iter(requests)).await;
-        let responses = all(stream.unwrap().into_inner()).await;
-        let ttls: Vec<i64> = responses.iter().map(|response| response.ttl).collect();
-        assert_eq!(ttls, [0, id + 1]);
-        // A header shows the state before the renewal.
-        assert_eq!(responses[1].header.unwrap().revision, revision);
-    }
 }

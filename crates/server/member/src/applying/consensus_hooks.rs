@@ -58,7 +58,19 @@ impl Events for ConsensusHooks {
 
     fn replicating(&self, entries: &[Entry]) {
         if let Some(member) = self.member.get() {
-            member.renewals.changes.lock().record(entries);
+            member.note_lease_changes(entries);
+        }
+    }
+
+    fn confirmed(&self, term: u64, stamp: u64) {
+        if let Some(member) = self.member.get() {
+            member.on_round_answered(term, stamp);
+        }
+    }
+
+    fn ticked(&self) {
+        if let Some(member) = self.member.get() {
+            member.tick_renewals();
         }
     }
 

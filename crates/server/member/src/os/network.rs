@@ -55,6 +55,10 @@ impl Network for SocketNetwork {
         self.transport.active_since(id)
     }
 
+    fn is_etcd(&self, id: Option<u64>) -> bool {
+        self.transport.is_etcd(id)
+    }
+
     fn active_peers(&self) -> usize {
         self.transport.active_peers()
     }

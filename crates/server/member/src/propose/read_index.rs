@@ -11,16 +11,7 @@ use crate::propose::waiter::{Slot, Wait, WakeBatch};
 /// The result of waiting until everything that was committed when a read began is applied locally.
 pub type ReadOutcome = Result<(), api::Error>;
 
-/// What a reader waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaits {
-    /// The read index is known.
-    Confirmation,
-    /// The read index is applied locally.
-    Apply,
-}
-
-type Waiters = Vec<(Arc<Slot<ReadOutcome>>, Awaits)>;
+type Waiters = Vec<Arc<Slot<ReadOutcome>>>;
 
 /// Linearizable reads that wait for their read index or for the apply thread to reach it.
 ///
@@ -54,12 +45,12 @@ pub type StartRound = Option<u64>;
 
 impl PendingReads {
     /// Joins the next round. A call to [`Self::begin_round`] must follow.
-    pub fn join(&self, awaits: Awaits) -> Wait<ReadOutcome> {
+    pub fn join(&self) -> Wait<ReadOutcome> {
         let (slot, wait) = Slot::new();
         let mut state = self.state.lock();
         match &state.closed {
             Some(error) => slot.complete(Err(error.clone()), &mut WakeBatch::default()),
-            None => state.next.push((slot, awaits)),
+            None => state.next.push(slot),
         }
         wait
     }
@@ -95,11 +86,7 @@ impl PendingReads {
             slot.complete(Err(error.clone()), &mut WakeBatch::default());
             return Some(wait);
         }
-        state
-            .confirmed
-            .entry(index)
-            .or_default()
-            .push((slot, Awaits::Apply));
+        state.confirmed.entry(index).or_default().push(slot);
         Some(wait)
     }
 
@@ -117,22 +104,18 @@ impl PendingReads {
     ) -> StartRound {
         let mut wakes = WakeBatch::default();
         let mut state = self.state.lock();
-        let mut waiters = match state.round.take() {
+        let waiters = match state.round.take() {
             Some((current, _, waiters)) if current == number => waiters,
             other => {
                 state.round = other;
                 return None;
             }
         };
-        let is_applied = applied() >= index;
-        waiters.retain(|(slot, awaits)| {
-            let is_done = is_applied || *awaits == Awaits::Confirmation;
-            if is_done {
+        if applied() >= index {
+            for slot in waiters {
                 slot.complete(Ok(()), &mut wakes);
             }
-            !is_done
-        });
-        if !waiters.is_empty() {
+        } else if !waiters.is_empty() {
             state.confirmed.entry(index).or_default().extend(waiters);
         }
         state.begin_round(now)
@@ -150,7 +133,7 @@ impl PendingReads {
         let mut state = self.state.lock();
         match state.round.take() {
             Some((current, _, waiters)) if number.is_none_or(|n| n == current) => {
-                for (slot, _) in waiters {
+                for slot in waiters {
                     slot.complete(Err(error.clone()), &mut wakes);
                 }
                 state.begin_round(now)
@@ -169,7 +152,7 @@ impl PendingReads {
             if *first.key() > applied {
                 break;
             }
-            for (slot, _) in first.remove() {
+            for slot in first.remove() {
                 slot.complete(Ok(()), wakes);
             }
         }
@@ -197,7 +180,7 @@ impl PendingReads {
             state.stalled = (!state.confirmed.is_empty()).then_some((applied, since));
             return;
         }
-        for (slot, _) in std::mem::take(&mut state.confirmed).into_values().flatten() {
+        for slot in std::mem::take(&mut state.confirmed).into_values().flatten() {
             slot.complete(Err(api::Error::Timeout), &mut wakes);
         }
     }
@@ -214,7 +197,7 @@ impl PendingReads {
             .unwrap_or_default();
         let next = std::mem::take(&mut state.next);
         let confirmed = std::mem::take(&mut state.confirmed);
-        for (slot, _) in round
+        for slot in round
             .into_iter()
             .chain(next)
             .chain(confirmed.into_values().flatten())
@@ -251,8 +234,8 @@ mod tests {
             .block_on(work)
     }
 
-    fn join(reads: &PendingReads, awaits: Awaits, now: Instant) -> (Wait<ReadOutcome>, StartRound) {
-        (reads.join(awaits), reads.begin_round(now))
+    fn join(reads: &PendingReads, now: Instant) -> (Wait<ReadOutcome>, StartRound) {
+        (reads.join(), reads.begin_round(now))
     }
 
     async fn with_timeout(wait: Wait<ReadOutcome>) -> ReadOutcome {
@@ -265,7 +248,7 @@ mod tests {
     fn an_index_applied_while_its_round_is_confirmed_wakes_the_readers() {
         block_on(async {
             let reads = PendingReads::default();
-            let (wait, round) = join(&reads, Awaits::Apply, Instant::now());
+            let (wait, round) = join(&reads, Instant::now());
             // The apply thread reaches the index just before the confirmation takes the lock, and
             // finds no readers.
             let applied = Cell::new(9);
@@ -281,7 +264,7 @@ mod tests {
     fn readers_wait_until_their_index_is_applied_and_not_for_more() {
         block_on(async {
             let reads = PendingReads::default();
-            let (wait, round) = join(&reads, Awaits::Apply, Instant::now());
+            let (wait, round) = join(&reads, Instant::now());
             let later = reads.wait_applied(11, || 9).unwrap();
             reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
             let mut wakes = WakeBatch::default();
@@ -298,22 +281,12 @@ mod tests {
     }
 
     #[test]
-    fn confirmation_does_not_wait_for_apply() {
-        block_on(async {
-            let reads = PendingReads::default();
-            let (wait, round) = join(&reads, Awaits::Confirmation, Instant::now());
-            reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
-            assert!(with_timeout(wait).await.is_ok());
-        });
-    }
-
-    #[test]
     fn readers_arriving_during_a_round_share_the_next_one() {
         block_on(async {
             let reads = PendingReads::default();
-            let (first, one) = join(&reads, Awaits::Apply, Instant::now());
-            let (second, none) = join(&reads, Awaits::Apply, Instant::now());
-            let (third, none_either) = join(&reads, Awaits::Apply, Instant::now());
+            let (first, one) = join(&reads, Instant::now());
+            let (second, none) = join(&reads, Instant::now());
+            let (third, none_either) = join(&reads, Instant::now());
             assert_eq!((one, none, none_either), (Some(1), None, None));
             let next = reads.round_confirmed(1, 5, || 5, Instant::now());
             assert_eq!(next, Some(2));
@@ -329,8 +302,8 @@ mod tests {
     fn expired_round_fails_its_readers_and_starts_the_next() {
         block_on(async {
             let (reads, begin) = (PendingReads::default(), Instant::now());
-            let (wait, _) = join(&reads, Awaits::Apply, begin);
-            let (_next, _) = join(&reads, Awaits::Apply, begin);
+            let (wait, _) = join(&reads, begin);
+            let (_next, _) = join(&reads, begin);
             let limit = Duration::from_secs(7);
             assert_eq!(reads.expire(begin + limit / 2, limit), None);
             assert_eq!(reads.expire(begin + limit, limit), Some(2));
@@ -342,9 +315,9 @@ mod tests {
     fn reads_fail_after_stop() {
         block_on(async {
             let reads = PendingReads::default();
-            let (before, _) = join(&reads, Awaits::Apply, Instant::now());
+            let (before, _) = join(&reads, Instant::now());
             reads.fail_all(&api::Error::Stopped);
-            let (after, round) = join(&reads, Awaits::Apply, Instant::now());
+            let (after, round) = join(&reads, Instant::now());
             assert_eq!(round, None);
             let applied = reads.wait_applied(5, || 4).unwrap();
             for wait in [before, after, applied] {

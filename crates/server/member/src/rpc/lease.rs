@@ -1,22 +1,18 @@
 //! Lease API. Only the leader tracks lease deadlines; renewals are not replicated.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use bytes::Bytes;
-use lease::Renewal;
-use member_api::{Auth as _, Caller, Lease, Requirement, State as _};
+use lease::Outcome;
+use member_api::{Auth as _, Caller, KeepAlive, Lease, Requirement, State as _};
 use peer_transport::LeaseLookup;
 
-use crate::Member;
-use crate::leadership::Witness;
 use crate::rpc::kv::expect_response;
-use crate::tasks::leases;
+use crate::{Member, renewals};
 
-/// How long a renewal waits for this member to apply what is committed before the lease counts as unknown.
+/// How long a lease request waits for this member to apply an entry that its WAL has, as in etcd.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay between attempts of a lease request, for example while an expired lease is being revoked.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,32 +54,12 @@ impl Lease for Member {
         Ok(response)
     }
 
-    async fn lease_renew(&self, caller: &Caller, id: i64) -> Result<i64, api::Error> {
-        self.authorize_renewals(caller, &[id]).await?;
-        let deadline = self.runtime.now() + self.limits.request_timeout;
-        loop {
-            let renewed = match self.leader_urls() {
-                Some(urls) => self.renew_at_leader(&urls, id).await,
-                None if self.prepare_renewal(&[id], Witness::None).await => {
-                    self.renew_locally(id, deadline).await?
-                }
-                None => None,
-            };
-            match renewed {
-                Some(ttl) => return Ok(ttl),
-                None => self.wait_before_lease_retry(deadline).await?,
-            }
-        }
-    }
-
-    async fn lease_renew_batch(&self, caller: &Caller, ids: &[i64]) -> Vec<i64> {
-        if self.authorize_renewals(caller, ids).await.is_err() {
-            Vec::new()
-        } else if self.is_leader() {
-            self.renew_batch_locally(ids).await
-        } else {
-            self.forward_in_batch(ids).await
-        }
+    fn lease_keep_alive<'a>(
+        &'a self,
+        caller: &'a Caller,
+        leaves_if_stuck: bool,
+    ) -> impl KeepAlive + 'a {
+        renewals::Stream::new(self, caller, leaves_if_stuck)
     }
 
     fn lease_renew_now(&self, id: i64, at: Instant) -> Option<i64> {
@@ -95,21 +71,11 @@ impl Lease for Member {
         {
             return None;
         }
-        // A sole voter is the leader as long as it has a read index.
-        let index = self.node.read_index_now()?;
-        if self.applied() < index {
+        let Outcome::Renewed(ttl) = self.renew_as_sole_voter(id, at)? else {
             return None;
-        }
+        };
         failpoint::pass!(beforeCheckpointInLeaseRenew);
-        let now = at.saturating_duration_since(self.epoch);
-        match self.lessor().renew(id, now) {
-            Ok(Renewal::Renewed {
-                ttl,
-                clear_checkpoint: false,
-            }) => Some(ttl),
-            // The slow path renews the lease again, which is harmless.
-            _ => None,
-        }
+        Some(ttl)
     }
 
     async fn lease_time_to_live(
@@ -155,7 +121,7 @@ impl Member {
     async fn list_leases(&self) -> Vec<i64> {
         let (listing, revoking_after) = {
             let lessor = self.lessor();
-            let applied = lessor.is_revoking().then(|| self.applied());
+            let applied = lessor.revoking().map(|_| self.applied());
             (lessor.leases(), applied)
         };
         if let Some(applied) = revoking_after {
@@ -212,90 +178,6 @@ impl Member {
         }
     }
 
-    /// Fails unless the caller may renew all of these leases.
-    async fn authorize_renewals(&self, caller: &Caller, ids: &[i64]) -> Result<(), api::Error> {
-        if !self.auth.enabled() {
-            return Ok(());
-        }
-        self.authorize(caller, Requirement::User).await?;
-        let info = self.identify(caller).await?;
-        // A check visits every key of the lease, and a batch may repeat one lease thousands of times.
-        for id in ids.iter().collect::<BTreeSet<_>>() {
-            let lessor = self.lessor();
-            let keys = |lease| lessor.keys(lease).into_iter().flatten();
-            self.auth
-                .permissions()
-                .check_lease_write((&info).into(), *id, &keys)?;
-        }
-        Ok(())
-    }
-
-    /// Renews a lease in the local lessor. Returns the TTL, 0 if the lease does not exist, or
-    /// `None` if the caller must retry.
-    async fn renew_locally(&self, id: i64, deadline: Instant) -> Result<Option<i64>, api::Error> {
-        // Unlike in etcd, the lookup, the checkpoint reset and the renewal are a single step.
-        failpoint::pass_async!(beforeCheckpointInLeaseRenew);
-        let term = self.node.term();
-        self.wait_for_revocation(id).await;
-        if self.node.term() != term {
-            return Ok(None);
-        }
-        let mut renewal = self.lessor().renew(id, self.now());
-        // The stream's later renewals wait too, so the revocation is awaited without further confirmations.
-        while matches!(renewal, Ok(Renewal::Expired)) {
-            self.wait_before_lease_retry(deadline).await?;
-            if self.node.term() != term {
-                return Ok(None);
-            }
-            renewal = self.lessor().renew(id, self.now());
-        }
-        if matches!(renewal, Err(lease::Error::NotFound)) {
-            // The grant may be committed but not applied yet.
-            self.wait_for_grant(id).await?;
-            renewal = self.lessor().renew(id, self.now());
-        }
-        match renewal {
-            Ok(Renewal::Renewed {
-                ttl,
-                clear_checkpoint,
-            }) => {
-                let holds = !clear_checkpoint || leases::clear_checkpoint(self, term, id).await;
-                Ok(holds.then_some(ttl))
-            }
-            Err(lease::Error::NotFound) => Ok(Some(0)),
-            // Its revocation is in flight, or leadership is changing.
-            Ok(Renewal::Expired) | Err(_) => Ok(None),
-        }
-    }
-
-    /// Waits briefly if a committed entry may revoke lease `id`. Only applying a revocation shows whether
-    /// it was permitted.
-    ///
-    /// The stream's other leases must not expire meanwhile, so the limit is a third of the shortest TTL.
-    /// After a timeout, renewals skip the wait until apply has caught up.
-    async fn wait_for_revocation(&self, id: i64) {
-        let committed = self.node.status().committed;
-        let skip_until = &self.renewals.skip_revocations_until;
-        let limit = self.limits.election_timeout / 2;
-        if self.applied() >= skip_until.load(Ordering::Relaxed)
-            && let Some(index) =
-                (self.pending_lease_changes(committed)).and_then(|mut it| it.remove(&id))
-            && self.wait_applied_for(index, limit).await.is_err()
-        {
-            skip_until.store(self.node.status().committed, Ordering::Relaxed);
-        }
-    }
-
-    /// Waits until the committed entries that may grant lease `id` are applied.
-    async fn wait_for_grant(&self, id: i64) -> Result<(), api::Error> {
-        let committed = self.node.status().committed;
-        let index = match self.pending_lease_changes(committed) {
-            Some(pending) if id != 0 => pending.get(&id).copied().unwrap_or(0),
-            _ => committed,
-        };
-        self.wait_for_entry(id, index).await
-    }
-
     /// Waits until all committed entries are applied, because any write may attach a key to lease `id`.
     async fn wait_before_lookup(&self, id: i64) -> Result<(), api::Error> {
         self.wait_for_entry(id, self.node.status().committed).await
@@ -305,7 +187,7 @@ impl Member {
     ///
     /// Unlike etcd's, a leader's commit index runs ahead of its slow WAL, so the wait for the WAL does
     /// not count towards [`APPLY_TIMEOUT`]. It does for ID 0, with which peers ask whether apply lags.
-    async fn wait_for_entry(&self, id: i64, index: u64) -> Result<(), api::Error> {
+    pub(crate) async fn wait_for_entry(&self, id: i64, index: u64) -> Result<(), api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let awaits_wal = id != 0 && self.node.status().committable < index;
@@ -317,61 +199,27 @@ impl Member {
         }
     }
 
-    /// Sleeps before a retry. Fails if the deadline has passed or the member is stopping.
-    async fn wait_before_lease_retry(&self, deadline: Instant) -> Result<(), api::Error> {
+    /// Fails if the deadline of a lease request has passed, or the member is stopping.
+    pub(crate) fn check_lease_deadline(&self, deadline: Instant) -> Result<(), api::Error> {
         if self.is_stopping() {
-            return Err(api::Error::Stopped);
+            Err(api::Error::Stopped)
+        } else if self.runtime.now() < deadline {
+            Ok(())
+        } else if self.node.leader() == 0 {
+            Err(api::Error::NoLeader)
+        } else {
+            Err(api::Error::Timeout)
         }
-        if self.runtime.now() >= deadline {
-            return Err(if self.node.leader() == 0 {
-                api::Error::NoLeader
-            } else {
-                api::Error::Timeout
-            });
-        }
+    }
+
+    /// Sleeps before a retry, unless [`Self::check_lease_deadline`] fails.
+    pub(crate) async fn wait_before_lease_retry(
+        &self,
+        deadline: Instant,
+    ) -> Result<(), api::Error> {
+        self.check_lease_deadline(deadline)?;
         self.runtime.sleep(RETRY_INTERVAL).await;
         Ok(())
-    }
-
-    /// Forwards a renewal to the leader. Returns `None` if the caller must retry.
-    async fn renew_at_leader(&self, urls: &[String], id: i64) -> Option<i64> {
-        if let Some(&ttl) = self.forward_in_batch(&[id]).await.first()
-            && ttl != 0
-        {
-            return Some(ttl.max(0));
-        }
-        if self.leader_urls().as_deref() != Some(urls) {
-            return None;
-        }
-        let timeout = self.limits.request_timeout;
-        for url in urls {
-            let forwarded = self.network.renew_lease(url, id, timeout);
-            match self.unless_leader_changes(forwarded).await? {
-                Ok(ttl) => return Some(ttl),
-                Err(peer_transport::ForwardError::Remote(peer_transport::LeaseError::NotFound)) => {
-                    return Some(0);
-                }
-                Err(error) => tracing::debug!(url, %error, "failed to renew a lease at the leader"),
-            }
-        }
-        None
-    }
-
-    /// Renews a lease for a peer that considers this member the leader.
-    pub(crate) async fn renew_for_peer(
-        &self,
-        id: i64,
-        witness: Witness,
-    ) -> Result<i64, api::Error> {
-        let deadline = self.runtime.now() + self.limits.request_timeout;
-        while self.prepare_renewal(&[id], witness).await {
-            match self.renew_locally(id, deadline).await? {
-                Some(0) => return Err(api::Error::LeaseNotFound),
-                Some(ttl) => return Ok(ttl),
-                None => self.wait_before_lease_retry(deadline).await?,
-            }
-        }
-        Err(api::Error::NotPrimaryLessor)
     }
 
     async fn find_time_to_live(

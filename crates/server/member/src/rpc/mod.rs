@@ -6,7 +6,5 @@ pub(crate) mod downgrade;
 pub(crate) mod inspect;
 pub(crate) mod kv;
 pub(crate) mod lease;
-mod lease_changes;
 pub(crate) mod maintenance;
-pub(crate) mod renewals;
 pub(crate) mod status;

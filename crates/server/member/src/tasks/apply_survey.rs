@@ -1,5 +1,5 @@
-//! Apply survey: finds out whether the peers still apply while this member's apply, or its WAL as
-//! the leader, has stalled. Consensus draws the conclusions.
+//! Apply survey: finds out whether the peers still apply while this member's apply has stalled.
+//! Consensus draws the conclusions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,15 +23,11 @@ pub(super) async fn run(member: Arc<Member>) {
             .iter()
             .map(|peer| is_up_to_date(&member, peer, timeout));
         let responses = join_all(queries).await;
-        let peers_with = |wanted| {
-            let all = peers.iter().zip(&responses);
-            all.filter_map(|(peer, is)| (*is == Some(wanted)).then_some(peer.id))
-                .collect()
-        };
+        let responses = peers.iter().zip(responses);
+        let up_to_date = responses.filter(|(_, is)| *is == Some(true));
         let survey = ApplySurvey {
             applied,
-            up_to_date: peers_with(true),
-            behind: peers_with(false),
+            up_to_date: up_to_date.map(|(peer, _)| peer.id).collect(),
             is_defragmenting: *member.space.defrags.lock() > 0,
         };
         if member.node.apply_surveyed(survey).is_err() {

@@ -103,22 +103,28 @@ async fn checkpoint(member: Arc<Member>) {
 
 /// Proposes one entry of checkpoints. Returns whether there may be more.
 async fn propose_due_checkpoints(member: &Member) -> bool {
-    let _order = member.renewals.checkpoint_order.write().await;
     let (term, due) = {
         let mut lessor = member.lessor();
         let due = lessor.due_checkpoints(member.now(), lease::MAX_CHECKPOINTS_PER_ENTRY);
         (lessor.term(), due)
     };
-    match term {
-        Some(term) if !due.is_empty() => propose_checkpoints(member, term, &due).await.is_ok(),
-        _ => false,
+    let Some(term) = term.filter(|_| !due.is_empty()) else {
+        return false;
+    };
+    // A proposal that has failed may still be applied, but only before a later one.
+    while propose_checkpoints(member, term, &due).await.is_err() {
+        member.runtime.sleep(lease::SCAN_INTERVAL).await;
+        if member.is_stopping() || member.lessor().term() != Some(term) {
+            return false;
+        }
     }
+    member.lessor().end_checkpoints(&due);
+    true
 }
 
 /// Resets the replicated remaining TTL of a lease that was renewed in `term`. Returns whether that has
-/// succeeded. Otherwise the renewal must not be acknowledged, because the next leader would cut it short.
+/// succeeded.
 pub(crate) async fn clear_checkpoint(member: &Member, term: u64, id: i64) -> bool {
-    let _order = member.renewals.checkpoint_order.read().await;
     let result = propose_checkpoints(member, term, &[(id, 0)]).await;
     if let Err(error) = &result {
         tracing::warn!("lease-id" = %format_args!("{id:016x}"), %error, "failed to checkpoint lease");

@@ -151,7 +151,7 @@ fn timers_run_only_on_the_primary() {
     assert!(!lessor.is_primary());
     assert_eq!(lessor.renew(1, s(1)), Err(Error::NotPrimary));
     assert_eq!(lessor.time_to_live(1, s(1)), Err(Error::NotPrimary));
-    assert_eq!(drain(&mut lessor, s(1_000_000)), []);
+    assert_eq!(drain(&mut lessor, s(1_000_000)), [0; 0]);
     lessor.promote(1, s(100), s(1));
     // The full TTL plus one election timeout.
     assert_eq!(
@@ -162,11 +162,11 @@ fn timers_run_only_on_the_primary() {
         })
     );
     assert_eq!(lessor.time_to_live(2, s(100)), Err(Error::NotFound));
-    assert_eq!(drain(&mut lessor, s(110)), []);
+    assert_eq!(drain(&mut lessor, s(110)), [0; 0]);
     lessor.demote();
-    assert_eq!(drain(&mut lessor, s(200)), []);
+    assert_eq!(drain(&mut lessor, s(200)), [0; 0]);
     lessor.promote(2, s(300), s(1));
-    assert_eq!(drain(&mut lessor, s(310)), []);
+    assert_eq!(drain(&mut lessor, s(310)), [0; 0]);
     assert_eq!(drain(&mut lessor, s(311)), [1]);
 }
 
@@ -199,7 +199,7 @@ fn renewal_restores_the_full_ttl() {
             clear_checkpoint: false,
         };
         assert_eq!(lessor.renew(1, s(now)), Ok(renewed));
-        assert_eq!(drain(&mut lessor, s(now + 9)), []);
+        assert_eq!(drain(&mut lessor, s(now + 9)), [0; 0]);
     }
     assert_eq!(drain(&mut lessor, s(33)), [1]);
     assert_eq!(lessor.renew(9, s(0)), Err(Error::NotFound));
@@ -212,9 +212,9 @@ fn renewal_may_move_the_expiry_earlier() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     lessor.promote(1, s(0), s(100));
-    assert_eq!(drain(&mut lessor, s(1)), []);
+    assert_eq!(drain(&mut lessor, s(1)), [0; 0]);
     lessor.renew(1, s(1)).unwrap();
-    assert_eq!(drain(&mut lessor, s(10)), []);
+    assert_eq!(drain(&mut lessor, s(10)), [0; 0]);
     assert_eq!(drain(&mut lessor, s(11)), [1]);
 }
 
@@ -262,15 +262,15 @@ fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     assert_eq!(drain(&mut lessor, s(10)), [1]);
-    assert_eq!(drain(&mut lessor, s(16)), []);
+    assert_eq!(drain(&mut lessor, s(16)), [0; 0]);
     assert_eq!(drain(&mut lessor, s(17)), [1]);
     // A requeued lease is reported again immediately, and only once.
     lessor.requeue_expired(&[1, 99], s(17));
     assert_eq!(drain(&mut lessor, s(17)), [1]);
-    assert_eq!(drain(&mut lessor, s(23)), []);
+    assert_eq!(drain(&mut lessor, s(23)), [0; 0]);
     assert_eq!(drain(&mut lessor, s(24)), [1]);
     lessor.revoke(&mut bucket, 1).unwrap();
-    assert_eq!(drain(&mut lessor, s(100)), []);
+    assert_eq!(drain(&mut lessor, s(100)), [0; 0]);
 }
 
 #[test]
@@ -367,7 +367,7 @@ fn recovery_loads_records_and_raises_short_ttl_in_memory_only() {
 
     lessor.promote(2, s(0), s(1));
     assert_eq!(drain(&mut lessor, s(6)), [1]);
-    assert_eq!(drain(&mut lessor, s(12)), []);
+    assert_eq!(drain(&mut lessor, s(12)), [0; 0]);
     assert_eq!(drain(&mut lessor, s(13)), [1]);
     // The checkpoint applies: 40 + 1 seconds, not 100 + 1.
     assert_eq!(drain(&mut lessor, s(40)), [1]);
@@ -434,6 +434,7 @@ fn renewal_after_checkpoint_requires_clearing_it() {
             clear_checkpoint,
         })
     };
+    lessor.end_checkpoints(&[(1, 700)]);
     assert_eq!(lessor.renew(1, s(301)), clear(true));
     // The running timer already has the full TTL.
     assert_eq!(lessor.time_to_live(1, s(301)).unwrap().ttl, 1000);
@@ -473,11 +474,11 @@ fn maximum_ttl_does_not_overflow() {
     );
     lessor.recover_records(bucket.all()).unwrap();
     lessor.promote(1, Duration::MAX, Duration::MAX);
-    assert_eq!(drain(&mut lessor, s(1)), []);
+    assert_eq!(drain(&mut lessor, s(1)), [0; 0]);
     assert!(lessor.time_to_live(1, s(0)).unwrap().ttl > 0);
     lessor.promote(2, s(5), s(1));
     lessor.renew(1, s(5)).unwrap();
-    assert_eq!(drain(&mut lessor, s(10_000_000_000)), []);
+    assert_eq!(drain(&mut lessor, s(10_000_000_000)), [0; 0]);
 }
 
 /// With a million leases, each call does a bounded amount of work. The test counts calls, not time.
@@ -501,16 +502,23 @@ fn a_million_leases_need_a_bounded_number_of_calls() {
     for id in 1..=1_000_000 {
         lessor.renew(id, s(1)).unwrap();
     }
-    assert_eq!(drain(&mut lessor, s(5000)), []);
+    assert_eq!(drain(&mut lessor, s(5000)), [0; 0]);
     assert_eq!(lessor.expired(s(5001), 500).ids.len(), 500);
 }
 
 #[test]
-fn renewal_clears_a_checkpoint_that_is_still_in_flight() {
+fn checkpoint_is_in_flight_until_its_proposer_says_otherwise() {
     let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 310, s(0)).unwrap();
-    assert_eq!(lessor.due_checkpoints(s(300), 1000), [(1, 10)]);
+    let due = lessor.due_checkpoints(s(300), 1000);
+    assert_eq!(due, [(1, 10)]);
+    // An earlier clearing is applied late, and then the checkpoint itself.
+    for remaining in [0, 10] {
+        lessor.checkpoint(&mut bucket, 1, remaining, true, s(300));
+        assert_eq!(lessor.renew(1, s(300)), Ok(Renewal::Checkpointing));
+    }
+    lessor.end_checkpoints(&due);
     let renewed = Renewal::Renewed {
         ttl: 310,
         clear_checkpoint: true,

@@ -3,3 +3,4 @@
 mod database;
 mod lessor;
 mod model;
+mod renewals;

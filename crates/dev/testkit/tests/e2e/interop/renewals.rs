@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, RangeRequest};
+use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest, RangeRequest};
 use client::{Client, Config};
 use prost::Message as _;
 use testkit::grpc::Clients;
@@ -112,25 +112,42 @@ async fn batch_of_renewals_outlasts_long_round_trips() {
     wait_for_renewals(follower, 2000).await;
 }
 
-/// etcd forwards these renewals one at a time. If each waited for a sync, they would take minutes.
-#[tokio::test(flavor = "multi_thread")]
-async fn renewals_through_an_etcd_follower_do_not_wait_for_its_disk() {
-    let binaries = [own::etcd(), need!(interop::etcd(Version::V37))];
-    let cluster = Cluster::start_with(&binaries, &[], Builder::syncs);
+/// Renews through member 1, an etcd follower, beside writes and with slow syncs on the `slow` members.
+/// etcd forwards the renewals one at a time. If each waited for a sync, they would take minutes.
+async fn renewals_through_etcd_wait_for_no_disk(followers: usize, slow: &[usize]) {
+    let mut binaries = vec![need!(interop::etcd(Version::V37)); followers];
+    binaries.insert(0, own::etcd());
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=5000"], Builder::syncs);
     cluster.move_leader(0).await;
-    let mut clients = Clients::new(&cluster.servers[0].url());
+    let mut clients = Clients::new(&cluster.servers[1].url());
     for id in (1..=LEASES).filter(|id| ttl(*id) > 0) {
         clients.grant(id, ttl(id)).await.unwrap();
     }
-    let follower = &cluster.servers[1];
-    let client = Client::new(Config::new([follower.endpoint()]))
+    let client = Client::new(Config::new([cluster.servers[1].endpoint()]))
         .await
         .unwrap();
-    follower.syncs().delay(".wal", Duration::from_millis(300));
+    for member in slow {
+        let disk = cluster.servers[*member].syncs();
+        disk.delay(".wal", Duration::from_millis(300));
+    }
     tokio::spawn(async move { while clients.put("k", "v").await.is_ok() {} });
     let renewals = renew_on_one_stream(&client, 20 * LEASES);
     tokio::time::timeout(wait::TIMEOUT, renewals).await.unwrap();
-    follower.syncs().clear();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_through_an_etcd_follower_do_not_wait_for_its_disk() {
+    renewals_through_etcd_wait_for_no_disk(1, &[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_through_an_etcd_follower_do_not_wait_for_the_leaders_disk() {
+    renewals_through_etcd_wait_for_no_disk(2, &[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_through_an_etcd_follower_do_not_wait_for_the_disks_of_a_larger_quorum() {
+    renewals_through_etcd_wait_for_no_disk(3, &[1, 2, 3]).await;
 }
 
 /// The followers commit the grant long before the leader has synced and applied it.
@@ -181,6 +198,48 @@ async fn leader_with_a_slow_wal_does_not_renew_a_lease_that_a_follower_has_just_
     disk.clear();
 }
 
+/// The leader's sync takes most of an election timeout. The other lease is renewed at once, but its
+/// response must wait, and so it is renewed again.
+#[tokio::test(flavor = "multi_thread")]
+async fn renewal_awaits_its_revocation_and_the_lease_behind_it_is_renewed_again() {
+    let binaries = [own::etcd(), own::etcd(), own::etcd()];
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=5000"], Builder::syncs);
+    let at = cluster.leader().await;
+    let mut leader = Clients::new(&cluster.servers[at].url());
+    let mut follower = Clients::new(&cluster.servers[(at + 1) % 3].url());
+    for id in 1..=2 {
+        leader.grant(id, 1000).await.unwrap();
+    }
+    let attach = PutRequest {
+        lease: 1,
+        ..client::put("k", "v")
+    };
+    leader.kv.put(attach).await.unwrap();
+    let disk = cluster.servers[at].syncs();
+    disk.delay(".wal", Duration::from_secs(4));
+    let revoked = follower
+        .lease
+        .lease_revoke(LeaseRevokeRequest { id: 1 })
+        .await;
+    let revision = revoked.unwrap().into_inner().header.unwrap().revision;
+
+    let requests = tokio_stream::iter([1, 2].map(|id| LeaseKeepAliveRequest { id }));
+    let mut responses = leader
+        .lease
+        .lease_keep_alive(requests)
+        .await
+        .unwrap()
+        .into_inner();
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 0);
+    let renewed = responses.message().await.unwrap().unwrap();
+    // A header shows the state before the renewal.
+    assert_eq!(
+        (renewed.ttl, renewed.header.unwrap().revision),
+        (1000, revision)
+    );
+    disk.clear();
+}
+
 /// etcd forwards these renewals one at a time. If each unknown lease waited for a sync, they would take
 /// minutes.
 #[tokio::test(flavor = "multi_thread")]
@@ -205,24 +264,32 @@ async fn unknown_leases_do_not_make_their_stream_wait_for_the_leaders_wal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lease_is_extended_while_its_renewal_waits_for_a_quorum() {
+async fn leases_of_one_stream_are_extended_while_they_all_wait_for_a_quorum() {
     let cluster = Cluster::start(&[own::etcd(), own::etcd()], &["--election-timeout=3000"]);
     let leader = cluster.leader().await;
     let (leader, follower) = (&cluster.servers[leader], &cluster.servers[1 - leader]);
     let mut clients = Clients::new(&leader.url());
-    clients.grant(1, 1000).await.unwrap();
+    for id in 1..=3 {
+        clients.grant(id, 1000).await.unwrap();
+    }
     let mut connection = Unread::open(&leader.endpoint()).await;
-    let mut until_fresh = async |is_fresh| {
-        while (clients.time_to_live(1).await.unwrap().0 >= 998) != is_fresh {
+    let mut until_fresh = async |id, is_fresh| {
+        while (clients.time_to_live(id).await.unwrap().0 >= 998) != is_fresh {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    until_fresh(false).await;
-    follower.pause();
-    connection.renew(1, 1).await;
-    until_fresh(true).await;
-    follower.resume();
+    until_fresh(2, false).await;
+    // Among Stele members, not even so recent a round confirms a later renewal.
+    connection.renew(3, 1).await;
     wait_for_renewals(leader, 1).await;
+    follower.pause();
+    for id in 1..=2 {
+        connection.renew(id, 1).await;
+        until_fresh(id, true).await;
+    }
+    assert_eq!(renewed(leader), 1);
+    follower.resume();
+    wait_for_renewals(leader, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

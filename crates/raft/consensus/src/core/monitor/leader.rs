@@ -3,10 +3,7 @@
 //! An etcd leader falls silent during a sync, and its followers' pre-vote decides whether they can do
 //! without it. This leader does the same on purpose: it *pauses* while it has a [`Stall`]. It stays in
 //! its term and ignores vote requests, so a successor needs a quorum of the other voters. To Raft, a
-//! pause is a loss of messages.
-//!
-//! Any follower can win that election. If one of them does not apply, the leader instead *transfers*
-//! the leadership to one that does. `docs/internals/decisions/0013-slow-leader.md` has the reasons.
+//! pause is a loss of messages. `docs/internals/decisions/0013-slow-leader.md` has the reasons.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +12,7 @@ use raft::ProgressState;
 use raft::eraftpb::{self, MessageType as Type};
 
 use super::stuck::Health;
-use super::{Action, ApplySurvey, Hint, View, Wait};
+use super::{Action, View, Wait};
 
 /// How many times longer than a follower's the leader's syncs must take. With equal disks the factor
 /// reaches 5, because an entry can wait for the four syncs of a local snapshot.
@@ -28,8 +25,11 @@ pub(super) const HUNG_TIMEOUTS: u64 = 5;
 /// A lead of one follower that suffices without other evidence, in election timeouts. It also limits
 /// the backoff, so that a hung leader keeps trying.
 const DECISIVE_TIMEOUTS: u64 = 12;
-/// Maximum length of a pause, and the first backoff after a failed attempt, in election timeouts.
+/// Maximum length of the first pause, and the first backoff after a failed one, in election timeouts.
 const ATTEMPT_TIMEOUTS: u64 = 3;
+/// How often the length of a pause can double, because a follower has not campaigned in time. Its
+/// election timeout may be much longer than the leader's.
+const MAX_DOUBLINGS: u32 = 4;
 /// The time allowed for the response to a heartbeat or to a pre-vote request, in ticks.
 const ROUND_TRIP_TICKS: u64 = 3;
 /// Minimum time between two breaks of a stream. The first can be an accident; the second shows that
@@ -43,9 +43,6 @@ struct Voter {
     quiet: Option<u64>,
     /// Its WAL, as far as its acknowledgements show.
     wal: Wait,
-    hint: Option<Hint>,
-    /// Whether the last survey found that it does not apply. Only that reveals an etcd member.
-    failed_survey: bool,
     /// The ticks of the first and the last loss of messages since its last acknowledgement.
     breaks: Option<(u64, u64)>,
     /// Whether it has asked for votes during the current pause.
@@ -59,10 +56,6 @@ impl Voter {
 
     fn responds(&self) -> bool {
         self.quiet.is_some_and(|ticks| ticks <= ROUND_TRIP_TICKS)
-    }
-
-    fn applies(&self) -> bool {
-        self.hint != Some(Hint::ApplyStalled) && !self.failed_survey
     }
 }
 
@@ -91,6 +84,8 @@ pub(super) struct Leader {
     pub paused_until: Option<u64>,
     /// The number of attempts that have not led to a new term.
     failures: u32,
+    /// The number of those in which a follower did not campaign.
+    doublings: u32,
     /// The first tick at which another attempt may begin.
     retry_at: u64,
 }
@@ -101,12 +96,12 @@ impl Leader {
         self.voters.get(&id)?.quiet
     }
 
-    pub fn received(&mut self, message: &eraftpb::Message, hint: Option<Hint>) {
+    pub fn received(&mut self, message: &eraftpb::Message) {
         let Some(voter) = self.voters.get_mut(&message.from) else {
             return;
         };
         match message.get_msg_type() {
-            Type::MsgHeartbeatResponse => (voter.quiet, voter.hint) = (Some(0), hint),
+            Type::MsgHeartbeatResponse => voter.quiet = Some(0),
             Type::MsgAppendResponse => {
                 voter.quiet = Some(0);
                 voter.breaks.take_if(|_| !message.reject);
@@ -122,41 +117,20 @@ impl Leader {
         }
     }
 
-    pub fn surveyed(&mut self, survey: &ApplySurvey) {
-        for (id, voter) in &mut self.voters {
-            voter.failed_survey = survey.behind.contains(id);
-        }
-    }
-
     /// Counts a tick. Returns whether this member is trying to give up the leadership.
     pub fn tick(&mut self, view: &View, health: &Health, actions: &mut Vec<Action>) -> bool {
-        self.observe(view, health);
-        let (waiting, is_dispensable) = (self.wal.waiting, view.is_dispensable());
-        // The result arrives before a pause can have led to an election.
-        if is_dispensable && waiting > 0 && waiting.is_multiple_of(view.query_interval()) {
-            actions.push(Action::SurveyApply);
-        }
-        if self.has_pause_failed(view) {
-            self.back_off(view);
-        }
-        let may_act =
-            is_dispensable && view.now >= self.retry_at && view.raft.lead_transferee.is_none();
-        let stall = may_act.then(|| self.find_stall(view, health)).flatten();
-        let successor = (stall.as_ref()).and_then(|(_, better)| self.successor(view, better));
-        if (stall.is_none() || successor.is_some()) && self.paused_until.take().is_some() {
-            actions.push(Action::Resume);
-        }
-        let Some((stall, _)) = stall else {
+        self.observe(view);
+        self.check_pause(view);
+        let may_act = view.is_dispensable()
+            && view.now >= self.retry_at
+            && view.raft.lead_transferee.is_none();
+        let Some(stall) = may_act.then(|| self.find_stall(view, health)).flatten() else {
+            actions.extend(self.paused_until.take().map(|_| Action::Resume));
             return false;
         };
-        if let Some(to) = successor {
-            self.log(view, health, stall, successor);
-            // This state ends with the term, so the backoff matters only if the transfer fails.
-            self.back_off(view);
-            actions.push(Action::Transfer(to));
-        } else if self.paused_until.is_none() {
-            self.log(view, health, stall, None);
-            self.paused_until = Some(view.now + view.timeouts(ATTEMPT_TIMEOUTS));
+        if self.paused_until.is_none() {
+            self.log(view, health, stall);
+            self.paused_until = Some(view.now + view.timeouts(ATTEMPT_TIMEOUTS << self.doublings));
             for voter in self.voters.values_mut() {
                 voter.has_campaigned = false;
             }
@@ -165,12 +139,10 @@ impl Leader {
         true
     }
 
-    fn observe(&mut self, view: &View, health: &Health) {
+    fn observe(&mut self, view: &View) {
         let (log, is_paused) = (&view.raft.raft_log, self.paused_until.is_some());
         let last = log.last_index();
         self.wal.tick(log.persisted, log.persisted < last);
-        let is_surveying =
-            self.wal.expected() >= view.query_interval() || health.apply.stalled() > 0;
         self.voters.retain(|id, _| view.is_other_voter(*id));
         let members = view.raft.prs().iter();
         for (id, progress) in members.filter(|(id, _)| view.is_other_voter(**id)) {
@@ -182,7 +154,6 @@ impl Leader {
                 voter.wal.previous = 0;
             }
             voter.quiet = voter.quiet.map(|ticks| ticks + u64::from(!is_paused));
-            voter.failed_survey &= is_surveying;
             if !lacks || !voter.is_heard(view) {
                 voter.breaks = None;
             }
@@ -190,16 +161,15 @@ impl Leader {
         self.last_index = last;
     }
 
-    /// Returns the IDs of the voters that this leader hears and that pass `filter`.
-    fn heard(&self, view: &View, filter: impl Fn(&Voter) -> bool) -> Vec<u64> {
-        let voters = self.voters.iter();
-        let heard = voters.filter(|(_, it)| it.is_heard(view) && filter(it));
-        heard.map(|(id, _)| *id).collect()
+    /// Returns the number of the voters that this leader hears and that pass `filter`.
+    fn heard(&self, view: &View, filter: impl Fn(&Voter) -> bool) -> usize {
+        let voters = self.voters.values();
+        voters.filter(|it| it.is_heard(view) && filter(it)).count()
     }
 
-    /// Returns the stall, if the other voters may elect a better leader, and those known to be better.
-    fn find_stall(&self, view: &View, health: &Health) -> Option<(Stall, Vec<u64>)> {
-        let heard = self.heard(view, |_| true).len();
+    /// Returns the stall, if the other voters may elect a better leader.
+    fn find_stall(&self, view: &View, health: &Health) -> Option<Stall> {
+        let heard = self.heard(view, |_| true);
         // A leader that hears no quorum needs its timer to step down.
         if !view.is_quorum(1 + heard) {
             return None;
@@ -210,106 +180,85 @@ impl Leader {
         // A follower's WAL hangs, and the quorum needs it only because this member hears too few.
         let working = self.heard(view, |it| it.wal.waiting < view.timeouts(HUNG_TIMEOUTS));
         let unheard = self.voters.len() - heard;
-        if !view.is_quorum(1 + working.len()) && view.is_quorum(working.len() + unheard) {
-            return Some((Stall::Quorum, working));
+        if !view.is_quorum(1 + working) && view.is_quorum(working + unheard) {
+            return Some(Stall::Quorum);
         }
         // etcd's followers keep serving in the remaining cases, so a pause must be likely to succeed.
         if !view.is_quorum(heard) {
             return None;
         }
-        let applying: Vec<_> = health
-            .voters_applying_for(view, EVIDENCE_TIMEOUTS)
-            .collect();
-        let mut far_ahead = health.voters_applying_for(view, DECISIVE_TIMEOUTS);
-        if view.is_quorum(applying.len()) || far_ahead.next().is_some() {
-            return Some((Stall::Apply, applying));
+        let applying = |timeouts| health.voters_applying_for(view, timeouts).count();
+        if view.is_quorum(applying(EVIDENCE_TIMEOUTS)) || applying(DECISIVE_TIMEOUTS) > 0 {
+            return Some(Stall::Apply);
         }
         // A slow disk or a full link delays acknowledgements, but breaks no stream.
         let interval = view.config.ticks(MIN_BREAK_INTERVAL);
         let is_intact = |it: &Voter| it.breaks.is_none_or(|(from, to)| to - from < interval);
-        (!view.is_quorum(1 + self.heard(view, is_intact).len())).then_some((Stall::Link, vec![]))
+        (!view.is_quorum(1 + self.heard(view, is_intact))).then_some(Stall::Link)
     }
 
-    /// Like [`Self::find_stall`], for this member's WAL. The better voters are ahead of it and much
-    /// faster.
-    fn find_wal_stall(&self, view: &View) -> Option<(Stall, Vec<u64>)> {
+    /// Like [`Self::find_stall`], for this member's WAL. Some voter must be ahead of it and much faster.
+    fn find_wal_stall(&self, view: &View) -> Option<Stall> {
         let (own, decisive) = (self.wal.expected(), view.timeouts(DECISIVE_TIMEOUTS));
         let is_faster = |it: &Voter| {
             let ticks = it.wal.expected().saturating_sub(1);
             // After a stall of all disks, the factor would take too long to reach.
             own >= (MIN_SLOWDOWN * ticks).min(ticks + decisive) && it.wal.index > self.wal.index
         };
-        let faster = self.heard(view, is_faster);
-        // A leader that does not apply is the last resort: it renews no lease, but it replicates.
-        if !(faster.iter()).any(|id| self.voters[id].applies() || own >= decisive) {
-            return None;
-        }
         // Shorter syncs do not cost an etcd leader its followers either.
         let is_slow = own > view.timeouts(1);
-        if view.is_quorum(faster.len()) {
-            return is_slow.then_some((Stall::Wal, faster));
+        match self.heard(view, is_faster) {
+            0 => return None,
+            faster if view.is_quorum(faster) => return is_slow.then_some(Stall::Wal),
+            _ => {}
         }
         // Commits now wait for this disk, so an early pause delays no write. It finds out whether the
         // silent voters are down, or only cut off from this member.
         let slower = self.heard(view, |it| it.responds() && !is_faster(it));
-        let may_elect = view.is_quorum(self.voters.len() - slower.len());
+        let may_elect = view.is_quorum(self.voters.len() - slower);
         let is_due = is_slow || self.wal.waiting > view.query_interval();
         // The slower followers of a hung leader may be waiting for entries from its disk.
         let hangs = self.wal.waiting >= view.timeouts(HUNG_TIMEOUTS);
-        ((may_elect && is_due) || hangs).then_some((Stall::Quorum, faster))
+        ((may_elect && is_due) || hangs).then_some(Stall::Quorum)
     }
 
-    /// Returns the target of a transfer, if a voter that does not apply could win an election. The
-    /// `better` voters take turns, in case one of them cannot campaign.
-    fn successor(&self, view: &View, better: &[u64]) -> Option<u64> {
-        let (heard, mut fit) = (self.heard(view, |_| true), self.heard(view, Voter::applies));
-        // A transfer ends this term for good, so the others must be able to sync their votes.
-        let electors = self.heard(view, |it| {
-            it.responds() && it.wal.waiting <= view.timeouts(1)
-        });
-        if fit == heard || !view.is_quorum(electors.len()) {
-            return None;
+    /// Gives a pause up once the followers have had their chance, because those that have campaigned
+    /// are without a leader. Until the next attempt, this member serves whatever does not need its disk.
+    fn check_pause(&mut self, view: &View) {
+        let have_all_campaigned = self.heard(view, |it| !it.has_campaigned) == 0;
+        let Some(until) = &mut self.paused_until else {
+            return;
+        };
+        if have_all_campaigned {
+            *until = (view.now + ROUND_TRIP_TICKS).min(*until);
         }
-        fit.retain(|id| better.contains(id));
-        fit.into_iter().cycle().nth(self.failures as usize)
-    }
-
-    /// Returns whether the followers have had their chance. Until the pause ends, those that have
-    /// campaigned are without a leader.
-    fn has_pause_failed(&mut self, view: &View) -> bool {
-        if self.paused_until.is_some() && self.heard(view, |it| !it.has_campaigned).is_empty() {
-            self.paused_until = self.paused_until.min(Some(view.now + ROUND_TRIP_TICKS));
+        if view.now >= *until {
+            self.failures = self.failures.saturating_add(1);
+            self.doublings = (self.doublings + u32::from(!have_all_campaigned)).min(MAX_DOUBLINGS);
+            let timeouts = (ATTEMPT_TIMEOUTS * u64::from(self.failures)).min(DECISIVE_TIMEOUTS);
+            self.retry_at = view.now + view.timeouts(timeouts);
         }
-        self.paused_until.is_some_and(|until| view.now >= until)
     }
 
-    /// Delays the next attempt. Meanwhile, this member serves whatever does not need its disk.
-    fn back_off(&mut self, view: &View) {
-        self.failures = self.failures.saturating_add(1);
-        let timeouts = (ATTEMPT_TIMEOUTS * u64::from(self.failures)).min(DECISIVE_TIMEOUTS);
-        self.retry_at = view.now + view.timeouts(timeouts);
-    }
-
-    fn log(&self, view: &View, health: &Health, stall: Stall, to: Option<u64>) {
-        let (stalled, ticks) = match (stall, to) {
-            (Stall::Link, _) => {
+    fn log(&self, view: &View, health: &Health, stall: Stall) {
+        let (stalled, ticks) = match stall {
+            Stall::Link => {
                 return tracing::warn!(
                     target: "raft",
                     "heartbeats reach the followers but entries do not; stepping down"
                 );
             }
-            (Stall::Quorum, None) => {
+            Stall::Quorum => {
                 return tracing::warn!(
                     target: "raft",
                     "commits wait for a stalled disk; pausing heartbeats so that the other voters can elect a leader"
                 );
             }
-            (Stall::Apply, _) => ("apply", health.apply.stalled()),
-            (Stall::Wal | Stall::Quorum, _) => ("wal", self.wal.expected()),
+            Stall::Apply => ("apply", health.apply.stalled()),
+            Stall::Wal => ("wal", self.wal.expected()),
         };
         tracing::warn!(
             target: "raft",
-            to = to.map(|id| format!("{id:x}")),
             stalled,
             waited = ?view.config.tick.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX)),
             "the log does not become durable; handing leadership on"

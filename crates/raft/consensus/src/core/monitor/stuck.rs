@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use raft::StateRole;
 use raft::eraftpb::{self, MessageType as Type};
 
-use super::{Action, ApplySurvey, Hint, View, Wait};
+use super::{Action, ApplySurvey, View, Wait};
 
 /// How long the log must have been behind without growing, in election timeouts.
 const LOG_TIMEOUTS: u64 = 2;
@@ -22,7 +22,6 @@ const MAINTENANCE_TIMEOUTS: u64 = 30;
 #[derive(Debug, Default)]
 pub(super) struct Health {
     pub is_stuck: bool,
-    pub hint: Option<Hint>,
     log: Wait,
     link: Wait,
     pub apply: Wait,
@@ -122,9 +121,7 @@ impl Health {
         let log = &view.raft.raft_log;
         let is_due = view.applied < log.committed.min(log.persisted);
         self.apply.tick(view.applied, is_due);
-        let overdue = self.apply.stalled().checked_sub(view.timeouts(1));
-        self.hint = overdue.map(|_| Hint::ApplyStalled);
-        let Some(overdue) = overdue else {
+        let Some(overdue) = self.apply.stalled().checked_sub(view.timeouts(1)) else {
             self.applying_since.clear();
             return false;
         };

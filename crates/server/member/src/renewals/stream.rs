@@ -1,0 +1,189 @@
+//! The renewals of one keep-alive stream. They wait concurrently, and only their responses keep the
+//! order of the requests.
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use api::Error;
+use api::etcdserverpb::{LeaseKeepAliveResponse, ResponseHeader};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use lease::Outcome;
+use member_api::{Caller, KeepAlive, KeepAliveReply, State as _};
+use peer_transport::BoxFuture;
+
+use super::{Mode, Outcomes};
+use crate::Member;
+
+/// Maximum number of batches in flight. Further requests gather into one.
+const MAX_BATCHES: usize = 64;
+/// Maximum number of leases that are renewed alone at a time. A follower needs a connection for each,
+/// so the peer transport must keep this many idle connections.
+const MAX_ALONE: usize = 32;
+/// Maximum time between a renewal and its response. A client counts the TTL from the response, and
+/// would overestimate the life of its lease.
+const MAX_AGE: Duration = Duration::from_millis(500);
+/// Memory that a batch in flight uses.
+const BYTES_PER_BATCH: usize = 2048;
+
+struct Request {
+    id: i64,
+    /// The state before the renewal.
+    header: ResponseHeader,
+    /// The result, and when it was known.
+    result: Option<(Result<Outcome, Error>, Instant)>,
+}
+
+/// The numbers of a batch's requests, its mode and its result.
+type Finished = (Vec<usize>, Mode, Result<Outcomes, Error>);
+
+/// Implements [`KeepAlive`] for a member. Requests are numbered from the start of the stream.
+pub(crate) struct Stream<'a> {
+    member: &'a Member,
+    caller: &'a Caller,
+    leaves_if_stuck: bool,
+    /// The requests without a response, and the number of the first.
+    requests: VecDeque<Request>,
+    first: usize,
+    /// The requests for the next batch, and those that wait to be renewed alone.
+    unsent: Vec<usize>,
+    left_alone: VecDeque<usize>,
+    in_flight: FuturesUnordered<BoxFuture<'a, Finished>>,
+    alone_in_flight: usize,
+    /// Runs while the first request waits.
+    stuck_timer: Option<BoxFuture<'static, ()>>,
+}
+
+impl<'a> Stream<'a> {
+    pub fn new(member: &'a Member, caller: &'a Caller, leaves_if_stuck: bool) -> Self {
+        Self {
+            member,
+            caller,
+            leaves_if_stuck,
+            requests: VecDeque::new(),
+            first: 0,
+            unsent: Vec::new(),
+            left_alone: VecDeque::new(),
+            in_flight: FuturesUnordered::new(),
+            alone_in_flight: 0,
+            stuck_timer: None,
+        }
+    }
+
+    fn send_waiting(&mut self) {
+        if !self.unsent.is_empty() && self.in_flight.len() - self.alone_in_flight < MAX_BATCHES {
+            let numbers = std::mem::take(&mut self.unsent);
+            self.send(numbers, Mode::Batch);
+        }
+        while self.alone_in_flight < MAX_ALONE
+            && let Some(number) = self.left_alone.pop_front()
+        {
+            self.alone_in_flight += 1;
+            self.send(vec![number], Mode::Alone);
+        }
+    }
+
+    fn send(&mut self, numbers: Vec<usize>, mode: Mode) {
+        let id = |number: &usize| self.requests[number - self.first].id;
+        let ids: Vec<i64> = numbers.iter().map(id).collect();
+        let (member, caller) = (self.member, self.caller);
+        let renewal = async move { (numbers, mode, member.renew(caller, &ids, mode).await) };
+        self.in_flight.push(Box::pin(renewal));
+    }
+
+    fn finish(&mut self, (numbers, mode, result): Finished, now: Instant) {
+        self.alone_in_flight -= usize::from(mode != Mode::Batch);
+        for (at, number) in numbers.into_iter().enumerate() {
+            let result = match &result {
+                Ok(outcomes) => outcomes.get(at).copied().flatten().map(Ok),
+                Err(error) => Some(Err(error.clone())),
+            };
+            match result {
+                Some(result) => self.requests[number - self.first].result = Some((result, now)),
+                None => self.left_alone.push_back(number),
+            }
+        }
+    }
+
+    /// Takes the first response if it is ready. If it has waited too long, all such leases are
+    /// renewed again instead.
+    fn take_reply(&mut self, now: Instant) -> Option<KeepAliveReply> {
+        let is_old = |request: &Request| matches!(request.result, Some((Ok(Outcome::Renewed(_)), at)) if now - at > MAX_AGE);
+        if is_old(self.requests.front()?) {
+            for (number, request) in (self.first..).zip(&mut self.requests) {
+                if is_old(request) {
+                    (request.header, request.result) = (self.member.header(), None);
+                    self.unsent.push(number);
+                }
+            }
+        }
+        let Request { id, header, result } =
+            self.requests.pop_front_if(|it| it.result.is_some())?;
+        (self.first, self.stuck_timer) = (self.first + 1, None);
+        if self.requests.is_empty() {
+            // An idle stream keeps the memory for one request.
+            self.requests.shrink_to(4);
+            self.left_alone.shrink_to(4);
+        }
+        let result = result?.0.map(|outcome| LeaseKeepAliveResponse {
+            header: Some(header),
+            id,
+            ttl: match outcome {
+                Outcome::Renewed(ttl) => ttl,
+                Outcome::Gone => 0,
+            },
+        });
+        Some(KeepAliveReply { id, result })
+    }
+
+    /// Completes once the first request has waited for an election timeout and the member is stuck.
+    /// A stream whose renewals succeed must stay open: its client may have no other endpoint.
+    fn poll_stuck(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let member = self.member;
+        while self.leaves_if_stuck {
+            let timer = || member.runtime.sleep(member.limits.election_timeout);
+            ready!(self.stuck_timer.get_or_insert_with(timer).poll_unpin(cx));
+            self.stuck_timer = None;
+            if member.is_stuck() {
+                return Poll::Ready(());
+            }
+        }
+        Poll::Pending
+    }
+}
+
+impl KeepAlive for Stream<'_> {
+    fn push(&mut self, id: i64) {
+        self.unsent.push(self.first + self.requests.len());
+        let (header, result) = (self.member.header(), None);
+        self.requests.push_back(Request { id, header, result });
+    }
+
+    fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<KeepAliveReply> {
+        let mut finished = None;
+        loop {
+            let now = self.member.runtime.now();
+            if let Some(batch) = finished {
+                self.finish(batch, now);
+            }
+            if let Some(reply) = self.take_reply(now) {
+                return Poll::Ready(reply);
+            }
+            self.send_waiting();
+            match self.in_flight.poll_next_unpin(cx) {
+                Poll::Ready(Some(batch)) => finished = Some(batch),
+                _ => break,
+            }
+        }
+        ready!(self.poll_stuck(cx));
+        // After `no leader`, Go's client would stop renewing the leases that require one.
+        let (id, result) = (self.requests[0].id, Err(Error::Timeout));
+        Poll::Ready(KeepAliveReply { id, result })
+    }
+
+    fn bytes(&self) -> usize {
+        let per_request = size_of::<Request>() + 3 * size_of::<usize>();
+        self.requests.capacity() * per_request + self.in_flight.len() * BYTES_PER_BATCH
+    }
+}
