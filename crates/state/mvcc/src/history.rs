@@ -1,12 +1,14 @@
 //! Event history, read from the backend for unsynced watchers.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use api::RawKv;
+use api::{KeyRange, RawKv};
 use bytes::Bytes;
 
+use crate::history_plan::Changed;
 use crate::record;
+use crate::state::ValueSource;
 use crate::{Error, Event, EventBatch, EventKind, Revision, Store};
 
 /// Number of event checksums verified per acquisition of the index lock.
@@ -28,6 +30,32 @@ impl Collector {
             let events: Arc<[Event]> = std::mem::take(&mut self.open).into();
             self.batch.transactions.push((self.open_revision, events));
         }
+    }
+
+    /// Adds the records of `runs` of revisions, up to the limits. Returns the position of a malformed
+    /// record, at which it stops too.
+    fn read(
+        &mut self,
+        values: &ValueSource,
+        runs: &[Range<i64>],
+        max_revisions: usize,
+        max_bytes: usize,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let mut malformed = None;
+        for run in runs {
+            if malformed.is_some() || self.batch.next <= run.start {
+                break;
+            }
+            let [start, end] = [run.start, run.end].map(|main| Revision::new(main, 0).key(false));
+            values.for_each(start.as_ref(), end.as_ref(), &mut |key, value| {
+                self.add(key, value, max_revisions, max_bytes)
+                    .unwrap_or_else(|_| {
+                        malformed = Some(key.to_vec());
+                        ControlFlow::Break(())
+                    })
+            })?;
+        }
+        Ok(malformed)
     }
 
     /// Adds the next record. Breaks if it would start a transaction beyond the limits.
@@ -98,12 +126,27 @@ impl History<'_> {
         max_bytes: usize,
     ) -> Result<EventBatch, Error> {
         self.0
-            .until_consistent(|| self.try_events(from, max_revisions, max_bytes))
+            .until_consistent(|| self.try_events(None, from, max_revisions, max_bytes))
+    }
+
+    /// Like [`History::events_since`], but may skip the transactions that change no key of `ranges`.
+    pub fn events_in(
+        self,
+        ranges: &[KeyRange<&[u8]>],
+        from: i64,
+        max_revisions: usize,
+        max_bytes: usize,
+    ) -> Result<EventBatch, Error> {
+        // The index may not know the key of a corrupt record.
+        let ranges = Some(ranges).filter(|_| !self.0.corrupt.was_ever_seen());
+        self.0
+            .until_consistent(|| self.try_events(ranges, from, max_revisions, max_bytes))
     }
 
     /// Returns `None` if the database was replaced during the read.
     fn try_events(
         self,
+        ranges: Option<&[KeyRange<&[u8]>]>,
         from: i64,
         max_revisions: usize,
         max_bytes: usize,
@@ -125,10 +168,16 @@ impl History<'_> {
             }));
         }
         let pin = self.0.pins.pin(from);
+        let changed = ranges.and_then(|ranges| Changed::since(&state.tree, ranges, from));
         drop(state);
+        let mut covered = from..current.saturating_add(1);
+        let runs = match changed {
+            Some(changed) => changed.runs(&mut covered, max_revisions.max(1)),
+            None => vec![covered.clone()],
+        };
         let batch = EventBatch {
             transactions: Vec::new(),
-            next: current + 1,
+            next: covered.end,
             current,
         };
         let mut collector = Collector {
@@ -138,17 +187,7 @@ impl History<'_> {
             bytes: 0,
             checksums: Vec::new(),
         };
-        let mut malformed = None;
-        let start = Revision::new(from, 0).key(false);
-        let end = Revision::new(current.saturating_add(1), 0).key(false);
-        values.for_each(start.as_ref(), end.as_ref(), &mut |key, value| {
-            collector
-                .add(key, value, max_revisions, max_bytes)
-                .unwrap_or_else(|_| {
-                    malformed = Some(key.to_vec());
-                    ControlFlow::Break(())
-                })
-        })?;
+        let malformed = collector.read(&values, &runs, max_revisions, max_bytes)?;
         drop(pin);
         if self.0.is_replaced(&values, epoch) {
             return Ok(None);

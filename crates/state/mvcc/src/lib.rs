@@ -32,6 +32,7 @@ mod event;
 mod export;
 mod hash;
 mod history;
+mod history_plan;
 mod image;
 mod index;
 mod key_order;

@@ -120,8 +120,10 @@ pub(crate) struct CatchUpResult {
     pub outcomes: Vec<(Handle, Outcome)>,
     /// The job's [`CatchUp::upto`]. The dispatcher may have advanced during the read.
     pub upto: i64,
-    /// The number of history bytes read.
+    /// The size of the revisions that were read, in bytes.
     pub bytes: usize,
+    /// The size of those that a watcher receives.
+    pub delivered_bytes: usize,
     /// The read failed or made no progress, so the history thread backs off before the next one.
     pub failed: bool,
 }
@@ -162,6 +164,7 @@ impl CatchUp {
                 outcomes,
                 upto: self.upto,
                 bytes: 0,
+                delivered_bytes: 0,
                 failed: false,
             };
         };
@@ -194,6 +197,8 @@ impl CatchUp {
             .into_iter()
             .partition(|cursor| cursor.next < next);
         let parts = matching_groups(&now, &revisions);
+        let sizes = parts.iter().flatten().map(|part| part.entry.bytes);
+        let delivered_bytes = sizes.sum::<usize>().min(bytes);
         let deferred = now[parts.len()..].iter().chain(&later);
         let outcome = |(cursor, parts): (&Cursor, _)| (cursor.watcher, cut(parts, next, &refused));
         outcomes.extend(now.iter().zip(parts).map(outcome));
@@ -205,6 +210,7 @@ impl CatchUp {
             outcomes,
             upto: self.upto,
             bytes,
+            delivered_bytes,
             failed: failed || stuck || refused.contains(&from),
         }
     }
@@ -215,8 +221,24 @@ impl CatchUp {
                 revisions: vec![entry],
                 next: from + 1,
             }),
-            _ => (self.history).events_since(from, MAX_BATCH_REVISIONS, self.max_bytes),
+            _ => (self.history).events_since(
+                &self.ranges(),
+                from,
+                MAX_BATCH_REVISIONS,
+                self.max_bytes,
+            ),
         }
+    }
+
+    /// Returns the ranges of the cursors. Many watchers often have the same one.
+    fn ranges(&self) -> Vec<KeyRange<&[u8]>> {
+        let ranges = self
+            .cursors
+            .iter()
+            .map(|it| KeyRange::new(&it.range.key[..], &it.range.end[..]));
+        let mut ranges: Vec<_> = ranges.collect();
+        ranges.dedup();
+        ranges
     }
 
     /// Replaces large revisions with the copies that streams already retain. Returns those for which

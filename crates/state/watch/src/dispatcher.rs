@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use slotmap::SlotMap;
@@ -148,6 +149,9 @@ impl Dispatcher {
             self.dispatch(entry);
             self.position = entry.revision;
         }
+        self.shared
+            .dispatched
+            .store(self.position, Ordering::Relaxed);
         self.wake();
     }
 
@@ -175,7 +179,7 @@ impl Dispatcher {
     }
 
     /// Dispatches everything that was published before the call.
-    fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         let target = self.shared.log().last();
         if self.watchers.is_empty() {
             self.position = target;

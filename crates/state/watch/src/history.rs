@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::RawKv;
+use api::{KeyRange, RawKv};
 use mvcc::{Hold, Location};
 
 use crate::revision::Revision;
@@ -24,7 +24,7 @@ pub enum HistoryError {
     Store(String),
 }
 
-/// A batch of consecutive revisions.
+/// A batch of revisions.
 #[derive(Debug, Clone, Default)]
 pub struct HistoryChunk {
     /// Complete revisions with their events, in order.
@@ -37,9 +37,10 @@ pub struct HistoryChunk {
 pub trait History: Send + Sync {
     /// Returns the events from revision `from` on, up to `max_revisions` revisions and about
     /// `max_bytes` bytes. Covers at least one revision, whatever its size, unless `from` is in the
-    /// future.
+    /// future. It may omit the revisions that change no key of `ranges`.
     fn events_since(
         &self,
+        ranges: &[KeyRange<&[u8]>],
         from: i64,
         max_revisions: usize,
         max_bytes: usize,
@@ -76,11 +77,15 @@ pub trait History: Send + Sync {
 impl History for mvcc::Store {
     fn events_since(
         &self,
+        ranges: &[KeyRange<&[u8]>],
         from: i64,
         max_revisions: usize,
         max_bytes: usize,
     ) -> Result<HistoryChunk, HistoryError> {
-        let read = || self.history().events_since(from, max_revisions, max_bytes);
+        let read = || {
+            self.history()
+                .events_in(ranges, from, max_revisions, max_bytes)
+        };
         let read = self.corruption().unless_repairing(read);
         match read.ok_or(HistoryError::Repairing)? {
             Ok(batch) => {

@@ -26,6 +26,8 @@ use crate::stream::{StreamControl, StreamReceiver};
 
 /// Delay after a failed store read, and the upper bound on the throttling delay.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How often the apply thread checks whether the dispatcher has made room in the event log.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// Options of a [`Hub`].
 #[derive(Debug, Clone)]
@@ -144,7 +146,10 @@ impl Hub {
     /// Returns the sink through which a store publishes to this hub. It does not keep the hub
     /// alive.
     pub fn sink(&self) -> Arc<dyn mvcc::EventSink> {
-        Arc::new(Sink(Arc::downgrade(&self.shared)))
+        Arc::new(Sink(
+            Arc::downgrade(&self.shared),
+            Arc::downgrade(&self.dispatcher),
+        ))
     }
 
     /// Returns the store's history.
@@ -214,14 +219,35 @@ impl Drop for Hub {
     }
 }
 
-/// The store's event sink. It holds a weak reference because the hub owns the store as its history,
+/// The store's event sink. It holds weak references because the hub owns the store as its history,
 /// and a cycle would leak both.
-struct Sink(Weak<HubState>);
+struct Sink(Weak<HubState>, Weak<Mutex<Dispatcher>>);
+
+impl Sink {
+    /// Has the earlier revisions dispatched if one of `bytes` would evict them from the event log. All
+    /// watchers would otherwise become unsynced, and a compaction would cancel even the quiet ones.
+    /// This waits only for computation, but the Ready loop must not even do that.
+    fn make_room(&self, shared: &HubState, bytes: usize) {
+        while Role::current() == Role::Apply
+            && shared.would_overrun(bytes)
+            && let Some(dispatcher) = self.1.upgrade()
+        {
+            let _work = Work::WatchDispatch.begin();
+            // A busy dispatcher retakes its lock at once, and so could starve a thread that blocks on it.
+            match dispatcher.try_lock() {
+                Some(mut dispatcher) => return dispatcher.advance(),
+                None => std::thread::sleep(ROOM_POLL_INTERVAL),
+            }
+        }
+    }
+}
 
 impl mvcc::EventSink for Sink {
     fn on_events(&self, revision: i64, events: Arc<[Event]>) {
         if let Some(shared) = self.0.upgrade() {
-            shared.append(Revision::new(revision, events));
+            let entry = Revision::new(revision, events);
+            self.make_room(&shared, entry.bytes);
+            shared.append(entry);
         }
     }
 
@@ -314,7 +340,13 @@ fn read_history(shared: &HubState, jobs: &Receiver<CatchUp>) {
         std::thread::sleep(if caught_up.failed {
             RETRY_DELAY
         } else {
-            throttle_delay(shared, began.elapsed(), caught_up.bytes)
+            // Revisions that match no watcher are neither encoded nor sent.
+            let share = caught_up.delivered_bytes as f64 / caught_up.bytes.max(1) as f64;
+            throttle_delay(
+                shared,
+                began.elapsed().mul_f64(share),
+                caught_up.delivered_bytes,
+            )
         });
         shared.send(Command::CaughtUp(Box::new(caught_up)));
     }

@@ -29,6 +29,8 @@ pub(crate) struct HubState {
     /// The number of existing and requested watchers. While it is 0, new revisions do not wake the
     /// dispatcher.
     watchers: AtomicUsize,
+    /// The last revision that the dispatcher has matched against its watchers.
+    pub(crate) dispatched: AtomicI64,
     /// Size of the events published since the last flush.
     unflushed_bytes: AtomicUsize,
     /// Whether the dispatcher thread is parked. Otherwise it checks for work before it parks.
@@ -57,6 +59,7 @@ impl HubState {
             compacted: AtomicI64::new(history.compact_revision()),
             history,
             watchers: AtomicUsize::new(0),
+            dispatched: AtomicI64::new(0),
             unflushed_bytes: AtomicUsize::new(0),
             is_asleep: AtomicBool::new(false),
             dispatcher: OnceLock::new(),
@@ -84,6 +87,14 @@ impl HubState {
         if before + bytes >= MAX_UNFLUSHED_BYTES && self.take_unflushed() {
             self.wake();
         }
+    }
+
+    /// Returns whether a revision of `bytes` would evict one that the watchers still need.
+    pub(crate) fn would_overrun(&self, bytes: usize) -> bool {
+        self.watchers.load(Ordering::SeqCst) > 0
+            && self
+                .log()
+                .would_evict_after(self.dispatched.load(Ordering::Relaxed), bytes)
     }
 
     /// Returns whether revisions were published since the last call and there are watchers.

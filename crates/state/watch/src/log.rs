@@ -84,6 +84,21 @@ impl EventLog {
         debug_assert!(self.entries.len() > 1 || self.bytes == self.entries[0].bytes);
     }
 
+    /// Returns whether appending a revision of `bytes` would evict one after `revision`.
+    pub(crate) fn would_evict_after(&self, revision: i64, bytes: usize) -> bool {
+        let (mut count, mut bytes) = (self.entries.len() + 1, self.bytes + bytes);
+        for oldest in &self.entries {
+            if count <= self.limits.revisions && bytes <= self.limits.bytes {
+                break;
+            }
+            if oldest.revision > revision {
+                return true;
+            }
+            (count, bytes) = (count - 1, bytes - oldest.bytes);
+        }
+        false
+    }
+
     /// Empties the log, which then continues after revision `last`.
     pub(crate) fn restart(&mut self, last: i64, removed: &mut Vec<Revision>) {
         removed.extend(self.entries.drain(..));

@@ -80,7 +80,13 @@ impl Log {
 }
 
 impl History for Log {
-    fn events_since(&self, from: i64, max: usize, _: usize) -> Result<HistoryChunk, HistoryError> {
+    fn events_since(
+        &self,
+        _: &[api::KeyRange<&[u8]>],
+        from: i64,
+        max: usize,
+        _: usize,
+    ) -> Result<HistoryChunk, HistoryError> {
         if from < self.compact_revision() {
             return Err(HistoryError::Compacted);
         }

@@ -310,6 +310,18 @@ impl Entry {
         closed.chain(puts).chain([(self.head, self.deleted)])
     }
 
+    /// Returns the main revisions of the changes from revision `from` on, in ascending order.
+    pub fn revisions_from(&self, from: i64) -> impl Iterator<Item = i64> {
+        let is_earlier = move |change: &Stamp| change.revision().main < from;
+        let closed = self.generations();
+        let ended = closed.partition_point(|it| it.revisions.last().is_some_and(is_earlier));
+        let lists = closed[ended..].iter().map(|it| &it.revisions[..]);
+        lists
+            .chain([self.revisions(), std::slice::from_ref(&self.head)])
+            .flat_map(move |list| &list[list.partition_point(is_earlier)..])
+            .map(|change| change.revision().main)
+    }
+
     /// Returns the oldest generation that survives a compaction at `at`.
     ///
     /// This is the first generation that was not closed before `at`, unless a later one had already

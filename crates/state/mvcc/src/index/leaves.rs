@@ -34,7 +34,6 @@ impl Leaves {
     }
 
     /// Returns the number of leaves.
-    #[cfg(test)]
     pub fn len(&self) -> usize {
         self.leaves.len()
     }

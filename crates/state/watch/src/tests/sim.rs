@@ -133,6 +133,7 @@ impl History for Store {
     /// leave gaps below its revision.
     fn events_since(
         &self,
+        _: &[api::KeyRange<&[u8]>],
         from: i64,
         max_revisions: usize,
         max_bytes: usize,
