@@ -122,9 +122,9 @@ package-test:
     for tools in containers qemu; do scripts/tool.sh $tools >/dev/null || exit 1; done
     $([ "$(id -u)" = 0 ] || echo sudo) python3 -B packaging/check.py dist
 
-# The storage tests for arm64, except one that needs MADV_POPULATE_READ, which QEMU ignores.
+# The storage tests for arm64.
 test-arm64 *args:
-    packaging/cargo.sh arm64 test --locked --no-fail-fast -p stele-bbolt -p stele-wal -p stele-backend -p stele-mvcc {{args}} -- --skip checked_reads_report_unreadable_pages
+    packaging/cargo.sh arm64 test --locked --no-fail-fast -p stele-bbolt -p stele-wal -p stele-backend -p stele-mvcc {{args}}
 
 # Packs and builds the libraries as a registry would get them, and publishes nothing.
 package-crates *args:

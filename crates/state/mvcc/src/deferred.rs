@@ -329,8 +329,7 @@ impl Range {
         };
         let mut loaded = if rows.iter().any(|row| row.kv.is_none()) {
             let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
-            let extent = rows::Extent::of_deferred(self.extent.pairs);
-            hold.load(store, &mut rows, extent)?
+            hold.load(store, &mut rows, self.extent.pairs)?
         } else {
             Vec::new()
         };

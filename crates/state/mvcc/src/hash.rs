@@ -220,7 +220,7 @@ impl Hashes<'_> {
         let records = self.0.pins.pin(compacted.min(at));
         let index = self.0.pins.pin(at);
         drop(state);
-        let view = values.view();
+        let view = values.view().with_checked_reads();
         drop(records);
         if self.0.is_replaced(&values, epoch) {
             return Ok(None);

@@ -140,7 +140,7 @@ impl Hold {
     pub fn read(&self, store: &Store, locations: &[Location]) -> Result<Vec<Option<RawKv>>, Error> {
         self.0.reads.fetch_add(1, Ordering::Relaxed);
         let mut rows: Vec<_> = locations.iter().copied().map(Row::at).collect();
-        match self.load(store, &mut rows, rows::Extent::Batch) {
+        match self.load(store, &mut rows, locations.len()) {
             // A repair does not reach a pinned view.
             Err(_) if self.view().is_some() => Err(Error::Closed),
             Ok(_) | Err(Error::CorruptRecord(_)) => {
@@ -175,11 +175,11 @@ impl Hold {
         &self,
         store: &Store,
         rows: &mut [Row],
-        extent: rows::Extent,
+        pairs: usize,
     ) -> Result<Vec<usize>, Error> {
         let (holding, epoch) = (self.0.holding.lock(), self.0.epoch);
         let values = holding.values(store, epoch)?;
-        let loaded = rows::load(store, epoch, &values, rows, extent);
+        let loaded = rows::load(store, epoch, &values, rows, pairs);
         let loaded = store.unless_replaced(loaded, &values, epoch)?;
         loaded.ok_or(Error::Closed)
     }

@@ -251,7 +251,7 @@ impl Store {
         values: &ValueSource,
         rows: &mut [Row],
     ) -> Result<(), Error> {
-        let loaded = rows::load(self, epoch, values, rows, rows::Extent::Whole)?;
+        let loaded = rows::load(self, epoch, values, rows, rows.len())?;
         self.offer_to_cache(rows, loaded);
         Ok(())
     }

@@ -13,34 +13,10 @@ use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 const MAX_VALUES_PER_LOOKUP: usize = 256;
 /// Maximum number of values that a read loads without read-ahead.
 const MAX_POINT_READS: usize = 128;
-/// Maximum number of scattered values that a read loads without read-ahead.
-const MAX_SCATTERED_READS: usize = 1000;
+/// The fewest bytes that the disk reads for a record.
+const PAGE_BYTES: usize = 4096;
 /// Maximum distance in revisions between records that count as neighbours in the file.
 const MAX_NEIGHBOUR_DISTANCE: u64 = 16;
-
-/// How much of a read its rows are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
-    /// The whole read, or one batch of a short response.
-    Whole,
-    /// One batch of a response for which read-ahead pays only if its records are neighbours.
-    Medium,
-    /// One batch of a long response. Read-ahead serves the next ones, however few rows it has.
-    Batch,
-}
-
-impl Extent {
-    /// Returns how to load the batches of `pairs` deferred pairs. Read-ahead would not pay for a few.
-    pub fn of_deferred(pairs: usize) -> Self {
-        if pairs <= MAX_POINT_READS {
-            Self::Whole
-        } else if pairs <= MAX_SCATTERED_READS {
-            Self::Medium
-        } else {
-            Self::Batch
-        }
-    }
-}
 
 /// One key of the result.
 #[derive(Clone, Debug)]
@@ -141,13 +117,13 @@ fn with_lease_only(key: &[u8], meta: KeyMeta, lease: i64) -> RawKv {
 
 /// Loads the uncached values and returns the indexes of their rows. Registers every corrupt record
 /// among them, so that one repair covers the whole read. `epoch` is that of the index that produced
-/// the rows.
+/// the rows, and `pairs` is the number of pairs in the whole response.
 pub(crate) fn load(
     store: &Store,
     epoch: u64,
     values: &ValueSource,
     rows: &mut [Row],
-    extent: Extent,
+    pairs: usize,
 ) -> Result<Vec<usize>, Error> {
     let mut corrupt = None;
     let missing: Vec<usize> = (0..rows.len()).filter(|i| rows[*i].kv.is_none()).collect();
@@ -155,7 +131,7 @@ pub(crate) fn load(
     let view = newest
         .filter(|_| missing.len() > MAX_VALUES_PER_LOOKUP)
         .map(|newest| values.view_until(newest));
-    let is_point_read = extent == Extent::Whole && missing.len() <= MAX_POINT_READS;
+    let expected = pairs.saturating_mul(missing.len()) / rows.len().max(1);
     let mut fill = |row: &mut Row, value: Option<bytes::Bytes>| {
         if is_usable(store, epoch, row.meta, value.as_deref()) {
             row.kv = value.map(RawKv::from_encoded);
@@ -164,12 +140,9 @@ pub(crate) fn load(
         }
     };
     for chunk in missing.chunks(MAX_VALUES_PER_LOOKUP) {
-        if is_point_read {
-            request(values, rows, chunk);
-            for i in chunk {
-                let value = values.get(rows[*i].meta.modified.key(false))?;
-                fill(&mut rows[*i], value);
-            }
+        if let ([only], ..=MAX_POINT_READS) = (chunk, expected) {
+            let value = values.get(rows[*only].meta.modified.key(false))?;
+            fill(&mut rows[*only], value);
             continue;
         }
         let keys: Vec<_> = chunk
@@ -180,9 +153,11 @@ pub(crate) fn load(
             Some(view) => view.get_many(Bucket::Key, &keys),
             None => values.get_many(&keys),
         };
-        let is_long = extent == Extent::Batch || missing.len() > MAX_SCATTERED_READS;
-        // Read-ahead pays off for a long read only if the page cache keeps what it brings in.
-        let found = if (is_long && !values.exceeds_page_cache()) || !is_scattered(rows, chunk) {
+        let bytes = chunk.iter().map(|i| rows[*i].size().max(PAGE_BYTES));
+        let needed = expected.saturating_mul(bytes.sum::<usize>() / chunk.len());
+        let reads_ahead = expected > MAX_POINT_READS
+            && (values.favors_read_ahead(needed) || !is_scattered(rows, chunk));
+        let found = if reads_ahead {
             together()?
         } else {
             let one_by_one = || {

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use backend::View;
+use backend::{Bucket, View};
 
 use crate::image::{MAX_MAPPED_BYTES, ScanState, each_record};
 use crate::seen_records::SeenRecords;
@@ -37,7 +37,7 @@ struct Pass {
     current: i64,
     /// The records up to `current` that the pass has read.
     seen: SeenRecords,
-    /// The pass did not begin at the first record.
+    /// The pass did not begin at the first record, or has skipped an unreadable page.
     is_partial: bool,
     /// Number of records that match the index.
     matched: usize,
@@ -86,8 +86,8 @@ impl Verifier<'_> {
     /// an inconsistency compares the whole database, for as long as `should_continue` returns
     /// `true`. No step blocks readers or the writer.
     ///
-    /// Fails with [`Error::CorruptRecord`] if a record is corrupt or missing; the next step
-    /// continues after it.
+    /// Fails with [`Error::CorruptRecord`] if a record is corrupt or missing, and with
+    /// [`Error::Backend`] if a page is unreadable. The next step continues after it.
     pub fn scrub(
         self,
         scrubber: &mut Scrubber,
@@ -114,7 +114,7 @@ impl Verifier<'_> {
             view.release_memory();
         }
         match step {
-            Ok(_) | Err(Error::CorruptRecord(_)) => step,
+            Ok(_) | Err(Error::CorruptRecord(_) | Error::Backend(_)) => step,
             Err(error) => {
                 scrubber.pass.next.clear();
                 match error {
@@ -138,11 +138,13 @@ impl Verifier<'_> {
         let start = std::mem::take(&mut pass.next);
         let mut scan = ScanState::default();
         let (mut records, mut bytes) = (0, 0);
-        each_record(view, &start, &|_| should_continue(), &mut |key, value| {
+        let mut last = start.clone();
+        let read = each_record(view, &start, &|_| should_continue(), &mut |key, value| {
             if records == MAX_RECORDS_PER_STEP || bytes >= MAX_BYTES_PER_STEP {
                 pass.next = key.to_vec();
                 return Ok(ControlFlow::Break(()));
             }
+            key.clone_into(&mut last);
             records += 1;
             bytes += key.len() + value.len();
             if Revision::parse(key).is_ok_and(|(revision, _)| revision.main <= pass.current) {
@@ -150,8 +152,19 @@ impl Verifier<'_> {
             }
             self.queue_record(&mut scan, pass.epoch, key, value)?;
             Ok(ControlFlow::Continue(()))
-        })?;
+        });
         self.verify_queued(&mut scan, pass.epoch)?;
+        if let Err(error) = read {
+            pass.next = view
+                .key_after_leaf(Bucket::Key, &last)
+                .unwrap_or_default()
+                .to_vec();
+            // Otherwise the next step begins at the page that has failed, and tries it once more.
+            if records == 0 || pass.next.is_empty() || !matches!(error, Error::Backend(_)) {
+                pass.is_partial = true;
+                return Err(error);
+            }
+        }
         scrubber.read += bytes;
         pass.matched += scan.matched;
         pass.last = pass.last.max(scan.last);

@@ -117,9 +117,10 @@ pub(crate) enum ValueSource {
 }
 
 impl ValueSource {
-    /// Returns whether the file is known to exceed the page cache.
-    pub fn exceeds_page_cache(&self) -> bool {
-        matches!(self, Self::Live(backend) if !backend.fits_in_page_cache())
+    /// Returns whether read-ahead pays off for `bytes` of scattered pages. It reads the whole file, so
+    /// they must be a quarter of it, and the page cache must keep what it brings in.
+    pub fn favors_read_ahead(&self, bytes: usize) -> bool {
+        matches!(self, Self::Live(it) if it.fits_in_page_cache() && bytes as u64 >= it.size() / 4)
     }
 
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, backend::Error> {

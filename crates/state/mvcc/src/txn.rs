@@ -130,7 +130,7 @@ impl<'a> WriteTxn<'a> {
         }
         let values = ValueSource::Live(Arc::clone(self.backend.backend()));
         let epoch = self.store().read().epoch;
-        rows::load(self.store(), epoch, &values, rows, rows::Extent::Whole).map(drop)
+        rows::load(self.store(), epoch, &values, rows, rows.len()).map(drop)
     }
 
     /// Returns the pair that a change replaces, for its event. Loading it here saves each watcher a

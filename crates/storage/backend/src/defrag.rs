@@ -136,7 +136,7 @@ fn record_bytes(shared: &BackendState) -> Result<u64, Error> {
     // One long transaction would keep commits from reusing pages, on a disk that is already tight.
     while let Some(start) = next.take() {
         check_alive(shared)?;
-        let source = shared.handle().read()?;
+        let source = shared.handle().read()?.with_checked_reads();
         let mut scan = file::Scan::new(&source, Bucket::Key, &start, None)?;
         let limit = total + RELEASE_INTERVAL_BYTES;
         while let Some((key, value)) = scan.next()? {
@@ -241,7 +241,7 @@ impl Copier<'_> {
     /// Copies the next keys from the latest committed state. Returns whether more remain.
     fn step(&mut self) -> Result<bool, Error> {
         let appended = with_tracker(self.shared, DefragTracker::start_step);
-        let source = self.shared.handle().read()?;
+        let source = self.shared.handle().read()?.with_checked_reads();
         // If syncs are slow, steps of a fixed size never reach the end of a growing bucket.
         let budget = StepBudget {
             ops: PUTS_PER_STEP + appended.records,
@@ -327,7 +327,7 @@ impl Copier<'_> {
     /// Re-copies the keys that changed after the copy passed them, and returns their number.
     fn catch_up(&mut self) -> Result<usize, Error> {
         let stale = with_tracker(self.shared, DefragTracker::take_stale);
-        let source = self.shared.handle().read()?;
+        let source = self.shared.handle().read()?.with_checked_reads();
         let count = stale.len();
         recopy(&self.target, &source, stale)?;
         Ok(count)

@@ -10,10 +10,10 @@ pub(crate) fn borrow<'t>(
     bucket: Bucket,
     key: &[u8],
 ) -> Result<Option<&'t [u8]>, Error> {
-    let Some(bucket) = tx.bucket(bucket.name().as_bytes())? else {
-        return Ok(None);
-    };
-    Ok(bucket.get(key)?)
+    let name = bucket.name().as_bytes();
+    // The first attempt usually needs no system call.
+    let cached = disk::if_cached(|| tx.bucket(name)?.map_or(Ok(None), |it| it.get(key)));
+    Ok(cached.unwrap_or_else(|| tx.get_without_read_ahead(name, key))?)
 }
 
 /// Returns a copy of the value of `key` in `tx`. Reads no more pages from the disk than it needs.

@@ -141,6 +141,13 @@ impl View {
         Ok(self.frozen.base.placements(name, keys)?)
     }
 
+    /// Returns where a scan can resume after a read error; see [`bbolt::ReadTx::key_after_leaf`].
+    pub fn key_after_leaf(&self, bucket: Bucket, key: &[u8]) -> Option<&[u8]> {
+        self.frozen
+            .base
+            .key_after_leaf(bucket.name().as_bytes(), key)
+    }
+
     /// Like [`View::get`], but does not copy the value.
     pub fn borrow(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         let sealed = self.frozen.batches.iter().rev().map(|batch| &batch.layer);

@@ -148,7 +148,7 @@ impl Changes {
         if let Some(child) = self.loaded(id, name) {
             return Ok(Some(child));
         }
-        let Some(element) = self.view(id)?.element(name)? else {
+        let Some(element) = self.view(id)?.element_without_read_ahead(name)? else {
             return Ok(None);
         };
         if element.flags & ELEMENT_BUCKET == 0 {
@@ -432,8 +432,13 @@ impl Changes {
 
     /// Copies a page's elements into an in-memory node that replaces the page.
     pub(crate) fn materialize_page(&mut self, id: PageId) -> Result<NodeId, Error> {
+        // A page fault would read the surroundings too.
+        self.space().request(id, 1);
         let page = self.space().page(id)?;
         let len = (page.len() / self.page_size as usize) as u64;
+        if page.count() > 1 {
+            self.space().request(id + 1, len - 1);
+        }
         let node = Node::from_page(&page)?;
         self.freed.push(Span { start: id, len });
         Ok(self.nodes.add(node))

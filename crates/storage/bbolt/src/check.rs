@@ -215,6 +215,7 @@ impl<'a> Checker<'a, '_> {
         }
         let page = match self.space.page(id) {
             Ok(page) => page,
+            Err(e @ Error::Io { .. }) => return self.report(id, format!("page {id}: {e}")),
             Err(e) => return self.report_error(&e),
         };
         if !self.mark_reachable(id, (page.len() / self.space.page_size()) as u64) {

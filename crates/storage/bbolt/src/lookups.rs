@@ -89,6 +89,21 @@ pub(crate) fn placements<K: AsRef<[u8]>>(
     Ok(placements)
 }
 
+/// Implements [`crate::ReadTx::key_after_leaf`].
+pub(crate) fn key_after_leaf<'a>(bucket: &Bucket<'a>, key: &[u8]) -> Option<&'a [u8]> {
+    let NodeRef::Page(mut id) = bucket.root() else {
+        return None;
+    };
+    let mut after = None;
+    for _ in 0..MAX_DEPTH {
+        let Ok((child, end, 1)) = descend(bucket.space(), id, key, 1) else {
+            break;
+        };
+        (id, after) = (child, end.or(after));
+    }
+    after.filter(|after| *after > key)
+}
+
 /// Descends towards `key` until a leaf, but by at most `levels`. Returns that page, the first key
 /// after its range, and the number of levels. A page at the last permitted level is not accessed.
 fn descend<'a>(

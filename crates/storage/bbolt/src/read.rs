@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use disk::Map;
 
@@ -19,8 +18,8 @@ use crate::space::{NodeRef, Space};
 #[derive(Clone, Debug)]
 pub struct ReadTx {
     pin: Arc<Pin>,
-    /// Set by [`ReadTx::with_checked_reads`]; caches the last prefaulted window.
-    last_window: Option<Arc<AtomicU64>>,
+    /// See [`ReadTx::with_checked_reads`].
+    is_checked: bool,
 }
 
 /// Keeps a state's pages from being reused and its mapping alive.
@@ -46,17 +45,17 @@ impl ReadTx {
                 map,
                 meta,
             }),
-            last_window: None,
+            is_checked: shared.options.read_only,
         })
     }
 
     /// Returns the same state for reading cold data: a page that cannot be read from disk causes an
-    /// error instead of killing the process with `SIGBUS`.
+    /// error instead of killing the process with `SIGBUS`. A read-only database always reads this way.
     #[must_use]
     pub fn with_checked_reads(&self) -> ReadTx {
         ReadTx {
             pin: Arc::clone(&self.pin),
-            last_window: Some(Arc::default()),
+            is_checked: true,
         }
     }
 
@@ -72,7 +71,7 @@ impl ReadTx {
         let space = unsafe { Space::new(&self.pin.map, meta.page_size, meta.high_water, None) };
         space
             .with_cache_size(self.pin.shared.options.max_cached_bytes())
-            .with_checked_reads(self.last_window.as_deref())
+            .with_checked_reads(self.is_checked)
     }
 
     fn root(&self) -> Bucket<'_> {
@@ -124,6 +123,12 @@ impl ReadTx {
             Some(bucket) => lookups::placements(&bucket, keys),
             None => Ok(vec![Placement::Missing; keys.len()]),
         }
+    }
+
+    /// Returns the first key after the leaf in which `key` belongs, or after the first page on the way
+    /// to that leaf that cannot be read. A scan can resume there after an error.
+    pub fn key_after_leaf(&self, bucket: &[u8], key: &[u8]) -> Option<&[u8]> {
+        lookups::key_after_leaf(&self.bucket(bucket).ok()??, key)
     }
 
     /// Returns the names of the top-level buckets in ascending order.

@@ -1,7 +1,5 @@
 //! Page access. This is the only module that creates slices from the memory mapping.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use disk::Map;
 
 use crate::error::{Error, corrupt};
@@ -9,8 +7,8 @@ use crate::format::{Header, PAGE_HEADER_LEN, PageId};
 use crate::nodes::{Child, Entries, NodeId, Nodes};
 use crate::page::{Element, Location, Page};
 
-/// Number of bytes that checked reads prefault at once.
-const PREFAULT_WINDOW_BYTES: u64 = 64 << 10;
+/// Number of bytes that checked reads request at once. The kernel may ignore any more.
+const WINDOW_BYTES: u64 = 128 << 10;
 /// Size of the largest node that a point read requests as a whole. Of a larger one, it requests the
 /// keys and one value.
 const MAX_REQUESTED_NODE_BYTES: usize = 32 << 10;
@@ -26,7 +24,7 @@ pub(crate) struct Space<'a> {
     high_water: PageId,
     nodes: Option<&'a Nodes>,
     /// See [`Space::with_checked_reads`].
-    last_window: Option<&'a AtomicU64>,
+    is_checked: bool,
     /// See [`Space::with_cache_size`].
     exceeds_cache: bool,
 }
@@ -81,7 +79,7 @@ impl<'a> Space<'a> {
             page_size: u64::from(page_size),
             high_water,
             nodes,
-            last_window: None,
+            is_checked: false,
             exceeds_cache: false,
         }
     }
@@ -98,42 +96,26 @@ impl<'a> Space<'a> {
         self.exceeds_cache
     }
 
-    /// Returns a space that prefaults each page before accessing it, so that read errors can be
-    /// reported. `last_window` caches the index of the last prefaulted window, plus one.
-    pub(crate) fn with_checked_reads(self, last_window: Option<&'a AtomicU64>) -> Self {
-        Self {
-            last_window,
-            ..self
-        }
+    /// Returns a space that reads each page with a system call before accessing it, so that read
+    /// errors can be reported.
+    pub(crate) fn with_checked_reads(self, is_checked: bool) -> Self {
+        Self { is_checked, ..self }
     }
 
-    /// If checked reads are enabled, prefaults this file range and fails if the disk cannot read
-    /// it.
-    fn prefault(&self, offset: u64, len: u64) -> Result<(), Error> {
-        let Some(last_window) = self.last_window else {
-            return Ok(());
-        };
-        // A fault on a page that was not requested would start the kernel's read-ahead.
-        let window_bytes = if self.exceeds_cache {
-            self.page_size
-        } else {
-            PREFAULT_WINDOW_BYTES
-        };
-        let window = offset / window_bytes;
-        let begin = window * window_bytes;
-        let is_known = last_window.load(Ordering::Relaxed) == window + 1;
-        if is_known && offset + len <= begin + window_bytes {
+    /// If checked reads are enabled, fails unless the disk can read `pages` pages from page `id` on.
+    #[inline]
+    fn load(&self, id: PageId, pages: u64) -> Result<(), Error> {
+        if !self.is_checked || pages == 0 {
             return Ok(());
         }
-        let end = self.high_water.saturating_mul(self.page_size);
-        let end = end.min(offset.saturating_add(len).max(begin + window_bytes));
-        let result = self.map.prefault(begin, end.saturating_sub(begin));
-        result.map_err(|source| Error::Io {
-            context: "read a page",
-            source,
-        })?;
-        last_window.store(window + 1, Ordering::Relaxed);
-        Ok(())
+        let offset = id * self.page_size;
+        if !self.exceeds_cache {
+            // Unlike a page fault, a system call reads nothing around a scattered page.
+            let window = offset - offset % WINDOW_BYTES;
+            self.map.advise(window, WINDOW_BYTES);
+            self.map.advise(window + WINDOW_BYTES, WINDOW_BYTES);
+        }
+        (self.map.load(offset, pages * self.page_size)).map_err(Error::io("read a page"))
     }
 
     pub(crate) fn page_size(&self) -> usize {
@@ -167,7 +149,7 @@ impl<'a> Space<'a> {
         if id < 2 || id >= self.high_water {
             return Err(corrupt(id, "out of bounds"));
         }
-        self.prefault(id * self.page_size, PAGE_HEADER_LEN as u64)?;
+        self.load(id, 1)?;
         let header = self
             .mapped(id * self.page_size, PAGE_HEADER_LEN as u64)
             .and_then(Header::decode)
@@ -184,17 +166,20 @@ impl<'a> Space<'a> {
     /// Returns the bytes of the page with this header, including its overflow.
     pub(crate) fn page_bytes(&self, header: Header) -> Result<&'a [u8], Error> {
         let pages = u64::from(header.overflow) + 1;
-        self.prefault(header.id * self.page_size, pages * self.page_size)?;
+        self.load(header.id + 1, pages - 1)?;
         self.mapped(header.id * self.page_size, pages * self.page_size)
             .ok_or(corrupt(header.id, "out of bounds"))
     }
 
     /// Returns branch or leaf page `id`.
     pub(crate) fn page(&self, id: PageId) -> Result<Page<'a>, Error> {
-        let header = self.header(id)?;
+        self.page_with(self.header(id)?)
+    }
+
+    fn page_with(&self, header: Header) -> Result<Page<'a>, Error> {
         let location = Location {
             chunk: 0,
-            offset: id * self.page_size,
+            offset: header.id * self.page_size,
         };
         Page::new(self.page_bytes(header)?, location, header)
     }
@@ -215,9 +200,9 @@ impl<'a> Space<'a> {
 
     /// Like [`Space::requested_page`], if page `id` itself has been requested already.
     pub(crate) fn page_with_overflow_requested(&self, id: PageId) -> Result<Page<'a>, Error> {
-        let overflow = self.header(id)?.overflow;
-        self.request(id + 1, overflow.into());
-        self.page(id)
+        let header = self.header(id)?;
+        self.request(id + 1, header.overflow.into());
+        self.page_with(header)
     }
 
     /// Returns the bytes at a location that was obtained from this space.

@@ -15,6 +15,7 @@ mod unlinked;
 mod write_behind;
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -165,6 +166,8 @@ pub struct Map {
 /// each call.
 const RELEASE_CHUNK_BYTES: usize = 32 << 20;
 
+/// Number of bytes per system call of [`Map::load`].
+const LOAD_CHUNK_BYTES: usize = 16 << 10;
 /// Number of bytes that one thread of [`Map::prefetch`] reads sequentially.
 const PREFETCH_CHUNK_BYTES: u64 = 32 << 20;
 /// Number of concurrent sequential reads in [`Map::prefetch`].
@@ -250,20 +253,24 @@ impl Map {
         }
     }
 
-    /// Prefaults a range. An error means that the disk cannot read it, in which case a plain access
-    /// would kill the process. Always succeeds on kernels that cannot report this.
-    pub fn prefault(&self, offset: u64, len: u64) -> io::Result<()> {
-        let to_usize = |value| usize::try_from(value).map_err(|_| io::ErrorKind::InvalidInput);
-        let advice = memmap2::Advice::PopulateRead;
-        let result = self
-            .inner
-            .advise_range(advice, to_usize(offset)?, to_usize(len)?);
-        match result.as_ref().map_err(io::Error::raw_os_error) {
-            Err(Some(libc::EFAULT | libc::EHWPOISON)) => {
-                Err(io::Error::from_raw_os_error(libc::EIO))
+    /// Reads a range into the page cache. An error means that the disk cannot read it, in which case
+    /// an access to the mapping would kill the process.
+    ///
+    /// `MADV_POPULATE_READ` would save the copy, but Linux lacks it before 5.14, and 6.1 retries an
+    /// unreadable sector forever.
+    pub fn load(&self, offset: u64, len: u64) -> io::Result<()> {
+        let mut scratch = [MaybeUninit::uninit(); LOAD_CHUNK_BYTES];
+        let mut done = 0;
+        while done < len {
+            let part = &mut scratch[..(len - done).min(LOAD_CHUNK_BYTES as u64) as usize];
+            match rustix::io::pread(&**self.file, part, offset + done) {
+                Ok(([], _)) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok((read, _)) => done += read.len() as u64,
+                Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 
     /// Reads the first `len` bytes into the page cache, with enough concurrent requests to keep the
@@ -273,7 +280,7 @@ impl Map {
         let read = || {
             let offsets = || next.fetch_add(PREFETCH_CHUNK_BYTES, Ordering::Relaxed);
             for offset in std::iter::repeat_with(offsets).take_while(|offset| *offset < len) {
-                let _ = self.prefault(offset, PREFETCH_CHUNK_BYTES.min(len - offset));
+                let _ = self.load(offset, PREFETCH_CHUNK_BYTES.min(len - offset));
             }
         };
         std::thread::scope(|scope| {
