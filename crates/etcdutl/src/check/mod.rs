@@ -99,6 +99,16 @@ impl Effect {
     }
 }
 
+/// Warns of a file that may be too large for etcd. A data directory does not record its quota.
+fn quota_warning(size: u64) -> Option<String> {
+    (size >= apply::Quota::new(0).limit()?).then(|| {
+        format!(
+            "The database has {size} bytes, which exceeds the default quota. etcd raises NOSPACE on it \
+             unless --quota-backend-bytes is larger, even if most pages are free; 'etcdutl defrag' removes those."
+        )
+    })
+}
+
 /// Checks the files in `dir`. Returns `Err` only if there are none, or the check could not run.
 pub fn check(
     dir: &Path,
@@ -216,6 +226,7 @@ impl Inspection {
             ))));
         }
         self.warnings.extend(pages.warning(&path));
+        self.warnings.extend(quota_warning(database.tx.size()));
         let members = match Membership::load(self.log.settings(), &database) {
             Ok(members) => members,
             Err(error) => {
@@ -296,5 +307,14 @@ impl Inspection {
             }
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn file_at_the_default_quota_is_too_large_for_etcd() {
+        assert_eq!(super::quota_warning((2 << 30) - 4096), None);
+        assert!(super::quota_warning(2 << 30).unwrap().contains("NOSPACE"));
     }
 }

@@ -202,7 +202,7 @@ impl AutoDefrag {
             }
             abort.get().is_none() && !self.member.is_stopping()
         };
-        let result = self.defragmenter.rewrite_while(length, continues);
+        let result = self.defragmenter.rewrite_while(continues);
         result.map_err(|error| abort.get().cloned().unwrap_or_else(|| error.to_string()))
     }
 }

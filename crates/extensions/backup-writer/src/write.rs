@@ -13,10 +13,6 @@ use primitives::Mutex;
 use super::first_history::PeerWait;
 use super::{Backups, coordinate, marker};
 
-/// While clients write, a full copy is limited to this rate, as snapshots are.
-const COPY_BYTES_PER_SEC: f64 = (64 << 20) as f64;
-/// Maximum pause after a step of a full copy.
-const MAX_COPY_PAUSE: Duration = Duration::from_millis(250);
 /// After this many consecutive failures, another member gets to try.
 const FAILURES_BEFORE_HANDOVER: u32 = 3;
 /// Minimum time between two warnings while backups keep failing.
@@ -33,6 +29,7 @@ struct Driver {
     /// Whether the writer has worked since it last resigned.
     is_active: bool,
     peer_wait: PeerWait,
+    pacer: backend::Pacer,
     next_round: Duration,
     /// The duration of the longest step of upkeep since the last round.
     longest_upkeep: Duration,
@@ -89,6 +86,7 @@ pub(super) async fn run(backups: Arc<Backups>) {
     let writer = Writer::new(parts, backups.shared().ids.split());
     let mut driver = Driver {
         member: member.clone(),
+        pacer: backups.storage.store.pacer(),
         backups,
         state: WriterState::of(&writer),
         writer: Arc::new(Mutex::new(writer)),
@@ -225,7 +223,7 @@ impl Driver {
     }
 
     async fn step(&mut self, lineage: Lineage) {
-        let (started, applied) = (self.member.now(), self.member.applied());
+        let started = self.member.now();
         let uploaded = self.state.progress.uploaded_bytes;
         let is_between_rounds = self.state.can_begin;
         let outcome = self.call(Writer::step).await;
@@ -234,13 +232,11 @@ impl Driver {
             self.longest_upkeep = self.longest_upkeep.max(took);
         }
         self.conclude(outcome, lineage).await;
-        if self.state.was_copying && self.state.is_busy && self.member.applied() != applied {
-            let bytes = self.state.progress.uploaded_bytes - uploaded;
-            let due = Duration::from_secs_f64(bytes as f64 / COPY_BYTES_PER_SEC);
-            self.member
-                .runtime
-                .sleep(due.saturating_sub(took).min(MAX_COPY_PAUSE))
-                .await;
+        if self.state.was_copying && self.state.is_busy {
+            let rest = self.pacer.rest_after(took);
+            if !rest.is_zero() {
+                self.member.runtime.sleep(rest).await;
+            }
         }
     }
 

@@ -137,8 +137,6 @@ pub struct Core {
     campaign_wanted: bool,
     /// The term whose leader counts on entries that this member has lost; 0 if none.
     lost_in_term: u64,
-    /// See [`Core::missed_index`].
-    missed_index: u64,
     responses: Responses,
     /// Set while the member recovers from an incomplete log.
     catch_up: Option<CatchUp>,
@@ -221,7 +219,6 @@ impl Core {
             read_deadlines: BTreeMap::new(),
             campaign_wanted: false,
             lost_in_term: 0,
-            missed_index: hard_state.commit,
             responses: Responses::default(),
             catch_up: start
                 .incomplete_log
@@ -504,12 +501,6 @@ impl Core {
     /// Returns the applied index that the state machine last reported.
     pub fn applied_index(&self) -> u64 {
         self.window.applied()
-    }
-
-    /// Returns the last entry that a quorum had committed before it reached this member, or before
-    /// this member started.
-    pub fn missed_index(&self) -> u64 {
-        self.missed_index
     }
 
     /// Returns the first and last index of the log.

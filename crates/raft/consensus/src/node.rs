@@ -481,11 +481,6 @@ impl Node {
         self.inner.shared.has_or_expects_leader()
     }
 
-    /// Returns [`crate::Core::missed_index`].
-    pub fn missed_index(&self) -> u64 {
-        self.inner.shared.missed_index()
-    }
-
     /// Returns [`Status::stuck`].
     pub fn is_stuck(&self) -> bool {
         self.inner.shared.is_stuck()

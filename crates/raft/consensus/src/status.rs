@@ -51,7 +51,6 @@ pub(crate) struct SharedStatus {
     transfer_term: AtomicU64,
     committed: AtomicU64,
     committable: AtomicU64,
-    missed_index: AtomicU64,
     transferee: AtomicU64,
     has_uncommitted_change: AtomicBool,
     stuck: AtomicBool,
@@ -105,8 +104,6 @@ impl SharedStatus {
         self.committable
             .store(core.committable(), Ordering::Relaxed);
         self.committed.store(core.committed(), Ordering::Release);
-        self.missed_index
-            .store(core.missed_index(), Ordering::Relaxed);
         self.transferee.store(core.transferee(), Ordering::Release);
         self.has_uncommitted_change
             .store(core.has_uncommitted_change(), Ordering::Release);
@@ -125,10 +122,6 @@ impl SharedStatus {
 
     pub fn sole_voter_read_index(&self) -> Option<u64> {
         Some(self.sole_voter_read_index.load(Ordering::SeqCst)).filter(|index| *index > 0)
-    }
-
-    pub fn missed_index(&self) -> u64 {
-        self.missed_index.load(Ordering::Relaxed)
     }
 
     pub fn held_bytes(&self) -> usize {

@@ -20,7 +20,6 @@ use primitives::{Mutex, RwLock};
 use crate::Event;
 use crate::applying::applier::{Applier, ApplyObserver};
 use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
-use crate::applying::quota_grace::QuotaGrace;
 use crate::applying::scheduling::{self, ApplyThread};
 use crate::applying::state::{State, Stored};
 use crate::compat::{self, Baseline};
@@ -287,7 +286,6 @@ impl<'a> Loaded<'a> {
             alarms: state.alarms,
             corruption,
             space,
-            quota_grace: QuotaGrace::default(),
             hub: state.hub,
             auth: state.auth,
             pools: Pools {

@@ -14,7 +14,6 @@ use metrics::Metrics;
 use primitives::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::Event;
-use crate::applying::quota_grace::QuotaGrace;
 use crate::compat::{self, gate};
 use crate::corruption::{Condition, Corruption, records};
 use crate::extension::{Extension, Extensions};
@@ -67,7 +66,6 @@ pub struct Member {
     pub(crate) local_data: LocalData,
     pub(crate) corruption: Corruption,
     pub(crate) space: Arc<Space>,
-    pub(crate) quota_grace: QuotaGrace,
     pub(crate) pools: Pools,
     pub(crate) signals: Arc<Signals>,
     /// The origin of [`Member::now`].

@@ -57,21 +57,13 @@ impl Space {
         result
     }
 
-    /// Runs a manual defragmentation, which is throttled if it has a `budget`. It fails rather than
+    /// Runs a manual defragmentation for a caller that waits until `deadline`. It fails rather than
     /// take the disk space that the log and the commits need. Blocks.
-    pub fn defragment_manually(
-        &self,
-        budget: Option<backend::ThrottleBudget>,
-    ) -> Result<(), backend::Error> {
+    pub fn defragment_manually(&self, deadline: Option<Instant>) -> Result<(), backend::Error> {
         self.defragment(|| {
-            // The throttle's plan starts once a running defragmentation has finished.
-            drop(self.backend.maintenance());
-            let length = self.backend.size_in_use();
-            let throttle = budget.map(|budget| RefCell::new(self.backend.throttle(length, budget)));
-            self.backend.defrag_despite_readers(&|copied| {
-                if let Some(throttle) = &throttle {
-                    throttle.borrow_mut().on_progress(copied);
-                }
+            let pacer = RefCell::new(self.backend.pacer(deadline));
+            self.backend.defrag_despite_readers(&|_| {
+                pacer.borrow_mut().rest();
                 true
             })
         })
@@ -82,17 +74,6 @@ impl Space {
         let Files { fs, dirs } = &self.files;
         wal::purge::wants_snapshot_at(fs.as_ref(), &dirs.wal, self.wal_min_free_bytes)
             .is_some_and(|lowest| index >= lowest)
-    }
-
-    /// Returns the time and space that a database copy starting now may spend on throttling.
-    pub fn throttle_budget(&self, deadline: Option<Instant>) -> backend::ThrottleBudget {
-        // A negative quota means no limit.
-        let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
-        let room = quota.saturating_sub(self.backend.size_in_use());
-        backend::ThrottleBudget {
-            deadline,
-            max_growth_bytes: room,
-        }
     }
 
     /// Records whether the disk is short of space. Blocks.
@@ -120,8 +101,7 @@ impl Member {
         mvcc::Space {
             now: self.now(),
             in_use: self.backend.size_in_use(),
-            // A negative quota is unlimited.
-            quota: u64::try_from(self.space.quota.bytes()).ok(),
+            quota: self.space.quota.limit(),
             has_alarm: self.alarms.no_space(),
             is_disk_short: self.is_disk_short(),
         }

@@ -54,7 +54,7 @@ pub struct StateMachine {
     membership: Arc<RwLock<Membership>>,
     quota: Quota,
     /// See [`Quota::admits`].
-    quota_grace_revision: i64,
+    is_leader: bool,
     alarms: Alarms,
     alarm_view: Arc<AlarmView>,
     auth: AuthStore,
@@ -143,7 +143,7 @@ impl StateMachine {
             lessor: parts.lessor,
             membership: parts.membership,
             quota: parts.quota,
-            quota_grace_revision: -1,
+            is_leader: true,
             alarms,
             alarm_view: parts.alarm_view,
             auth: parts.auth,
@@ -182,10 +182,10 @@ impl StateMachine {
         membership.version()
     }
 
-    /// Suspends the quota while a compaction up to `revision` is unfinished. That affects responses
-    /// and the proposal of the alarm, but not the state.
-    pub fn set_quota_grace_revision(&mut self, revision: i64) {
-        self.quota_grace_revision = revision;
+    /// Tells the quota whether this member leads. That affects responses and the proposal of the
+    /// alarm, but not the state.
+    pub fn set_is_leader(&mut self, is_leader: bool) {
+        self.is_leader = is_leader;
     }
 
     /// Returns the position of the last entry written to the backend, which may not be committed
@@ -379,8 +379,9 @@ impl StateMachine {
         // File sizes differ between members, so exceeding the quota must not prevent the change. It
         // only turns the response into an error.
         let cost = Quota::cost(&op);
-        let (store, grace) = (self.kv.store(), self.quota_grace_revision);
-        let available = self.quota.admits(&self.backend, store, cost, grace);
+        let available = self
+            .quota
+            .admits(&self.backend, self.kv.store(), cost, self.is_leader);
         let mut result = self.dispatch(op, has_waiter, now);
         match result {
             Err(error @ api::Error::Other { .. }) => return Err(Fatal::Store(error)),
@@ -573,6 +574,8 @@ impl StateMachine {
             }
             Ok(AlarmAction::Deactivate) => {
                 if self.alarms.disarm(&mut self.db, &alarm) {
+                    // The operator may have compacted, after which writes need not grow the file.
+                    self.backend.accept_size();
                     vec![alarm]
                 } else {
                     Vec::new()

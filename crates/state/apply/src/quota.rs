@@ -1,4 +1,9 @@
 //! The backend quota and the estimated cost of requests.
+//!
+//! The quota limits the growth of the file. As in etcd, a write is admitted if the file stays below
+//! the quota even when the write is appended to it. Unlike in etcd, a write may also use the pages
+//! that a compaction has freed, but only until a commit grows the file beyond the quota: free pages
+//! that are scattered do not hold a large value.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request as RequestOp;
@@ -8,9 +13,6 @@ const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 /// Free space that the file always has, because a commit writes new pages before it releases the
 /// old ones. Only free space beyond this counts as available.
 const RESERVED_FREE_BYTES: i64 = 256 * 1024;
-/// Number of bytes by which uncommitted records may exceed the quota. etcd ignores them, so it admits
-/// a short burst, but stops applying during a commit. Stele continues, however slow the commit is.
-const MAX_UNCOMMITTED_EXCESS_BYTES: u64 = 4 << 20;
 /// Cost of a put in addition to its key and value.
 const PUT_OVERHEAD_BYTES: i64 = 256;
 
@@ -41,35 +43,31 @@ impl Quota {
         self.bytes
     }
 
-    /// Returns whether a request of this cost is allowed. The quota is suspended until the
-    /// compactions up to `grace_revision` have finished.
+    /// Returns the limit in bytes, unless it is unlimited.
+    pub fn limit(self) -> Option<u64> {
+        self.bytes.try_into().ok()
+    }
+
+    /// Returns whether a request of this cost is allowed. A member that does not lead allows any
+    /// while it compacts: it may lag behind the leader's compactions, and applies more slowly instead.
     pub fn admits(
         self,
         backend: &backend::Backend,
         store: &mvcc::Store,
         cost: i64,
-        grace_revision: i64,
+        is_leader: bool,
     ) -> bool {
-        if self.fits(backend, store, cost) {
-            return true;
-        }
-        // The last compaction may have finished since the sizes were read.
-        store.is_compacting(grace_revision) || self.fits(backend, store, cost)
-    }
-
-    /// Returns whether a request of this cost fits into the database. Free pages count only once
-    /// the history has been compacted. Before that they are just leftovers from commits and are
-    /// ignored, as in etcd.
-    fn fits(self, backend: &backend::Backend, store: &mvcc::Store, cost: i64) -> bool {
-        if cost > 0
-            && let Ok(quota) = u64::try_from(self.bytes)
-            && backend.will_exceed(quota + MAX_UNCOMMITTED_EXCESS_BYTES)
-        {
-            return false;
-        }
         let size = backend.size();
         self.available(size, size, cost)
-            || store.compact_revision() > 0 && self.available(size, backend.size_in_use(), cost)
+            || !is_leader && store.is_compacting(i64::MAX)
+            || store.compact_revision() > 0
+                && !self.is_outgrown(backend)
+                && self.available(size, backend.size_in_use(), cost)
+    }
+
+    /// Returns whether the file has grown beyond the quota. One that was larger already has not.
+    pub fn is_outgrown(self, backend: &backend::Backend) -> bool {
+        backend.has_grown() && self.limit().is_some_and(|limit| backend.size() >= limit)
     }
 
     /// Returns whether a request of this cost fits into a file of `size` bytes, of which `in_use`

@@ -41,6 +41,8 @@ struct Queue {
     scheduled: i64,
     /// The revision of the last finished compaction.
     finished: i64,
+    /// The compactions up to this revision do not rest, because apply has waited for them.
+    hurried: i64,
     failed: Option<Error>,
     stop: Option<Stop>,
 }
@@ -80,6 +82,7 @@ impl Compaction {
         debug_assert!(unfinished.is_none_or(|revision| revision > finished));
         queue.scheduled = unfinished.unwrap_or(finished);
         queue.finished = finished;
+        queue.hurried = finished;
         queue.failed = None;
         queue.stop = None;
         queue.jobs.clear();
@@ -133,7 +136,27 @@ impl Compaction {
         }
     }
 
-    /// Sleeps between batches. Returns `false` after a stop request.
+    /// Returns whether apply or another compaction waits for the running one.
+    pub fn is_behind(&self) -> bool {
+        let queue = self.queue.lock();
+        queue.hurried > queue.finished || !queue.jobs.is_empty()
+    }
+
+    /// Ends the rests of the compactions that are queued or running.
+    pub fn hurry(&self) {
+        self.update_and_notify(|queue| queue.hurried = queue.scheduled);
+    }
+
+    /// Like [`Compaction::pause`], but [`Compaction::hurry`] ends it too.
+    pub fn rest(&self, time: Duration) -> bool {
+        let may_rest = |queue: &mut Queue| queue.stop.is_none() && queue.hurried <= queue.finished;
+        let (queue, _) = self
+            .changed
+            .wait_timeout_while(self.queue.lock(), time, may_rest);
+        queue.stop.is_none()
+    }
+
+    /// Sleeps. Returns `false` after a stop request.
     pub fn pause(&self, time: Duration) -> bool {
         let queue = self.queue.lock();
         let (queue, _) = self

@@ -101,7 +101,7 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Returns the time for log lines and metrics only. No state depends on it.
+/// Returns the time for pacing, log lines and metrics. No state depends on it.
 #[allow(clippy::disallowed_methods)]
 pub(crate) fn now() -> std::time::Instant {
     std::time::Instant::now()

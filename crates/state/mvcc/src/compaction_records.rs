@@ -6,13 +6,13 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use backend::{Backend, Bucket, Op, Placement, View};
+use backend::{Backend, Bucket, Op, Pacer, Placement, View};
 use bytes::Bytes;
 
 use crate::compaction::{FINISHED, Job};
-use crate::compaction_pacer::Pacer;
+use crate::compaction_batch::Batch;
 use crate::compaction_pass::{Swept, now};
 use crate::hash::Hasher;
 use crate::image::MAX_MAPPED_BYTES;
@@ -39,11 +39,14 @@ pub(crate) fn run(store: &Store, job: &Job, swept: &[Swept]) -> Result<Option<Ou
         store,
         backend: store.backend(),
         job,
-        pacer: Pacer::new(&store.config),
+        batch: Batch::new(&store.config),
+        pacer: store.backend().pacer(None),
+        began: now(),
         ops: Vec::new(),
         deleted: 0,
         read: 0,
     };
+    deleter.begin_batch();
     let must_scan = || store.config.hashes_stored_bytes || store.corrupt.was_ever_seen();
     let mut hash = None;
     if !must_scan() {
@@ -85,7 +88,10 @@ struct Deleter<'a> {
     store: &'a Store,
     backend: Arc<Backend>,
     job: &'a Job,
+    batch: Batch,
     pacer: Pacer,
+    /// When the work on the current batch began.
+    began: Instant,
     /// The deletions of the current batch.
     ops: Vec<Op>,
     deleted: usize,
@@ -134,11 +140,11 @@ impl Deleter<'_> {
             let mut placements = placements.into_iter();
             for change in chunk {
                 if change.is_kept {
-                    self.pacer.kept(REVISION_LEN + change.stamp.size() as usize);
+                    self.batch.kept(REVISION_LEN + change.stamp.size() as usize);
                 } else if let Some(placement) = placements.next() {
                     self.delete(change.position().as_ref(), placement);
                 }
-                if self.pacer.is_full() && !self.end_step()? {
+                if self.batch.is_full() && !self.end_step()? {
                     return Ok(false);
                 }
             }
@@ -189,13 +195,13 @@ impl Deleter<'_> {
         let (view, end) = (self.view(), self.end());
         let (mut bytes, mut result) = (0, Ok(()));
         view.for_each(Bucket::Key, start, Some(&end), &mut |key, value| {
-            if self.pacer.is_full() || bytes >= MAX_BYTES_PER_VIEW {
+            if self.batch.is_full() || bytes >= MAX_BYTES_PER_VIEW {
                 scan.next = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
             bytes += key.len() + value.len();
             match scan.add(key, value) {
-                Ok(true) => self.pacer.kept(key.len() + value.len()),
+                Ok(true) => self.batch.kept(key.len() + value.len()),
                 Ok(false) => self.delete(key, Placement::Shared),
                 Err(error) => {
                     result = Err(error);
@@ -226,7 +232,7 @@ impl Deleter<'_> {
     }
 
     fn delete(&mut self, key: &[u8], placement: Placement) {
-        self.pacer.deleted(placement == Placement::Shared);
+        self.batch.deleted(placement == Placement::Shared);
         self.ops.push(Op::Delete {
             bucket: Bucket::Key,
             key: Bytes::copy_from_slice(key),
@@ -235,13 +241,30 @@ impl Deleter<'_> {
 
     /// Commits the batch if it is full. Returns `false` after a stop request.
     fn end_step(&mut self) -> Result<bool, Error> {
-        let mut pause = Duration::ZERO;
-        // As in etcd, a full batch is followed by a sleep even if it ends with the last record.
-        if self.pacer.is_full() {
-            self.commit(false)?;
-            pause = self.pacer.next_batch();
+        let queue = &self.store.compaction;
+        if !self.batch.is_full() {
+            return Ok(queue.pause(Duration::ZERO));
         }
-        Ok(self.store.compaction.pause(pause))
+        self.commit(false)?;
+        // As in etcd, a full batch is followed by a sleep even if it ends with the last record.
+        let rest = match self.batch.restart() {
+            Some(configured) => configured,
+            None if queue.is_behind() => Duration::ZERO,
+            None => self.pacer.rest_after(self.began.elapsed()),
+        };
+        let continues = queue.rest(rest);
+        self.begin_batch();
+        Ok(continues)
+    }
+
+    fn begin_batch(&mut self) {
+        let latency = self.backend.file_stats().last_commit.meta_sync;
+        self.batch.resize(
+            latency,
+            self.backend.room(),
+            self.store.compaction.is_behind(),
+        );
+        self.began = now();
     }
 
     /// Makes the deletions of the current batch durable, with `finishedCompactRev` if `complete`.

@@ -18,7 +18,7 @@ mod browse;
 mod changes;
 mod collector;
 mod compaction;
-mod compaction_pacer;
+mod compaction_batch;
 mod compaction_pass;
 mod compaction_records;
 mod corrupt;

@@ -309,6 +309,16 @@ impl Store {
         self.compaction.wait(revision)
     }
 
+    /// Lets the compactions applied so far run at full speed, because space is short.
+    pub fn hurry_compactions(&self) {
+        self.compaction.hurry();
+    }
+
+    /// Returns a pacer for a job that reads the whole store.
+    pub fn pacer(&self) -> backend::Pacer {
+        self.backend().pacer(None)
+    }
+
     /// Blocks until the compactions applied so far have finished or failed, but at most for `timeout`.
     pub fn drain_compactions(&self, timeout: std::time::Duration) {
         self.compaction.drain(timeout);

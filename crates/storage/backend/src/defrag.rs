@@ -242,7 +242,7 @@ impl Copier<'_> {
     fn step(&mut self) -> Result<bool, Error> {
         let appended = with_tracker(self.shared, DefragTracker::start_step);
         let source = self.shared.handle().read()?.with_checked_reads();
-        // If syncs are slow, steps of a fixed size never reach the end of a growing bucket.
+        // On a slow disk, steps of a fixed size never reach the end of a growing bucket.
         let budget = StepBudget {
             ops: PUTS_PER_STEP + appended.records,
             bytes: BYTES_PER_STEP + appended.bytes.min(self.shared.config.max_pending_bytes),
@@ -276,11 +276,13 @@ impl Copier<'_> {
                 self.key.clear();
             }
             if !self.copy_bucket(source, &mut tx, &mut budget)? {
-                tx.commit()?;
+                tx.commit_unsynced()?;
                 return Ok(true);
             }
         }
-        tx.commit()?;
+        tx.commit_unsynced()?;
+        // A crash before the rename discards the copy, so all steps can share one sync.
+        self.target.sync()?;
         Ok(false)
     }
 
@@ -368,7 +370,6 @@ impl Copier<'_> {
         *self.shared.defrag_tracker.lock() = None;
         let old = std::mem::replace(&mut store.db, self.target.clone());
         self.shared.set_handle(store.db.clone());
-        self.shared.refresh_sizes(&store.db);
         drop(store);
         drop((old, replaced, source));
         Ok(true)

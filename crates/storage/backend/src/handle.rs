@@ -13,10 +13,7 @@ use crate::layer::Change;
 use crate::position::Position;
 use crate::shared::BackendState;
 use crate::view::Frozen;
-use crate::{
-    Bucket, Error, SnapshotImage, Throttle, ThrottleBudget, Ticket, View, defrag, hash, replace,
-    writer,
-};
+use crate::{Bucket, Error, Pacer, SnapshotImage, Ticket, View, defrag, hash, replace, writer};
 
 /// Callback for each key and value. Returning `Break` stops the iteration.
 pub type Visitor<'f> = &'f mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
@@ -256,13 +253,30 @@ impl Backend {
         self.shared.layers().pending()
     }
 
-    /// Returns whether uncommitted records will take [`Backend::size_in_use`] beyond `bytes`.
-    pub fn will_exceed(&self, bytes: u64) -> bool {
-        // The size is read first, so that a concurrent commit is not counted twice.
-        let room = bytes.saturating_sub(self.size_in_use());
-        // The first test spares most writes the lock.
-        room < self.shared.config.max_pending_bytes as u64
-            && room < self.shared.layers().pending_record_bytes() as u64
+    /// Returns the size of the uncommitted records of the `key` bucket, in bytes.
+    pub fn pending_record_bytes(&self) -> u64 {
+        self.shared.layers().pending_record_bytes() as u64
+    }
+
+    /// Announces the quota in bytes, for [`Backend::room`]. The backend does not enforce it.
+    pub fn set_quota(&self, bytes: u64) {
+        self.shared.set_quota(bytes);
+    }
+
+    /// Returns the bytes by which the pages in use are below the quota.
+    pub fn room(&self) -> u64 {
+        self.shared.room()
+    }
+
+    /// Returns whether the file has grown since it was opened or rewritten, or since
+    /// [`Backend::accept_size`].
+    pub fn has_grown(&self) -> bool {
+        self.shared.has_grown()
+    }
+
+    /// Counts the file's growth from its present size.
+    pub fn accept_size(&self) {
+        self.shared.accept_size(self.size());
     }
 
     /// Returns whether at most half of the limit on uncommitted bytes is used, so that a small entry
@@ -329,9 +343,9 @@ impl Backend {
         defrag::run(&self.shared, on_progress, Mode::Manual)
     }
 
-    /// Returns a throttle for a copy of about `length` bytes that starts now.
-    pub fn throttle(&self, length: u64, budget: ThrottleBudget) -> Throttle {
-        Throttle::new(Arc::clone(&self.shared), length, budget)
+    /// Returns a pacer for a job that starts now, and whose caller waits until `deadline`.
+    pub fn pacer(&self, deadline: Option<std::time::Instant>) -> Pacer {
+        Pacer::new(Arc::clone(&self.shared), deadline)
     }
 
     /// Like [`Backend::defrag`], but cancelable. `on_progress` is called periodically with the

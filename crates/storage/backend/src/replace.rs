@@ -50,7 +50,6 @@ pub(crate) fn run<T>(
     let announced = announce();
     let old = std::mem::replace(&mut store.db, db);
     shared.set_handle(store.db.clone());
-    shared.refresh_sizes(&store.db);
     let (replaced, watermark) = shared.layers_mut().replace(base, position);
     drop(store);
     shared.control.committed(watermark);

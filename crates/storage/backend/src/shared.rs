@@ -44,6 +44,9 @@ pub(crate) struct BackendState {
     in_use: AtomicU64,
     /// The highest `in_use` since the peak was last reset.
     peak_in_use: AtomicU64,
+    /// The size from which the file's growth counts.
+    accepted_size: AtomicU64,
+    quota: AtomicU64,
 }
 
 /// Cancels any defragmentation until it is dropped. See [`crate::Backend::cancel_defrag`].
@@ -65,6 +68,8 @@ impl BackendState {
             control: Arc::default(),
             long_readers: LongReaders::default(),
             handle: Mutex::new(db.clone()),
+            accepted_size: AtomicU64::new(db.size()),
+            quota: AtomicU64::new(u64::MAX),
             store: Mutex::new(Store { db }),
             store_turnstile: Mutex::default(),
             defrag_tracker: Mutex::default(),
@@ -110,7 +115,11 @@ impl BackendState {
         self.handle.lock().clone()
     }
 
+    /// Publishes the file that has replaced the previous one, and its sizes.
     pub fn set_handle(&self, db: bbolt::Db) {
+        self.accept_size(u64::MAX);
+        self.refresh_sizes(&db);
+        self.accept_size(db.size());
         *self.handle.lock() = db;
     }
 
@@ -120,6 +129,27 @@ impl BackendState {
 
     pub fn in_use(&self) -> u64 {
         self.in_use.load(Ordering::Relaxed)
+    }
+
+    pub fn quota(&self) -> u64 {
+        self.quota.load(Ordering::Relaxed)
+    }
+
+    pub fn set_quota(&self, bytes: u64) {
+        self.quota.store(bytes, Ordering::Relaxed);
+    }
+
+    pub fn room(&self) -> u64 {
+        self.quota().saturating_sub(self.in_use())
+    }
+
+    pub fn has_grown(&self) -> bool {
+        // A smaller file publishes its size first, so it never seems to have grown.
+        self.accepted_size.load(Ordering::Acquire) < self.size()
+    }
+
+    pub fn accept_size(&self, size: u64) {
+        self.accepted_size.store(size, Ordering::Release);
     }
 
     pub fn refresh_sizes(&self, db: &bbolt::Db) {

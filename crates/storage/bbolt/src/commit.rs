@@ -39,6 +39,8 @@ pub struct CommitStats {
     pub write: Duration,
     /// Time spent in syncs.
     pub sync: Duration,
+    /// The part of it for the meta page, which shows the latency of the disk.
+    pub meta_sync: Duration,
     /// Pages written, including the meta page.
     pub pages: u64,
     /// Bytes written.
@@ -58,6 +60,7 @@ pub(crate) fn commit(
     writer: &mut Writer,
     base: &Meta,
     changes: &mut Changes,
+    syncs: bool,
 ) -> Result<CommitStats, Error> {
     let mut stats = CommitStats {
         txid: base.txid,
@@ -93,7 +96,7 @@ pub(crate) fn commit(
     });
     stats.spill = started.elapsed();
     let map = match prepared {
-        Ok(true) => grow_file(shared, writer, base, &layout.meta),
+        Ok(true) => grow_file(shared, writer, base, &layout.meta, syncs),
         Ok(false) => return Ok(stats),
         Err(e) => Err(e),
     };
@@ -117,7 +120,14 @@ pub(crate) fn commit(
             .iter()
             .all(|span| span.end() <= layout.meta.high_water)
     );
-    if let Err(e) = write(shared, &mut writer.scratch, changes, &layout, &mut stats) {
+    if let Err(e) = write(
+        shared,
+        &mut writer.scratch,
+        changes,
+        &layout,
+        syncs,
+        &mut stats,
+    ) {
         // The disk state is unknown, and a later successful sync would prove nothing.
         shared.set_poison(&e);
         release_allocated(writer, base, &layout.allocated);
@@ -192,6 +202,7 @@ fn grow_file(
     writer: &mut Writer,
     base: &Meta,
     meta: &Meta,
+    syncs: bool,
 ) -> Result<Arc<Map>, Error> {
     let (_, map) = shared.committed();
     if meta.high_water == base.high_water {
@@ -216,9 +227,7 @@ fn grow_file(
         let file: &dyn File = shared.file.as_ref();
         failpoint::fail!(resizeFileError => Error::io("grow database"));
         file.set_len(len).map_err(Error::io("grow database"))?;
-        if !shared.options.no_sync
-            && let Err(e) = file.sync_all().map_err(Error::io("sync grown database"))
-        {
+        if syncs && let Err(e) = file.sync_all().map_err(Error::io("sync grown database")) {
             shared.set_poison(&e);
             return Err(e);
         }
@@ -247,13 +256,23 @@ fn write(
     scratch: &mut Vec<u8>,
     changes: &Changes,
     layout: &Layout,
+    syncs: bool,
     stats: &mut CommitStats,
 ) -> Result<(), Error> {
     let started = Instant::now();
     write_pages(shared, scratch, changes, layout, stats)?;
     stats.write = started.elapsed();
     failpoint::pass!(beforeSyncDataPages);
-    sync(shared, stats)?;
+    if syncs {
+        stats.sync = sync(shared)?;
+    } else if shared.options.writeback_chunk_bytes.is_some() && !shared.options.no_sync {
+        // The incomplete chunks of many commits would add up to a long sync.
+        let size = layout.meta.high_water * u64::from(shared.page_size);
+        shared
+            .file
+            .write_back(0, size)
+            .map_err(Error::io("write pages"))?;
+    }
     let id = layout.meta.txid % 2;
     let page = layout.meta.encode_page(id);
     let started = Instant::now();
@@ -267,20 +286,21 @@ fn write(
     stats.pages += 1;
     stats.bytes += page.len() as u64;
     failpoint::pass!(beforeSyncMetaPage);
-    sync(shared, stats)
+    if syncs {
+        stats.meta_sync = sync(shared)?;
+        stats.sync += stats.meta_sync;
+    }
+    Ok(())
 }
 
-fn sync(shared: &DbInner, stats: &mut CommitStats) -> Result<(), Error> {
-    if shared.options.no_sync {
-        return Ok(());
-    }
+/// Syncs the file, and returns how long that took.
+fn sync(shared: &DbInner) -> Result<Duration, Error> {
     let started = Instant::now();
     shared
         .file
         .sync_data()
         .map_err(Error::io("sync database"))?;
-    stats.sync += started.elapsed();
-    Ok(())
+    Ok(started.elapsed())
 }
 
 fn write_pages(

@@ -159,6 +159,19 @@ impl Db {
         WriteTx::begin(&self.shared)
     }
 
+    /// Makes the results of [`WriteTx::commit_unsynced`] durable. An error rejects all later writes.
+    pub fn sync(&self) -> Result<(), Error> {
+        if self.shared.options.no_sync {
+            return Ok(());
+        }
+        let result = self
+            .shared
+            .file
+            .sync_all()
+            .map_err(Error::io("sync database"));
+        result.inspect_err(|error| self.shared.set_poison(error))
+    }
+
     /// Returns the size of the last committed state in bytes, including free pages. The file may be
     /// longer.
     pub fn size(&self) -> u64 {

@@ -118,7 +118,10 @@ impl Merger<'_> {
             (2.., _) => node.shrunk && size_of(&node.entries, limit) <= limit,
             // An element that stands alone would only be split off again.
             (_, true) => {
-                node.shrunk && !stands_alone(size_of(&node.entries, usize::MAX), self.page_size)
+                let bytes = size_of(&node.entries, usize::MAX);
+                node.shrunk
+                    && bytes < LARGE_LEAF_PAGES * self.page_size
+                    && !stands_alone(bytes, self.page_size)
             }
             // Go's bbolt panics on a branch with one child, so it is merged even if the file had it.
             (_, false) => true,
@@ -406,18 +409,19 @@ fn split(entries: &Entries, page_size: usize, fill: f64) -> Vec<(usize, usize)> 
     }
 }
 
-/// A leaf with one element of at least this many pages never gets a second element.
-const SINGLE_ELEMENT_MIN_PAGES: usize = 4;
+/// Minimum number of pages of a leaf that is too costly to rewrite just for a merge.
+const LARGE_LEAF_PAGES: usize = 4;
+/// The unused end of a leaf is negligible below the leaf's size divided by this number.
+const NEGLIGIBLE_WASTE_DIVISOR: usize = 128;
 
 /// Returns whether an element gets a leaf of `bytes` to itself, so that deleting it rewrites no
 /// neighbor.
 ///
-/// That holds for a large element, and for one of which two would need twice as many pages. Any other
-/// gets a second element: stored singly, elements slightly larger than a page would waste nearly half
-/// of their space.
+/// Go's bbolt stores large elements in pairs. One stands alone only if a pair would save no page, or
+/// a negligible part of its size. Otherwise the file would reach its quota sooner than etcd's.
 fn stands_alone(bytes: usize, page_size: usize) -> bool {
     let waste = bytes.next_multiple_of(page_size) - bytes;
-    bytes >= SINGLE_ELEMENT_MIN_PAGES * page_size || (bytes > page_size && waste < page_size / 2)
+    bytes > page_size && waste < (page_size / 2).max(bytes / NEGLIGIBLE_WASTE_DIVISOR)
 }
 
 /// Splits `count` elements into parts that fill the fraction `fill` of a page, until the remainder
@@ -437,7 +441,7 @@ fn split_by(
     while start + min_elements < count && (rest > page_size || count - start > MAX_ELEMENTS) {
         let (mut end, mut used) = (start + 1, PAGE_HEADER_LEN + size(start));
         let pages = used.div_ceil(page_size);
-        if pages <= SINGLE_ELEMENT_MIN_PAGES && rest <= pages * page_size && count <= MAX_ELEMENTS {
+        if pages <= LARGE_LEAF_PAGES && rest <= pages * page_size && count <= MAX_ELEMENTS {
             // A split would undo the merge of an underfull leaf, and need another page.
             break;
         }
@@ -507,7 +511,7 @@ mod tests {
 
     #[test]
     fn elements_that_fill_their_pages_are_stored_singly_and_others_in_pairs() {
-        for size in [7_000, 15_000, 16_400, 20_000] {
+        for size in [7_000, 15_000, 20_000, 1_000_000] {
             assert_eq!(lens(&[size; 3], 0.5, 1), [1, 1, 1]);
         }
         assert_eq!(lens(&[13_500; 4], 0.5, 1), [2, 2]);
@@ -515,6 +519,16 @@ mod tests {
         assert_eq!(lens(&[15_000, 300, 15_000], 0.5, 1), [1, 2]);
         assert_eq!(lens(&[5_000; 5], 0.5, 1), [2, 2, 1]);
         assert_eq!(lens(&[100_000], 0.5, 1), [1]);
+    }
+
+    #[test]
+    fn large_elements_need_no_more_pages_than_in_the_pairs_of_etcd() {
+        for size in (4_100..1_500_000).step_by(97) {
+            let parts = split_by(2, |_| size, 4096, 0.9, 1);
+            let pages: usize = parts.iter().map(|(_, bytes)| bytes.div_ceil(4096)).sum();
+            let paired = (2 * (PAGE_HEADER_LEN + size)).div_ceil(4096);
+            assert!(pages <= paired + paired / 128, "{size}");
+        }
     }
 
     #[test]

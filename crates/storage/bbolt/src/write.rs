@@ -87,11 +87,21 @@ impl WriteTx {
     /// After an error, none of the changes are visible to new readers. If a write or sync failed,
     /// the file's content is unknown, and every later [`crate::Db::write`] fails with
     /// [`Error::Poisoned`].
-    pub fn commit(mut self) -> Result<CommitStats, Error> {
+    pub fn commit(self) -> Result<CommitStats, Error> {
+        let syncs = !self.shared.options.no_sync;
+        self.finish(syncs)
+    }
+
+    /// Like [`WriteTx::commit`], for a file that a crash may corrupt until [`crate::Db::sync`].
+    pub fn commit_unsynced(self) -> Result<CommitStats, Error> {
+        self.finish(false)
+    }
+
+    fn finish(mut self, syncs: bool) -> Result<CommitStats, Error> {
         let Some(writer) = self.writer.as_mut() else {
             return Err(Error::Closed);
         };
-        commit::commit(&self.shared, writer, &self.base, &mut self.changes)
+        commit::commit(&self.shared, writer, &self.base, &mut self.changes, syncs)
     }
 }
 

@@ -44,9 +44,6 @@ impl Core {
         if bytes >= MIN_LARGE_APPEND_BYTES {
             self.responses.large_until = self.ticks + REPEAT_DELAY_TICKS;
         }
-        if leader_commit > self.node.raft.raft_log.last_index() {
-            self.missed_index = leader_commit;
-        }
         self.step_raft(message);
         let Some([response]) = self.node.raft.msgs.get(queued..) else {
             return;

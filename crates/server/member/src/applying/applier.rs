@@ -18,7 +18,7 @@ use threads::InlinePhase;
 use wal::snap::Snapshotter;
 
 use crate::Event;
-use crate::applying::catch_up::CatchUpPacer;
+use crate::applying::backpressure::Backpressure;
 use crate::applying::pause::Pause;
 use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
@@ -60,7 +60,7 @@ pub(crate) struct Applier {
     /// The waiter of an entry that has just hit a corrupt record.
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
-    pacer: CatchUpPacer,
+    pub backpressure: Backpressure,
     /// The term that is being applied, if this member has led it and no snapshot has skipped any of
     /// its entries.
     led_term: Option<u64>,
@@ -90,7 +90,7 @@ impl Applier {
             v2_requests: V2Requests::new(member.corruption.replay_end),
             postponed: None,
             pause: None,
-            pacer: CatchUpPacer::default(),
+            backpressure: Backpressure::default(),
             led_term: None,
             last_submitted: None,
             stopped: false,
@@ -184,13 +184,10 @@ impl Applier {
             self.observe(&entry);
             self.snapshots.add_entry(entry.data.len());
             (last, count) = (Some(entry.index), count + 1);
-            self.member.quota_grace.record(&entry, &self.member.store);
-            // After a restart, the entries that the database already contains take no space.
-            let is_new = entry.index == self.machine.position().index;
-            if is_new && self.pacer.must_wait_after(&self.member, &entry) {
+            if self.backpressure.must_wait(&self.member) {
                 self.announce_applied(entry.index, &mut wakes);
                 self.member.node.applied(entry.index);
-                self.pacer.wait(&self.member);
+                self.backpressure.wait(&self.member);
             } else if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.announce_applied(entry.index, &mut wakes);
             }
@@ -338,8 +335,8 @@ impl Applier {
         &'a mut self,
         wakes: &'a mut WakeBatch,
     ) -> (&'a mut StateMachine, MemberHost<'a>) {
-        let grace = self.member.quota_grace_revision();
-        self.machine.set_quota_grace_revision(grace);
+        self.machine
+            .set_is_leader(self.member.node.leader() == self.member.id);
         let host = MemberHost {
             member: &self.member,
             snapshots: &mut self.snapshots,

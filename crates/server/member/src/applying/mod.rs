@@ -1,9 +1,8 @@
 //! Application of committed entries to the state machine.
 
 pub(crate) mod applier;
-pub(crate) mod catch_up;
+pub(crate) mod backpressure;
 pub(crate) mod consensus_hooks;
 pub(crate) mod pause;
-pub(crate) mod quota_grace;
 pub(crate) mod scheduling;
 pub(crate) mod state;

@@ -55,6 +55,7 @@ fn is_cheap_batch(applier: &Applier, batch: &ApplyBatch) -> bool {
         && !failpoint::may_sleep!(beforeApplyOneEntryNormal)
         // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
         && member.backend.is_keeping_up()
+        && !applier.backpressure.is_due()
         && batch.entries.iter().all(|entry| is_cheap(member, entry))
 }
 

@@ -82,6 +82,7 @@ impl State {
         let alarms = Arc::new(AlarmView::default());
         let quota = Quota::new(config.quota_backend_bytes);
         log_quota(config.quota_backend_bytes, quota);
+        announce_quota(backend, quota);
         let auth = AuthView::new(token_provider(config)?);
         // An overflowing cost is replaced like any other invalid cost.
         let cost = Cost::new(u32::try_from(config.bcrypt_cost).unwrap_or(u32::MAX));
@@ -120,6 +121,21 @@ impl State {
 const QUOTA_NAME: &str = "v3-applier";
 /// The quota for the largest supported database. A larger one is accepted with a warning.
 const MAX_QUOTA_BYTES: i64 = 32 << 30;
+
+/// Tells the backend its quota, and warns of a file on which a rollback would stop all writes.
+fn announce_quota(backend: &Backend, quota: Quota) {
+    let Some(limit) = quota.limit() else {
+        return;
+    };
+    backend.set_quota(limit);
+    if backend.size() >= limit {
+        tracing::warn!(
+            "current-db-size-bytes" = backend.size(),
+            "quota-size-bytes" = limit,
+            "database file exceeds its quota, and etcd would raise NOSPACE; defragment it"
+        );
+    }
+}
 
 fn log_quota(configured: i64, quota: Quota) {
     let bytes = quota.bytes();

@@ -88,17 +88,12 @@ impl Defragmenter {
         self.0.check_disk(bytes)
     }
 
-    /// Copies the `length` bytes in use to a new file, throttled, and gives up once `continues`
-    /// returns false. Blocks.
-    pub fn rewrite_while(
-        &self,
-        length: u64,
-        continues: impl Fn() -> bool,
-    ) -> Result<(), backend::Error> {
+    /// Copies the database to a new file, paced, and gives up once `continues` returns false. Blocks.
+    pub fn rewrite_while(&self, continues: impl Fn() -> bool) -> Result<(), backend::Error> {
         let backend = &self.0.backend;
-        let throttle = RefCell::new(backend.throttle(length, self.0.throttle_budget(None)));
-        let step = |copied| {
-            throttle.borrow_mut().on_progress(copied);
+        let pacer = RefCell::new(backend.pacer(None));
+        let step = |_| {
+            pacer.borrow_mut().rest();
             continues()
         };
         self.0.defragment(|| backend.defrag_while(&step))

@@ -84,10 +84,13 @@ impl Maintenance for Member {
             Arc::clone(&self.serving),
             self.limits.stop_serving_on_defrag,
         );
-        let (space, throttle_budget) = (
-            Arc::clone(&self.space),
-            self.space.throttle_budget(deadline),
-        );
+        let space = Arc::clone(&self.space);
+        // A member that reports NOT_SERVING should serve again as soon as possible.
+        let paced_until = if stop_serving {
+            Some(self.runtime.now())
+        } else {
+            deadline
+        };
         let (store, is_full) = (Arc::clone(&self.store), self.alarms.no_space());
         // Most of the client's time is left to the copy.
         let compaction_wait = deadline.map_or(MAX_COMPACTION_WAIT, |deadline| {
@@ -111,8 +114,7 @@ impl Maintenance for Member {
                 );
                 serving.set_suspended(true);
             }
-            // Do not throttle while the member reports NOT_SERVING, so that it serves again sooner.
-            let result = space.defragment_manually((!stop_serving).then_some(throttle_budget));
+            let result = space.defragment_manually(paced_until);
             match &result {
                 Ok(()) => tracing::info!("finished defragment"),
                 Err(error) => tracing::warn!(%error, "failed to defragment"),
@@ -161,16 +163,15 @@ impl Maintenance for Member {
         // The image is verified while it is sent, and would fail with a record whose repair is in progress.
         retry_after_repair(self, || std::future::ready(Ok(()))).await?;
         let (store, backend) = (Arc::clone(&self.store), Arc::clone(&self.backend));
-        let throttle_budget = self.space.throttle_budget(deadline);
         let snapshot = self.runtime.blocking("snapshot", move || {
             let image = store.verifier().image()?;
-            let throttle = Mutex::new(backend.throttle(image.bytes.len(), throttle_budget));
+            let pacer = Mutex::new(backend.pacer(deadline));
             Ok::<_, mvcc::Error>(ClientSnapshot {
                 backend,
                 image,
                 store,
-                throttle,
-                throttle_budget,
+                pacer,
+                deadline,
             })
         });
         let snapshot = snapshot.await?.map_err(|error| unknown(&error))?;
@@ -221,28 +222,21 @@ struct ClientSnapshot {
     backend: Arc<backend::Backend>,
     image: mvcc::Image,
     store: Arc<mvcc::Store>,
-    /// Throttles the transfer, because backups are often written to the member's own disk.
-    throttle: Mutex<backend::Throttle>,
-    throttle_budget: backend::ThrottleBudget,
+    pacer: Mutex<backend::Pacer>,
+    deadline: Option<Instant>,
 }
 
 impl member_api::Image for ClientSnapshot {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.throttle.lock().on_progress(offset);
+        self.pacer.lock().rest();
         self.image.bytes.read_at(offset, buf)
     }
 
     fn check(&self, is_wanted: &dyn Fn() -> bool) -> Result<(), api::Error> {
         large_range_pool::lower_thread_priority();
-        // Use the same budget as the transfer, so that the check finishes well before the deadline.
-        let throttle = self
-            .backend
-            .throttle(self.image.bytes.len(), self.throttle_budget);
-        let progress = RefCell::new((throttle, 0));
-        let step = |bytes| {
-            let (throttle, read) = &mut *progress.borrow_mut();
-            *read += bytes as u64;
-            throttle.on_progress(*read);
+        let pacer = RefCell::new(self.backend.pacer(self.deadline));
+        let step = |_| {
+            pacer.borrow_mut().rest();
             is_wanted()
         };
         match self.store.verifier().check_image(&self.image, &step) {

@@ -92,8 +92,12 @@ impl State for Member {
             let size = self.backend.size();
             self.space.quota.available(size, size, cost)
         } else {
-            let (quota, grace) = (self.space.quota, self.quota_grace_revision());
-            quota.admits(&self.backend, &self.store, cost, grace)
+            self.space.quota.admits(
+                &self.backend,
+                &self.store,
+                cost,
+                self.node.leader() == self.id,
+            )
         };
         if fits {
             return Ok(());

@@ -167,7 +167,7 @@ fn a_compaction_makes_room_below_the_quota_but_does_not_lift_it() {
     let revision = host.put("a", "small");
     host.backend.flush().unwrap();
     let quota = apply::Quota::new(host.backend.size() as i64);
-    let admits = |host: &Host, cost| quota.admits(&host.backend, &host.store, cost, 0);
+    let admits = |host: &Host, cost| quota.admits(&host.backend, &host.store, cost, true);
     assert!(!admits(&host, 1000));
 
     let compaction = pb::CompactionRequest {
@@ -178,6 +178,10 @@ fn a_compaction_makes_room_below_the_quota_but_does_not_lift_it() {
     while host.store.is_compacting(revision) {
         std::thread::yield_now();
     }
+    // The file has grown to its quota, so writes resume only when the alarm is disarmed.
+    assert!(!admits(&host, 1000));
+    host.alarm(ACTIVATE, LOCAL, NOSPACE);
+    host.alarm(DEACTIVATE, LOCAL, NOSPACE);
     assert!(admits(&host, 1000));
     assert!(!admits(&host, quota.bytes()));
 }
