@@ -15,8 +15,8 @@ use std::process::{Child, Command, Stdio};
 
 use primitives::Mutex;
 
-/// Reads `+ <pid>` and `- <pid>` lines, and kills the remaining PIDs at EOF. It survives Ctrl-C and
-/// a closed terminal.
+/// Reads `+ <pid>`, `- <pid>` and `d <directory>` lines. At EOF, it kills the remaining PIDs and
+/// removes the directories. It survives Ctrl-C and a closed terminal.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 all=' '
@@ -24,9 +24,11 @@ while read -r what pid; do
   case $what in
     +) all="$all$pid " ;;
     -) all="${all%% $pid *} ${all#* $pid }" ;;
+    d) set -- "$@" "$pid" ;;
   esac
 done
 for pid in $all; do kill -9 "$pid"; done
+rm -rf -- "$@"
 "#;
 
 /// The guard process. The write end of its pipe stays open for the lifetime of this process.
@@ -45,11 +47,19 @@ pub fn release(pid: u32) {
     notify_guard('-', pid);
 }
 
-fn notify_guard(operation: char, pid: u32) {
+/// Registers a directory to be removed if this process exits without dropping it.
+pub fn watch_dir(dir: &tempfile::TempDir) {
+    // The guard would remove the path before a line break.
+    if let Some(path) = dir.path().to_str().filter(|path| !path.contains('\n')) {
+        notify_guard('d', path);
+    }
+}
+
+fn notify_guard(operation: char, operand: impl std::fmt::Display) {
     let mut guard = GUARD.lock();
     if let Some(pipe) = &mut guard.get_or_insert_with(start).stdin {
         // A killed guard is no reason to fail the test.
-        let _ = writeln!(pipe, "{operation} {pid}");
+        let _ = writeln!(pipe, "{operation} {operand}");
     }
 }
 

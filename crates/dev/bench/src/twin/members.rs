@@ -135,6 +135,8 @@ impl<'a> Members<'a> {
     /// Reserves the ports and starts the proxies, but no member.
     pub async fn new(lab: &'a Lab, scenario: &'a Scenario, side: Side) -> Result<Self, Error> {
         let dir = TempDir::with_prefix_in("stele-twin-", &lab.data_dir)?;
+        // An interrupted search would leave gigabytes in memory.
+        testkit::guard::watch_dir(&dir);
         let reserve = |_| [Port::reserve(), Port::reserve(), Port::reserve()];
         let ports: Vec<[Port; 3]> = (0..scenario.all_members()).map(reserve).collect();
         let proxies = async |column: usize, is_needed: bool| {
