@@ -96,6 +96,13 @@ impl Core {
     /// Queues a forwarded proposal. Like a local one, it is held until it can be appended or
     /// forwarded.
     fn handle_forwarded_proposal(&mut self, mut message: eraftpb::Message) {
+        // On a full link, a follower's responses queue behind its proposals for seconds. It forwards
+        // only to a leader that it hears, so the proposals show as well that it still follows.
+        if self.node.raft.state == StateRole::Leader
+            && let Some(progress) = self.node.raft.mut_prs().get_mut(message.from)
+        {
+            progress.recent_active = true;
+        }
         for mut entry in message.take_entries() {
             (entry.term, entry.index) = (0, 0);
             let queue = if entry.entry_type == eraftpb::EntryType::EntryNormal {

@@ -9,6 +9,10 @@ use raft::{StateRole, eraftpb};
 use super::Core;
 use crate::{Handoff, Proposal, translate};
 
+/// Maximum size of several proposals in one message to the leader, which hears nothing from this
+/// follower until the whole message has arrived.
+const MAX_FORWARDED_BYTES: u64 = 64 << 10;
+
 impl Core {
     /// Queues proposals to be appended or forwarded to the leader. Those with a [`Proposal::term`]
     /// bypass the queue.
@@ -152,8 +156,12 @@ impl Core {
         } else if self.voters_at_hold.is_none() {
             self.voters_at_hold = Some(self.voter_set());
         }
+        let mut max_bytes = self.config.max_size_per_message;
+        if self.node.raft.state != StateRole::Leader {
+            max_bytes = max_bytes.min(MAX_FORWARDED_BYTES);
+        }
         while !self.proposals.is_empty() && self.can_propose() {
-            let entries = self.proposals.take(self.config.max_size_per_message, term);
+            let entries = self.proposals.take(max_bytes, term);
             self.propose_entries(entries);
         }
     }

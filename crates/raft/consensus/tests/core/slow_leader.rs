@@ -492,3 +492,17 @@ fn follower_ignores_heartbeat_responses() {
         assert_eq!(core.poll().messages, []);
     }
 }
+
+#[test]
+fn leader_stays_while_the_responses_queue_behind_forwarded_proposals() {
+    let mut group = Group::new(3);
+    let leader = group.leader();
+    group.loses = |it| it.to == 1 && it.r#type() != api::raftpb::MessageType::MsgProp;
+    for _ in 0..8 {
+        group.write(2);
+        group.run(TIMEOUT / 2);
+    }
+    assert_eq!((group.leader(), group.leaderless()), (leader, vec![]));
+    group.run(6 * TIMEOUT);
+    assert_ne!(group.leader(), leader);
+}
