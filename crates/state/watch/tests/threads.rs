@@ -460,3 +460,30 @@ fn a_response_that_stalls_while_space_is_short_releases_the_database_and_fails()
         Err(watch::HistoryError::Compacted)
     );
 }
+
+#[test]
+fn quiet_watcher_outlasts_a_burst_and_a_compaction_that_outrun_the_dispatcher() {
+    let mut member = Member::start(Config {
+        log: SHORT_LOG,
+        ..Config::default()
+    });
+    let (control, mut receiver) = member.hub.stream(StreamConfig::default());
+    control
+        .create(WatchSpec {
+            key: key("quiet"),
+            ..WatchSpec::default()
+        })
+        .unwrap();
+    assert!(matches!(next(&mut receiver).body, Body::Created));
+    // Nothing wakes the dispatcher before the end of this batch.
+    let _role = threads::roles::Role::Apply.enter();
+    let _work = threads::roles::Work::Apply.begin();
+    for _ in 0..100 {
+        let mut txn = member.writer.begin(&mut member.db);
+        txn.put("busy", b"value", 0);
+        txn.finish();
+    }
+    member.compact(member.store.current_revision());
+    let revision = member.put("quiet");
+    assert_eq!(revisions(&mut receiver), [revision]);
+}

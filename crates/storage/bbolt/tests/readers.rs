@@ -553,3 +553,23 @@ fn checked_reads_report_unreadable_pages() {
     assert!(matches!(pairs(), Err(Error::Io { .. })));
     file.set_len(original_len).unwrap();
 }
+
+#[test]
+fn check_of_a_read_only_database_reads_every_value() {
+    let (dir, db) = db(small_pages());
+    // These commits leave free pages, so that only the large value is at the end of the file.
+    for len in [100_000, 1, 1, 1_000_000] {
+        put(&db, b"key", &vec![0; len]);
+    }
+    db.close().unwrap();
+    let (path, read_only) = (dir.path().join("db"), true);
+    let options = bbolt::Options {
+        read_only,
+        ..small_pages()
+    };
+    let db = bbolt::Db::open(std::sync::Arc::new(disk::RealFs), &path, options).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.set_len(db.size() - 100_000).unwrap();
+    let errors = db.read().unwrap().check();
+    assert!(errors[0].to_string().contains("read a page"), "{errors:?}");
+}

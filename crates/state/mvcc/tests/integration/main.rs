@@ -8,6 +8,8 @@ mod common;
 
 mod browse;
 mod compaction;
+mod disks;
+mod history;
 mod model;
 mod ranges;
 mod regressions;

@@ -318,3 +318,38 @@ fn cancelable_defrag_never_leaves_the_old_file_to_a_long_reader() {
     drop((writer, backend));
     check_file(dir.path());
 }
+
+#[test]
+fn syncs_of_a_defragmentation_do_not_depend_on_its_size() {
+    let syncs = [1, 14].map(|megabytes| {
+        let dir = tempfile::tempdir().unwrap();
+        let fs = Arc::new(RecordingFs::new(dir.path()).unwrap());
+        let (backend, mut writer) = backend::open(fs.clone(), config(dir.path())).unwrap();
+        for index in 1..=megabytes {
+            writer.put(Bucket::Key, revision(index), Bytes::from(vec![0; 1 << 20]));
+            writer.end_entry(at(index));
+        }
+        backend.flush().unwrap();
+        let before = fs.op_count();
+        backend.defrag().unwrap();
+        let is_sync = |op: &usize| fs.op_kind(*op) == Some(disk::testing::OpKind::Sync);
+        (before..fs.op_count()).filter(is_sync).count()
+    });
+    assert_eq!(syncs[0], syncs[1]);
+}
+
+#[test]
+fn job_rests_only_while_clients_write_and_it_has_time_and_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backend, mut writer) = open(dir.path());
+    let [mut pacer, mut late] = [None, Some(std::time::Instant::now())].map(|it| backend.pacer(it));
+    let rest = |pacer: &mut backend::Pacer| pacer.rest_after(Duration::from_millis(80)).as_millis();
+    fill(&mut writer, 1, 1);
+    assert_eq!(
+        [rest(&mut pacer), rest(&mut pacer), rest(&mut late)],
+        [10, 0, 0]
+    );
+    backend.set_quota(backend.size_in_use());
+    fill(&mut writer, 2, 2);
+    assert_eq!(rest(&mut pacer), 0);
+}

@@ -86,21 +86,65 @@ async fn back_to_back_commits_do_not_starve_a_defragmentation() {
     while_writing(&server, 1_000_000, defragment(&mut clients)).await;
 }
 
+/// Returns the size of the database after a commit of all that the member has acknowledged or served.
+async fn file_size(clients: &mut Clients) -> i64 {
+    clients.flush_to_disk().await.unwrap();
+    let status = clients.maintenance.status(pb::StatusRequest {}).await;
+    status.unwrap().into_inner().db_size
+}
+
+/// Puts new keys until the quota refuses one, and returns their number.
+async fn fill_quota(clients: &mut Clients, bytes: usize) -> usize {
+    for number in 0..200 {
+        if let Err(error) = clients
+            .put(&format!("new/{number}"), &"x".repeat(bytes))
+            .await
+        {
+            assert!(error.message().contains("space exceeded"), "{error}");
+            return number;
+        }
+    }
+    panic!("the quota is ignored");
+}
+
 #[tokio::test]
 async fn uncommitted_writes_count_towards_the_quota() {
-    let (server, mut clients) = start(&["--quota-backend-bytes=4000000"]);
-    server.syncs().hang(DATABASE);
-    let mut written = 0;
-    let error = loop {
-        match clients.put("key", &"x".repeat(1_000_000)).await {
-            Ok(_) => written += 1,
-            Err(error) => break error,
-        }
-        assert!(written < 10, "the quota is ignored");
-    };
-    server.syncs().clear();
-    assert!(error.message().contains("space exceeded"), "{error}");
-    assert!(written >= 4, "{written}");
+    let (server, mut clients) = start(&[
+        "--quota-backend-bytes=4000000",
+        "--backend-batch-interval=1h",
+    ]);
+    server.syncs().delay(DATABASE, SYNC_DELAY);
+    assert!(fill_quota(&mut clients, 100_000).await >= 30);
+    let size = file_size(&mut clients).await;
+    assert!(size < 6_000_000, "{size}");
+}
+
+#[tokio::test]
+async fn oversized_file_accepts_only_the_writes_that_fit_its_scattered_free_pages() {
+    let (mut server, mut clients) = start(&[]);
+    for number in 0..300 {
+        let key = if number % 6 == 0 { number } else { 1 };
+        clients
+            .put(&key.to_string(), &"x".repeat(40_000))
+            .await
+            .unwrap();
+    }
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    let before = file_size(&mut clients).await;
+    server.add_arg("--quota-backend-bytes=10000000");
+    server.restart().unwrap();
+    server.wait_for_log("etcd would raise NOSPACE");
+    let mut clients = Clients::new(&server.url());
+    for _ in 0..30 {
+        clients.put("fits", &"x".repeat(40_000)).await.unwrap();
+    }
+    assert_eq!(file_size(&mut clients).await, before);
+    let status = clients.maintenance.status(pb::StatusRequest {}).await;
+    assert_eq!(status.unwrap().into_inner().errors, [""; 0]);
+    fill_quota(&mut clients, 400_000).await;
+    let growth = file_size(&mut clients).await - before;
+    assert!(growth < 3_000_000, "{growth}");
 }
 
 #[tokio::test]
@@ -121,28 +165,30 @@ async fn hash_header_has_the_revision_that_was_hashed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn follower_whose_compaction_lags_raises_no_alarm() {
+async fn follower_whose_compaction_lags_stays_within_its_quota_and_raises_no_alarm() {
     let mut cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
-    cluster.servers[2].add_arg("--quota-backend-bytes=2000000");
+    cluster.servers[2].add_arg("--quota-backend-bytes=8000000");
     cluster.servers[2].restart().unwrap();
     cluster.move_leader(0).await;
     cluster.servers[2].wait_storage_version();
-    // Every commit now needs the follower, so it misses no entry and must not wait.
+    // Every commit now needs the follower, which must keep replicating while its apply waits.
     cluster.servers[1].kill();
     let follower = &cluster.servers[2];
     follower.syncs().hang(DATABASE);
     let mut clients = Clients::new(&cluster.servers[0].url());
-    for _ in 0..8 {
-        let revision = clients.put("key", &"x".repeat(1_000_000)).await.unwrap();
+    for _ in 0..40 {
+        let revision = clients.put("key", &"x".repeat(400_000)).await.unwrap();
         clients.compact(revision, false).await.unwrap();
     }
+    follower.syncs().clear();
     // This read waits until the follower has applied all writes.
     let mut local = Clients::new(&follower.url());
-    local.revision().await.unwrap();
+    eventually(async || local.revision().await).await;
     local.put("key", "small").await.unwrap();
     clients.put("key", "small").await.unwrap();
     assert!(!follower.log().contains("raising alarm"));
-    follower.syncs().clear();
+    let size = file_size(&mut local).await;
+    assert!(size < 8_000_000, "{size}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,9 +211,7 @@ async fn follower_that_catches_up_stays_within_its_quota() {
     follower.restart().unwrap();
     let mut local = Clients::new(&follower.url());
     local.put("key", "small").await.unwrap();
-    local.flush_to_disk().await.unwrap();
-    let status = local.maintenance.status(pb::StatusRequest {}).await;
-    let size = status.unwrap().into_inner().db_size;
+    let size = file_size(&mut local).await;
     assert!(size < 10_000_000, "{size}");
 }
 
@@ -183,13 +227,7 @@ async fn leader_enforces_the_quota_while_all_compactions_lag() {
     let mut clients = Clients::new(&cluster.servers[1].url());
     let revision = fill(&mut clients, 1).await;
     clients.compact(revision, false).await.unwrap();
-    for _ in 0..50 {
-        if let Err(error) = clients.put("key", &"x".repeat(1_000_000)).await {
-            assert!(error.message().contains("space exceeded"), "{error}");
-            return;
-        }
-    }
-    panic!("the quota is ignored");
+    fill_quota(&mut clients, 1_000_000).await;
 }
 
 /// The flags with which a compaction does not finish.
@@ -198,19 +236,30 @@ const STALLED_COMPACTION: [&str; 2] = [
     "--compaction-sleep-interval=1h",
 ];
 
-/// Returns a cluster that is far below its quota of 4 MB. Its leader, member 2, is above it, because it
-/// was restarted while it lagged behind its compactions.
+#[tokio::test]
+async fn writers_wait_for_a_slow_compaction_instead_of_filling_the_quota() {
+    let (_server, mut clients) =
+        start(&[&STALLED_COMPACTION[..], &["--quota-backend-bytes=8000000"]].concat());
+    for _ in 0..40 {
+        let revision = clients.put("key", &"x".repeat(400_000)).await.unwrap();
+        clients.compact(revision, false).await.unwrap();
+    }
+    let size = file_size(&mut clients).await;
+    assert!(size < 8_000_000, "{size}");
+}
+
+/// Returns a cluster that is far below its quota of 8 MB. Its leader, member 2, was restarted while it
+/// lagged behind its compactions.
 async fn with_leader_that_restarted_while_compacting() -> Cluster {
-    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--quota-backend-bytes=4000000"]);
+    let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--quota-backend-bytes=8000000"]);
     cluster.move_leader(0).await;
     for flag in STALLED_COMPACTION {
         cluster.servers[2].add_arg(flag);
     }
     cluster.servers[2].restart().unwrap();
-    // Every commit now needs the follower, so it misses no entry and does not wait.
     cluster.servers[1].stop();
     let mut clients = Clients::new(&cluster.servers[0].url());
-    for _ in 0..12 {
+    for _ in 0..24 {
         put(&mut clients, "key", &"x".repeat(400_000)).await;
         let revision = eventually(async || clients.revision().await).await;
         clients.compact(revision, true).await.unwrap();
@@ -229,22 +278,10 @@ async fn with_leader_that_restarted_while_compacting() -> Cluster {
 async fn leader_that_restarted_during_its_catch_up_raises_only_a_true_alarm() {
     let cluster = with_leader_that_restarted_while_compacting().await;
     let mut clients = Clients::new(&cluster.servers[2].url());
-    let status = clients.maintenance.status(pb::StatusRequest {}).await;
-    let in_use = status.unwrap().into_inner().db_size_in_use;
-    assert!(in_use > 4_000_000, "{in_use}");
     for _ in 0..3 {
         clients.put("small", "v").await.unwrap();
     }
     assert!(!cluster.servers[2].log().contains("raising alarm"));
     // The stalled compaction does not let the cluster grow without a limit.
-    for number in 0..10 {
-        if let Err(error) = clients
-            .put(&format!("{number}"), &"x".repeat(400_000))
-            .await
-        {
-            assert!(error.message().contains("space exceeded"), "{error}");
-            return;
-        }
-    }
-    panic!("the quota is ignored");
+    assert!(fill_quota(&mut clients, 400_000).await < 25);
 }
