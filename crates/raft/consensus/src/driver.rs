@@ -327,6 +327,7 @@ impl Driver {
             failpoint::pass!(raftBeforeFollowerSend, if self.core.leadership().role != Role::Leader && !out.messages.is_empty());
             // etcd passes this one even with nothing to save, and its tests stall an idle leader there.
             failpoint::pass!(raftBeforeSave, if failpoint::may_sleep!(raftBeforeSave) && out.persist.is_empty() && !out.messages.is_empty());
+            self.report_appended(&out.persist);
             let job = self.take_inline_job(&mut out);
             self.dispatch(out);
             if let Some(job) = job {
@@ -372,7 +373,9 @@ impl Driver {
             self.sinks.events.leadership(change);
         }
         if !out.persist.is_empty() {
-            self.persist(out.persist);
+            self.sinks
+                .log
+                .push(out.persist.into_iter().map(Job::Persist));
         }
         for read in out.log_reads {
             self.sinks.log_readers.push(read);
@@ -422,14 +425,13 @@ impl Driver {
         }
     }
 
-    /// Passes jobs to the log thread. A leader must not have sent their entries yet.
-    fn persist(&self, jobs: Vec<Persist>) {
+    /// Reports a leader's new entries, which it must not have written or sent yet.
+    fn report_appended(&self, jobs: &[Persist]) {
         if self.core.leadership().role == Role::Leader {
-            for job in &jobs {
+            for job in jobs {
                 self.sinks.events.replicating(&job.entries);
             }
         }
-        self.sinks.log.push(jobs.into_iter().map(Job::Persist));
     }
 
     /// Warns, as etcd does, when heartbeats are sent late.
