@@ -684,32 +684,32 @@ async fn issue_20418_a_paused_leader_does_not_read_stale() {
     const READERS: usize = 16;
     let cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     let mut served = 0;
-    for iteration in 0..3 {
+    // A put that has failed may be applied much later, so each round has its own key.
+    for key in ["a", "b", "c"] {
         let old = cluster.leader().await;
         let mut readers = Vec::new();
         for _ in 0..READERS {
             let mut clients = Clients::new(&cluster.servers[old].url());
-            clients.put("key", "old").await.unwrap();
+            clients.put(key, "old").await.unwrap();
             readers.push(clients);
         }
         cluster.servers[old].pause();
         let mut writer = Clients::new(&cluster.servers[(old + 1) % 3].url());
-        let value = format!("new {iteration}");
         let start = Instant::now();
-        while let Err(error) = writer.put("key", &value).await {
+        while let Err(error) = writer.put(key, "new").await {
             assert!(start.elapsed() < wait::TIMEOUT, "{error}");
         }
         // These reads start after the write was acknowledged, and are queued at the old leader when
         // it resumes.
         let reads = readers
             .into_iter()
-            .map(|mut clients| tokio::spawn(async move { clients.get("key", 0).await }));
+            .map(|mut clients| tokio::spawn(async move { clients.get(key, 0).await }));
         let reads: Vec<_> = reads.collect();
         tokio::time::sleep(Duration::from_millis(200)).await;
         cluster.servers[old].resume();
         for read in reads {
             if let Ok((kv, _)) = read.await.unwrap() {
-                assert_eq!(kv.expect("the key").value, value.as_str());
+                assert_eq!(kv.expect("the key").value, "new");
                 served += 1;
             }
         }
