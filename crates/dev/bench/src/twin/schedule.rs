@@ -21,6 +21,8 @@ const LOOKAHEAD: usize = 8;
 const TARGET_SHARE: f64 = 0.7;
 /// The cores that an idle etcd member needs on a slow machine.
 const IDLE_MEMBER_CORES: f64 = 0.022;
+/// The least share of their estimates that runs are taken to need, on a fast machine.
+const MIN_CORRECTION: f64 = 0.4;
 
 /// One side of a scenario.
 struct Run {
@@ -97,6 +99,7 @@ impl Lab {
                 room.wait();
                 for finished in running.extract_if(.., |thread| thread.is_finished()) {
                     let (outcome, run) = finished.join().expect("a run catches its panics");
+                    room.estimated -= run.cores;
                     let [ours, etcd] = match (halves.remove(&run.number), run.side) {
                         (Some(etcd), Side::Ours) => [outcome, etcd],
                         (Some(ours), Side::Go) => [ours, outcome],
@@ -132,6 +135,10 @@ struct Room {
     meter: Meter,
     /// The busy cores in each of the last steps, and the estimate for the run that began then.
     steps: VecDeque<(f64, f64)>,
+    /// The sum of the estimates for the runs under way.
+    estimated: f64,
+    /// The busy and the estimated cores, summed over all steps. Their ratio corrects the estimates.
+    totals: (f64, f64),
 }
 
 impl Room {
@@ -141,6 +148,8 @@ impl Room {
             max_runs,
             meter,
             steps,
+            estimated: 0.0,
+            totals: (1.0, 1.0),
         }
     }
 
@@ -148,10 +157,13 @@ impl Room {
     fn admit(&mut self, cores: f64, running: usize) -> bool {
         let measured = self.steps.iter().map(|it| it.0).sum::<f64>() / self.steps.len() as f64;
         let starting: f64 = self.steps.iter().map(|it| it.1).sum();
-        let fits = measured + starting + cores <= TARGET_SHARE * self.meter.cores() as f64;
+        let correction = (self.totals.0 / self.totals.1).clamp(MIN_CORRECTION, 1.0);
+        let fits =
+            measured + correction * (starting + cores) <= TARGET_SHARE * self.meter.cores() as f64;
         let is_admitted = running == 0 || (fits && running < self.max_runs);
         if is_admitted {
             self.steps[0].1 = cores;
+            self.estimated += cores;
         }
         is_admitted
     }
@@ -160,6 +172,7 @@ impl Room {
     fn wait(&mut self) {
         std::thread::sleep(STEP);
         let busy = self.meter.busy_share() * self.meter.cores() as f64;
+        self.totals = (self.totals.0 + busy, self.totals.1 + self.estimated);
         self.steps.push_front((busy, 0.0));
         self.steps.truncate(SETUP_STEPS);
     }

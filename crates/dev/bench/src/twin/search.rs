@@ -15,7 +15,7 @@ pub const MIN_DECIDED: usize = 40;
 /// with a wide spread would pass this test once in 70 times.
 const REPETITIONS: usize = 4;
 /// The number of pairs after which a suspect remains undecided.
-const MAX_PAIRS: usize = REPETITIONS + 2;
+const MAX_PAIRS: usize = 2 * REPETITIONS - 1;
 
 /// The verdicts of a search or a replay.
 #[derive(Default)]
@@ -92,6 +92,11 @@ fn is_suspect(scenario: &Scenario, pair: &Pair) -> bool {
     }
 }
 
+/// Returns whether a suspect with this verdict needs another repetition.
+fn is_open(verdict: &Verdict) -> bool {
+    matches!(verdict, Verdict::Worse(_) | Verdict::Undecided(_))
+}
+
 /// Repeats a suspect until it has been worse [`REPETITIONS`] times, or once was not.
 fn confirm(scenario: &Scenario, pairs: &mut Vec<Pair>, mut run: impl FnMut() -> Pair) -> Verdict {
     loop {
@@ -121,15 +126,16 @@ impl Lab {
             let label = if is_suspect { "suspect, " } else { "" };
             self.print(&scenario, &pair, &format!("{label}{verdict}"));
             if is_suspect || matches!(verdict, Verdict::Broken(_)) {
-                suspects.push((scenario, pair, verdict));
+                suspects.push((scenario, vec![pair]));
             } else {
                 summary.add(&scenario, &verdict, 1);
                 self.discard_logs(&scenario);
             }
         });
-        for (scenario, first, mut verdict) in suspects {
-            let mut pairs = vec![first];
-            if !matches!(verdict, Verdict::Broken(_)) {
+        self.screen(&mut suspects);
+        for (scenario, mut pairs) in suspects {
+            let mut verdict = judge::judge(&scenario, &pairs);
+            if is_open(&verdict) {
                 verdict = confirm(&scenario, &mut pairs, || self.run_pair(&scenario));
                 self.print(
                     &scenario,
@@ -146,6 +152,19 @@ impl Lab {
             }
         }
         Ok(summary)
+    }
+
+    /// Repeats the suspects side by side, which dismisses most of them. Only the last repetition, which
+    /// runs alone, can make one a finding.
+    fn screen(&self, suspects: &mut [(Scenario, Vec<Pair>)]) {
+        for _ in 2..REPETITIONS {
+            let open = suspects
+                .iter_mut()
+                .filter(|(it, pairs)| is_open(&judge::judge(it, pairs)));
+            let (scenarios, mut pairs): (Vec<_>, Vec<_>) =
+                open.map(|(it, pairs)| (it.clone(), pairs)).unzip();
+            self.run_all(scenarios, |number, _, pair| pairs[number].push(pair));
+        }
     }
 
     fn print(&self, scenario: &Scenario, pair: &Pair, verdict: &str) {
@@ -267,7 +286,7 @@ mod tests {
             repeat(&[Some(3), Some(0)]),
             (Verdict::Passed(_), 2)
         ));
-        assert!(matches!(repeat(&[None; 5]), (Verdict::Undecided(_), 5)));
+        assert!(matches!(repeat(&[None; 6]), (Verdict::Undecided(_), 6)));
     }
 
     #[test]
