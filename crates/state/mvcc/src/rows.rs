@@ -16,7 +16,9 @@ const MAX_POINT_READS: usize = 128;
 /// The fewest bytes that the disk reads for a record.
 const PAGE_BYTES: usize = 4096;
 /// Maximum distance in revisions between records that count as neighbours in the file.
-const MAX_NEIGHBOUR_DISTANCE: u64 = 16;
+const MAX_NEIGHBOUR_DISTANCE: i64 = 4;
+/// Minimum average length of the runs of neighbours for which read-ahead pays off.
+const MIN_RUN_RECORDS: usize = 32;
 
 /// One key of the result.
 #[derive(Clone, Debug)]
@@ -181,14 +183,19 @@ fn request(values: &ValueSource, rows: &[Row], chosen: &[usize]) {
     }
 }
 
-/// Returns whether most of the `chosen` rows are far from their predecessors in the file, which is
-/// ordered by revision.
+/// Returns whether the `chosen` rows form only short runs in the file, which is ordered by revision.
 fn is_scattered(rows: &[Row], chosen: &[usize]) -> bool {
-    let is_far = |pair: &&[usize]| {
-        let (a, b) = (rows[pair[0]].meta.modified, rows[pair[1]].meta.modified);
-        a.main.abs_diff(b.main).max(a.sub.abs_diff(b.sub)) > MAX_NEIGHBOUR_DISTANCE
-    };
-    chosen.windows(2).filter(is_far).count() * 2 >= chosen.len()
+    let mut revisions: Vec<_> = chosen.iter().map(|i| rows[*i].meta.modified).collect();
+    revisions.sort_unstable();
+    let gaps = revisions.windows(2).filter(|pair| {
+        let (a, b) = (pair[0], pair[1]);
+        let before = if a.main == b.main { a.sub } else { 0 };
+        b.main
+            .saturating_sub(a.main)
+            .max(b.sub.saturating_sub(before))
+            > MAX_NEIGHBOUR_DISTANCE
+    });
+    gaps.count() * MIN_RUN_RECORDS >= chosen.len()
 }
 
 /// Returns whether a record from the backend may be served, and registers it if it is corrupt.

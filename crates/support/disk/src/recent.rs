@@ -7,7 +7,13 @@ use rustix::time::{ClockId, clock_gettime};
 /// Binary logarithm of the number of ranges that are remembered.
 const SLOT_BITS: u32 = 12;
 
-/// A direct-mapped cache of hashed ranges. It forgets them every second, because the kernel can
+/// Returns the number of the current half second. For that long, a page is trusted to stay cached.
+pub(crate) fn period() -> u64 {
+    let now = clock_gettime(ClockId::MonotonicCoarse);
+    2 * now.tv_sec.cast_unsigned() + u64::from(now.tv_nsec >= 500_000_000)
+}
+
+/// A direct-mapped cache of hashed ranges. It forgets them in each [`period`], because the kernel can
 /// evict their pages. A wrong result costs only a system call or a read-ahead.
 pub(crate) struct RecentRanges(Box<[AtomicU64]>);
 
@@ -21,10 +27,7 @@ impl RecentRanges {
         // Fibonacci hashing.
         let hash = (offset ^ len.rotate_left(40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let slot = &self.0[(hash >> (u64::BITS - SLOT_BITS)) as usize];
-        let tag = hash
-            ^ clock_gettime(ClockId::MonotonicCoarse)
-                .tv_sec
-                .cast_unsigned();
+        let tag = hash ^ period();
         let is_absent = slot.load(Ordering::Relaxed) != tag;
         if is_absent {
             slot.store(tag, Ordering::Relaxed);

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::{ReadWriteFlags, preadv2};
 use rustix::thread::{SecureComputingMode, secure_computing_mode};
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::Map;
 
@@ -54,8 +53,8 @@ pub fn may_wait() -> bool {
     MODE.get() == Mode::MayWait
 }
 
-/// The pages of a mapping that were found cached in the current second, so that a hot page costs no
-/// system call. An eviction can therefore go unnoticed for up to a second.
+/// The pages of a mapping that were found cached in the current period, so that a hot page costs no
+/// system call. An eviction can therefore go unnoticed for up to half a second.
 pub(crate) struct Residency {
     /// Direct-mapped by window: a tag in the upper half, and a bit for each page in the lower.
     slots: Box<[AtomicU64]>,
@@ -88,9 +87,9 @@ impl Residency {
         if offset >= end {
             return Some(true);
         }
-        let now = clock_gettime(ClockId::MonotonicCoarse);
+        let period = crate::recent::period();
         for page in (offset >> self.page_shift)..=((end - 1) >> self.page_shift) {
-            if !self.is_cached(map, page, now.tv_sec.cast_unsigned())? {
+            if !self.is_cached(map, page, period)? {
                 MODE.set(Mode::Missed);
                 return Some(false);
             }
@@ -98,10 +97,10 @@ impl Residency {
         Some(true)
     }
 
-    fn is_cached(&self, map: &Map, page: u64, second: u64) -> Option<bool> {
+    fn is_cached(&self, map: &Map, page: u64, period: u64) -> Option<bool> {
         let (window, bit) = (page / WINDOW_PAGES, 1 << (page % WINDOW_PAGES));
         let slot = &self.slots[(window % SLOT_COUNT) as usize];
-        let tag = ((second << 10) ^ (window / SLOT_COUNT)) << WINDOW_PAGES;
+        let tag = ((period << 10) ^ (window / SLOT_COUNT)) << WINDOW_PAGES;
         let known = Some(slot.load(Ordering::Relaxed) ^ tag);
         let known = known.filter(|bits| bits >> WINDOW_PAGES == 0).unwrap_or(0);
         if known & bit != 0 {

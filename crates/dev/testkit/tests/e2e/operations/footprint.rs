@@ -162,7 +162,7 @@ fn cold_lookup_reads_a_few_pages() {
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().join("db");
     let open = || {
-        // The scan requests the branches, and a page is requested only once in a second.
+        // The scan requests the branches, and a page is requested only twice a second.
         let options = bbolt::Options {
             max_scan_at_open_bytes: 0,
             ..bbolt::Options::default()
