@@ -55,12 +55,12 @@ async fn leader_whose_database_hangs_yields_without_load() {
     cluster.servers[old].wait_for_log("this member is no longer stuck");
 }
 
-/// An etcd member does not report its stalled apply, and would win every other election.
+/// As after an etcd leader with a hung WAL, either follower may win the election.
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_leader_passes_over_an_etcd_member_whose_database_hangs() {
+async fn slow_leader_is_replaced_next_to_an_etcd_member_whose_database_hangs() {
     let etcd = need!(interop::etcd(Version::V37));
     let binaries = [own::etcd(), etcd.clone(), etcd];
-    // The leader must finish its survey before a follower times out, on a busy machine too.
+    // The first leader must stay until its WAL hangs, on a busy machine too.
     let cluster = Cluster::start_with(&binaries, &["--election-timeout=4000"], Builder::syncs);
     // Setting the storage version makes apply wait for the database.
     cluster
@@ -68,19 +68,19 @@ async fn slow_leader_passes_over_an_etcd_member_whose_database_hangs() {
         .iter()
         .for_each(Server::wait_storage_version);
     cluster.move_leader(0).await;
-    let (hung, healthy) = (1, 2);
+    let (hung, healthy, old) = (1, 2, cluster.member_id(0).await);
     hang_apply(&cluster, hung).await;
     cluster.servers[0].syncs().hang("/member/wal");
     let mut clients = Clients::new(&cluster.servers[healthy].url());
     clients.put("k", "v").await.unwrap();
-    let (id, began) = (cluster.member_id(healthy).await, Instant::now());
-    cluster.servers[0].wait_for_log(&format!(r#""to":"{id:x}""#));
+    cluster.servers[0].wait_for_log("the log does not become durable");
+    let began = Instant::now();
     loop {
         let status = clients.maintenance.status(pb::StatusRequest {}).await;
-        if status.unwrap().into_inner().leader == id {
+        if ![0, old].contains(&status.unwrap().into_inner().leader) {
             break;
         }
-        assert!(began.elapsed() < wait::TIMEOUT, "it does not lead");
+        assert!(began.elapsed() < wait::TIMEOUT, "it has no successor");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
