@@ -4,6 +4,7 @@
 //! streams that arrive during one request share the next one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::Error;
@@ -31,6 +32,22 @@ pub(super) struct Queue {
     waiting: Mutex<Batch>,
     /// Signals the first renewal of a batch.
     queued: tokio::sync::Notify,
+    /// Selects the leader's URL that is tried first. It moves on when that URL does not respond.
+    turn: AtomicUsize,
+}
+
+impl Queue {
+    /// Puts `urls` into the order in which to try them, and returns the turn of the first.
+    fn order(&self, urls: &mut [String]) -> usize {
+        let turn = self.turn.load(Ordering::Relaxed);
+        urls.rotate_left(turn % urls.len().max(1));
+        turn
+    }
+
+    /// Ends `turn`. Several requests that fail at the same URL move on only once.
+    fn move_on(&self, turn: usize) {
+        self.turn.fetch_max(turn + 1, Ordering::Relaxed);
+    }
 }
 
 /// Renewals that are sent together.
@@ -105,20 +122,24 @@ impl Member {
 
     async fn send_batch(&self, timeout: Duration) {
         let mut batch = std::mem::take(&mut *self.renewals.queue.waiting.lock());
-        let Some(urls) = self.leader_urls() else {
+        let Some(mut urls) = self.leader_urls() else {
             return;
         };
+        let turn = self.renewals.queue.order(&mut urls);
         let requests = batch.ids.chunks(MAX_BATCH_RENEWALS);
         let requests = requests.map(|ids| self.network.renew_leases(&urls, ids, timeout));
         let responses = self.runtime.timeout(timeout, try_join_all(requests));
-        if let Some(Some(Ok(ttls))) = self.unless_leader_changes(responses).await {
-            batch.ttls = ttls.concat();
+        match self.unless_leader_changes(responses).await {
+            Some(Some(Ok(ttls))) => batch.ttls = ttls.concat(),
+            Some(_) => self.renewals.queue.move_on(turn),
+            None => {}
         }
     }
 
     /// Forwards one renewal in etcd's protocol. Fails with `NotPrimaryLessor` if it must be repeated.
     pub(super) async fn forward_alone(&self, id: i64) -> Result<Outcomes, Error> {
-        for url in self.leader_urls().unwrap_or_default() {
+        let mut urls = self.leader_urls().unwrap_or_default();
+        for (turn, url) in (self.renewals.queue.order(&mut urls)..).zip(urls) {
             let forwarded = self
                 .network
                 .renew_lease(&url, id, self.limits.request_timeout);
@@ -129,6 +150,9 @@ impl Member {
                 }
                 Some(Err(error)) => {
                     tracing::debug!(url, %error, "failed to renew a lease at the leader");
+                    if !matches!(error, ForwardError::Remote(_)) {
+                        self.renewals.queue.move_on(turn);
+                    }
                 }
                 None => break,
             }

@@ -33,6 +33,37 @@ struct Request {
     header: ResponseHeader,
     /// The result, and when it was known.
     result: Option<(Result<Outcome, Error>, Instant)>,
+    /// How long that result may wait for the responses before it.
+    max_age: Duration,
+}
+
+impl Request {
+    /// Returns the time since its lease was renewed, if it was.
+    fn age(&self, now: Instant) -> Option<Duration> {
+        match self.result {
+            Some((Ok(Outcome::Renewed(_)), at)) => Some(now - at),
+            _ => None,
+        }
+    }
+}
+
+/// If the first renewal is too old for its response, forgets the results of all successful ones, and
+/// returns their positions.
+///
+/// The others then wait behind those repetitions. They may become twice as old, because on a long link
+/// each repetition would otherwise cause the next.
+fn forget_outdated(requests: &mut VecDeque<Request>, now: Instant) -> Vec<usize> {
+    let mut forgotten = Vec::new();
+    if (requests.front()).is_some_and(|it| it.age(now) > Some(it.max_age)) {
+        for (at, request) in requests.iter_mut().enumerate() {
+            request.max_age = 2 * MAX_AGE;
+            if request.age(now).is_some() {
+                request.result = None;
+                forgotten.push(at);
+            }
+        }
+    }
+    forgotten
 }
 
 /// The numbers of a batch's requests, its mode and its result.
@@ -106,20 +137,15 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Takes the first response if it is ready. If it has waited too long, all such leases are
-    /// renewed again instead.
+    /// Takes the first response if it is ready and recent.
     fn take_reply(&mut self, now: Instant) -> Option<KeepAliveReply> {
-        let is_old = |request: &Request| matches!(request.result, Some((Ok(Outcome::Renewed(_)), at)) if now - at > MAX_AGE);
-        if is_old(self.requests.front()?) {
-            for (number, request) in (self.first..).zip(&mut self.requests) {
-                if is_old(request) {
-                    (request.header, request.result) = (self.member.header(), None);
-                    self.unsent.push(number);
-                }
-            }
+        for at in forget_outdated(&mut self.requests, now) {
+            self.requests[at].header = self.member.header();
+            self.unsent.push(self.first + at);
         }
-        let Request { id, header, result } =
-            self.requests.pop_front_if(|it| it.result.is_some())?;
+        let Request {
+            id, header, result, ..
+        } = self.requests.pop_front_if(|it| it.result.is_some())?;
         (self.first, self.stuck_timer) = (self.first + 1, None);
         if self.requests.is_empty() {
             // An idle stream keeps the memory for one request.
@@ -156,8 +182,12 @@ impl<'a> Stream<'a> {
 impl KeepAlive for Stream<'_> {
     fn push(&mut self, id: i64) {
         self.unsent.push(self.first + self.requests.len());
-        let (header, result) = (self.member.header(), None);
-        self.requests.push_back(Request { id, header, result });
+        self.requests.push_back(Request {
+            id,
+            header: self.member.header(),
+            result: None,
+            max_age: MAX_AGE,
+        });
     }
 
     fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<KeepAliveReply> {
@@ -185,5 +215,32 @@ impl KeepAlive for Stream<'_> {
     fn bytes(&self) -> usize {
         let per_request = size_of::<Request>() + 3 * size_of::<usize>();
         self.requests.capacity() * per_request + self.in_flight.len() * BYTES_PER_BATCH
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods)]
+    fn repetition_on_a_long_link_does_not_cause_the_next() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let renewed = |millis| Some((Ok(Outcome::Renewed(5)), at(millis)));
+        let request = |result| Request {
+            id: 1,
+            header: ResponseHeader::default(),
+            result,
+            max_age: MAX_AGE,
+        };
+        let mut requests = VecDeque::from([renewed(0), renewed(400), None].map(request));
+        assert_eq!(forget_outdated(&mut requests, at(500)), [0; 0]);
+        assert_eq!(forget_outdated(&mut requests, at(600)), [0, 1]);
+        // The third renewal succeeds at once, and the repetitions take 700 ms.
+        requests[2].result = renewed(600);
+        requests.drain(..2);
+        assert_eq!(forget_outdated(&mut requests, at(1300)), [0; 0]);
+        assert_eq!(forget_outdated(&mut requests, at(1700)), [0]);
     }
 }

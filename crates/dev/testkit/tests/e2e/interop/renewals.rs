@@ -4,7 +4,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest, RangeRequest};
+use api::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseRevokeRequest, MemberUpdateRequest, PutRequest, RangeRequest,
+};
 use client::{Client, Config};
 use prost::Message as _;
 use testkit::grpc::Clients;
@@ -70,6 +72,35 @@ async fn renewals_reach_a_stele_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_reach_an_etcd_leader() {
     each_renewal_gets_its_own_ttl(&need!(interop::etcd(Version::V37))).await;
+}
+
+/// If each renewal waited for the silent URL, they would take minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_stop_trying_a_silent_url_of_the_leader() {
+    let cluster = Cluster::start(&[own::etcd(), own::etcd()], &["--election-timeout=3000"]);
+    let leader = cluster.leader().await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let request = MemberUpdateRequest {
+        id: cluster.member_id(leader).await,
+        peer_urls: vec![
+            format!("http://{}", silent.local_addr().unwrap()),
+            // This spelling sorts last.
+            format!("http://{}", cluster.servers[leader].peer_endpoint())
+                .replace("127.0.0.1", "localhost"),
+        ],
+    };
+    let mut clients = Clients::new(&cluster.servers[1 - leader].url());
+    clients.grant(1, 1000).await.unwrap();
+    clients.cluster.member_update(request).await.unwrap();
+    let follower = Config::new([cluster.servers[1 - leader].endpoint()]);
+    let follower = Client::new(follower).await.unwrap();
+    let mut stream = follower.lease_keep_alive_stream().await.unwrap();
+    let began = Instant::now();
+    for _ in 0..50 {
+        stream.send(&LeaseKeepAliveRequest { id: 1 }).await.unwrap();
+        assert_eq!(stream.message().await.unwrap().unwrap().ttl, 1000);
+        assert!(began.elapsed() < wait::TIMEOUT);
+    }
 }
 
 /// One at a time, these renewals would take more than ten minutes.
