@@ -187,7 +187,9 @@ impl Applier {
             if self.backpressure.must_wait(&self.member) {
                 self.announce_applied(entry.index, &mut wakes);
                 self.member.node.applied(entry.index);
-                self.backpressure.wait(&self.member);
+                if self.backpressure.wait(&self.member).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
             } else if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.announce_applied(entry.index, &mut wakes);
             }

@@ -7,6 +7,7 @@
 //! A follower waits for as long as that takes, because its own size is no reason to stop the cluster.
 //! A leader waits only briefly for a compaction, and may then use half of the remaining room.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use member_api::State as _;
@@ -89,7 +90,7 @@ impl Backpressure {
         let usage = Usage::of(member);
         self.ceiling = usage.and(self.ceiling);
         self.due = usage.and_then(|usage| self.decide(&usage));
-        self.is_due() && Role::current() == Role::Apply && !member.is_stopping()
+        self.is_due() && Role::current() == Role::Apply
     }
 
     /// Returns whether apply was too far ahead after the last entry.
@@ -97,14 +98,18 @@ impl Backpressure {
         self.due.is_some()
     }
 
-    /// Blocks until apply may continue.
-    pub fn wait(&mut self, member: &Member) {
+    /// Blocks until apply may continue. A stop does not wait for a compaction, so apply must then end
+    /// instead, and leave its backlog in the WAL.
+    pub fn wait(&mut self, member: &Member) -> ControlFlow<()> {
         let mut polls = 0;
         while self.must_wait(member) {
             if self.due == Some(Wait::Commit) {
                 // A failed commit stops the member.
                 let _ = member.backend.flush();
-                return;
+                break;
+            }
+            if member.is_stopping() {
+                return ControlFlow::Break(());
             }
             member.store.hurry_compactions();
             member.store.drain_compactions(POLL_INTERVAL);
@@ -113,6 +118,7 @@ impl Backpressure {
                 self.ceiling = None;
             }
         }
+        ControlFlow::Continue(())
     }
 }
 

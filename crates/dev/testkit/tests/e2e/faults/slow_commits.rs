@@ -164,8 +164,9 @@ async fn hash_header_has_the_revision_that_was_hashed() {
     while_writing(&server, 1000, hash).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn follower_whose_compaction_lags_stays_within_its_quota_and_raises_no_alarm() {
+/// Returns a cluster whose member 2 has a quota of 8 MB and a hung database, and a backlog of 16 MB of
+/// writes and their compactions.
+async fn with_follower_whose_compaction_lags() -> Cluster {
     let mut cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
     cluster.servers[2].add_arg("--quota-backend-bytes=8000000");
     cluster.servers[2].restart().unwrap();
@@ -180,15 +181,35 @@ async fn follower_whose_compaction_lags_stays_within_its_quota_and_raises_no_ala
         let revision = clients.put("key", &"x".repeat(400_000)).await.unwrap();
         clients.compact(revision, false).await.unwrap();
     }
-    follower.syncs().clear();
+    cluster
+}
+
+async fn assert_catches_up_within_its_quota(follower: &Server) {
     // This read waits until the follower has applied all writes.
     let mut local = Clients::new(&follower.url());
     eventually(async || local.revision().await).await;
-    local.put("key", "small").await.unwrap();
-    clients.put("key", "small").await.unwrap();
+    put(&mut local, "key", "small").await;
     assert!(!follower.log().contains("raising alarm"));
     let size = file_size(&mut local).await;
     assert!(size < 8_000_000, "{size}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_whose_compaction_lags_stays_within_its_quota_and_raises_no_alarm() {
+    let cluster = with_follower_whose_compaction_lags().await;
+    cluster.servers[2].syncs().clear();
+    assert_catches_up_within_its_quota(&cluster.servers[2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopping_follower_does_not_apply_its_backlog_beyond_the_quota() {
+    let mut cluster = with_follower_whose_compaction_lags().await;
+    let follower = &mut cluster.servers[2];
+    follower.syncs().delay(DATABASE, SYNC_DELAY);
+    follower.stop();
+    follower.syncs().clear();
+    follower.restart().unwrap();
+    assert_catches_up_within_its_quota(follower).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
