@@ -400,6 +400,20 @@ fn leader_whose_apply_hangs_is_replaced_by_a_member_that_applies() {
 }
 
 #[test]
+fn leader_whose_apply_hangs_does_not_pause_for_a_voter_whose_wal_hangs() {
+    for mut group in groups(3) {
+        group.member(1).apply_hangs = true;
+        group.member(3).wal_hangs = true;
+        load(&mut group, 10 * TIMEOUT);
+        let service = load(&mut group, 60 * TIMEOUT);
+        assert!(service.gap < TIMEOUT, "{service:?}");
+        group.member(3).wal_hangs = false;
+        load(&mut group, 20 * TIMEOUT);
+        assert_replaced(&group);
+    }
+}
+
+#[test]
 fn hung_leader_is_replaced_however_often_it_has_been_before() {
     for (is_wal, timeouts) in [(true, 1), (false, 3)] {
         let mut group = Group::new(3);

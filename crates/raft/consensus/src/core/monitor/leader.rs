@@ -188,7 +188,9 @@ impl Leader {
             return None;
         }
         let applying = |timeouts| health.voters_applying_for(view, timeouts).count();
-        if view.is_quorum(applying(EVIDENCE_TIMEOUTS)) || applying(DECISIVE_TIMEOUTS) > 0 {
+        let lags = view.is_quorum(applying(EVIDENCE_TIMEOUTS)) || applying(DECISIVE_TIMEOUTS) > 0;
+        // A voter whose WAL hangs responds to heartbeats, but cannot vote.
+        if lags && view.is_quorum(working) {
             return Some(Stall::Apply);
         }
         // A slow disk or a full link delays acknowledgements, but breaks no stream.
