@@ -18,6 +18,7 @@ struct Responses {
     cluster_id: u64,
     members: String,
     versions: String,
+    has_cluster_version: bool,
 }
 
 /// The reachable peers, by URL. Connections to any other URL are refused.
@@ -42,6 +43,7 @@ impl StartupPeers {
                 versions.server,
                 versions.cluster.as_deref().unwrap_or("not_decided")
             ),
+            has_cluster_version: versions.cluster.is_some(),
         };
         self.0.insert(url.to_owned(), responses);
     }
@@ -49,6 +51,12 @@ impl StartupPeers {
     /// Returns whether no peer is reachable.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns whether a reachable peer knows the cluster version. As in etcd, a member cannot join
+    /// otherwise.
+    pub(crate) fn has_cluster_version(&self) -> bool {
+        self.0.values().any(|it| it.has_cluster_version)
     }
 }
 

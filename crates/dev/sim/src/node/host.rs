@@ -44,7 +44,8 @@ const EXCESSIVE_DRIFT_PPM: i64 = 300_000;
 pub enum StartFailure {
     /// The process was killed or hit an injected fault.
     Fault,
-    /// The member has an empty directory, and no peer responded with the member list.
+    /// The member has an empty directory, and no peer responded with the member list and the
+    /// cluster version.
     NoPeer,
     /// An earlier process found the data corrupt and marked the directory.
     MarkedCorrupt,
@@ -385,6 +386,7 @@ impl Host {
             self.disk.kill_after(changes);
         }
         let is_isolated = self.was_wiped && peers.is_empty();
+        let is_early = self.was_wiped && !peers.has_cluster_version();
         self.incarnation += 1;
         self.clocks.start(now);
         let probe = Probe {
@@ -411,6 +413,9 @@ impl Host {
                 Err(StartFailure::MarkedCorrupt)
             }
             Err(StartError::Failed(error)) if is_isolated && error.contains("cannot fetch") => {
+                Err(StartFailure::NoPeer)
+            }
+            Err(StartError::Failed(error)) if is_early && error.contains("incompatible") => {
                 Err(StartFailure::NoPeer)
             }
             Err(error) => Err(StartFailure::BadFiles(error.to_string())),

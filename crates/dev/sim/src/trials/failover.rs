@@ -63,7 +63,7 @@ impl World {
         let mut others = roles.all();
         others.retain(|member| *member != victim);
         let is_large = matches!(fault, Fault::LargePackets { .. });
-        let load = Load {
+        let mut load = Load {
             // A member that loses only large packets seems healthy again after each redial.
             members: if fault == Fault::Crash || is_large {
                 others.clone()
@@ -95,13 +95,26 @@ impl World {
         self.send_padded_put(others[0], 0, load.padding);
         Meter::start(self).drive(self, &load, shared_time);
         self.release(&others);
-        let settled = self.now + settle_time;
+        let (settled, before) = (self.now + settle_time, self.status_of(victim));
         if !is_shared && matches!(fault, Fault::Crash | Fault::Firewall) {
             self.require_early_leader(victim)?;
         }
         Meter::start(self).drive(self, &load, settled - self.now);
+        // A member that has no entry of its new leader cannot tell that this leader does not hear it.
+        // It keeps its clients, as an etcd member does.
+        if let (Fault::CannotSend, Some(old), Some(new)) = (fault, before, self.status_of(victim))
+            && new.term > old.term
+            && new.last_index == old.last_index
+            && !new.stuck
+        {
+            load.members = others;
+        }
         self.require_full_service(&load)
             .map_err(|problem| format!("{fault:?} on member {victim}: {problem}"))
+    }
+
+    fn status_of(&self, member: usize) -> Option<consensus::Status> {
+        Some(self.hosts[member].process.as_ref()?.member.node().status())
     }
 
     fn strike(&mut self, fault: Fault, member: usize, until: u64) {

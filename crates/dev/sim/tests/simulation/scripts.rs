@@ -239,3 +239,26 @@ fn majority_that_is_wiped_while_the_cluster_forms_is_a_lost_quorum() {
     );
     assert_eq!((report.wipes, report.elections), (2, 0));
 }
+
+/// A power cut has cost the only reachable peer its cluster version. The start fails, as etcd's does.
+#[test]
+fn wiped_member_starts_once_a_peer_knows_the_cluster_version() {
+    assert_passes(
+        "seed 1756675818546076 founders 3 broken nothing
+        27 slow-log 0 144 0
+        32 power 1 12 0
+        100 power 1 3 0
+        179 isolate 1 137 0
+        182 isolate 0 88 0
+        369 wipe 2 0 0",
+    );
+}
+
+/// The new leader's first append does not match the log of a follower whose rejection is lost.
+#[test]
+fn others_serve_beside_a_mute_follower_without_an_entry_of_the_new_term() {
+    assert_passes(
+        "seed 1756676153547163 founders 3 broken nothing
+        0 try-failover 1 1 2",
+    );
+}
