@@ -30,7 +30,7 @@ bench *args:
     cargo build --release -p etcd -p etcdctl -p etcdutl -p bench
     cargo run --release -p bench -- {{args}}
 
-# Measures the figures of the README and docs/reference/performance.md, and rewrites them (two hours).
+# Measures the figures of the README and docs/reference/performance.md, and rewrites them (three hours).
 figures *args:
     packaging/cargo.sh amd64 build --release --locked -p etcd -p etcdctl -p etcdutl -p manual
     cargo run --release -p bench -- figures --ours target/cross/amd64/x86_64-unknown-linux-gnu/release/etcd {{args}}

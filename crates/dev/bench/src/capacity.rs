@@ -1,4 +1,5 @@
-//! Capacity section: the largest Kubernetes cluster that one member, or three, can serve.
+//! Capacity section: the largest Kubernetes cluster that one member, or three with mutual TLS, can
+//! serve.
 //!
 //! The same members serve ever larger clusters. One stall of a shared disk can spoil a size, so the
 //! search ends only when two sizes in a row miss a limit, or when a request fails.
@@ -8,6 +9,7 @@ use testkit::Cluster;
 use crate::args::Args;
 use crate::kubeload::Outcome;
 use crate::kubernetes::{self, COLUMNS};
+use crate::mutual_tls::MutualTls;
 use crate::pair::{Binaries, Side};
 use crate::profile::{self, Objects};
 use crate::report::{Column, Table};
@@ -18,7 +20,7 @@ pub const SIZES: [u32; 12] = [
     500, 1000, 2000, 3000, 5000, 7500, 10_000, 15_000, 20_000, 30_000, 45_000, 60_000,
 ];
 /// The names of the rows, and their numbers of members.
-pub const CLUSTERS: [(&str, usize); 2] = [("one member", 1), ("three members", 3)];
+pub const CLUSTERS: [(&str, usize); 2] = [("one member", 1), ("three members, TLS", 3)];
 /// The limit for the p99 of writes and of reads, and for the final lag of the watches.
 pub const LIMIT_MS: f64 = 100.0;
 /// After a size with a latency below this, the next size is skipped to save time.
@@ -71,7 +73,12 @@ fn search(
 ) -> Result<u32, Error> {
     let mut flags = binaries.flags(side);
     flags.push(scale::QUOTA_FLAG);
-    let cluster = Cluster::start(&vec![binaries.of(side); members], &flags);
+    let paths = vec![binaries.of(side); members];
+    let tls = (members > 1).then(MutualTls::issue).transpose()?;
+    let cluster = match &tls {
+        Some(tls) => tls.start(&paths, &flags),
+        None => Cluster::start(&paths, &flags),
+    };
     let (mut objects, mut served, mut misses) = (Objects::new(), 0, 0);
     let mut sizes = args.capacity_sizes();
     while misses < 2
@@ -81,7 +88,8 @@ fn search(
         scale::check_disk_space((added * members) as f64 * DISK_FACTOR)?;
         let row = row(name, nodes);
         // An overloaded server fails requests, which is a result and not a failed measurement.
-        let outcome = profile::run(&cluster.servers, &mut objects, nodes, args.capacity_time())
+        let time = args.capacity_time();
+        let outcome = profile::run(&cluster.servers, tls.as_ref(), &mut objects, nodes, time)
             .inspect_err(|error| eprintln!("{row}, {}: {error}", side.label()));
         let Ok(outcome) = outcome else { break };
         table.add(&row, side.label(), round, Ok(kubernetes::values(&outcome)));

@@ -1,13 +1,12 @@
 //! Kubernetes section: the requests of a cluster of nodes at their real rate.
 
-use std::path::Path;
 use std::time::Duration;
 
-use testkit::certs::Ca;
-use testkit::{Builder, Cluster};
+use testkit::Cluster;
 
 use crate::args::Args;
 use crate::kubeload::Outcome;
+use crate::mutual_tls::MutualTls;
 use crate::pair::{Binaries, Side};
 use crate::profile::{self, Objects};
 use crate::report::{Column, Table, mib};
@@ -69,9 +68,10 @@ enum Variant {
 }
 
 #[rustfmt::skip]
-const SETUPS: [Setup; 12] = [
+const SETUPS: [Setup; 13] = [
     Setup::new("1,500 nodes, one member", 1500, 1, Variant::Plain, NEWEST),
     Setup::new("1,500 nodes, three members", 1500, 3, Variant::Plain, NEWEST),
+    Setup::new("1,500 nodes, three members, mutual TLS", 1500, 3, Variant::MutualTls, NEWEST),
     Setup::new("5,000 nodes, one member", 5000, 1, Variant::Plain, NEWEST),
     Setup::new("5,000 nodes, one member, mutual TLS", 5000, 1, Variant::MutualTls, NEWEST),
     Setup::new("5,000 nodes, one member, 2 ms syncs", 5000, 1, Variant::SlowSyncs, NEWEST),
@@ -108,32 +108,6 @@ pub fn offered_rate(name: &str) -> Option<f64> {
     (setup.load != HEARTBEATS).then(|| profile::write_rate(setup.nodes))
 }
 
-/// The flags for mutual TLS.
-struct TlsFlags {
-    server: Vec<String>,
-    client: Vec<String>,
-}
-
-impl TlsFlags {
-    fn issue(dir: &Path) -> Self {
-        let issuer = Ca::new("bench");
-        let ca = issuer.write(dir, "ca.crt");
-        let member = issuer.issue(dir, "member", "localhost");
-        let mut server = Vec::new();
-        for prefix in ["", "peer-"] {
-            server.extend(member.server_flags(prefix));
-            server.push(format!("--{prefix}trusted-ca-file={ca}"));
-            server.push(format!("--{prefix}client-cert-auth"));
-        }
-        let mut client = issuer
-            .issue(dir, "client", "apiserver")
-            .client_flags()
-            .to_vec();
-        client.push(format!("--cacert={ca}"));
-        Self { server, client }
-    }
-}
-
 /// Runs each setup on a new cluster of each side in turn.
 pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = format!(
@@ -141,8 +115,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         args.history()
     );
     let mut table = Table::new("Kubernetes", note, &COLUMNS);
-    let dir = tempfile::tempdir()?;
-    let tls = TlsFlags::issue(dir.path());
+    let tls = MutualTls::issue()?;
     for setup in SETUPS
         .iter()
         .filter(|setup| args.matches_filter(setup.name))
@@ -162,10 +135,10 @@ fn measure(
     binaries: &Binaries,
     side: Side,
     setup: &Setup,
-    tls: &TlsFlags,
+    tls: &MutualTls,
 ) -> Result<Vec<Option<f64>>, Error> {
     let paths = vec![binaries.of(side); setup.members];
-    let mut flags = binaries.flags(side);
+    let flags = binaries.flags(side);
     let mut load: Vec<String> = setup.load.iter().map(ToString::to_string).collect();
     let nodes = setup.nodes.min(args.max_nodes.unwrap_or(u32::MAX));
     load.push(format!("--nodes={nodes}"));
@@ -178,9 +151,8 @@ fn measure(
     let cluster = match setup.variant {
         Variant::Plain | Variant::LightGenerator => Cluster::start(&paths, &flags),
         Variant::MutualTls => {
-            flags.extend(tls.server.iter().map(String::as_str));
-            load.extend_from_slice(&tls.client);
-            Cluster::start_secure_with(&paths, &flags, Builder::secure_clients)
+            load.extend(tls.client_flags());
+            tls.start(&paths, &flags)
         }
         Variant::SlowSyncs => {
             Cluster::start_with(&paths, &flags, |member| member.slow_syncs(SYNC_DELAY))
@@ -189,6 +161,7 @@ fn measure(
     let outcome = match setup.variant {
         Variant::LightGenerator => profile::run(
             &cluster.servers,
+            None,
             &mut Objects::new(),
             nodes,
             args.tail_time(),

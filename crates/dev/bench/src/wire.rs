@@ -2,14 +2,14 @@
 //! which leaves almost all CPU to the servers.
 
 use std::collections::VecDeque;
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::Error;
+use crate::socket::Socket;
 
 /// The receive window of the connection and of each stream.
 const RECEIVE_WINDOW_BYTES: u32 = (1 << 31) - 1;
@@ -46,7 +46,7 @@ pub fn ready(connections: &[Connection]) -> Result<Vec<usize>, Error> {
 pub fn ready_within(connections: &[Connection], timeout: Duration) -> Result<Vec<usize>, Error> {
     let mut polled: Vec<PollFd<'_>> = connections
         .iter()
-        .map(|connection| PollFd::new(&connection.stream, PollFlags::IN))
+        .map(|connection| PollFd::new(&connection.socket, PollFlags::IN))
         .collect();
     let limit = Timespec::try_from(timeout).map_err(std::io::Error::other)?;
     poll(&mut polled, Some(&limit)).map_err(std::io::Error::from)?;
@@ -118,7 +118,7 @@ impl Stream {
 
 /// A connection and its open calls.
 pub struct Connection {
-    stream: TcpStream,
+    socket: Socket,
     authority: String,
     /// The method whose headers are in the server's HPACK table. Further calls of it refer to those
     /// entries.
@@ -141,12 +141,15 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and sends the HTTP/2 preface.
+    /// Connects without TLS.
     pub fn open(endpoint: &str) -> Result<Self, Error> {
-        let stream = TcpStream::connect(endpoint)?;
-        stream.set_nodelay(true)?;
+        Self::over(Socket::connect(endpoint, None)?, endpoint)
+    }
+
+    /// Sends the HTTP/2 preface.
+    pub fn over(socket: Socket, endpoint: &str) -> Result<Self, Error> {
         let mut connection = Self {
-            stream,
+            socket,
             authority: endpoint.to_owned(),
             indexed_method: "",
             next_stream_id: 1,
@@ -253,7 +256,7 @@ impl Connection {
                 }
             }
         }
-        self.stream.write_all(&self.output[..end])?;
+        self.socket.send(&self.output[..end])?;
         self.output.drain(..end);
         Ok(())
     }
@@ -278,12 +281,10 @@ impl Connection {
         buffer: &mut [u8],
         events: &mut Vec<(u32, Event, Duration)>,
     ) -> Result<(), Error> {
-        let count = self.stream.read(buffer)?;
-        if count == 0 {
+        let mut bytes = std::mem::take(&mut self.partial_frame);
+        if !self.socket.receive(buffer, &mut bytes)? {
             return Err(Error::ServerExited);
         }
-        let mut bytes = std::mem::take(&mut self.partial_frame);
-        bytes.extend_from_slice(&buffer[..count]);
         let mut at = 0;
         while let Some(head) = bytes.get(at..at + 9) {
             let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;

@@ -2,7 +2,7 @@
 //!
 //! The prose of `performance.md` states these sizes and durations, so change both together.
 
-use self::Cell::{Ours, OursIfAny, Pair, Ranges, Ratio, SustainedRatio};
+use self::Cell::{Ours, OursIfAny, Pair, Ranges, Ratio, SustainedRatio, WorstToBest};
 use crate::{capacity, workload};
 
 /// What a table cell shows.
@@ -21,6 +21,8 @@ pub enum Cell {
     /// The same, but only if both servers sustained the load of the kubernetes section. A server
     /// that falls behind batches more and serves less, so its cost is that of another load.
     SustainedRatio,
+    /// Stele's smallest capacity divided by etcd's largest, unless the runs of either disagree.
+    WorstToBest,
 }
 
 /// One invocation of `bench`, and the table that shows its results.
@@ -63,6 +65,10 @@ const ONE_SMALL: (&str, &str) = ("1 member, 1,500 nodes", "1,500 nodes, one memb
 const ONE_LARGE: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
 /// The row of three members at a load that etcd sustains on two cores.
 pub const THREE_SMALL: (&str, &str) = ("3 members, 1,500 nodes", "1,500 nodes, three members");
+const THREE_TLS: (&str, &str) = (
+    "3 members with mutual TLS, 1,500 nodes",
+    "1,500 nodes, three members, mutual TLS",
+);
 const THREE_LARGE: (&str, &str) = ("3 members, 5,000 nodes", "5,000 nodes, three members");
 
 /// All parts.
@@ -74,21 +80,29 @@ pub const PARTS: [Part; 13] = [
 /// The largest clusters. The chart shows the sizes that the search tried.
 pub const CAPACITY: Part = Part {
     name: "capacity",
-    args: &["--only=capacity", "--rounds=1"],
+    args: &["--only=capacity", "--rounds=3"],
     heading: "Members",
     rows: &[
         ("1", capacity::CLUSTERS[0].0),
-        ("3", capacity::CLUSTERS[1].0),
+        ("3, with mutual TLS", capacity::CLUSTERS[1].0),
     ],
-    columns: &[(
-        "Largest cluster (nodes), Stele / etcd",
-        capacity::NODES,
-        Pair(0),
-    )],
+    columns: &[
+        (
+            "Largest cluster (nodes), Stele / etcd",
+            capacity::NODES,
+            Ranges(0),
+        ),
+        (
+            "Stele's worst run / etcd's best",
+            capacity::NODES,
+            WorstToBest,
+        ),
+    ],
 };
 
 /// The rows of [`KUBERNETES`] that use etcd's Go client.
-pub const GO_CLIENT_ROWS: [(&str, &str); 4] = [ONE_SMALL, ONE_LARGE, THREE_SMALL, THREE_LARGE];
+pub const GO_CLIENT_ROWS: [(&str, &str); 5] =
+    [THREE_TLS, ONE_SMALL, ONE_LARGE, THREE_SMALL, THREE_LARGE];
 
 /// The cost of a write at sizes that etcd's Go client can drive.
 pub const KUBERNETES: Part = Part {
@@ -105,6 +119,7 @@ pub const KUBERNETES: Part = Part {
         GO_CLIENT_ROWS[1],
         GO_CLIENT_ROWS[2],
         GO_CLIENT_ROWS[3],
+        GO_CLIENT_ROWS[4],
         (
             "1 member, 5,000 nodes, light generator",
             "5,000 nodes, one member, light generator",

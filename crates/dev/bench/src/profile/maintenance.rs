@@ -6,7 +6,8 @@ use api::etcdserverpb::CompactionRequest;
 use tokio::runtime::Runtime;
 
 use super::objects::{KINDS, PODS};
-use crate::wire::{self, Connection, Event, call_error};
+use crate::mutual_tls::Endpoint;
+use crate::wire::{self, Event, call_error};
 use crate::{Error, database};
 
 /// The number of compactions in a run.
@@ -19,9 +20,9 @@ fn interval(length: Duration) -> Duration {
 
 /// Compacts as an API server does: up to the revision that was current one interval earlier. Each
 /// compaction must have removed its records before the next one is due.
-pub fn compact(endpoint: &str, start: Instant, length: Duration) -> Result<(), Error> {
+pub fn compact(endpoint: &Endpoint, start: Instant, length: Duration) -> Result<(), Error> {
     Runtime::new()?.block_on(async {
-        let client = database::connect(endpoint).await?;
+        let client = endpoint.client().await?;
         let mut revision = database::revision_of(&client).await?;
         for number in 1..=COMPACTIONS {
             let due = start + number * interval(length);
@@ -45,7 +46,7 @@ pub fn compact(endpoint: &str, start: Instant, length: Duration) -> Result<(), E
 /// The delay puts the list's revision after that of the second compaction, so that only the third
 /// one ends a slow list.
 pub fn list(
-    endpoint: &str,
+    endpoint: &Endpoint,
     nodes: u32,
     start: Instant,
     length: Duration,
@@ -53,7 +54,7 @@ pub fn list(
     let due = start + interval(length).mul_f64(1.05);
     std::thread::sleep(due.saturating_duration_since(Instant::now()));
     let (pods, begun) = (&KINDS[PODS], Instant::now());
-    let mut connections = [Connection::open(endpoint)?];
+    let mut connections = [endpoint.open()?];
     let stream = connections[0].begin("/etcdserverpb.KV/RangeStream");
     connections[0].send_message(stream, true, &client::get_prefix(pods.prefix));
     let (mut buffer, mut events) = (vec![0; super::BUFFER_BYTES], Vec::new());

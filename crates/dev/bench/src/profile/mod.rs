@@ -19,10 +19,11 @@ use self::api_server::ApiServer;
 use self::objects::KINDS;
 pub use self::objects::{Objects, live_bytes, write_rate};
 use self::schedule::{Request, Schedule};
+use crate::Error;
 use crate::kubeload::Outcome;
+use crate::mutual_tls::{Endpoint, MutualTls};
 use crate::usage::Usage;
 use crate::wire::{self, Connection};
-use crate::{Error, database};
 
 const API_SERVERS: usize = 3;
 /// The number of unfinished requests at which further ones wait, which counts towards their latency.
@@ -80,12 +81,11 @@ struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    fn connect(members: &[Server], objects: &'a mut Objects) -> Result<Self, Error> {
+    fn connect(members: &[Endpoint], objects: &'a mut Objects) -> Result<Self, Error> {
         let revision = objects.revisions.iter().flatten().copied().max();
         let (mut connections, mut servers) = (Vec::new(), Vec::new());
         for at in 0..KINDS.len() * API_SERVERS {
-            let mut connection =
-                Connection::open(&members[at % API_SERVERS % members.len()].endpoint())?;
+            let mut connection = members[at % API_SERVERS % members.len()].open()?;
             let kind = at / API_SERVERS;
             servers.push(ApiServer::new(&mut connection, kind, revision.unwrap_or(0)));
             connections.push(connection);
@@ -162,7 +162,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Runs the measured period, with the compactions and the list on their own threads.
-    fn measure(&mut self, endpoint: &str, length: Duration) -> Result<Outcome, Error> {
+    fn measure(&mut self, endpoint: &Endpoint, length: Duration) -> Result<Outcome, Error> {
         let (start, nodes) = (Instant::now(), self.objects.nodes);
         std::thread::scope(|scope| {
             let compactions = scope.spawn(|| maintenance::compact(endpoint, start, length));
@@ -193,22 +193,24 @@ impl<'a> Generator<'a> {
 /// Grows the cluster in `objects` to `nodes`, and then measures its load for `length`.
 pub fn run(
     members: &[Server],
+    tls: Option<&MutualTls>,
     objects: &mut Objects,
     nodes: u32,
     length: Duration,
 ) -> Result<Outcome, Error> {
-    let endpoint = members[0].endpoint();
+    let endpoints: Vec<_> = members.iter().map(|it| Endpoint::of(it, tls)).collect();
     Runtime::new()?.block_on(async {
-        let client = database::connect(&endpoint).await?;
-        objects.grow(&client, nodes).await?;
+        objects.grow(&endpoints[0].client().await?, nodes).await?;
         // Followers may still be applying the new objects.
-        for member in members {
-            database::wait_for_reads(&member.endpoint(), testkit::wait::TIMEOUT).await?;
+        for endpoint in &endpoints {
+            let deadline = Instant::now() + testkit::wait::TIMEOUT;
+            let client = endpoint.client().await?.with_deadline(deadline);
+            client.range(client::get("a")).await?;
         }
         Ok::<_, Error>(())
     })?;
-    let mut generator = Generator::connect(members, objects)?;
+    let mut generator = Generator::connect(&endpoints, objects)?;
     generator.run(Instant::now(), WARM_UP)?;
-    let (outcome, usage) = Usage::during(members, || generator.measure(&endpoint, length))?;
+    let (outcome, usage) = Usage::during(members, || generator.measure(&endpoints[0], length))?;
     Ok(Outcome { usage, ..outcome })
 }
