@@ -116,6 +116,8 @@ pub struct Links {
     targets: Vec<u16>,
     /// The listeners, by member index.
     tasks: Mutex<HashMap<usize, JoinHandle<()>>>,
+    /// Held while a port opens or closes. A port is still in use until its task has ended.
+    switching: tokio::sync::Mutex<()>,
 }
 
 impl Drop for Links {
@@ -149,6 +151,7 @@ impl Links {
             cuts,
             targets: targets.to_vec(),
             tasks: Mutex::default(),
+            switching: tokio::sync::Mutex::default(),
         };
         for index in 0..targets.len() {
             links.open_port(index).await;
@@ -159,6 +162,7 @@ impl Links {
     /// Refuses new connections to the member at `index`. Otherwise its proxy accepts them even while
     /// the member is down.
     pub async fn close_port(&self, index: usize) {
+        let _switching = self.switching.lock().await;
         let task = self.tasks.lock().remove(&index);
         if let Some(task) = task {
             task.abort();
@@ -168,6 +172,7 @@ impl Links {
 
     /// Reverses [`Links::close_port`].
     pub async fn open_port(&self, index: usize) {
+        let _switching = self.switching.lock().await;
         if self.tasks.lock().contains_key(&index) {
             return;
         }
