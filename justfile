@@ -38,12 +38,12 @@ figures *args:
 # Searches for conditions in which Stele does worse than etcd: `just twin [SECONDS] [SEED]` (docs/internals/twin.md).
 twin *args:
     cargo build --release -p etcd
-    cargo run --profile twin -p bench -- twin {{args}}
+    cargo run --profile twin-runner -p bench -- twin {{args}}
 
 # Runs the scenarios of a file, such as a finding of `just twin`.
 twin-replay file *args:
     cargo build --release -p etcd
-    cargo run --profile twin -p bench -- twin-replay {{quote(file)}} {{args}}
+    cargo run --profile twin-runner -p bench -- twin-replay {{quote(file)}} {{args}}
 
 # Records the profile that the amd64 packages are optimized with (15 minutes).
 profile:
