@@ -6,6 +6,7 @@
 
 mod cluster;
 mod load;
+mod manifest;
 mod node;
 
 use std::path::Path;
@@ -26,6 +27,7 @@ fn a_control_plane_survives_kills_a_swap_and_a_restore() {
     let tools = need!(Tools::install());
     let real = need!(interop::etcd(Version::V37));
     let mut cluster = Cluster::init(&tools);
+    manifest::assert_migration_keeps_the_mode(&cluster.nodes[0].path("/etcd.yaml"));
     let load = Load::start(&cluster.api);
     cluster.join(1);
     cluster.join(2);
