@@ -17,6 +17,10 @@ replicas: 3
 # half the time for which the cluster's DNS caches a record, or restarted members may be unable to find each other.
 readinessDelaySeconds: 15
 
+# With three or more replicas, a deleted pod keeps serving for this long, until every node has taken it out of the
+# service. Raise it for a load balancer that takes longer. It has no effect before Kubernetes 1.30.
+shutdownDelaySeconds: 5
+
 # With OnDelete, a pod takes on a change only when you delete it.
 updateStrategy: RollingUpdate
 

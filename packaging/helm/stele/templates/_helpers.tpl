@@ -62,6 +62,18 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
 {{/*
+The seconds between a pod's deletion and its SIGTERM. With fewer than three replicas, no other member could serve the
+new connections. The image has no `sleep` program, and Kubernetes rejects its own sleep action before 1.30.
+*/}}
+{{- define "stele.shutdownDelay" -}}
+{{- if and (ge (int .Values.replicas) 3) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) -}}
+{{ hasKey .Values "shutdownDelaySeconds" | ternary .Values.shutdownDelaySeconds 5 | int }}
+{{- else -}}
+0
+{{- end -}}
+{{- end -}}
+
+{{/*
 The pods' security context. Takes a list of the root context and the installed StatefulSet. OpenShift assigns the IDs,
 and rejects the chart's. A release that has run with them there has an exemption, and its files belong to that user.
 */}}

@@ -11,6 +11,7 @@
 {{- if and (.Values.auth).passwordSecrets (not (.Values.auth).secretName) }}
 {{- fail "auth.passwordSecrets needs auth.secretName, without which authentication stays off" }}
 {{- end }}
+{{- $shutdownDelay := include "stele.shutdownDelay" . | int }}
 {{- $secrets := list }}
 {{- range $role, $tls := dict "peer" .Values.tls.peer "server" .Values.tls.client }}
 {{- if $tls.enabled }}
@@ -57,6 +58,10 @@ spec:
       automountServiceAccountToken: false
       # A service named etcd would add ETCD_* variables, which the member reads as flags.
       enableServiceLinks: false
+      {{- if $shutdownDelay }}
+      # The period includes the delay. The member keeps Kubernetes' default of 30 seconds for its shutdown.
+      terminationGracePeriodSeconds: {{ add $shutdownDelay 30 }}
+      {{- end }}
       securityContext: {{- include "stele.podSecurityContext" (list . $installed) | nindent 8 }}
       {{- with include "stele.serviceAccountName" . }}
       serviceAccountName: {{ quote . }}
@@ -143,6 +148,12 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 3
+          {{- if $shutdownDelay }}
+          # SIGTERM closes the client port at once, but nodes route to a deleted pod until they learn of the deletion.
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ $shutdownDelay }}}
+          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false

@@ -125,6 +125,31 @@ fn rolling_update_waits_for_dns_if_a_member_can_be_spared() {
     }
 }
 
+/// Older API servers reject the sleep action. `null` stands for reused values that lack the delay.
+#[test]
+fn deleted_pod_outlasts_its_endpoint_if_kubernetes_can_wait() {
+    let tools = need!(Tools::install());
+    for (version, values, delay) in [
+        ("1.30.0-eks-1", json!({}), Some(5)),
+        ("1.34.0", json!({"shutdownDelaySeconds": null}), Some(5)),
+        ("1.34.0", json!({"shutdownDelaySeconds": 60}), Some(60)),
+        ("1.34.0", json!({"shutdownDelaySeconds": 0}), None),
+        ("1.34.0", json!({"replicas": 2}), None),
+        ("1.29.9", json!({}), None),
+    ] {
+        let manifest = render(&tools, &[IMAGE, "--kube-version", version], &values);
+        let Some(delay) = delay else {
+            assert!(!manifest.contains("preStop"), "{version} with {values}");
+            continue;
+        };
+        let sleep = format!("sleep: {{seconds: {delay}}}\n");
+        let grace = format!("terminationGracePeriodSeconds: {}\n", delay + 30);
+        for line in [sleep, grace] {
+            assert!(manifest.contains(&line), "{line} in\n{manifest}");
+        }
+    }
+}
+
 #[test]
 fn server_certificate_covers_the_short_names_of_members() {
     let tools = need!(Tools::install());

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::need;
 
 use super::{Load, manual, retry, wait_for_voters};
@@ -14,9 +14,14 @@ use crate::control_plane::Tools;
 const UPGRADE: &str = "helm upgrade etcd packaging/helm/stele --reuse-values";
 const WAIT: &str = "kubectl rollout status statefulset/etcd";
 const POD_IDS: &str = "kubectl get pods -o 'jsonpath={.items[*].metadata.uid}'";
-/// Prints what an upgrade must keep.
+const STATEFUL_SET: &str = "/apis/apps/v1/namespaces/default/statefulsets/etcd";
+/// Prints what an upgrade must keep, besides the pods' specification.
 const IDENTITY: &str = "kubectl get service/etcd service/etcd-members statefulset/etcd pdb/etcd secret/etcd-peer \
-    -o 'jsonpath={range .items[*]}{.metadata.uid}{.spec.selector}{.spec.ports}{.spec.template.spec}{.data}{end}'";
+    -o 'jsonpath={range .items[*]}{.metadata.uid}{.spec.selector}{.spec.ports}{.data}{end}'";
+
+fn pod_spec(runner: &Runner) -> Value {
+    runner.api.get(STATEFUL_SET)["spec"]["template"]["spec"].take()
+}
 
 fn install_released_chart(runner: &Runner) {
     let class = json!({"metadata": {"name": "growing"}, "provisioner": "none", "allowVolumeExpansion": true});
@@ -49,6 +54,10 @@ fn released_chart_upgrades_in_place_and_grows_its_volumes() {
         let runner = Runner::start(&tools);
         install_released_chart(&runner);
         let (members, identity) = (wait_for_voters(&runner, 3), retry(&runner, IDENTITY));
+        // The pods gain the shutdown delay, although the reused values lack it, and nothing else.
+        let mut spec = pod_spec(&runner);
+        spec["terminationGracePeriodSeconds"] = 35.into();
+        spec["containers"][0]["lifecycle"] = json!({"preStop": {"sleep": {"seconds": 5}}});
         let load = Load::start();
 
         let narrow = format!("{UPGRADE} --set selectByName=true");
@@ -57,6 +66,7 @@ fn released_chart_upgrades_in_place_and_grows_its_volumes() {
         runner.shell(UPGRADE).ok();
         retry(&runner, WAIT);
         assert_eq!(retry(&runner, IDENTITY), identity);
+        assert_eq!(pod_spec(&runner), spec);
 
         let pods = retry(&runner, POD_IDS);
         grow_volumes(&runner);

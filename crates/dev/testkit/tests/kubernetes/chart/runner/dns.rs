@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use testkit::certs;
 
-/// The factor by which the lag, and the readiness delay that covers it, are shortened.
+/// The factor by which the lag, and the pods' readiness and shutdown delays, are shortened.
 pub const SPEEDUP: u32 = 10;
 /// How long a real cluster caches a record, or the lack of one.
 const CACHE_TIME: Duration = Duration::from_secs(30);

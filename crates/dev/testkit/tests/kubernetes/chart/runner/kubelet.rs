@@ -104,6 +104,9 @@ impl Kubelet {
                 self.report(is_ready);
             }
         }
+        if !node.is_stopping.load(Ordering::Relaxed) {
+            std::thread::sleep(pre_stop_sleep(pod) / dns::SPEEDUP);
+        }
         let process = node.containers[self.ordinal].lock().take();
         terminate(&mut process.unwrap(), pod);
         network::detach(self.ordinal, &address);
@@ -160,6 +163,12 @@ fn is_live(object: &Value) -> bool {
 
 fn seconds(value: &Value) -> Duration {
     Duration::from_secs(value.as_u64().unwrap())
+}
+
+/// Returns how long a deleted pod runs before its SIGTERM.
+fn pre_stop_sleep(pod: &Value) -> Duration {
+    let sleep = &pod["spec"]["containers"][0]["lifecycle"]["preStop"]["sleep"];
+    Duration::from_secs(sleep["seconds"].as_u64().unwrap_or(0))
 }
 
 /// Sends SIGTERM, and SIGKILL after the pod's grace period.
