@@ -104,6 +104,17 @@ compaction:
 
 autoDefrag: true
 
+# Writes the audit log to standard output. The member's own log goes to standard error.
+auditLog:
+  enabled: false
+  # Also records reads and new watchers.
+  reads: false
+  # Users or certificate names whose reads and writes are omitted.
+  excludeUsers: []
+
+# The content of --prefix-limits-file, such as {limits: [{prefix: /app/, max-bytes: 500MB}]}. Empty sets no such file.
+prefixLimits: {}
+
 console:
   enabled: false
   edit: false

@@ -171,6 +171,18 @@ Require a certificate for this cluster's names instead. That is only as strict a
 {{- end }}
 {{- end }}
 {{- end }}
+{{- if (.Values.auditLog).enabled }}
+- --audit-log=stdout
+{{- if .Values.auditLog.reads }}
+- --audit-log-reads
+{{- end }}
+{{- with .Values.auditLog.excludeUsers }}
+- {{ printf "--audit-log-exclude-users=%s" (join "," .) | quote }}
+{{- end }}
+{{- end }}
+{{- if .Values.prefixLimits }}
+- --prefix-limits-file=/etc/etcd/stele-prefix-limits/limits.yaml
+{{- end }}
 {{- if .Values.console.enabled }}
 - --enable-console
 {{- if .Values.console.edit }}

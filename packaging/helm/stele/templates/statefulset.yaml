@@ -169,10 +169,14 @@ spec:
             {{- if .Values.backup.claimName }}
             - {name: backups, mountPath: /backups}
             {{- end }}
+            {{- if .Values.prefixLimits }}
+            # The kubelet updates a mounted directory, but not a subPath.
+            - {name: stele-prefix-limits, mountPath: /etc/etcd/stele-prefix-limits, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or $secrets .Values.backup.claimName .Values.extraVolumes }}
+      {{- if or $secrets .Values.backup.claimName .Values.prefixLimits .Values.extraVolumes }}
       volumes:
         {{- range $secrets }}
         - name: {{ .volume }}
@@ -184,6 +188,11 @@ spec:
         - name: backups
           persistentVolumeClaim:
             claimName: {{ quote . }}
+        {{- end }}
+        {{- if .Values.prefixLimits }}
+        - name: stele-prefix-limits
+          configMap:
+            name: {{ $name }}-prefix-limits
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -178,6 +178,8 @@ fn every_value_takes_effect(namespace: &Namespace) {
         "backup": {"url": "file:///backups", "claimName": "shared-claim", "retention": 0},
         "compaction": {"mode": "revision", "retention": 1000000},
         "autoDefrag": false,
+        "auditLog": {"enabled": true, "reads": true, "excludeUsers": ["a", "b"]},
+        "prefixLimits": {"mode": "report", "limits": [{"prefix": "", "max-keys": 20000000}]},
         "console": {"enabled": true, "edit": true},
         "monitoring": {
             "podMonitor": true, "prometheusRule": true, "dashboard": true, "labels": {"release": "prometheus"},
@@ -205,7 +207,8 @@ fn every_value_takes_effect(namespace: &Namespace) {
     let expected = "pull-secret own-tls full-stele-peer shared-claim --backup-url=file:///backups \
         --backup-retention=0 --auto-compaction-retention=1000000 --enable-console-edit --log-level=warn \
         EXTRA_VARIABLE extra-files /extra nodeAffinity local-ssd dedicated-node system-cluster-critical backup-writer \
-        users app.login /etc/etcd/passwords/app.login";
+        users app.login /etc/etcd/passwords/app.login --audit-log=stdout --audit-log-reads \
+        --audit-log-exclude-users=a,b full-stele-prefix-limits";
     for word in expected.split(' ') {
         assert!(pod.contains(&format!("\"{word}\"")), "{word} in {pod}");
     }
@@ -213,6 +216,9 @@ fn every_value_takes_effect(namespace: &Namespace) {
         assert!(!pod.contains(word), "{word} in {pod}");
     }
 
+    let limits = namespace.get("api/v1", "configmaps/full-stele-prefix-limits");
+    let file = "limits:\n- max-keys: 20000000\n  prefix: \"\"\nmode: report";
+    assert_eq!(text(&limits["data"]["limits.yaml"]).trim_end(), file);
     let account = namespace.get("api/v1", "serviceaccounts/backup-writer");
     assert_eq!(account["metadata"]["annotations"]["role"], "backups");
     let certificate = namespace.get("apis/cert-manager.io/v1", "certificates/full-stele-peer");

@@ -95,6 +95,17 @@ fn mistakes_in_values_are_rejected() {
             "monitoring.prometheusRule=true",
             "needs monitoring.podMonitor",
         ),
+        // A member would not start with these limits.
+        ("prefixLimits.mode=report", "/prefixLimits"),
+        ("prefixLimits.limits[0].prefix=/a/", "set max-keys"),
+        (
+            "prefixLimits.limits[0].prefix=/a/,prefixLimits.limits[0].max-bytes=1.5GB",
+            "/prefixLimits/limits/0/max-bytes",
+        ),
+        (
+            "prefixLimits.mode=exempt,prefixLimits.limits[0].prefix=/a/,prefixLimits.limits[1].prefix=/a/",
+            "two rules",
+        ),
     ] {
         let output = template(&tools, &[IMAGE, "--set", setting], &json!({}));
         let error = output.err();
@@ -147,6 +158,41 @@ fn deleted_pod_outlasts_its_endpoint_if_kubernetes_can_wait() {
         for line in [sleep, grace] {
             assert!(manifest.contains(&line), "{line} in\n{manifest}");
         }
+    }
+}
+
+#[test]
+fn change_of_prefix_limits_restarts_no_pod() {
+    let tools = need!(Tools::install());
+    let args = [IMAGE, "--show-only=templates/statefulset.yaml"];
+    let [none, some] = [json!([]), json!([{"prefix": "/a/", "max-keys": 1}])]
+        .map(|limits| render(&tools, &args, &json!({"prefixLimits": {"limits": limits}})));
+    assert_eq!(none, some);
+    assert!(some.contains("--prefix-limits-file="), "{some}");
+    assert!(!some.contains("subPath:"), "{some}");
+}
+
+/// A release that sets these flags itself may predate the values, which `null` removes.
+#[test]
+fn audit_log_and_prefix_limits_can_come_from_extra_arguments() {
+    let tools = need!(Tools::install());
+    let values = json!({
+        "auditLog": null,
+        "prefixLimits": null,
+        "extraArgs": ["--audit-log=/audit/log", "--prefix-limits-file=/limits/file"],
+        "extraVolumes": [{"name": "prefix-limits", "configMap": {"name": "etcd-prefix-limits"}}],
+        "extraVolumeMounts": [{"name": "prefix-limits", "mountPath": "/limits"}],
+    });
+    let manifest = render(&tools, &[IMAGE], &values);
+    for (word, count) in [
+        ("--audit-log", 1),
+        ("--prefix-limits-file", 1),
+        ("configMap:", 1),
+        ("mountPath:", 2),
+        ("kind: ConfigMap", 0),
+    ] {
+        let found = manifest.matches(word).count();
+        assert_eq!(found, count, "{word} in\n{manifest}");
     }
 }
 

@@ -28,10 +28,15 @@ fn is_long() -> bool {
 
 /// Returns the `sh` blocks in a section of the manual.
 fn manual<const N: usize>(heading: &str) -> [String; N] {
+    blocks(heading, "sh")
+}
+
+fn blocks<const N: usize>(heading: &str, language: &str) -> [String; N] {
     let page = fs::read_to_string(cache::workspace().join("docs/operating/helm.md")).unwrap();
     let (_, rest) = page.split_once(&format!("\n## {heading}\n")).unwrap();
     let section = rest.split("\n## ").next().unwrap();
-    let blocks = section.split("```sh\n").skip(1);
+    let fence = format!("```{language}\n");
+    let blocks = section.split(fence.as_str()).skip(1);
     let blocks = blocks.map(|block| block.split("```").next().unwrap().to_owned());
     blocks.collect::<Vec<_>>().try_into().unwrap()
 }

@@ -1,8 +1,10 @@
 //! The manual's first example, with authentication, through a lost quorum.
 
+use std::fs;
+
 use testkit::need;
 
-use super::{install, manual, retry, wait_for_status, wait_until_idle, with_ctl};
+use super::{blocks, install, manual, retry, wait_for_status, wait_until_idle, with_ctl};
 use crate::chart::runner::Runner;
 use crate::chart::runner::network::isolated;
 use crate::control_plane::{Tools, eventually};
@@ -36,6 +38,26 @@ fn assert_only_users_read_the_data(runner: &Runner) {
     }
 }
 
+/// Installs the chart with the manual's audit log and limits, lowered to one key.
+fn install_with_limits(runner: &Runner) {
+    let [values] = blocks("Audit log and prefix limits", "yaml");
+    let values = values.replace("max-keys: 100000", "max-keys: 1");
+    fs::write(runner.api.home().join("limits.yaml"), values).unwrap();
+    install(
+        runner,
+        "--values limits.yaml --set extraArgs={--bcrypt-cost=4}",
+    );
+}
+
+fn assert_writes_are_limited_and_audited(runner: &Runner) {
+    let second_key = as_app(0, "put /app/size 1");
+    assert_denied(runner, &second_key, "prefix limit exceeded");
+    eventually("an audit record", || {
+        let has_record = runner.log(0).contains(r#""key":"/app/color""#);
+        has_record.then_some(()).ok_or(String::new())
+    });
+}
+
 fn recover(runner: &Runner) {
     let [enter, examine, apply, leave] = manual("Recover from a lost quorum");
     runner.shell(&enter).ok();
@@ -58,9 +80,10 @@ fn cluster_starts_with_its_users_and_recovers_from_two_lost_volumes() {
     isolated(|| {
         let runner = Runner::start(&tools);
         let ctl = |script: &str| retry(&runner, &with_ctl(script));
-        install(&runner, "--set extraArgs={--bcrypt-cost=4}");
+        install_with_limits(&runner);
         retry(&runner, &as_app(0, "put /app/color blue"));
         assert_denied(&runner, &as_app(0, "put /other 1"), "permission denied");
+        assert_writes_are_limited_and_audited(&runner);
         assert_only_users_read_the_data(&runner);
         let auth_status = ctl("ctl auth status");
 

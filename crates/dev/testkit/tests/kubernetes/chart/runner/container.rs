@@ -97,6 +97,11 @@ fn secret(name: &Value, get: Get) -> BTreeMap<String, String> {
     data.iter().map(decode).collect()
 }
 
+fn config_map(name: &str, get: Get) -> BTreeMap<String, String> {
+    let data = get(&format!("configmaps/{name}"))["data"].take();
+    serde_json::from_value(data).expect("the ConfigMap exists")
+}
+
 fn variables(pod: &Value, get: Get) -> BTreeMap<String, String> {
     let container = &pod["spec"]["containers"][0];
     let mut variables = BTreeMap::from([("PATH".to_owned(), "/usr/local/bin".to_owned())]);
@@ -130,12 +135,18 @@ fn populate(node: &Path, pod: &Value, name: &Value, get: Get) -> PathBuf {
         return dir;
     }
     let pod_id = text(&pod["metadata"]["uid"]);
-    let dir = node.join("secrets").join(pod_id).join(text(name));
+    let dir = node.join("files").join(pod_id).join(text(name));
     fs::create_dir_all(&dir).unwrap();
-    let mode = source["secret"]["defaultMode"].as_u64().unwrap();
-    for (key, content) in secret(&source["secret"]["secretName"], get) {
+    let (files, mode) = match source["configMap"]["name"].as_str() {
+        Some(name) => (config_map(name, get), &source["configMap"]["defaultMode"]),
+        None => (
+            secret(&source["secret"]["secretName"], get),
+            &source["secret"]["defaultMode"],
+        ),
+    };
+    for (key, content) in files {
         fs::write(dir.join(&key), content).unwrap();
-        set_mode(&dir.join(key), mode);
+        set_mode(&dir.join(key), mode.as_u64().unwrap());
     }
     dir
 }
