@@ -130,6 +130,18 @@ monitoring:
   # Labels for all three, by which Prometheus and Grafana select them.
   labels: {}
 
+# The pods of `helm test`. They have the members' image, service account, security context and choice of nodes.
+test:
+  # The login, if the cluster has authentication. The user needs no role.
+  user: root
+  # Defaults to auth.secretName, unless a client certificate identifies the pods.
+  passwordSecret: ""
+  # Defaults to USER-password. The password must not end with a newline.
+  passwordKey: ""
+  # These override podAnnotations and podLabels, for example to keep out a sidecar that never exits.
+  podAnnotations: {}
+  podLabels: {}
+
 # More flags, such as --quota-backend-bytes=8589934592. They override the chart's.
 extraArgs: []
 extraEnv: []

@@ -23,6 +23,13 @@ stele/cluster: {{ include "stele.name" . | quote }}
 {{- end }}
 {{- end -}}
 
+{{/* The selector of the pods of `helm test`. Their different name keeps them out of the selectors above. */}}
+{{- define "stele.testSelector" -}}
+app.kubernetes.io/name: stele-test
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+stele/test-of: {{ include "stele.name" . | quote }}
+{{- end -}}
+
 {{- define "stele.labels" -}}
 {{ include "stele.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}

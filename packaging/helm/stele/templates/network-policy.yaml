@@ -20,6 +20,11 @@ spec:
     - ports: [{port: 2379}]
       {{- /* An empty list would admit everything. */}}
       from: {{ $policy.clients | default (list (dict "podSelector" dict)) | toJson }}
+    # The pods of `helm test`.
+    - ports: [{port: 2379}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "stele.testSelector" . | nindent 14 }}
     - ports: [{port: 2381}]
       {{- with $policy.metrics }}
       from: {{ toJson . }}

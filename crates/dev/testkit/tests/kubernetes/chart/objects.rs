@@ -21,11 +21,11 @@ impl Namespace {
         helm(&self.tools, self.api.home(), &args, values)
     }
 
-    /// Runs a `helm` command that does not name the chart.
-    fn helm(&self, args: &[&str]) {
+    /// Runs a `helm` command that does not name the chart, and returns its output.
+    fn helm(&self, args: &[&str]) -> String {
         let mut command = self.tools.command("helm", self.api.home());
         command.env("KUBECONFIG", self.api.kubeconfig()).args(args);
-        testkit::etcdctl::finish(command, &[]).ok();
+        testkit::etcdctl::finish(command, &[]).ok()
     }
 
     fn get(&self, group: &str, path: &str) -> Value {
@@ -67,6 +67,15 @@ impl Namespace {
         pod["spec"].take()
     }
 
+    /// Asserts that admission accepts the pods of `helm test`, and returns them.
+    fn admitted_test_pods(&self, release: &str) -> Vec<Value> {
+        let hooks = self.helm(&["get", "hooks", release]);
+        let create = ["create", "--dry-run=server", "--filename=-", "-ojson"];
+        let pods = self.api.kubectl_with_input(&create, &hooks).ok();
+        let pods = serde_json::Deserializer::from_str(&pods).into_iter::<Value>();
+        pods.map(Result::unwrap).collect()
+    }
+
     /// Defines a custom resource that accepts any content.
     fn define(&self, group: &str, kind: &str) {
         let plural = format!("{}s", kind.to_lowercase());
@@ -91,6 +100,11 @@ impl Namespace {
     }
 }
 
+fn selects(selector: &Value, labels: &Value) -> bool {
+    let mut required = selector.as_object().unwrap().iter();
+    required.all(|(key, value)| labels[key] == *value)
+}
+
 /// The steps share an API server, because its start takes most of the time.
 #[test]
 fn api_server_accepts_installations_and_upgrades() {
@@ -103,6 +117,7 @@ fn api_server_accepts_installations_and_upgrades() {
     peer_urls_cannot_change(&namespace);
     smallest_release_has_no_certificates(&namespace);
     every_value_takes_effect(&namespace);
+    test_pods_run_like_members_but_are_not_selected(&namespace);
     aliases_select_only_their_own_pods(&namespace);
     network_policy_admits_the_given_sources(&namespace);
     running_release_keeps_its_user_on_openshift(&namespace);
@@ -195,7 +210,8 @@ fn every_value_takes_effect(namespace: &Namespace) {
         "nodeSelector": {"disk": "local-ssd"},
         "tolerations": [{"key": "dedicated-node", "operator": "Exists"}],
         "priorityClassName": "system-cluster-critical",
-        "podAnnotations": {"note": "text"},
+        "podAnnotations": {"note": "text", "sidecar": "yes"},
+        "test": {"user": "app", "podAnnotations": {"sidecar": "no"}, "podLabels": {"job": "check"}},
         "podLabels": {"team": "storage"},
         "serviceAccountName": "backup-writer",
         "serviceAccount": {"create": true, "annotations": {"role": "backups"}},
@@ -237,6 +253,41 @@ fn every_value_takes_effect(namespace: &Namespace) {
     }
     let dashboard = namespace.get("api/v1", "configmaps/full-stele-dashboard");
     serde_json::from_str::<Value>(text(&dashboard["data"]["stele.json"])).unwrap();
+}
+
+/// Uses the release of [`every_value_takes_effect`].
+fn test_pods_run_like_members_but_are_not_selected(namespace: &Namespace) {
+    let pods = namespace.admitted_test_pods("full");
+    assert_eq!(pods.len(), 2);
+    let set = namespace.get("apis/apps/v1", "statefulsets/full-stele")["spec"].take();
+    let spread = &set["template"]["spec"]["affinity"]["podAntiAffinity"];
+    let spread = &spread["requiredDuringSchedulingIgnoredDuringExecution"][0];
+    let budget = namespace.get("apis/policy/v1", "poddisruptionbudgets/full-stele");
+    let selectors = [
+        &set["selector"]["matchLabels"],
+        &spread["labelSelector"]["matchLabels"],
+        &budget["spec"]["selector"]["matchLabels"],
+    ];
+    let services = ["services/full-stele", "services/full-stele-members"]
+        .map(|path| namespace.get("api/v1", path)["spec"]["selector"].take());
+    for pod in &pods {
+        let metadata = &pod["metadata"];
+        for selector in selectors.into_iter().chain(&services) {
+            assert!(!selects(selector, &metadata["labels"]), "{selector}");
+        }
+        let (labels, annotations) = (&metadata["labels"], &metadata["annotations"]);
+        assert_eq!([&labels["team"], &labels["job"]], ["storage", "check"]);
+        assert_eq!(
+            [&annotations["note"], &annotations["sidecar"]],
+            ["text", "no"]
+        );
+        let spec = pod["spec"].to_string();
+        let expected = "pull-secret own-tls nodeAffinity local-ssd dedicated-node backup-writer \
+            --user=app users app-password";
+        for word in expected.split(' ') {
+            assert!(spec.contains(&format!("\"{word}\"")), "{word} in {spec}");
+        }
+    }
 }
 
 fn install_two_aliases(namespace: &Namespace) {
@@ -288,9 +339,9 @@ fn aliases_select_only_their_own_pods(namespace: &Namespace) {
         ),
     ] {
         let object = namespace.get(group, path);
-        let selector = object["spec"].pointer(field).unwrap().as_object().unwrap();
-        let selects = |pod: &Value| selector.iter().all(|(key, value)| pod[key] == *value);
-        assert_eq!(pods.each_ref().map(selects), [true, false], "{path}");
+        let selector = object["spec"].pointer(field).unwrap();
+        let selected = pods.each_ref().map(|labels| selects(selector, labels));
+        assert_eq!(selected, [true, false], "{path}");
     }
 }
 
@@ -299,10 +350,15 @@ fn network_policy_admits_the_given_sources(namespace: &Namespace) {
     let policy = json!({"enabled": true, "clients": source("shop"), "metrics": source("ops")});
     let values = json!({"networkPolicy": policy, "tls": {"peer": {"enabled": false}}});
     namespace.apply("closed", &values).ok();
-    for (name, clients, metrics) in [
-        ("a", json!([{"podSelector": {}}]), Value::Null),
-        ("closed-stele", source("shop"), source("ops")),
+    for (release, name, clients, metrics) in [
+        ("parent", "a", json!([{"podSelector": {}}]), Value::Null),
+        ("closed", "closed-stele", source("shop"), source("ops")),
     ] {
+        let pods = namespace.admitted_test_pods(release);
+        let test_name = format!("{name}-test-pods");
+        let mut pods = pods.iter().map(|pod| &pod["metadata"]);
+        let labels = &pods.find(|pod| pod["name"] == test_name).unwrap()["labels"];
+        let tests = json!([{"podSelector": {"matchLabels": labels}}]);
         let policy = namespace.get(
             "apis/networking.k8s.io/v1",
             &format!("networkpolicies/{name}"),
@@ -314,7 +370,7 @@ fn network_policy_admits_the_given_sources(namespace: &Namespace) {
             let rules = items(&policy["spec"]["ingress"]).iter().filter(has_port);
             rules.map(|rule| &rule["from"]).collect()
         };
-        assert_eq!(sources(2379), [&members, &clients]);
+        assert_eq!(sources(2379), [&members, &clients, &tests]);
         assert_eq!(sources(2380), [&members]);
         assert_eq!(sources(2381), [&metrics]);
     }

@@ -196,6 +196,23 @@ fn audit_log_and_prefix_limits_can_come_from_extra_arguments() {
     }
 }
 
+/// A user that logs in with a certificate may have no password.
+#[test]
+fn helm_test_uses_a_password_only_without_a_certificate_or_on_request() {
+    let tools = need!(Tools::install());
+    for (secret, has_password) in [("", false), ("mine", true)] {
+        let values = json!({
+            "auth": {"secretName": "users"},
+            "tls": {"client": {"enabled": true, "secretName": "own-tls"}},
+            "test": {"passwordSecret": secret},
+        });
+        let args = [IMAGE, "--show-only=templates/tests.yaml"];
+        let manifest = render(&tools, &args, &values);
+        assert!(manifest.contains("--cert="), "{manifest}");
+        assert_eq!(manifest.contains("--user=root"), has_password, "{manifest}");
+    }
+}
+
 #[test]
 fn server_certificate_covers_the_short_names_of_members() {
     let tools = need!(Tools::install());

@@ -70,6 +70,29 @@ fn install(runner: &Runner, flags: &str) -> String {
     output
 }
 
+/// Runs `helm test`, and asserts that both of its pods have checked three members.
+fn assert_helm_test_passes(runner: &Runner) {
+    let [test] = manual("Check the cluster");
+    retry(runner, &test);
+    for pod in ["etcd-test-pods", "etcd-test-members"] {
+        let log = runner.shell(&format!("kubectl logs {pod}")).ok();
+        assert_eq!(log.matches(" is healthy: ").count(), 3, "{log}");
+    }
+}
+
+/// Runs `helm test`, and asserts that it fails because of the pod with this ordinal.
+fn assert_helm_test_fails(runner: &Runner, ordinal: usize) {
+    let [test] = manual("Check the cluster");
+    let pod = pod_name(ordinal);
+    let verdict = format!("{pod}.etcd-members.default.svc.cluster.local:2379 is unhealthy");
+    eventually(&verdict, || {
+        let output = runner.shell(&test);
+        assert_ne!(output.code, 0, "{}", output.out());
+        let log = runner.shell("kubectl logs etcd-test-pods").out();
+        log.contains(&verdict).then_some(()).ok_or(output.err())
+    });
+}
+
 /// Returns the ID of each member by its name, or an error if one is not a started voter.
 fn voters(runner: &Runner, ordinal: usize) -> Result<BTreeMap<String, String>, String> {
     let list = etcdctl(runner, ordinal, "member list");
@@ -152,6 +175,7 @@ fn scale(runner: &Runner, from: usize, to: usize) -> Vec<String> {
     }
     let replicas = format!("replicas={to}");
     if to < from {
+        assert_helm_test_fails(runner, to);
         retry(runner, &down.replace("replicas=3", &replicas));
     } else {
         retry(runner, &up.replace("replicas=5", &replicas));
@@ -183,6 +207,7 @@ fn cluster_installs_restarts_and_scales() {
         let outputs: Vec<String> = commands.map(|line| retry(&runner, line)).collect();
         assert!(outputs.concat().contains("IS LEADER"), "{notes}");
         let founders = wait_for_voters(&runner, 3);
+        assert_helm_test_passes(&runner);
         let load = Load::start();
         load.advance();
         let endpoint = format!("{}:2381", network::address(0));
@@ -313,6 +338,7 @@ fn cluster_with_client_tls_is_restored_from_its_backup() {
         );
         let [back_up] = manual("Back up");
         runner.shell(&back_up).ok();
+        assert_helm_test_passes(&runner);
         etcdctl(&runner, 1, "put color blue");
         etcdctl(&runner, 1, "backup now");
 
@@ -380,7 +406,8 @@ fn data_and_users_move_from_an_etcd_with_a_root_password() {
         let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
         runner.api.create(claims, &claim);
         let values = "tls.client.enabled=true,tls.client.clientCertAuth=false,console.enabled=true,\
-            backup.url=file:///backups,backup.claimName=backups";
+            backup.url=file:///backups,backup.claimName=backups,\
+            test.passwordSecret=old-etcd,test.passwordKey=etcd-root-password";
         let install = format!("{} --set {values}", install.trim());
         runner.shell(&install).ok();
         (0..3).for_each(wait_until_idle);
@@ -391,6 +418,7 @@ fn data_and_users_move_from_an_etcd_with_a_root_password() {
         let status = etcdctl(&runner, 2, "--user root:sesame auth status");
         assert!(status.contains("Authentication Status: true"), "{status}");
         etcdctl(&runner, 2, "--user root:sesame backup now");
+        assert_helm_test_passes(&runner);
         assert_eq!(runner.restarts(), 0);
     });
 }

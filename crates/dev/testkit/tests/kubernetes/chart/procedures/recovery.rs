@@ -4,7 +4,10 @@ use std::fs;
 
 use testkit::need;
 
-use super::{blocks, install, manual, retry, wait_for_status, wait_until_idle, with_ctl};
+use super::{
+    assert_helm_test_passes, blocks, install, manual, retry, wait_for_status, wait_until_idle,
+    with_ctl,
+};
 use crate::chart::runner::Runner;
 use crate::chart::runner::network::isolated;
 use crate::control_plane::{Tools, eventually};
@@ -85,6 +88,7 @@ fn cluster_starts_with_its_users_and_recovers_from_two_lost_volumes() {
         assert_denied(&runner, &as_app(0, "put /other 1"), "permission denied");
         assert_writes_are_limited_and_audited(&runner);
         assert_only_users_read_the_data(&runner);
+        assert_helm_test_passes(&runner);
         let auth_status = ctl("ctl auth status");
 
         let lose = "kubectl delete pvc data-etcd-1 data-etcd-2 --wait=false";

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 use testkit::need;
 
-use super::{Load, manual, retry, wait_for_voters};
+use super::{Load, assert_helm_test_passes, manual, retry, wait_for_voters};
 use crate::chart::IMAGE;
 use crate::chart::runner::Runner;
 use crate::chart::runner::network::isolated;
@@ -84,6 +84,7 @@ fn released_chart_upgrades_in_place_and_grows_its_volumes() {
         load.stop().assert_valid();
         assert_eq!(retry(&runner, POD_IDS), pods);
         assert_eq!(wait_for_voters(&runner, 3), members);
+        assert_helm_test_passes(&runner);
         assert_eq!(runner.restarts(), 0);
     });
 }

@@ -109,9 +109,14 @@ fn variables(pod: &Value, get: Get) -> BTreeMap<String, String> {
         variables.extend(secret(&source["secretRef"]["name"], get));
     }
     for variable in items(&container["env"]) {
-        let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
-            Some(path) => text(path.split('.').fold(pod, |object, key| &object[key])).to_owned(),
-            None => expand(text(&variable["value"]), &variables),
+        let source = &variable["valueFrom"];
+        let value = if let Some(path) = source["fieldRef"]["fieldPath"].as_str() {
+            text(path.split('.').fold(pod, |object, key| &object[key])).to_owned()
+        } else if let Some(key) = source["secretKeyRef"]["key"].as_str() {
+            let mut data = secret(&source["secretKeyRef"]["name"], get);
+            data.remove(key).expect("the Secret has the key")
+        } else {
+            expand(text(&variable["value"]), &variables)
         };
         variables.insert(text(&variable["name"]).to_owned(), value);
     }

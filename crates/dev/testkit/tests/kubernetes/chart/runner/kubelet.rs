@@ -1,11 +1,12 @@
 //! A stand-in for the scheduler and the kubelet, for the pods with one ordinal.
 //!
 //! It starts the container, restarts it when it exits or fails a probe, reports its readiness, and
-//! stops it when the pod is deleted.
+//! stops it when the pod is deleted. One more instance runs the pods of `helm test`.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,6 +36,33 @@ impl Kubelet {
                 self.run_pod(&pod);
             }
         }
+    }
+
+    /// Runs the pods of `helm test`, in the network namespace of this ordinal.
+    pub fn run_tests(mut self) {
+        let query = "pods?labelSelector=stele/test-of&fieldSelector=status.phase=Pending";
+        while self.pause() {
+            let pending = self.get(query);
+            for pod in items(&pending["items"]) {
+                self.run_to_completion(pod);
+            }
+        }
+    }
+
+    fn run_to_completion(&mut self, pod: &Value) {
+        assert_eq!(pod["spec"]["restartPolicy"], "Never");
+        let node = Arc::clone(&self.node);
+        let (dir, name) = (node.dir.path(), text(&pod["metadata"]["name"]));
+        let command = container::prepare(dir, self.ordinal, pod, &mut |path| self.get(path));
+        let log = File::create(dir.join(format!("{name}.log"))).unwrap();
+        let exit = spawn(&dir.join(name), &command, log).wait().unwrap();
+        let phase = if exit.success() {
+            "Succeeded"
+        } else {
+            "Failed"
+        };
+        let status = json!({"status": {"phase": phase}});
+        self.send("PATCH", &format!("pods/{name}/status"), &status);
     }
 
     /// Waits for the next poll. Returns false once the test has ended.
@@ -139,15 +167,8 @@ impl Kubelet {
         let mut options = File::options();
         let log = options.create(true).append(true);
         let log = log.open(self.node.log(self.ordinal)).unwrap();
-        Command::new("unshare")
-            .args(["--mount", "sh"])
-            .arg(self.node.dir.path().join(pod_name(self.ordinal)))
-            .args(command)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap()
+        let script = self.node.dir.path().join(pod_name(self.ordinal));
+        spawn(&script, command, log)
     }
 
     fn report(&mut self, is_ready: bool) {
@@ -155,6 +176,19 @@ impl Kubelet {
         let status = json!({"status": {"phase": "Running", "conditions": [ready]}});
         self.send("PATCH", &format!("{}/status", self.path()), &status);
     }
+}
+
+/// Starts `command` through a pod's script.
+fn spawn(script: &Path, command: &[String], log: File) -> Child {
+    Command::new("unshare")
+        .args(["--mount", "sh"])
+        .arg(script)
+        .args(command)
+        .stdin(Stdio::null())
+        .stdout(log.try_clone().unwrap())
+        .stderr(log)
+        .spawn()
+        .unwrap()
 }
 
 fn is_live(object: &Value) -> bool {

@@ -78,12 +78,17 @@ impl Runner {
             is_stopping: AtomicBool::new(false),
         });
         container::create_root(node.dir.path());
-        let spawn = |ordinal| {
+        // Nothing routes services, so the name of the clients' service leads to the first pod.
+        let service = "etcd.default.svc.cluster.local";
+        node.dns.lock().set(service, Some(&network::address(0)));
+        let spawn = |ordinal, run: fn(Kubelet)| {
             let (node, api) = (Arc::clone(&node), api.connect());
-            std::thread::spawn(move || Kubelet { node, api, ordinal }.run())
+            std::thread::spawn(move || run(Kubelet { node, api, ordinal }))
         };
+        let mut kubelets = vec![spawn(0, Kubelet::run_tests)];
+        kubelets.extend((0..MAX_PODS).map(|ordinal| spawn(ordinal, Kubelet::run)));
         Self {
-            kubelets: (0..MAX_PODS).map(spawn).collect(),
+            kubelets,
             node,
             _controllers: controllers,
             api,
