@@ -22,7 +22,8 @@ a member may have lost its pod in a scale-down. Helm 3 cannot print the logs of 
 {{- end }}
 {{- $user := $test.user | default "root" }}
 {{- $labels := include "stele.testSelector" . | fromYaml }}
-{{- $labels = omit (merge $labels ($test.podLabels | default dict) (.Values.podLabels | default dict)) "stele/cluster" }}
+{{- $labels = merge $labels ($test.podLabels | default dict) (.Values.podLabels | default dict) }}
+{{- $labels = omit $labels "stele/cluster" }}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 
 {{- range $weight, $check := $checks }}

@@ -22,6 +22,9 @@ use crate::control_plane::{Tools, eventually};
 /// Overrides the Secret of the manual's installation, for clients that do not log in.
 const WITHOUT_AUTH: &str = "--set auth.secretName=";
 
+/// What the manual's scale-down prints if the member list is not the expected one.
+const NOT_SCALED: &str = "Not scaled down";
+
 fn is_long() -> bool {
     std::env::var_os("STELE_LONG").is_some()
 }
@@ -163,8 +166,14 @@ impl Load {
 /// Changes the number of replicas, and returns the members' IDs.
 fn scale(runner: &Runner, from: usize, to: usize) -> Vec<String> {
     let ([up], [remove, down]) = (manual("Scale up"), manual("Scale down"));
+    let replicas = format!("replicas={to}");
+    let staying: Vec<String> = (0..to).map(pod_name).collect();
+    let down = down.replace("etcd-0 etcd-1 etcd-2", &staying.join(" "));
+    let down = down.replace("replicas=3", &replicas);
     let (remove, down) = (with_ctl(&remove), with_ctl(&down));
     for ordinal in (to..from).rev() {
+        let too_early = retry(runner, &down);
+        assert!(too_early.contains(NOT_SCALED), "{too_early}");
         let pod = pod_name(ordinal);
         eventually("the removal of a member", || {
             let output = runner.shell(&remove.replace("etcd-4", &pod));
@@ -173,10 +182,10 @@ fn scale(runner: &Runner, from: usize, to: usize) -> Vec<String> {
         });
         wait_until_idle(ordinal);
     }
-    let replicas = format!("replicas={to}");
     if to < from {
         assert_helm_test_fails(runner, to);
-        retry(runner, &down.replace("replicas=3", &replicas));
+        let output = retry(runner, &down);
+        assert!(!output.contains(NOT_SCALED), "{output}");
     } else {
         retry(runner, &up.replace("replicas=5", &replicas));
     }

@@ -9,7 +9,7 @@ use super::{
     with_ctl,
 };
 use crate::chart::runner::Runner;
-use crate::chart::runner::network::isolated;
+use crate::chart::runner::network::{self, isolated};
 use crate::control_plane::{Tools, eventually};
 
 fn as_app(ordinal: usize, args: &str) -> String {
@@ -61,6 +61,15 @@ fn assert_writes_are_limited_and_audited(runner: &Runner) {
     });
 }
 
+fn assert_snapshot_reaches_the_operator(runner: &Runner) {
+    let [save] = manual("Save a snapshot");
+    assert!(save.contains("port-forward etcd-0 19379:2379 "), "{save}");
+    network::forward_port(19379, 0, 2379);
+    retry(runner, &with_ctl(&save));
+    let snapshot = fs::read(runner.api.home().join("etcd.db")).unwrap();
+    assert!(String::from_utf8_lossy(&snapshot).contains("/app/color"));
+}
+
 fn recover(runner: &Runner) {
     let [enter, examine, apply, leave] = manual("Recover from a lost quorum");
     runner.shell(&enter).ok();
@@ -89,6 +98,7 @@ fn cluster_starts_with_its_users_and_recovers_from_two_lost_volumes() {
         assert_writes_are_limited_and_audited(&runner);
         assert_only_users_read_the_data(&runner);
         assert_helm_test_passes(&runner);
+        assert_snapshot_reaches_the_operator(&runner);
         let auth_status = ctl("ctl auth status");
 
         let lose = "kubectl delete pvc data-etcd-1 data-etcd-2 --wait=false";

@@ -108,6 +108,8 @@ impl Runner {
         command.env("HOME", self.api.home());
         command.env("KUBECONFIG", self.api.kubeconfig());
         command.env("tools", self.tools.path(""));
+        command.env("own_etcdctl", own::etcdctl());
+        command.env("own_etcdutl", own::etcdutl());
         command.env("node", self.node.dir.path());
         command.stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -117,10 +117,17 @@ pub fn isolated(test: impl FnOnce()) {
 
 /// Forwards `port` of [`HOST`] to a server on loopback, until the test ends.
 pub fn expose(port: u16, endpoint: &str) {
-    let (listener, endpoint) = (
-        TcpListener::bind((HOST, port)).unwrap(),
-        endpoint.to_owned(),
-    );
+    let listener = TcpListener::bind((HOST, port)).unwrap();
+    forward(listener, endpoint.to_owned());
+}
+
+/// Does the work of `kubectl port-forward` for the pod with this ordinal, until the test ends.
+pub fn forward_port(local: u16, ordinal: usize, remote: u16) {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, local)).unwrap();
+    forward(listener, format!("{}:{remote}", address(ordinal)));
+}
+
+fn forward(listener: TcpListener, endpoint: String) {
     let relay = |mut from: TcpStream, mut to: TcpStream| {
         std::thread::spawn(move || {
             // Either side may close its connection at any time.
