@@ -17,9 +17,9 @@ const INITIAL_PAGE_COUNT: u64 = 4;
 
 /// Initializes the file if it is new, and returns whether it did.
 ///
-/// The meta pages are written only after the other pages are durable. A crash in between leaves a
-/// short file with zeros in place of the meta pages. Its creation was never acknowledged, so it is
-/// initialized again.
+/// All pages go out in one write, as with Go's bbolt, which can open an empty file but no partial one.
+/// ext4 and XFS make the new length durable only after the data. Where a crash does leave a part of
+/// the pages, the creation was never acknowledged, and the file is initialized again.
 pub(crate) fn create_if_new(
     fs: &dyn Fs,
     file: &dyn File,
@@ -31,11 +31,22 @@ pub(crate) fn create_if_new(
         size if valid_page_size(size) => size,
         _ => return Err(Error::Invalid),
     };
-    let size = u64::from(page_size);
-    let len = file.len().map_err(Error::io("read length of database"))?;
-    if len > INITIAL_PAGE_COUNT * size || !zeros_at_start(file, len.min(2 * size))? {
+    let pages = initial_pages(page_size);
+    if !is_unfinished(file, &pages)? {
         return Ok(false);
     }
+    file.write_all_at(&pages, 0)
+        .map_err(Error::io("write new database"))?;
+    if !options.no_sync {
+        file.sync_data().map_err(Error::io("sync new database"))?;
+        fs.sync_dir(&disk::parent(path))
+            .map_err(Error::io("sync directory of new database"))?;
+    }
+    Ok(true)
+}
+
+/// Returns the content of a new file.
+fn initial_pages(page_size: u32) -> Vec<u8> {
     let page = |id, flags| {
         let mut page = vec![0; page_size as usize];
         Header {
@@ -55,20 +66,22 @@ pub(crate) fn create_if_new(
         high_water: INITIAL_PAGE_COUNT,
         txid,
     };
-    let tail = [page(2, FLAG_FREELIST), page(3, FLAG_LEAF)].concat();
-    let metas = [meta(0).encode_page(0), meta(1).encode_page(1)].concat();
-    for (bytes, offset) in [(tail, 2 * size), (metas, 0)] {
-        file.write_all_at(&bytes, offset)
-            .map_err(Error::io("write new database"))?;
-        if !options.no_sync {
-            file.sync_data().map_err(Error::io("sync new database"))?;
-        }
+    let metas = [meta(0).encode_page(0), meta(1).encode_page(1)];
+    [metas.concat(), page(2, FLAG_FREELIST), page(3, FLAG_LEAF)].concat()
+}
+
+/// Returns whether the file has at most a part of its initial `pages`. The first commit extends the
+/// file, so such a file has no data.
+fn is_unfinished(file: &dyn File, pages: &[u8]) -> Result<bool, Error> {
+    let len = file.len().map_err(Error::io("read length of database"))?;
+    if len > pages.len() as u64 {
+        return Ok(false);
     }
-    if !options.no_sync {
-        fs.sync_dir(&disk::parent(path))
-            .map_err(Error::io("sync directory of new database"))?;
-    }
-    Ok(true)
+    let mut found = vec![0; len as usize];
+    file.read_exact_at(&mut found, 0)
+        .map_err(Error::io("read database"))?;
+    let mut metas = found.iter().zip(&pages[..pages.len() / 2]);
+    Ok(found != pages && metas.all(|(found, wanted)| *found == 0 || found == wanted))
 }
 
 /// Makes the current meta page and the file's directory entry durable.
@@ -92,13 +105,6 @@ pub(crate) fn make_durable(
     file.sync_data().map_err(Error::io("sync database"))?;
     disk::sync_dir_if_supported(fs, &disk::parent(path))
         .map_err(Error::io("sync directory of database"))
-}
-
-fn zeros_at_start(file: &dyn File, len: u64) -> Result<bool, Error> {
-    let mut buf = vec![0; len as usize];
-    file.read_exact_at(&mut buf, 0)
-        .map_err(Error::io("read database"))?;
-    Ok(buf.iter().all(|b| *b == 0))
 }
 
 fn os_page_size() -> u32 {

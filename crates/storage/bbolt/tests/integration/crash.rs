@@ -305,6 +305,48 @@ fn every_failed_operation_is_reported_and_loses_nothing() {
     }
 }
 
+/// Go's bbolt initializes an empty file, but rejects one that has only some of its first pages.
+#[test]
+fn creation_never_syncs_a_file_without_its_meta_pages() {
+    for skip in 0..3 {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        let fs = RecordingFs::new(dir.path()).unwrap();
+        fs.fail(Fault {
+            kind: OpKind::Sync,
+            skip,
+            errno: libc::EIO,
+            forever: true,
+        });
+        drop(open_on(Arc::new(fs), &path, options()));
+        let read_only = Options {
+            read_only: true,
+            ..options()
+        };
+        open_on(Arc::new(RealFs), &path, read_only).unwrap();
+    }
+}
+
+#[test]
+fn file_with_any_part_of_its_initial_pages_is_created_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    read_image(&path).unwrap();
+    let whole = std::fs::read(&path).unwrap();
+    for lost_pages in 0..16 {
+        let mut torn = whole[..4096].to_vec();
+        for (number, page) in torn.chunks_mut(1024).enumerate() {
+            if lost_pages & (1 << number) != 0 {
+                page.fill(0);
+            }
+        }
+        for len in [512, 2048, 4096] {
+            std::fs::write(&path, &torn[..len]).unwrap();
+            assert_eq!(read_image(&path).unwrap(), Model::default());
+        }
+    }
+}
+
 #[test]
 fn failed_creation_can_be_retried() {
     for kind in [
