@@ -13,6 +13,9 @@ use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 const MAX_VALUES_PER_LOOKUP: usize = 256;
 /// Maximum number of values that a read loads without read-ahead.
 const MAX_POINT_READS: usize = 128;
+/// Number of records whose disk reads start together. WAL syncs queue behind two such groups, for
+/// about 10 ms on a volume of 3,000 IOPS.
+const RECORDS_PER_REQUEST: usize = 16;
 /// The fewest bytes that the disk reads for a record.
 const PAGE_BYTES: usize = 4096;
 /// Maximum distance in revisions between records that count as neighbours in the file.
@@ -162,11 +165,7 @@ pub(crate) fn load(
         let found = if reads_ahead {
             together()?
         } else {
-            let one_by_one = || {
-                request(values, rows, chunk);
-                keys.iter().map(|key| values.get(key)).collect()
-            };
-            backend::if_cached(together).unwrap_or_else(one_by_one)?
+            backend::if_cached(together).unwrap_or_else(|| read_cold(values, rows, chunk))?
         };
         for (i, value) in chunk.iter().zip(found) {
             fill(&mut rows[*i], value);
@@ -175,12 +174,33 @@ pub(crate) fn load(
     corrupt.map_or(Ok(missing), |revision| Err(Error::CorruptRecord(revision)))
 }
 
-/// Starts reading the records of the `chosen` rows, so that they do not wait for the disk in turn.
-fn request(values: &ValueSource, rows: &[Row], chosen: &[usize]) {
-    if chosen.len() > 1 && backend::may_wait() {
-        let record = |i: &usize| (rows[*i].meta.modified.key(false), rows[*i].size());
-        values.request(&chosen.iter().map(record).collect::<Vec<_>>());
+/// Reads the records of the `chosen` rows. Each group is requested while the previous one is read, so
+/// that the records do not wait for the disk in turn.
+fn read_cold(
+    values: &ValueSource,
+    rows: &[Row],
+    chosen: &[usize],
+) -> Result<Vec<Option<bytes::Bytes>>, backend::Error> {
+    let record = |i: &usize| (rows[*i].meta.modified.key(false), rows[*i].size());
+    let records: Vec<_> = chosen.iter().map(record).collect();
+    let mut unrequested = records.chunks(RECORDS_PER_REQUEST);
+    let mut request_next = || {
+        if let Some(group) = unrequested.next()
+            && chosen.len() > 1
+            && backend::may_wait()
+        {
+            values.request(group);
+        }
+    };
+    request_next();
+    let mut found = Vec::with_capacity(records.len());
+    for group in records.chunks(RECORDS_PER_REQUEST) {
+        request_next();
+        for (key, _) in group {
+            found.push(values.get(key)?);
+        }
     }
+    Ok(found)
 }
 
 /// Returns whether the `chosen` rows form only short runs in the file, which is ordered by revision.

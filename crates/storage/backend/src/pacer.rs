@@ -63,6 +63,14 @@ impl Pacer {
         (work / WORK_PER_REST).min(MAX_REST)
     }
 
+    /// Runs `step`, and sleeps for the rest that it has earned. The time between steps is not work.
+    pub fn pace<T>(&mut self, step: impl FnOnce() -> T) -> T {
+        self.resumed = Instant::now();
+        let result = step();
+        self.rest();
+        result
+    }
+
     /// Counts all time since the previous call as work, and sleeps for the rest that it has earned.
     pub fn rest(&mut self) {
         threads::roles::assert_may_block();

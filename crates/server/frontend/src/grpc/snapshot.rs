@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb as pb;
+use aws_lc_rs::digest::{Context, Digest, SHA256};
 use bytes::Bytes;
 use in_flight::{InFlight, Reservation};
 use member_api::{Frontend, Requirement, Snapshot};
 use prost::encoding::{WireType, encode_key, encode_varint, string, uint64};
-use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
@@ -137,13 +137,14 @@ fn encode(snapshot: &Snapshot, out: &Messages) {
         Ok(digest)
     });
     let last = digest.and_then(|digest| {
+        let digest = digest.as_ref();
         tracing::info!(
             "total-bytes" = snapshot.length,
             "checksum-size" = digest.len(),
             "sending database sha256 checksum to client"
         );
         message(0, digest.len(), &snapshot.version, |blob| {
-            blob.copy_from_slice(&digest);
+            blob.copy_from_slice(digest);
             Ok(())
         })
     });
@@ -157,9 +158,10 @@ fn copy(
     snapshot: &Snapshot,
     out: &Messages,
     is_checking: &dyn Fn() -> bool,
-) -> Result<[u8; 32], Status> {
+) -> Result<Digest, Status> {
     let disconnected = |_| Status::new(Code::Cancelled, "the client disconnected");
-    let mut digest = Sha256::new();
+    // Without the CPU's SHA extensions, this is twice as fast as the `sha2` crate, and sets the pace.
+    let mut digest = Context::new(&SHA256);
     let mut offset = 0;
     while offset < snapshot.length {
         let left = snapshot.length - offset;
@@ -176,7 +178,7 @@ fn copy(
         out.blocking_send(Ok(message)).map_err(disconnected)?;
         offset += length;
     }
-    Ok(digest.finalize().into())
+    Ok(digest.finish())
 }
 
 /// Fills `blob` with the image's bytes at `offset`.

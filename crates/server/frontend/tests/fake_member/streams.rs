@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::{Error, RawKv};
+use aws_lc_rs::digest::{self, SHA256};
 use bytes::Bytes;
 use member_api::State as _;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use prost::Message;
-use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
@@ -141,7 +141,7 @@ async fn a_snapshot_is_the_image_in_chunks_and_its_digest() {
         .into_inner())
     .await;
     let (digest, data) = chunks.split_last().unwrap();
-    assert_eq!(digest.blob[..], Sha256::digest(&image)[..]);
+    assert_eq!(digest.blob, digest::digest(&SHA256, &image).as_ref());
     assert_eq!(
         data.iter()
             .map(|chunk| chunk.blob.clone())

@@ -228,8 +228,9 @@ struct ClientSnapshot {
 
 impl member_api::Image for ClientSnapshot {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.pacer.lock().rest();
-        self.image.bytes.read_at(offset, buf)
+        // Only the read counts as work. Waiting for the client or hashing does not occupy the disk.
+        let read = || self.image.bytes.read_at(offset, buf);
+        self.pacer.lock().pace(read)
     }
 
     fn check(&self, is_wanted: &dyn Fn() -> bool) -> Result<(), api::Error> {
