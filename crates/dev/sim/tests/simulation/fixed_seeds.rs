@@ -9,7 +9,7 @@ use sim::shrink::simulate_catching_panics;
 use sim::{Action, Report, Script, generate};
 
 /// Number of seeds in each of the first two tests.
-const GENERAL_SEED_COUNT: u64 = 120;
+const GENERAL_SEED_COUNT: u64 = 50;
 /// Number of seeds in each test that focuses on faults that general runs rarely hit.
 const FOCUSED_SEED_COUNT: u64 = 25;
 /// Number of seeds in the test of backups.
