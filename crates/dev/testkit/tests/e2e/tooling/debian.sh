@@ -40,6 +40,7 @@ stop() {
 start() {
   ! is_running || return 0
   [ -f /lib/systemd/system/etcd.service ] || [ -f /usr/lib/systemd/system/etcd.service ] || exit 5
+  sed -n 's/^ExecStartPre=//p' /etc/systemd/system/etcd.service.d/*.conf 2>/dev/null | sh -e || exit 1
   install -d -o etcd -g etcd -m 700 /var/lib/etcd
   set -a
   ETCD_DATA_DIR=/var/lib/etcd/default ETCD_HEARTBEAT_INTERVAL=10 ETCD_ELECTION_TIMEOUT=100
@@ -135,7 +136,10 @@ replace_purge_and_roll_back() {
   expect_setting 0
 
   # dpkg removes the old package after it has unpacked the new one.
-  dpkg --install dist/*.deb
+  dpkg --unpack dist/*.deb
+  # Another unit that wants the service must not start it before the release is set.
+  ! systemctl start etcd || exit 1
+  dpkg --configure stele
   dpkg --purge etcd-server
   systemctl restart etcd
   expect_member stele
@@ -150,7 +154,7 @@ replace_purge_and_roll_back() {
 
 # Runs the package's script as for a first installation, without a service.
 reconfigure() {
-  touch /var/lib/misc/stele.installing
+  run_script preinst install
   run_script postinst configure
 }
 
@@ -179,7 +183,7 @@ expect_only_enabling() {
   run_script postinst configure 0.0.1
   run_script prerm remove
   reconfigure
-  [ "$(grep -v daemon-reload calls | xargs)" = 'disable etcd.service enable etcd.service' ]
+  [ "$(grep -v -e daemon-reload -e reset-failed calls | xargs)" = 'disable etcd.service enable etcd.service' ]
 }
 
 find_the_data_through_all_settings() {
@@ -197,7 +201,7 @@ find_the_data_through_all_settings() {
   expect_setting 1
 
   rm /etc/default/etcd
-  mkdir /etc/systemd/system/etcd.service.d
+  mkdir -p /etc/systemd/system/etcd.service.d
   echo 'Environment="ETCD_DATA_DIR=/srv/data" ETCD_WAL_DIR=/srv/wal' >/etc/systemd/system/etcd.service.d/mine.conf
   reconfigure
   expect_setting 1
@@ -214,7 +218,8 @@ find_the_data_through_all_settings() {
 
 expect_no_start() {
   touch /test/enabled
-  reconfigure 2>&1 | grep 'was not started'
+  reconfigure 2>&1 | grep 'was not started' >advice
+  ! systemctl start etcd || exit 1
   [ ! -e /test/pid ] && [ ! -e /test/enabled ] || exit 1
 }
 
@@ -234,8 +239,12 @@ stay_stopped_if_the_data_cannot_be_found_or_read() {
   expect_no_start
   echo ETCD_DATA_DIR=/srv/unused >/etc/default/etcd
   expect_no_start
+  echo ETCD_DATA_DIR=/var/lib/etcd/new >/etc/default/etcd
+  sh -c "$(sed "s/.*and run '\(.*\)'\.$/\1/" advice)"
+  retry ctl put key value
+  run_script preinst install
   dpkg --purge stele
-  [ -d /srv/data/member ]
+  [ -d /srv/data/member ] && [ "$(ls $units)" = mine.conf ] || exit 1
 }
 
 [ "${1:-}" = inside ] || enter_overlay "$@"
