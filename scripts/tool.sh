@@ -1,14 +1,23 @@
 #!/usr/bin/env bash
 # Installs a pinned set of tools from conda-forge, unless it is installed already, and prints its prefix.
 #
-#   scripts/tool.sh NAME     the programs are then in target/tools/NAME/bin
+#   scripts/tool.sh NAME        the programs are then in target/tools/NAME/bin
+#   scripts/tool.sh --versions  prints the versions that the workflows install by other means
 #
 # Callers may run concurrently: a lock serialises them, and a stamp marks a complete installation.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+# The modules ask only for Go 1.26.0, but interop/chaincheck panics with that release.
+go=1.26.8
+just=1.48.1
+
 name=${1:-}
 case $name in
+  --versions)
+    printf '%s\n' "go=$go" "just=$just"
+    exit
+    ;;
   # For an x86-64 host. Rust has the minimum version of Cargo.toml. The sysroots determine the oldest glibc that the
   # binaries run on, and provide the image's C library. Newer ones do not run on all x86-64 processors.
   compilers)
@@ -28,7 +37,7 @@ case $name in
   coverage) packages=(cargo-llvm-cov==0.8.5) ;;
   mdbook) packages=(mdbook==0.5.2) ;;
   linters)
-    packages=(actionlint==1.7.12 shellcheck==0.11.0 ruff==0.16.9 mypy==2.3.0 cargo-deny==0.19.0 just==1.48.1)
+    packages=(actionlint==1.7.12 shellcheck==0.11.0 ruff==0.16.9 mypy==2.3.0 cargo-deny==0.19.0 "just==$just")
     ;;
   *)
     echo "usage: scripts/tool.sh compilers|llvm|certificates|qemu|containers|kubernetes|coverage|mdbook|linters" >&2

@@ -21,4 +21,8 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
+      # The release workflow has no such cache, so that its packages come from their sources alone.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: just ci

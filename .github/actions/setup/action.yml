@@ -3,10 +3,13 @@ description: Installs micromamba, just and Go. The runner has rustup, Python and
 runs:
   using: composite
   steps:
+    - id: versions
+      shell: bash
+      run: scripts/tool.sh --versions >>"$GITHUB_OUTPUT"
     - uses: mamba-org/setup-micromamba@v2
       with:
         environment-name: just
-        create-args: just=1.48.1
+        create-args: just=${{ steps.versions.outputs.just }}
         condarc: "channels: [conda-forge]"
         init-shell: none
     - name: Put just on the PATH
@@ -19,5 +22,5 @@ runs:
         echo "$PWD/target/tools/debian" >>"$GITHUB_PATH"
     - uses: actions/setup-go@v5
       with:
-        go-version-file: interop/v37/go.mod
+        go-version: ${{ steps.versions.outputs.go }}
         cache-dependency-path: interop/**/go.sum
