@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -15,6 +17,9 @@ import (
 
 // How long the watchers may take for their last events. It exceeds gRPC's pause between two connection attempts.
 const deliveryTimeout = 15 * time.Second
+
+// The number of each writer's values that the audit reads. All of them would take too long on a thin link.
+const sampledValues = 2
 
 // An account has the puts of one key. A put that failed may have been applied, or not.
 type account struct {
@@ -90,7 +95,40 @@ func (l *load) audit() error {
 		return err
 	}
 	l.record(func() { l.result.Violations = append(l.result.Violations, l.ledger.check(stored.Kvs)...) })
+	for prefix := range l.values {
+		if err := retry(ctx, func(ctx context.Context) error { return l.auditValues(ctx, prefix) }); err != nil {
+			return err
+		}
+	}
+	if err := retry(ctx, l.auditLeases); err != nil {
+		return err
+	}
 	return l.auditWatches(ctx)
+}
+
+func (l *load) auditValues(ctx context.Context, prefix string) error {
+	response, err := l.client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithLimit(sampledValues))
+	if err != nil {
+		return err
+	}
+	l.record(func() {
+		if keys := l.Scenario.Preload.Keys; prefix == preloadedPrefix && response.Count != int64(keys) {
+			l.violate("lost write: the store has %d of %d preloaded keys", response.Count, keys)
+		}
+		for _, kv := range response.Kvs {
+			l.checkValue(kv)
+		}
+	})
+	return nil
+}
+
+// checkValue records a value that its writer has not sent. The caller holds the mutex.
+func (l *load) checkValue(kv *mvccpb.KeyValue) {
+	key := string(kv.Key)
+	sent, isKnown := l.values[key[:strings.LastIndex(key, "/")+1]]
+	if isKnown && !strings.HasPrefix(sent, string(kv.Value)) {
+		l.violate("changed value: %s at revision %d", key, kv.ModRevision)
+	}
 }
 
 func (l *load) auditWatches(ctx context.Context) error {
@@ -112,7 +150,7 @@ func (l *load) auditWatches(ctx context.Context) error {
 		time.Sleep(retryPause)
 	}
 	l.record(func() {
-		for _, w := range l.watches {
+		for _, w := range slices.Concat(l.watches, l.lateWatches) {
 			if revision := l.ledger.missedBy(w); revision != 0 {
 				l.violate("a %s watch missed revision %d", w.kind, revision)
 			}

@@ -49,3 +49,13 @@ func TestWatchMayMissOnlyWhatPrecedesIt(t *testing.T) {
 		}
 	}
 }
+
+func TestValueMustBeWhatItsWriterSent(t *testing.T) {
+	for value, want := range map[string]int{"abc": 0, "ab": 0, "abd": 1, "abcd": 1} {
+		l := &load{values: map[string]string{writerPrefix(1): "abc"}}
+		l.checkValue(&mvccpb.KeyValue{Key: []byte("written/1/7"), Value: []byte(value)})
+		if got := len(l.result.Violations); got != want {
+			t.Errorf("%q: %d violations, want %d", value, got, want)
+		}
+	}
+}

@@ -30,8 +30,24 @@ func randomValue(size int) string {
 	return string(value)
 }
 
+func writerPrefix(index int) string {
+	return fmt.Sprint(writtenPrefix, index, "/")
+}
+
+// writers returns the steady writer, followed by the scenario's own.
+func (l *load) writers() []writer {
+	return append([]writer{{PerS: l.Scenario.PutsPerS, Bytes: valueBytes}}, l.Scenario.Writers...)
+}
+
+func (l *load) drawValues() {
+	l.values = map[string]string{preloadedPrefix: randomValue(l.Scenario.Preload.Bytes)}
+	for index, w := range l.writers() {
+		l.values[writerPrefix(index)] = randomValue(max(w.Bytes, w.LastBytes))
+	}
+}
+
 func (l *load) preload(ctx context.Context) error {
-	value := randomValue(l.Scenario.Preload.Bytes)
+	value := l.values[preloadedPrefix]
 	errs := make([]error, preloadConcurrency)
 	var workers sync.WaitGroup
 	for worker := range preloadConcurrency {
@@ -46,16 +62,15 @@ func (l *load) preload(ctx context.Context) error {
 }
 
 func (l *load) startWriters() {
-	steady := writer{PerS: l.Scenario.PutsPerS, Bytes: valueBytes}
-	for index, w := range append([]writer{steady}, l.Scenario.Writers...) {
+	for index, w := range l.writers() {
 		kind, burst := "put", max(w.Burst, 1)
 		if index > 0 {
 			kind = "bulk put"
 		}
-		value := randomValue(max(w.Bytes, w.LastBytes))
+		value := l.values[writerPrefix(index)]
 		l.every(w.PerS/float64(burst), func(round int) {
 			for n := round * burst; n < (round+1)*burst; n++ {
-				key := fmt.Sprint(writtenPrefix, index, "/", w.key(n))
+				key := fmt.Sprint(writerPrefix(index), w.key(n))
 				size := w.size(float64(n) / (w.PerS * l.Scenario.Seconds))
 				l.requests.Go(func() { l.put(kind, key, value[:min(size, len(value))]) })
 			}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -71,11 +72,38 @@ func (l *load) hold(ctx context.Context, client *clientv3.Client, ttl int64) err
 		return err
 	}
 	<-renewals
+	l.record(func() { l.held[lease.ID] = true })
 	go func() {
 		for range renewals {
 		}
-		l.record(func() { l.result.LostLeases = append(l.result.LostLeases, l.since(time.Now())) })
+		l.record(func() { l.lose(lease.ID) })
 	}()
+	return nil
+}
+
+// lose counts a lease as lost, once. The caller holds the mutex.
+func (l *load) lose(id clientv3.LeaseID) {
+	if l.held[id] {
+		delete(l.held, id)
+		l.result.LostLeases = append(l.result.LostLeases, l.since(time.Now()))
+	}
+}
+
+// auditLeases finds the leases that were revoked after their last renewal, which their holders do not know yet.
+func (l *load) auditLeases(ctx context.Context) error {
+	response, err := l.client.Leases(ctx)
+	if err != nil {
+		return err
+	}
+	l.record(func() {
+		missing := maps.Clone(l.held)
+		for _, lease := range response.Leases {
+			delete(missing, lease.ID)
+		}
+		for id := range missing {
+			l.lose(id)
+		}
+	})
 	return nil
 }
 

@@ -52,12 +52,16 @@ type result struct {
 	StuckWatches int `json:"stuck_watches"`
 	// Breaches of a guarantee, such as a lost write.
 	Violations []string `json:"violations"`
+	// Why the audit did not finish. The violations until then still count.
+	AuditError string `json:"audit_error,omitempty"`
 }
 
 type load struct {
 	config
 	client     *clientv3.Client
 	start, end time.Time
+	// The random bytes with which all values below a prefix begin. It does not change after the setup.
+	values map[string]string
 	// The requests that must return before the load has ended.
 	requests sync.WaitGroup
 
@@ -65,7 +69,11 @@ type load struct {
 	lastWrite time.Time
 	ledger    ledger
 	watches   []*watch
-	result    result
+	// The late watchers of all writes. They end when they have caught up, so they are never stuck.
+	lateWatches []*watch
+	// The leases that have not been lost.
+	held   map[clientv3.LeaseID]bool
+	result result
 }
 
 func main() {
@@ -79,10 +87,11 @@ func run(args []string) error {
 	if len(args) != 1 {
 		return errors.New("usage: steadyload CONFIG")
 	}
-	l := &load{ledger: newLedger(), result: newResult()}
+	l := &load{ledger: newLedger(), held: map[clientv3.LeaseID]bool{}, result: newResult()}
 	if err := json.Unmarshal([]byte(args[0]), &l.config); err != nil {
 		return err
 	}
+	l.drawValues()
 	inputClosed := make(chan struct{})
 	go func() {
 		defer close(inputClosed)
@@ -95,7 +104,7 @@ func run(args []string) error {
 	l.offer(lister)
 	<-inputClosed
 	if err := l.audit(); err != nil {
-		return fmt.Errorf("audit: %w", err)
+		l.record(func() { l.result.AuditError = "audit: " + err.Error() })
 	}
 	l.record(func() { err = json.NewEncoder(os.Stdout).Encode(l.result) })
 	return err

@@ -78,6 +78,7 @@ func (l *load) receive(w *watch, events []*clientv3.Event) {
 		if revision <= w.last {
 			l.violate("a %s watch received revision %d after %d", w.kind, revision, w.last)
 		}
+		l.checkValue(event.Kv)
 		w.last, w.revisions[revision] = revision, true
 	}
 }
@@ -112,7 +113,10 @@ func (l *load) watchLate(group watchers, key string) {
 	watcher := clientv3.NewWatcher(l.client)
 	defer watcher.Close()
 	_ = l.request("watch", func(ctx context.Context) error {
-		w := &watch{kind: lateKind, last: from - 1, revisions: map[int64]bool{}}
+		w := &watch{kind: lateKind, created: from - 1, last: from - 1, revisions: map[int64]bool{}}
+		if group.Kind != quietKind {
+			l.record(func() { l.lateWatches = append(l.lateWatches, w) })
+		}
 		for response := range watcher.Watch(ctx, key, options...) {
 			l.record(func() { l.receive(w, response.Events) })
 			if response.CompactRevision != 0 {

@@ -79,3 +79,12 @@
 - {name: "client links 10 MB/s 100 ms, steady", <<: *client, faults: [{kind: {slow-client-links: {mbit: 80, round_trip_ms: 100}}}]}
 - {name: "client links 10 MB/s 100 ms, leader killed", <<: *client, faults: [{kind: {slow-client-links: {mbit: 80, round_trip_ms: 100}}}, {kind: crash, members: [0], at_s: 5}]}
 - {name: "client links 10 MB/s 100 ms, member joins", <<: *client, faults: [{kind: {slow-client-links: {mbit: 80, round_trip_ms: 100}}}, {kind: join, at_s: 5}]}
+
+# The follower applies its backlog, with two compactions, faster than its watchers are served. None may be canceled.
+- name: "follower paused during heavy writes"
+  seconds: 30
+  memory_mib: 64
+  compaction: {every_s: 3}
+  writers: [{per_s: 15, bytes: 200000, keys: 2}]
+  watchers: [{kind: quiet, count: 3}]
+  faults: [{kind: pause, members: [1], at_s: 10, for_s: 8}]

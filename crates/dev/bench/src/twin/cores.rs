@@ -13,6 +13,8 @@ const MAX_SATURATED_SAMPLES: f64 = 0.1;
 /// Measures how busy the cores that this process may use are.
 pub struct Meter {
     allowed: Vec<String>,
+    /// Whether this process, and so the members, have a raised `nice` value.
+    is_nice: bool,
     ticks: [f64; 2],
 }
 
@@ -20,8 +22,13 @@ impl Meter {
     /// Begins the first interval.
     pub fn start() -> Self {
         let allowed = allowed_cores(&read("/proc/self/status"));
-        let ticks = ticks(&read("/proc/stat"), &allowed);
-        Self { allowed, ticks }
+        let is_nice = rustix::process::getpriority_process(None).is_ok_and(|nice| nice > 0);
+        let ticks = ticks(&read("/proc/stat"), &allowed, is_nice);
+        Self {
+            allowed,
+            is_nice,
+            ticks,
+        }
     }
 
     /// Returns the number of cores.
@@ -31,7 +38,7 @@ impl Meter {
 
     /// Returns the share of the time since the last call in which the cores were busy.
     pub fn busy_share(&mut self) -> f64 {
-        let now = ticks(&read("/proc/stat"), &self.allowed);
+        let now = ticks(&read("/proc/stat"), &self.allowed, self.is_nice);
         let [busy, all] = [0, 1].map(|it| now[it] - self.ticks[it]);
         self.ticks = now;
         // Without counters, nothing shows that the cores were free.
@@ -88,8 +95,9 @@ fn allowed_cores(status: &str) -> Vec<String> {
 }
 
 /// Returns the busy and the total ticks of some cores. Time that the hypervisor stole is busy. The
-/// time of processes with a lower priority is not, because they yield to the members.
-fn ticks(stat: &str, cores: &[String]) -> [f64; 2] {
+/// time of processes with a lower priority is not, because they yield to the members, unless those
+/// are among them.
+fn ticks(stat: &str, cores: &[String], counts_nice: bool) -> [f64; 2] {
     let (mut busy, mut all) = (0.0, 0.0);
     for line in stat.lines() {
         let mut words = line.split_whitespace();
@@ -101,7 +109,8 @@ fn ticks(stat: &str, cores: &[String]) -> [f64; 2] {
             (is_allowed, &counters[..])
         {
             let used = user + system + irq + softirq + steal;
-            (busy, all) = (busy + used, all + used + nice + idle + iowait);
+            busy += used + f64::from(counts_nice) * nice;
+            all += used + nice + idle + iowait;
         }
     }
     [busy, all]
@@ -117,7 +126,8 @@ mod tests {
         assert_eq!(cores, ["cpu0", "cpu2", "cpu3"]);
         let stat =
             "cpu  9 9 9 9 9 9 9 9 0 0\ncpu0 1 2 4 8 16 32 64 128 0 0\ncpu1 9 9 9 9 9 9 9 9 0 0\n";
-        assert_eq!(ticks(stat, &cores).map(|it| it as u32), [229, 255]);
+        let count = |counts_nice| ticks(stat, &cores, counts_nice).map(|it| it as u32);
+        assert_eq!([count(false), count(true)], [[229, 255], [231, 255]]);
     }
 
     #[test]

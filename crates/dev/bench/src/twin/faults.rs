@@ -131,7 +131,9 @@ impl<'a> Injector<'a> {
     /// Restarts a member gracefully, and waits until it serves.
     pub async fn restart(&self, index: usize) {
         let has_exited = self.members.hold(index, Signal::TERM).await;
-        self.expect(has_exited, || format!("member {index} did not stop"));
+        self.expect(has_exited, || {
+            format!("member {index} did not stop cleanly")
+        });
         self.members.release(index).await;
         let ready = timeout(READY_TIMEOUT, self.members.all[index].ready()).await;
         self.expect(ready.is_ok(), || format!("member {index} did not start"));

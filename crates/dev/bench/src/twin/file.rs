@@ -1,6 +1,7 @@
 //! Files of scenarios: a YAML list in which each scenario has only the fields that differ from the
 //! defaults.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
@@ -10,10 +11,16 @@ use crate::Error;
 
 /// Reads the scenarios of a file, and checks that each can run.
 pub fn parse(text: &str) -> Result<Vec<Scenario>, Error> {
-    let scenarios: Vec<Scenario> =
+    let mut scenarios: Vec<Scenario> =
         serde_saphyr::from_str(text).map_err(|error| Error::Scenario(error.to_string()))?;
-    for scenario in &scenarios {
-        if let Some(problem) = scenario.problem() {
+    let mut taken = BTreeSet::from([String::new()]);
+    for (number, scenario) in (1..).zip(&mut scenarios) {
+        if scenario.name.is_empty() {
+            scenario.name = format!("scenario {number}");
+        }
+        let clash = (!taken.insert(scenario.file_name()))
+            .then_some("its name needs ASCII letters or digits that distinguish it");
+        if let Some(problem) = clash.or_else(|| scenario.problem()) {
             return Err(Error::Scenario(format!("{}: {problem}", scenario.name)));
         }
     }
@@ -81,7 +88,15 @@ mod tests {
     fn scenario_that_cannot_run_is_rejected() {
         for (fields, problem) in [
             ("voter: 5", "unknown field"),
-            ("voters: 0", "1 to 7 voters"),
+            ("voters: 0", "scenario 1: it needs 1 to 7 voters"),
+            ("name: '..'", "distinguish it"),
+            ("name: a.b}\n- {name: a b", "distinguish it"),
+            ("lists_per_s: -1", "a rate"),
+            ("quota_mib: 0", "its quota"),
+            (
+                "commands: [{kind: defrag, member: 0, at_s: 40}]",
+                "within the load",
+            ),
             ("sync_ms: {3: 40}", "does not exist"),
             ("etcd_members: [0, 1, 2]", "no member runs Stele"),
             ("learner: true, endpoints: [3]", "initial voters"),

@@ -3,7 +3,7 @@
 //! Only *harm* counts: something that a user notices, and that can be counted. Percentiles are too
 //! noisy on a shared machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::scenario::{FaultKind, Scenario};
@@ -177,9 +177,10 @@ impl Pair {
         match harm {
             // A write that fails takes no space.
             Harm::NoSpaceAlarm | Harm::RefusedWrites => unserved(&self.etcd) > unserved(&self.ours),
-            // During an outage, no lease is abandoned and no late watch begins.
+            // During an outage or an alarm, no lease is abandoned and no watch falls behind.
             Harm::OverdueLeases | Harm::CanceledLateWatches => {
                 self.etcd.get(Harm::Gap) > self.ours.get(Harm::Gap) + DEADLINE_S
+                    || self.etcd.get(Harm::RefusedWrites) > self.ours.get(Harm::RefusedWrites)
             }
             _ => false,
         }
@@ -278,6 +279,10 @@ pub fn judge(scenario: &Scenario, pairs: &[Pair]) -> Verdict {
     let mut violations = Vec::new();
     for pair in pairs {
         violations.extend(pair.ours.violations.iter().cloned());
+        // A crash is usually a rare race, which a repetition would dismiss.
+        if pair.ours.get(Harm::Exits) > pair.etcd.get(Harm::Exits) {
+            violations.push("a member exited by itself".to_owned());
+        }
         violations.extend(
             pair.etcd
                 .violations
@@ -304,12 +309,17 @@ pub fn judge(scenario: &Scenario, pairs: &[Pair]) -> Verdict {
 pub fn compare(scenario: &Scenario, pairs: &[&Pair]) -> Verdict {
     let (mut excesses, mut accepted) = (Vec::new(), Vec::new());
     let has_etcd_elected = pairs.iter().any(|it| it.etcd.get(Harm::NewTerms) > 0.0);
-    for &harm in pairs[0].ours.harms.keys() {
+    let harms = pairs.iter().flat_map(|pair| pair.ours.harms.keys());
+    // An incomplete run has not measured most harms, so it cannot show that one was absent.
+    let is_complete = |pair: &Pair| pair.ours.get(Harm::Incomplete) == 0.0;
+    let has_complete = pairs.iter().any(|pair| is_complete(pair));
+    for &harm in harms.collect::<BTreeSet<_>>() {
         if pairs.iter().any(|pair| pair.hides(harm)) {
             continue;
         }
         let ours = pairs
             .iter()
+            .filter(|it| is_complete(it) == has_complete)
             .map(|it| it.ours.get(harm))
             .fold(f64::MAX, f64::min);
         let etcd = pairs.iter().map(|it| it.etcd.get(harm)).fold(0.0, f64::max);
@@ -357,7 +367,7 @@ pub mod tests {
     }
 
     #[test]
-    fn one_lease_watch_alarm_command_or_exit_is_enough() {
+    fn one_lease_watch_alarm_or_command_is_enough() {
         for harm in [
             Harm::Incomplete,
             Harm::LostLeases,
@@ -367,7 +377,6 @@ pub mod tests {
             Harm::NoSpaceAlarm,
             Harm::CorruptAlarm,
             Harm::FailedCommands,
-            Harm::Exits,
             Harm::OverHeapBound,
         ] {
             assert!(is_worse(&[pair(harm, 1.0, 0.0)]), "{harm:?}");
@@ -384,11 +393,13 @@ pub mod tests {
     }
 
     #[test]
-    fn canceled_late_watch_is_no_finding_if_etcd_was_down_meanwhile() {
-        let mut runs = pair(Harm::CanceledLateWatches, 5.0, 0.0);
-        assert!(is_worse(std::slice::from_ref(&runs)));
-        runs.etcd.add(Harm::Gap, 20.0);
-        assert!(!is_worse(&[runs]));
+    fn canceled_late_watch_is_no_finding_if_etcd_was_down_or_full_meanwhile() {
+        for outage in [Harm::Gap, Harm::RefusedWrites] {
+            let mut runs = pair(Harm::CanceledLateWatches, 5.0, 0.0);
+            assert!(is_worse(std::slice::from_ref(&runs)));
+            runs.etcd.add(outage, 20.0);
+            assert!(!is_worse(&[runs]), "{outage:?}");
+        }
     }
 
     #[test]
@@ -423,8 +434,25 @@ pub mod tests {
             spoil(&mut spoiled);
             let verdict = judge(&Scenario::default(), std::slice::from_ref(&spoiled));
             assert!(matches!(verdict, Verdict::Undecided(_)), "{verdict}");
-            assert!(is_worse(&[spoiled, pair(Harm::Exits, 1.0, 0.0)]));
+            assert!(is_worse(&[spoiled, pair(Harm::LostLeases, 1.0, 0.0)]));
         }
+    }
+
+    #[test]
+    fn incomplete_repetition_does_not_clear_a_suspect() {
+        let lost = || pair(Harm::LostLeases, 9.0, 0.0);
+        let incomplete = || pair(Harm::Incomplete, 1.0, 0.0);
+        assert!(is_worse(&[lost(), incomplete()]));
+        assert!(is_worse(&[incomplete(), lost()]));
+        assert!(!is_worse(&[incomplete(), Pair::default()]));
+    }
+
+    #[test]
+    fn exit_fails_in_one_run_even_if_etcd_was_overloaded() {
+        let mut crashed = pair(Harm::Exits, 1.0, 0.0);
+        crashed.etcd.is_overloaded = true;
+        let verdict = judge(&Scenario::default(), &[crashed, Pair::default()]);
+        assert!(matches!(verdict, Verdict::Broken(_)), "{verdict}");
     }
 
     #[test]

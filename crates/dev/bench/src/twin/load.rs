@@ -31,6 +31,7 @@ pub struct Seen {
     pub canceled: HashMap<String, usize>,
     pub stuck_watches: usize,
     pub violations: Vec<String>,
+    pub audit_error: Option<String>,
 }
 
 /// A failed request. Its times are seconds since the load began.

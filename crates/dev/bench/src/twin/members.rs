@@ -1,6 +1,7 @@
 //! The processes of one run, and the proxies in front of them.
 
 use std::cell::{Cell, RefCell};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -329,7 +330,7 @@ impl<'a> Members<'a> {
     }
 
     /// Stops a member with `signal`, and keeps it down until [`Members::release`]. Returns whether it
-    /// exited in time.
+    /// exited in time, and without a failure of its own.
     pub async fn hold(&self, index: usize, signal: Signal) -> bool {
         const POLL_INTERVAL: Duration = Duration::from_millis(10);
         let member = &self.all[index];
@@ -345,9 +346,12 @@ impl<'a> Members<'a> {
             }
         };
         let has_exited = timeout(STOP_TIMEOUT, exit).await.is_ok();
+        let status = member.with(Server::exited).flatten();
+        // After a graceful stop, etcd ends itself with the same signal.
+        let is_clean = status.is_none_or(|it| it.success() || it.signal() == Some(signal.as_raw()));
         member.with(Server::kill);
         self.update_proxies().await;
-        has_exited
+        has_exited && is_clean
     }
 
     /// Reverses [`Members::hold`]. The member starts unless something else keeps it down.

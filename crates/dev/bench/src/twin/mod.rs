@@ -60,6 +60,7 @@ pub struct Lab {
     steadyload: PathBuf,
     etcdctl: PathBuf,
     data_dir: PathBuf,
+    /// A new directory, so that no earlier finding or other file is overwritten or removed.
     out_dir: PathBuf,
     /// How many clusters may run at once.
     jobs: usize,
@@ -70,12 +71,20 @@ pub struct Lab {
 impl Lab {
     /// Builds the programs if necessary.
     pub fn new(args: &Args) -> Result<Self, Error> {
+        let binaries = Binaries::find(args)?;
+        let data_dir = &args.twin.data_dir;
+        tempfile::tempdir_in(data_dir)
+            .map_err(|error| Error::Scenario(format!("--data-dir: {error}")))?;
+        std::fs::create_dir_all(&args.twin.out)?;
+        let out_dir = tempfile::Builder::new()
+            .prefix("run-")
+            .tempdir_in(&args.twin.out)?;
         Ok(Self {
-            binaries: Binaries::find(args)?,
+            binaries,
             steadyload: interop::build_go_binary("steadyload")?,
             etcdctl: interop::etcdctl(Version::V37)?,
-            data_dir: args.twin.data_dir.clone(),
-            out_dir: args.twin.out.clone(),
+            data_dir: data_dir.clone(),
+            out_dir: out_dir.keep(),
             jobs: args.twin.jobs,
             is_verbose: args.twin.verbose,
         })
@@ -84,6 +93,13 @@ impl Lab {
     /// Returns whether both sides run etcd, which tests the search itself.
     fn is_control(&self) -> bool {
         self.binaries.ours == self.binaries.go
+    }
+}
+
+impl Drop for Lab {
+    fn drop(&mut self) {
+        // This fails, as it should, if the directory has a finding or logs.
+        let _ = std::fs::remove_dir(&self.out_dir);
     }
 }
 
@@ -98,7 +114,7 @@ pub struct Options {
     /// Where the members keep their data. In memory, a sync takes exactly the scenario's time.
     #[arg(long, global = true, default_value = "/dev/shm")]
     data_dir: PathBuf,
-    /// Where findings and the members' logs are saved.
+    /// Where each invocation creates a directory for its findings and the members' logs.
     #[arg(long, global = true, default_value = "target/twin")]
     out: PathBuf,
     /// Print every scenario with the outcomes of its runs, and keep all logs.
@@ -131,9 +147,10 @@ pub fn search(args: &Args, options: &Search) -> Result<(), Error> {
 /// Runs saved scenarios, and fails unless all of them are decided and pass.
 pub fn replay(args: &Args, options: &Replay) -> Result<(), Error> {
     let path = options.file.display();
-    let text = std::fs::read_to_string(&options.file);
-    let mut scenarios =
-        file::parse(&text.map_err(|error| Error::Scenario(format!("{path}: {error}")))?)?;
+    let text = std::fs::read_to_string(&options.file).map_err(Error::from);
+    let mut scenarios = text
+        .and_then(|text| file::parse(&text))
+        .map_err(|error| Error::Scenario(format!("{path}: {error}")))?;
     scenarios.retain(|scenario| args.matches_filter(&scenario.name));
     if scenarios.is_empty() {
         return Err(Error::Scenario(format!("{path} has no matching scenario")));

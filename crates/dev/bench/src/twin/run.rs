@@ -237,6 +237,8 @@ impl Run<'_> {
                 .first()
                 .map(|at| format!("first lease lost at {at:.1} s")),
         );
+        outcome.add(Harm::Incomplete, seen.audit_error.is_some().into());
+        outcome.notes.extend(seen.audit_error);
         outcome.violations = seen.violations;
         outcome
     }

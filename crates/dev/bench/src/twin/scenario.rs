@@ -16,7 +16,7 @@ const DEFAULT_ELECTION_MS: u32 = 1000;
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Scenario {
-    /// The name in reports.
+    /// The name in reports. The default is the position in its file.
     pub name: String,
     /// The duration of the load.
     pub seconds: u32,
@@ -311,6 +311,13 @@ pub fn seconds(count: u32) -> Duration {
 }
 
 impl Scenario {
+    /// Returns the name of its logs and its finding, which has the ASCII letters and digits of its name.
+    pub fn file_name(&self) -> String {
+        let words = self.name.split(|c: char| !c.is_ascii_alphanumeric());
+        let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+        words.join("-")
+    }
+
     /// Returns the number of members when the load begins.
     pub fn initial_members(&self) -> usize {
         self.voters + usize::from(self.learner)
@@ -381,10 +388,19 @@ impl Scenario {
             .chain(settings)
             .chain(&self.etcd_members);
         let rates = self.writers.iter().map(|writer| writer.per_s);
+        let lists = Some(self.lists_per_s).filter(|rate| *rate != 0.0);
         let is_rate = |rate: f64| rate > 0.0 && rate <= 1e5;
         let checks = [
             ((1..=7).contains(&self.voters), "it needs 1 to 7 voters"),
             (self.seconds > 0, "its load has no duration"),
+            (
+                self.quota_mib > 0 && self.election_ms.values().all(|ms| *ms > 0),
+                "its quota or an election timeout is 0",
+            ),
+            (
+                self.commands.iter().all(|it| it.at_s < self.seconds),
+                "a command does not lie within the load",
+            ),
             (
                 targets.all(|member| member < self.voters),
                 "clients can use only the initial voters",
@@ -398,8 +414,8 @@ impl Scenario {
                 "no member runs Stele",
             ),
             (
-                rates.chain([self.puts_per_s]).all(is_rate),
-                "a rate of puts is not between 0 and 100,000",
+                rates.chain([self.puts_per_s]).chain(lists).all(is_rate),
+                "a rate is not between 0 and 100,000",
             ),
             (
                 self.leases

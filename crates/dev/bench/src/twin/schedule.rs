@@ -53,9 +53,7 @@ fn cost(it: &Scenario) -> f64 {
 impl Lab {
     /// Returns the directory for the logs of a scenario's latest pair of runs.
     pub fn logs_of(&self, scenario: &Scenario) -> PathBuf {
-        let words = scenario.name.split(|c: char| !c.is_ascii_alphanumeric());
-        let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-        self.out_dir.join(words.join("-"))
+        self.out_dir.join(scenario.file_name())
     }
 
     /// Runs both sides of one scenario, and nothing else.

@@ -120,18 +120,24 @@ impl Lab {
         shrink_time: Duration,
     ) -> Result<Summary, Error> {
         let (mut summary, mut suspects) = (Summary::default(), Vec::new());
+        let mut saves = Vec::new();
         self.run_all(scenarios, |_, scenario, pair| {
             let verdict = judge::judge(&scenario, std::slice::from_ref(&pair));
             let is_suspect = is_suspect(&scenario, &pair);
             let label = if is_suspect { "suspect, " } else { "" };
             self.print(&scenario, &pair, &format!("{label}{verdict}"));
-            if is_suspect || matches!(verdict, Verdict::Broken(_)) {
+            if is_suspect {
                 suspects.push((scenario, vec![pair]));
+            } else if matches!(verdict, Verdict::Broken(_)) {
+                // Saved at once, so that an interrupted search does not lose it.
+                summary.add(&scenario, &verdict, 1);
+                saves.push(self.save(&scenario, &verdict, &[pair], Duration::ZERO));
             } else {
                 summary.add(&scenario, &verdict, 1);
                 self.discard_logs(&scenario);
             }
         });
+        saves.into_iter().collect::<Result<(), Error>>()?;
         self.screen(&mut suspects);
         for (scenario, mut pairs) in suspects {
             let mut verdict = judge::judge(&scenario, &pairs);
@@ -195,7 +201,8 @@ impl Lab {
         shrink_time: Duration,
     ) -> Result<(), Error> {
         let path = self.logs_of(scenario).with_extension("yaml");
-        let command = format!("just twin-replay {}", path.display());
+        let ours = self.binaries.ours.display();
+        let command = format!("just twin-replay {} --ours {ours}", path.display());
         let write = |scenario: &Scenario, verdict: &Verdict, pair: &Pair| {
             let story = format!(
                 "{verdict}\nours: {}\netcd: {}\n{command}",
@@ -207,6 +214,7 @@ impl Lab {
         write(scenario, verdict, &pairs[pairs.len() - 1])?;
         // A broken guarantee is usually a rare race, which a simpler scenario would not show again.
         if let Verdict::Worse(excesses) = verdict
+            && !shrink_time.is_zero()
             && let Some((simpler, verdict, pair)) = self.shrink(scenario, excesses, shrink_time)
         {
             write(&simpler, &verdict, &pair)?;

@@ -65,6 +65,8 @@ fn steps(scenario: &Scenario) -> Vec<Step> {
                         .map(|item| (name.clone(), Some(item))),
                 );
             }
+            // The default duration may be the longer one.
+            _ if name == "seconds" => {}
             _ => steps.push((name, None)),
         }
     }
@@ -113,7 +115,7 @@ mod tests {
             shrunk(|it| !it.sync_ms.is_empty() && it.faults.iter().any(|it| it.members == [2]));
         assert_eq!(
             text,
-            "- name: \"\"\n  faults: [{kind: pause, members: [2]}]\n  sync_ms: {0: 40}\n"
+            "- name: \"scenario 1\"\n  faults: [{kind: pause, members: [2]}]\n  sync_ms: {0: 40}\n"
         );
     }
 
