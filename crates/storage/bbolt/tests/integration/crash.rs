@@ -328,6 +328,7 @@ fn creation_never_syncs_a_file_without_its_meta_pages() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods)] // The test writes what a crash has left.
 fn file_with_any_part_of_its_initial_pages_is_created_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
