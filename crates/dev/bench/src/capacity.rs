@@ -19,8 +19,10 @@ use crate::{Error, scale};
 pub const SIZES: [u32; 12] = [
     500, 1000, 2000, 3000, 5000, 7500, 10_000, 15_000, 20_000, 30_000, 45_000, 60_000,
 ];
+/// The name of the row that is published.
+pub const THREE_MEMBERS: &str = "three members, TLS";
 /// The names of the rows, and their numbers of members.
-pub const CLUSTERS: [(&str, usize); 2] = [("one member", 1), ("three members, TLS", 3)];
+const CLUSTERS: [(&str, usize); 2] = [("one member", 1), (THREE_MEMBERS, 3)];
 /// The limit for the p99 of writes and of reads, and for the final lag of the watches.
 pub const LIMIT_MS: f64 = 100.0;
 /// After a size with a latency below this, the next size is skipped to save time.

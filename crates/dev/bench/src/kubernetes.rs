@@ -78,7 +78,7 @@ const SETUPS: [Setup; 13] = [
     Setup::new("5,000 nodes, three members", 5000, 3, Variant::Plain, NEWEST),
     Setup::new("5,000 nodes, three members, mutual TLS", 5000, 3, Variant::MutualTls, NEWEST),
     Setup::new("5,000 nodes, three members, 2 ms syncs", 5000, 3, Variant::SlowSyncs, NEWEST),
-    Setup::new("5,000 nodes, one member, light generator", 5000, 1, Variant::LightGenerator, NEWEST),
+    Setup::new("1,500 nodes, one member, light generator", 1500, 1, Variant::LightGenerator, NEWEST),
     Setup::new("1.36 with 5,000 nodes and one member", 5000, 1, Variant::Plain, UNTIL_1_36),
     Setup::new("1.36 with 1,500 nodes and three members", 1500, 3, Variant::Plain, UNTIL_1_36),
     Setup::new("100,000 nodes, heartbeats and events", 100_000, 1, Variant::Plain, HEARTBEATS),

@@ -3,7 +3,7 @@
 
 use super::regions::number;
 use super::results::Results;
-use crate::capacity::{self, CLUSTERS, LIMIT_MS, SIZES};
+use crate::capacity::{self, LIMIT_MS, SIZES, THREE_MEMBERS};
 use crate::report::{BASE, OURS};
 
 /// The chart's heading and alternative text.
@@ -11,8 +11,6 @@ pub const TITLE: &str = "p99 latency against the size of the Kubernetes cluster"
 
 /// The subject, label and colour of each server.
 const SERVERS: [(&str, &str, &str); 2] = [(OURS, "Stele", "#1f6fbf"), (BASE, "etcd", "#7a8591")];
-/// The dash pattern of each of [`CLUSTERS`].
-const DASHES: [&str; 2] = ["none", "6 4"];
 const NODE_TICKS: [f64; 7] = [500., 1000., 2000., 5000., 10_000., 20_000., 60_000.];
 const LATENCY_TICKS_MS: [f64; 5] = [1., 10., LIMIT_MS, 1000., 10_000.];
 /// The edges of the plot, in pixels.
@@ -40,30 +38,21 @@ pub fn svg(results: &Results) -> String {
     let mut elements = axes();
     let mut legend_x = 16.0;
     for (subject, server, colour) in SERVERS {
-        for ((cluster, _), dashes) in CLUSTERS.into_iter().zip(DASHES) {
-            let style =
-                format!(r#"stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}""#);
-            let points = points(results, cluster, subject);
-            let path: Vec<_> = points
-                .iter()
-                .map(|(x, y)| format!("{x:.1},{y:.1}"))
-                .collect();
-            let path = path.join(" ");
-            elements.push(format!(
-                r#"<polyline points="{path}" fill="none" {style}/>"#
-            ));
-            let dot =
-                |(x, y)| format!(r#"<circle cx="{x:.1}" cy="{y:.1}" r="3" fill="{colour}"/>"#);
-            elements.extend(points.into_iter().map(dot));
-            elements.push(format!(r#"<path d="M{legend_x} 74h20" {style}/>"#));
-            elements.push(label(
-                legend_x + 24.0,
-                78.0,
-                "start",
-                &format!("{server}, {cluster}"),
-            ));
-            legend_x += 176.0;
-        }
+        let style = format!(r#"stroke="{colour}" stroke-width="2""#);
+        let points = points(results, subject);
+        let path: Vec<_> = points
+            .iter()
+            .map(|(x, y)| format!("{x:.1},{y:.1}"))
+            .collect();
+        let path = path.join(" ");
+        elements.push(format!(
+            r#"<polyline points="{path}" fill="none" {style}/>"#
+        ));
+        let dot = |(x, y)| format!(r#"<circle cx="{x:.1}" cy="{y:.1}" r="3" fill="{colour}"/>"#);
+        elements.extend(points.into_iter().map(dot));
+        elements.push(format!(r#"<path d="M{legend_x} 74h20" {style}/>"#));
+        elements.push(label(legend_x + 24.0, 78.0, "start", server));
+        legend_x += 88.0;
     }
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="720" height="430"
@@ -79,9 +68,9 @@ pub fn svg(results: &Results) -> String {
 }
 
 /// Returns the position of each size that has a result.
-fn points(results: &Results, cluster: &str, subject: &str) -> Vec<(f64, f64)> {
+fn points(results: &Results, subject: &str) -> Vec<(f64, f64)> {
     let point = |nodes| {
-        let row = capacity::row(cluster, nodes);
+        let row = capacity::row(THREE_MEMBERS, nodes);
         let value = |column| Some(results.value(&row, subject, column)?.median);
         let millis = value("p99 ms")?.max(value("read p99 ms")?);
         Some((x_of(f64::from(nodes)), y_of(millis)))

@@ -204,7 +204,7 @@ mod tests {
     fn every_row_of_the_kubernetes_profile_has_a_load() {
         let rates = KUBERNETES.rows.iter();
         let rates = rates.map(|(_, row)| crate::kubernetes::offered_rate(row).unwrap().round());
-        assert!(rates.eq([255.0, 255.0, 850.0, 255.0, 850.0, 850.0]));
+        assert!(rates.eq([255.0, 850.0, 255.0, 255.0]));
     }
 
     #[test]

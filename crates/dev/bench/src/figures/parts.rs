@@ -63,13 +63,16 @@ pub const WRITE_RATE: &str = "writes/s";
 
 const ONE_SMALL: (&str, &str) = ("1 member, 1,500 nodes", "1,500 nodes, one member");
 const ONE_LARGE: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
-/// The row of three members at a load that etcd sustains on two cores.
-pub const THREE_SMALL: (&str, &str) = ("3 members, 1,500 nodes", "1,500 nodes, three members");
-const THREE_TLS: (&str, &str) = (
+const THREE_SMALL: (&str, &str) = ("3 members, 1,500 nodes", "1,500 nodes, three members");
+/// The headline: the usual cluster, at a load that etcd sustains on two cores.
+pub const THREE_TLS: (&str, &str) = (
     "3 members with mutual TLS, 1,500 nodes",
     "1,500 nodes, three members, mutual TLS",
 );
-const THREE_LARGE: (&str, &str) = ("3 members, 5,000 nodes", "5,000 nodes, three members");
+const THREE_TLS_LARGE: (&str, &str) = (
+    "3 members with mutual TLS, 5,000 nodes",
+    "5,000 nodes, three members, mutual TLS",
+);
 
 /// All parts.
 pub const PARTS: [Part; 13] = [
@@ -82,10 +85,7 @@ pub const CAPACITY: Part = Part {
     name: "capacity",
     args: &["--only=capacity", "--rounds=3"],
     heading: "Members",
-    rows: &[
-        ("1", capacity::CLUSTERS[0].0),
-        ("3, with mutual TLS", capacity::CLUSTERS[1].0),
-    ],
+    rows: &[("3, with mutual TLS", capacity::THREE_MEMBERS)],
     columns: &[
         (
             "Largest cluster (nodes), Stele / etcd",
@@ -101,8 +101,7 @@ pub const CAPACITY: Part = Part {
 };
 
 /// The rows of [`KUBERNETES`] that use etcd's Go client.
-pub const GO_CLIENT_ROWS: [(&str, &str); 5] =
-    [THREE_TLS, ONE_SMALL, ONE_LARGE, THREE_SMALL, THREE_LARGE];
+pub const GO_CLIENT_ROWS: [(&str, &str); 3] = [THREE_TLS, THREE_TLS_LARGE, ONE_SMALL];
 
 /// The cost of a write at sizes that etcd's Go client can drive.
 pub const KUBERNETES: Part = Part {
@@ -118,11 +117,9 @@ pub const KUBERNETES: Part = Part {
         GO_CLIENT_ROWS[0],
         GO_CLIENT_ROWS[1],
         GO_CLIENT_ROWS[2],
-        GO_CLIENT_ROWS[3],
-        GO_CLIENT_ROWS[4],
         (
-            "1 member, 5,000 nodes, light generator",
-            "5,000 nodes, one member, light generator",
+            "1 member, 1,500 nodes, light generator",
+            "1,500 nodes, one member, light generator",
         ),
     ],
     columns: &[

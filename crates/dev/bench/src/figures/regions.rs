@@ -147,12 +147,12 @@ pub fn published_origin<'a>(page: &'a str, part: &str) -> &'a str {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parts::{CPU_PER_WRITE, THREE_SMALL};
+    use super::super::parts::{CPU_PER_WRITE, THREE_TLS};
     use super::*;
 
     /// Renders the CPU ratio at 255 offered writes per second, given the rates that were served.
     fn cpu_cell(ours: &[f64], base: &[f64]) -> String {
-        let (mut results, row) = (Results::default(), THREE_SMALL.1);
+        let (mut results, row) = (Results::default(), THREE_TLS.1);
         results.add(row, WRITE_RATE, [ours, base]);
         results.add(row, CPU_PER_WRITE, [&[3.0, 4.0, 5.0], &[10.0; 3]]);
         cell(&results, row, CPU_PER_WRITE, Cell::SustainedRatio)
