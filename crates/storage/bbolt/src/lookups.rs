@@ -9,6 +9,8 @@ use crate::space::{NodeRef, Space, View};
 
 /// Maximum number of bytes in a request for adjacent leaves. The kernel may ignore any more.
 const MAX_REQUEST_BYTES: usize = 128 << 10;
+/// Maximum number of pages that are requested for the records that may share a leaf with a wanted one.
+const MAX_GUESSED_PAGES: u64 = 4;
 
 /// Starts reading the leaves of `keys`, each of which comes with the expected length of its value.
 pub(crate) fn request<K: AsRef<[u8]>>(
@@ -22,10 +24,9 @@ pub(crate) fn request<K: AsRef<[u8]>>(
     let (_, _, height) = descend(space, root, first.as_ref(), MAX_DEPTH)?;
     let mut spans: Vec<Span> = Vec::new();
     for (key, value_len) in keys {
-        let (start, ..) = descend(space, root, key.as_ref(), height)?;
         let bytes = PAGE_HEADER_LEN + ELEMENT_LEN + key.as_ref().len() + value_len;
         let len = bytes.div_ceil(space.page_size()) as u64;
-        spans.push(Span { start, len });
+        spans.push(likely_leaf(space, root, height, key.as_ref(), len)?);
     }
     spans.retain(|span| span.start < space.high_water());
     spans.sort_unstable_by_key(|span| span.start);
@@ -42,6 +43,31 @@ pub(crate) fn request<K: AsRef<[u8]>>(
         space.request(span.start, span.len);
     }
     Ok(())
+}
+
+/// Returns the pages that the leaf of `key` is likely to take, if that record alone takes `len`.
+///
+/// Only the leaf has its length, and reading its first page separately would double the disk's
+/// operations. But it ends before the next leaf, which a commit usually puts right behind it.
+fn likely_leaf(
+    space: &Space<'_>,
+    root: PageId,
+    height: usize,
+    key: &[u8],
+    len: u64,
+) -> Result<Span, Error> {
+    let (start, ..) = descend(space, root, key, height.saturating_sub(1))?;
+    let parent = space.requested_page(start)?;
+    if parent.is_leaf() || parent.count() == 0 {
+        return Ok(Span { start, len });
+    }
+    let index = View::Page(parent).search_child(key)?;
+    let start = parent.child(index)?;
+    let next = parent.child((index + 1).min(parent.count() - 1))?;
+    let distance = next.saturating_sub(start);
+    let is_close = (len..=len + MAX_GUESSED_PAGES).contains(&distance);
+    let len = if is_close { distance } else { len };
+    Ok(Span { start, len })
 }
 
 /// Where a key is stored.

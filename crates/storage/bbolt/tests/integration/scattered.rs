@@ -125,6 +125,37 @@ fn scans_and_deletions_touch_only_the_pages_that_they_need() {
     });
 }
 
+/// A second read for the rest of each leaf would take twice the disk's operations.
+#[test]
+fn request_covers_the_whole_of_a_shared_leaf() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = dir.path().join("db");
+    // Two of these exceed a page.
+    let value = &VALUE[..2100];
+    let db = open(&path, options());
+    let mut tx = db.write().unwrap();
+    let mut bucket = tx.create_bucket(b"key").unwrap();
+    for number in 0..KEYS {
+        bucket.put(&number.to_be_bytes(), value).unwrap();
+    }
+    tx.commit().unwrap();
+    let wanted = (0..KEYS).step_by(20).map(u32::to_be_bytes);
+    let wanted: Vec<_> = wanted.collect();
+    let placements = db.read().unwrap().placements(b"key", &wanted).unwrap();
+    assert!(placements.iter().all(|it| *it == Placement::Shared));
+    db.close().unwrap();
+    let first_pages = wanted.len() as u64 * 4096;
+    check(&path, "shared leaves", 4 * first_pages, |db| {
+        let (tx, with_len) = (db.read().unwrap(), |key| (key, value.len()));
+        tx.request(b"key", &wanted.iter().map(with_len).collect::<Vec<_>>());
+        let requested = bytes_read_by_this_thread();
+        for key in &wanted {
+            assert!(tx.get_without_read_ahead(b"key", key).unwrap() == Some(value));
+        }
+        assert!(bytes_read_by_this_thread() - requested < first_pages / 2);
+    });
+}
+
 /// The later keys take the pages that the deletions have freed, at the start of the file.
 #[test]
 fn leaves_have_every_item_once_and_in_file_order() {
