@@ -131,10 +131,13 @@ fn execute_on_fresh_server(script: &Script, side: &Side) -> Vec<Record> {
 
 fn start(script: &Script, side: &Side) -> Server {
     let args: Vec<&str> = script.server_args.iter().map(String::as_str).collect();
-    Server::builder(&side.etcd)
+    let server = Server::builder(&side.etcd)
         .args(&args)
         .start()
-        .unwrap_or_else(|error| panic!("{error}"))
+        .unwrap_or_else(|error| panic!("{error}"));
+    // Statuses and snapshots show this version, and etcd can set it seconds after it begins to serve.
+    server.wait_storage_version();
+    server
 }
 
 /// Formats the differences for an assertion message.
