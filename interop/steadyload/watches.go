@@ -102,7 +102,7 @@ func (l *load) watchLate(group watchers, key string) {
 	}
 	time.Sleep(seconds(group.BehindS))
 	target := l.put("bulk put", key, "")
-	if target == 0 {
+	if target == 0 || !l.hasHistory(from) {
 		return
 	}
 	options := []clientv3.OpOption{clientv3.WithRev(from)}
@@ -129,4 +129,13 @@ func (l *load) watchLate(group watchers, key string) {
 		}
 		return errors.New("the watch did not reach its event")
 	})
+}
+
+// hasHistory returns whether a revision can still be read. Any server cancels a watch that begins after its compaction,
+// and which comes first depends on the run. Only a watch that a compaction overtakes says something about the server.
+func (l *load) hasHistory(revision int64) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), deadline)
+	defer cancel()
+	_, err := l.client.Get(ctx, quietKey, clientv3.WithRev(revision))
+	return err == nil
 }

@@ -88,3 +88,10 @@
   writers: [{per_s: 15, bytes: 200000, keys: 2}]
   watchers: [{kind: quiet, count: 3}]
   faults: [{kind: pause, members: [1], at_s: 10, for_s: 8}]
+
+# Each sync of the copy costs 140 ms, and `etcdctl defrag` gives up after 5 s.
+- name: "defragmentation on a follower with slow syncs"
+  seconds: 30
+  sync_ms: {1: 140}
+  preload: {keys: 4000, bytes: 15000}
+  commands: [{kind: defrag, member: 1, at_s: 10}]

@@ -29,7 +29,12 @@ const READY_TIMEOUT: Duration = Duration::from_secs(40);
 impl FaultKind {
     /// Returns whether the fault needs proxies between the members.
     pub fn affects_peer_links(self) -> bool {
-        matches!(self, Self::Separated | Self::SlowPeerLinks(_)) || self.cuts() != [None; 2]
+        matches!(self, Self::Separated | Self::SlowPeerLinks(_)) || self.cuts_off_member()
+    }
+
+    /// Returns whether the fault cuts the victim's links to all its peers, in at least one direction.
+    pub fn cuts_off_member(self) -> bool {
+        self.cuts() != [None; 2]
     }
 
     /// Returns the cuts of the connections that the victim accepts, and of those that it opens.

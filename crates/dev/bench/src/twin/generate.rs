@@ -241,7 +241,9 @@ impl Draw {
         for _ in 0..self.pick(&[0, 0, 0, 1, 1, 1, 1, 2]) {
             it.faults.push(self.fault(it));
         }
-        if self.chance(12) {
+        // etcd takes seconds to stop, and Stele does not. A fault during the restarts would therefore
+        // meet other members in each run.
+        if self.chance(30) && it.faults.is_empty() {
             let mut members: Vec<usize> = (0..it.initial_members()).collect();
             self.0.shuffle(&mut members);
             it.faults.push(Fault {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::scenario::{FaultKind, Scenario};
+use super::scenario::{FaultKind, Scenario, seconds};
 
 /// Stele's harm may exceed etcd's by this share, because harm that both suffer varies between runs.
 const RELATIVE_TOLERANCE: f64 = 0.2;
@@ -211,20 +211,38 @@ struct TradeOff {
     allowance: fn(&Scenario) -> f64,
 }
 
-const TRADE_OFFS: [TradeOff; 1] = [TradeOff {
-    name: "pause at a hung database",
-    harm: Harm::Gap,
-    allowance: |scenario| {
-        let hung = scenario
-            .faults
-            .iter()
-            .filter(|it| it.kind == FaultKind::HungDatabase);
-        let mut victims = hung.flat_map(|fault| &fault.members);
-        let may_pause =
-            scenario.voters > 1 && victims.any(|it| !scenario.etcd_members.contains(it));
-        f64::from(may_pause) * 2.0 * scenario.longest_election_timeout().as_secs_f64()
+const TRADE_OFFS: [TradeOff; 2] = [
+    TradeOff {
+        name: "pause at a hung database",
+        harm: Harm::Gap,
+        allowance: pause_at_hung_database,
     },
-}];
+    TradeOff {
+        name: "wait for a quorum at each renewal",
+        harm: Harm::LostLeases,
+        allowance: leases_shorter_than_a_failover,
+    },
+];
+
+fn pause_at_hung_database(scenario: &Scenario) -> f64 {
+    let faults = scenario.faults.iter();
+    let hung = faults.filter(|it| it.kind == FaultKind::HungDatabase);
+    let mut victims = hung.flat_map(|fault| &fault.members);
+    let may_pause = scenario.voters > 1 && victims.any(|it| !scenario.etcd_members.contains(it));
+    f64::from(may_pause) * 2.0 * scenario.longest_election_timeout().as_secs_f64()
+}
+
+/// Counts the leases that can expire while the leader of a cluster without etcd is cut off. It steps
+/// down within two timeouts, and the election takes two more. A client renews after a third of the TTL.
+fn leases_shorter_than_a_failover(scenario: &Scenario) -> f64 {
+    let faults = scenario.faults.iter();
+    let mut cuts = faults.filter(|it| it.kind.cuts_off_member());
+    let applies = scenario.etcd_members.is_empty() && cuts.any(|it| it.members.contains(&0));
+    let limit = 6 * scenario.longest_election_timeout();
+    let groups = scenario.leases.iter();
+    let short = groups.filter(|it| applies && seconds(it.ttl_s) <= limit);
+    short.map(|it| f64::from(it.count)).sum()
+}
 
 /// A harm of which Stele had more than etcd.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -364,6 +382,30 @@ pub mod tests {
         assert!(!is_worse(&[pair(Harm::Exits, 0.0, 1.0)]));
         assert!(!is_worse(&[pair(Harm::FailedCommands, 2.0, 1.0)]));
         assert!(is_worse(&[pair(Harm::LostLeases, 100.0, 50.0)]));
+    }
+
+    #[test]
+    fn only_short_leases_of_a_leader_that_is_cut_off_are_an_accepted_loss() {
+        let verdict = |fields: &str, lost| {
+            let leases = "[{count: 30, ttl_s: 2, clients: 1}, {count: 50, ttl_s: 10, clients: 1}]";
+            let text = format!("- {{leases: {leases}, {fields}}}");
+            let scenarios = file::parse(&text).unwrap();
+            judge(&scenarios[0], &[pair(Harm::LostLeases, lost, 0.0)])
+        };
+        let leader = "faults: [{kind: cannot-receive, members: [0]}]";
+        let accepted = Verdict::Passed(vec!["wait for a quorum at each renewal"]);
+        assert_eq!(verdict(leader, 30.0), accepted);
+        for (fields, lost) in [
+            (leader, 31.0),
+            (&format!("{leader}, etcd_members: [1]"), 1.0),
+            ("faults: [{kind: cannot-receive, members: [1]}]", 1.0),
+            ("faults: [{kind: crash, members: [0]}]", 1.0),
+        ] {
+            assert!(
+                matches!(verdict(fields, lost), Verdict::Worse(_)),
+                "{fields}"
+            );
+        }
     }
 
     #[test]
