@@ -92,6 +92,6 @@
 # Each sync of the copy costs 140 ms, and `etcdctl defrag` gives up after 5 s.
 - name: "defragmentation on a follower with slow syncs"
   seconds: 30
-  sync_ms: {1: 140}
+  faults: [{kind: {slow-disk: 140}, members: [1]}]
   preload: {keys: 4000, bytes: 15000}
   commands: [{kind: defrag, member: 1, at_s: 10}]
