@@ -122,6 +122,11 @@ package-test:
     for tools in containers qemu; do scripts/tool.sh $tools >/dev/null || exit 1; done
     $([ "$(id -u)" = 0 ] || echo sudo) python3 -B packaging/check.py dist
 
+# Runs the artifacts in dist/ in emulated guests, and rewrites docs/reference/evidence.md (an hour); needs root or sudo.
+machine-test *args:
+    scripts/evidence/machine/prepare.sh
+    $([ "$(id -u)" = 0 ] || echo sudo) python3 -B scripts/evidence/machine_test.py {{args}}
+
 # The storage tests for arm64.
 test-arm64 *args:
     packaging/cargo.sh arm64 test --locked --no-fail-fast -p stele-bbolt -p stele-wal -p stele-backend -p stele-mvcc {{args}}

@@ -1,4 +1,4 @@
-"""Test the artifacts of `just package`: run a cluster from each, and the cluster of compose.yaml.
+"""Test the artifacts of `just package`: run a cluster from each.
 
 usage: python3 packaging/check.py DIR
 
@@ -85,9 +85,9 @@ class Artifacts:
         expect(image["architecture"], arch)
         return layers, dict(variable.split("=") for variable in image["config"]["Env"])["PATH"]
 
-    def unpack(self, kind: str, arch: str, volume: Path, tag: str = "") -> Root:
+    def unpack(self, kind: str, arch: str, volume: Path) -> Root:
         """Unpack an artifact into a root that has only the image's first layer, which is glibc 2.28."""
-        (base, top), bin_dir = self.pull(arch, tag or self.release)
+        (base, top), bin_dir = self.pull(arch, self.release)
         path = new_directory()
         run("tar", "-xzf", base, "-C", path)
         if kind == "image":
@@ -115,13 +115,12 @@ class Member:
     host: str
     root: Root
     environment: dict[str, str]
-    user: str = USER
 
     def execute(self, environment: dict[str, str], *command: str) -> str:
         """Run a tool on the member's host until it succeeds, and return its output."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
-            line = self.root.command(self.host, self.user, environment, *command)
+            line = self.root.command(self.host, USER, environment, *command)
             result = subprocess.run(line, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
             if result.returncode == 0:
                 return result.stdout
@@ -157,7 +156,7 @@ def running(members: list[Member]) -> Iterator[None]:
     processes = []
     for member in members:
         with (logs / member.host).open("w") as log:
-            command = member.root.command(member.host, member.user, member.environment, "etcd")
+            command = member.root.command(member.host, USER, member.environment, "etcd")
             processes.append(subprocess.Popen(command, stdout=log, stderr=log))
     try:
         yield
@@ -210,22 +209,6 @@ def check_mixed_cluster(artifacts: Artifacts) -> None:
             expect(len(member.etcdctl(member.host, "get", "--prefix", "before-", "--keys-only").split()), len(HOSTS))
 
 
-def check_compose(artifacts: Artifacts, arch: str) -> None:
-    """Run the services with the tag, user, environment and health check that Docker Compose reads from the file."""
-    compose = tool("containers", "docker-compose")
-    services = json.loads(run(compose, "--file", REPOSITORY / "compose.yaml", "config", "--format=json"))["services"]
-    members = []
-    for host, service in services.items():
-        expect([volume["target"] for volume in service["volumes"]], ["/var/lib/etcd"])
-        root = artifacts.unpack("image", arch, new_directory(), tag=service["image"].rpartition(":")[2])
-        members.append(Member(host, root, service["environment"], service["user"]))
-    with running(members):
-        for member in members:
-            member.execute(member.environment, *services[member.host]["healthcheck"]["test"][1:])
-        members[0].execute({}, "etcdctl", "put", "key", "value")
-        expect(members[-1].execute({}, "etcdctl", "get", "key"), "key\nvalue\n")
-
-
 def main() -> None:
     if len(sys.argv) != 2 or os.geteuid() != 0 or not all(map(shutil.which, ["ip", "unshare", "openssl"])):
         raise SystemExit(__doc__)
@@ -241,8 +224,6 @@ def main() -> None:
         for kind in KINDS:
             check_artifact(artifacts, kind, arch)
             print(f"ok: {kind} for {arch}", flush=True)
-    check_compose(artifacts, artifacts.architectures[0])
-    print("ok: compose.yaml", flush=True)
     if len(artifacts.architectures) > 1:
         check_mixed_cluster(artifacts)
         print("ok: arm64 and amd64 in one cluster")

@@ -102,6 +102,21 @@ jobs:
       - run: just package-test
       - run: just package-crates
 
+  machines:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: just package
+      - run: just machine-test
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: machine-logs
+          path: target/machine/runs
+
   arm64:
     runs-on: ubuntu-24.04
     steps:

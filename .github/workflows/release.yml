@@ -21,9 +21,12 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: just package
       - run: just package-test
+      - run: just machine-test
       - run: just test-arm64
       - uses: actions/upload-artifact@v4
         with:

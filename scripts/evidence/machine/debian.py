@@ -1,0 +1,135 @@
+"""The Debian package under systemd."""
+
+from .artifacts import Artifacts
+from .client import Audit, Client
+from .guest import DEBIAN, Guest, share
+from .host import CACHE, block, expect, step, until
+
+PAGE = "operating/install.md"
+SETTINGS = "/etc/default/etcd"
+LISTEN = "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379\nETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379\n"
+MAIN_PID = "systemctl show --value --property=MainPID etcd"
+# systemd starts etcd.service again whenever it restarts this application.
+APPLICATION = """[Unit]
+Wants=etcd.service
+After=etcd.service
+[Service]
+ExecStart=/bin/sleep infinity
+Restart=always
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def boot(artifacts: Artifacts) -> tuple[Guest, Audit]:
+    package = artifacts.find("*_amd64.deb")
+    share({f"dist/{package.name}": package, "earlier.deb": CACHE / "earlier/stele.deb"})
+    guest = Guest(DEBIAN)
+    step("booted")
+    return guest, Audit(Client([guest.address]))
+
+
+def expect_service(guest: Guest, audit: Audit, package: str) -> None:
+    """Waits until the enabled service runs the program of a package, and checks that it has and accepts writes."""
+    guest.wait_for(f"systemctl is-active etcd && cmp /proc/$({MAIN_PID})/exe /usr/bin/etcd")
+    guest.run(f"systemctl is-enabled etcd && dpkg --search /usr/bin/etcd | grep '^{package}:'")
+    audit.write(5)
+    audit.verify()
+
+
+def boot_without_quorum(guest: Guest) -> None:
+    """The boot must end, and the same process must become ready later. Its data is below /usr, as etcd permits."""
+    cluster = "a=http://127.0.0.1:2380,b=http://127.0.0.1:3380"
+    peer = "ETCD_INITIAL_ADVERTISE_PEER_URLS=http://127.0.0.1:2380"
+    guest.write(SETTINGS, f"ETCD_NAME=a\nETCD_DATA_DIR=/usr/local/etcd\nETCD_INITIAL_CLUSTER={cluster}\n{peer}\n")
+    guest.run("install -d -o etcd -m 700 /usr/local/etcd")
+    guest.reboot()
+    waiting = guest.wait_for(f"{MAIN_PID} | grep -vx 0")
+    guest.wait_for("systemctl is-active multi-user.target")
+    expect(guest.attempt("systemctl is-active etcd").text == "activating", "the member is ready without a quorum")
+    guest.run(f"""systemd-run /usr/bin/etcd --name=b --data-dir=/tmp/b --initial-cluster={cluster} \
+        --listen-peer-urls=http://127.0.0.1:3380 --initial-advertise-peer-urls=http://127.0.0.1:3380 \
+        --listen-client-urls=http://127.0.0.1:3379 --advertise-client-urls=http://127.0.0.1:3379""")
+    guest.wait_for("systemctl is-active etcd")
+    expect(guest.run(MAIN_PID) == waiting, "systemd has restarted the waiting member")
+
+
+def install(artifacts: Artifacts) -> str:
+    guest, audit = boot(artifacts)
+    guest.run(block(PAGE, "apt install ./dist"))
+    guest.wait_for("etcdctl endpoint health")
+    guest.write(SETTINGS, LISTEN)
+    guest.run("systemctl restart etcd")
+    expect_service(guest, audit, "stele")
+    step("installed")
+    with audit.writing():
+        guest.reboot()
+    expect_service(guest, audit, "stele")
+    step("rebooted")
+    guest.run("apt purge stele && ! systemctl is-active etcd")
+    guest.run(block(PAGE, "apt install ./dist"))
+    expect_service(guest, audit, "stele")
+    step("purged and installed again")
+    boot_without_quorum(guest)
+    return audit.summary()
+
+
+def interrupt_takeover(guest: Guest) -> None:
+    """Runs dpkg's steps one by one. Neither another unit nor a reboot may start the member before the last one."""
+    guest.run("dpkg --remove etcd-server etcd-client && dpkg --unpack dist/*.deb")
+    is_blocked = "journalctl --boot --unit etcd | grep 'The start is blocked'"
+    guest.run("systemctl kill --signal=KILL application")
+    guest.wait_for(is_blocked)
+    # A package that disables its unit would otherwise make the next check trivial.
+    guest.run("systemctl enable etcd")
+    guest.reboot()
+    guest.wait_for(is_blocked)
+    guest.run("dpkg --configure -a")
+
+
+def takeover(artifacts: Artifacts) -> str:
+    guest, audit = boot(artifacts)
+    guest.write(SETTINGS, LISTEN)
+    guest.write("/etc/systemd/system/application.service", APPLICATION)
+    guest.run("apt install etcd-server etcd-client && systemctl enable --now application")
+    expect_service(guest, audit, "etcd-server")
+    version = until("the cluster version", lambda: audit.client.cluster_version().replace("not_decided", ""))
+
+    def expect_taken_over() -> None:
+        expect_service(guest, audit, "stele")
+        expect(audit.client.cluster_version() == version, "the cluster version has risen")
+
+    def roll_back() -> None:
+        with audit.writing():
+            guest.run(block(PAGE, "apt install etcd-server"))
+        expect_service(guest, audit, "etcd-server")
+        step("rolled back")
+
+    with audit.writing():
+        interrupt_takeover(guest)
+    expect_taken_over()
+    step("interrupted takeover")
+    roll_back()
+    with audit.writing():
+        guest.run(block(PAGE, "apt install ./dist"))
+    expect_taken_over()
+    guest.run("apt purge etcd-server etcd-client")
+    guest.reboot()
+    expect_taken_over()
+    step("takeover, purge of etcd, and reboot")
+    roll_back()
+    return f"2 takeovers from etcd {version.removesuffix('.0')} and 2 rollbacks; {audit.summary()}"
+
+
+def upgrade(artifacts: Artifacts) -> str:
+    guest, audit = boot(artifacts)
+    guest.write(SETTINGS, LISTEN)
+    for package in ["earlier.deb", "dist/*.deb", "earlier.deb", "dist/*.deb"]:
+        with audit.writing():
+            guest.run(f"dpkg --install {package}")
+        expect_service(guest, audit, "stele")
+        step(package)
+    guest.reboot()
+    expect_service(guest, audit, "stele")
+    release = (CACHE / "earlier/stamp").read_text().strip()
+    return f"2 upgrades from release {release} and 1 rollback; {audit.summary()}"
