@@ -111,6 +111,8 @@ jobs:
       - uses: ./.github/actions/setup
       - run: just package
       - run: just machine-test
+        env:
+          DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -27,6 +27,8 @@ jobs:
       - run: just package
       - run: just package-test
       - run: just machine-test
+        env:
+          DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }}
       - run: just test-arm64
       - uses: actions/upload-artifact@v4
         with:

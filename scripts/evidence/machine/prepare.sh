@@ -2,15 +2,17 @@
 # Downloads and builds what the machine tests need, because they run without a network. The results stay in
 # target/machine, and are reused until this directory's scripts or the pinned tools change.
 #
-# DEBIAN_MIRROR selects another mirror. STELE_EARLIER_RELEASE names a directory with the programs of the earlier
-# release, including `manual`, which saves their build.
+# DEBIAN_MIRROR replaces this machine's mirror. STELE_EARLIER_RELEASE names a directory with the programs of the
+# earlier release, including `manual`, which saves their build.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here/../../.."
 PATH=$PATH:/usr/sbin:/sbin
 
 earlier_release=aec7383b
-mirror=${DEBIAN_MIRROR:-http://deb.debian.org/debian}
+# shellcheck disable=SC2016
+mirror=${DEBIAN_MIRROR:-$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n '1 { s|/$||; p }')}
+: "${mirror:?apt knows no Debian mirror; set DEBIAN_MIRROR, or run apt-get update on Debian}"
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 tools=$PWD/target/tools
 cache=$PWD/target/machine
