@@ -139,8 +139,9 @@ async fn lost_write(clients: &Clients) -> tonic::Status {
     error
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_write_lost_with_its_leader_is_blamed_on_the_leader() {
+/// Loses one write of each follower together with the leader, and returns their errors. Returns `None` unless the
+/// election was between the writes and two election timeouts later, the only period in which etcd blames a leader.
+async fn errors_of_writes_lost_with_the_leader() -> Option<Vec<String>> {
     let binaries = [own::etcd(), own::etcd(), own::etcd()];
     // With fast failover, every follower blames the leader. etcd ignores the variable.
     let mut cluster = Cluster::start_with(&binaries, &[], |builder| {
@@ -152,24 +153,45 @@ async fn a_write_lost_with_its_leader_is_blamed_on_the_leader() {
     for one in &clients {
         assert!(one.clone().revision().await.is_ok(), "it knows the leader");
     }
+    let started = Instant::now();
     // Proposals forwarded to the leader from now on are never processed.
     cluster.servers[old].pause();
     let responses = clients.map(|one| tokio::spawn(async move { lost_write(&one).await }));
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    for at in others {
+        let pending = || metric(&cluster.servers[at], "etcd_server_proposals_pending");
+        assert!(wait::until(wait::TIMEOUT, || (pending() > 0).then_some(())).is_some());
+    }
+    let were_sent_first = started.elapsed() < Duration::from_millis(700);
     cluster.servers[old].kill();
+    cluster.leader().await;
+    let is_in_time = were_sent_first && started.elapsed() < Duration::from_millis(1900);
+    if !is_in_time {
+        responses.iter().for_each(tokio::task::JoinHandle::abort);
+        return None;
+    }
     let mut messages = Vec::new();
     for response in responses {
         messages.push(response.await.unwrap().message().to_owned());
     }
-    // Only the newly elected member attributes the timeout to the leader failure.
     messages.sort_unstable();
-    assert_eq!(
-        messages,
-        [
-            "etcdserver: request timed out",
-            "etcdserver: request timed out, possibly due to previous leader failure"
-        ]
-    );
+    Some(messages)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_lost_with_its_leader_is_blamed_on_the_leader() {
+    // Election timeouts are random, and a vote can split.
+    for _ in 0..20 {
+        if let Some(messages) = errors_of_writes_lost_with_the_leader().await {
+            // Only the newly elected member attributes the timeout to the leader failure.
+            let expected = [
+                "etcdserver: request timed out",
+                "etcdserver: request timed out, possibly due to previous leader failure",
+            ];
+            assert_eq!(messages, expected);
+            return;
+        }
+    }
+    panic!("no election took less than two election timeouts");
 }
 
 #[tokio::test(flavor = "multi_thread")]
