@@ -301,7 +301,8 @@ impl Host {
     pub fn record_stored_members(&mut self) {
         if let Some(process) = &self.process {
             let membership = process.member.membership();
-            let started = membership.members().filter(|member| member.is_started());
+            // Initial members have a name from the beginning, so only client URLs show that one has run.
+            let started = membership.members().filter(|it| !it.client_urls.is_empty());
             self.stored_members = started.map(|member| member.id).collect();
             self.stored_voters = membership.conf_state().voters;
         }
