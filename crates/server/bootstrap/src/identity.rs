@@ -42,11 +42,16 @@ impl Files<'_> {
             cluster_id,
         };
         let (fs, options) = (Arc::clone(self.bootstrap.fs), self.wal_options(&database.0));
-        let wal = Wal::create(fs, &self.dirs.wal, &ids.encode_to_vec(), options);
+        // The WAL must never appear without these entries, because etcd would elect no leader on it.
+        let start = if is_initial {
+            initial_log(&members)
+        } else {
+            Start::default()
+        };
+        let log = (start.hard_state, &start.entries[..]);
+        let wal = Wal::create_with(fs, &self.dirs.wal, &ids.encode_to_vec(), options, log);
         let mut boot = self.empty_member(&ids, database, wal.map_err(cannot_create_wal)?);
-        if is_initial {
-            write_initial_members(&mut boot, &members)?;
-        }
+        boot.start = start;
         tracing::info!(
             "local-member-id" = %Hex(ids.node_id),
             "cluster-id" = %Hex(cluster_id),
@@ -122,12 +127,17 @@ fn cannot_create_wal(error: impl std::fmt::Display) -> StartError {
     StartError::fatal("failed to create WAL", error)
 }
 
-/// Durably writes the first entries of a new cluster, which add its initial `members`.
-pub(super) fn write_initial_members(boot: &mut Boot, members: &[Member]) -> Result<(), StartError> {
+/// Returns the first entries of a new cluster, which add its initial `members`.
+fn initial_log(members: &[Member]) -> Start {
     let context = |member: &Member| (member.id, bytes::Bytes::from(member.to_json()));
     let mut contexts: Vec<_> = members.iter().map(context).collect();
     contexts.sort_unstable_by_key(|(id, _)| *id);
-    boot.start = Start::bootstrap(&contexts);
+    Start::bootstrap(&contexts)
+}
+
+/// Completes a WAL that lacks its first entries, as an interrupted first start of etcd leaves it.
+pub(super) fn write_initial_members(boot: &mut Boot, members: &[Member]) -> Result<(), StartError> {
+    boot.start = initial_log(members);
     let saved = (boot.wal).save(Some(&boot.start.hard_state), &boot.start.entries);
     saved.map(drop).map_err(cannot_create_wal)
 }

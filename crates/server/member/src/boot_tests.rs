@@ -250,7 +250,7 @@ fn bootstrap_resumes_after_crash_before_first_entries() {
     let ids = (boot.member_id, boot.cluster_id);
     boot.backend.close().unwrap();
     drop(boot);
-    // A WAL with only its header, as `Wal::create` leaves it.
+    // A WAL with only its header, as an interrupted first start of etcd leaves it.
     let metadata = api::etcdserverpb::Metadata {
         node_id: ids.0,
         cluster_id: ids.1,

@@ -71,40 +71,35 @@ impl Wal {
         metadata: &[u8],
         options: Options,
     ) -> Result<Self, Error> {
+        Self::create_with(fs, dir, metadata, options, (HardState::default(), &[]))
+    }
+
+    /// Like [`Wal::create`], but the WAL appears together with its first entries and their hard
+    /// state. The entries must be consecutive and start at index 1.
+    pub fn create_with(
+        fs: Arc<dyn Fs>,
+        dir: &Path,
+        metadata: &[u8],
+        options: Options,
+        (state, entries): (HardState, &[Entry]),
+    ) -> Result<Self, Error> {
+        debug_assert!((1..).zip(entries).all(|(index, it)| it.index == index));
         let name = SegmentName { seq: 0, index: 0 };
-        let first = |path: &Path| first_segment(&fs, path, metadata, &options);
-        let mut appender = if is_empty_wal_dir(fs.as_ref(), dir)? {
-            let appender = first(&dir.join("0.tmp"))?;
-            let path = dir.join(name.to_string());
-            fs.rename(&appender.path, &path).at(&path)?;
-            if let Err(source) = fs.sync_dir(dir) {
-                // Remove the segment, so that the next start does not mistake it for a valid WAL.
-                // Report the original error.
-                let _ = fs.remove_file(&path);
-                return Err(Error::Io {
-                    path: dir.to_path_buf(),
-                    source,
-                });
+        let mut locations = Locations::default();
+        let appender = publish_first_segment(fs.as_ref(), dir, name, |path| {
+            let mut appender = first_segment(&fs, path, metadata, &options)?;
+            for entry in entries {
+                locations.record(entry.index, appender.location());
+                appender.put_entry(entry)?;
             }
-            let _ = remove_unfinished(fs.as_ref(), &with_suffix(dir, ".tmp"));
-            appender
-        } else {
-            let temporary = with_suffix(dir, ".tmp");
-            remove_unfinished(fs.as_ref(), &temporary)?;
-            disk::create_dir_durably(fs.as_ref(), &temporary, 0o700).at(&temporary)?;
-            let appender = first(&temporary.join(name.to_string()))?;
-            fs.rename(&temporary, dir).at(dir)?;
-            let parent = disk::parent(dir);
-            if let Err(source) = fs.sync_dir(&parent) {
-                rename_broken(fs.as_ref(), dir);
-                return Err(Error::Io {
-                    path: parent,
-                    source,
-                });
+            if state != HardState::default() {
+                appender.put_state(&state);
             }
-            appender
-        };
-        appender.path = dir.join(name.to_string());
+            appender.sync()?;
+            let parent = disk::parent(path);
+            fs.sync_dir(&parent).at(&parent)?;
+            Ok(appender)
+        })?;
         let source = Source {
             file: Arc::clone(&appender.file),
             path: appender.path.clone(),
@@ -116,14 +111,14 @@ impl Wal {
             options,
             metadata: Some(metadata.to_vec()),
             segments: vec![OpenSegment { name, source }],
-            locations: Arc::default(),
+            locations: Arc::new(Mutex::new(locations)),
             released_to: 0,
             retained_after: u64::MAX,
             has_lagging_member: false,
             appender,
             pipeline,
-            state: HardState::default(),
-            last_index: 0,
+            state,
+            last_index: entries.last().map_or(0, |it| it.index),
             needs_sync: false,
             poisoned: false,
         })
@@ -653,7 +648,7 @@ fn put_initial_records(appender: &mut Appender, metadata: Option<&[u8]>, state: 
     }
 }
 
-/// Creates and syncs the first segment at `path`. Either the file name or its directory is still
+/// Creates the first segment at `path`, without a sync. Either the file name or its directory is still
 /// temporary.
 fn first_segment(
     fs: &Arc<dyn Fs>,
@@ -678,8 +673,46 @@ fn first_segment(
     appender.put_crc();
     appender.put_data(kind::METADATA, metadata);
     appender.put_data(kind::SNAPSHOT, &WalSnapshot::default().encode_to_vec());
-    appender.sync()?;
-    fs.sync_dir(&dir).at(&dir)?;
+    Ok(appender)
+}
+
+/// Lets `write` create a durable segment under a temporary path, and then moves it into `dir`.
+fn publish_first_segment(
+    fs: &dyn Fs,
+    dir: &Path,
+    name: SegmentName,
+    write: impl FnOnce(&Path) -> Result<Appender, Error>,
+) -> Result<Appender, Error> {
+    let (path, temporary) = (dir.join(name.to_string()), with_suffix(dir, ".tmp"));
+    let mut appender;
+    if is_empty_wal_dir(fs, dir)? {
+        appender = write(&dir.join("0.tmp"))?;
+        fs.rename(&appender.path, &path).at(&path)?;
+        if let Err(source) = fs.sync_dir(dir) {
+            // Remove the segment, so that the next start does not mistake it for a valid WAL.
+            // Report the original error.
+            let _ = fs.remove_file(&path);
+            return Err(Error::Io {
+                path: dir.to_path_buf(),
+                source,
+            });
+        }
+        let _ = remove_unfinished(fs, &temporary);
+    } else {
+        remove_unfinished(fs, &temporary)?;
+        disk::create_dir_durably(fs, &temporary, 0o700).at(&temporary)?;
+        appender = write(&temporary.join(name.to_string()))?;
+        fs.rename(&temporary, dir).at(dir)?;
+        let parent = disk::parent(dir);
+        if let Err(source) = fs.sync_dir(&parent) {
+            rename_broken(fs, dir);
+            return Err(Error::Io {
+                path: parent,
+                source,
+            });
+        }
+    }
+    appender.path = path;
     Ok(appender)
 }
 

@@ -180,6 +180,38 @@ fn failed_create_can_be_retried() {
 }
 
 #[test]
+fn new_wal_never_appears_without_its_first_entries() {
+    for dir_exists in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let fs = RecordingFs::new(root.path()).unwrap();
+        let dir = root.path().join("wal");
+        if dir_exists {
+            disk::create_dir_durably(&fs, &dir, 0o700).unwrap();
+        }
+        let entries = [1, 2, 3].map(|index| common::entry(1, index, 600));
+        let state = api::raftpb::HardState {
+            term: 1,
+            vote: 0,
+            commit: 3,
+        };
+        let options = small_segments(Preallocation::OnDemand);
+        let log = (state, &entries[..]);
+        let wal = Wal::create_with(Arc::new(fs.clone()), &dir, METADATA, options, log).unwrap();
+        assert_eq!(wal.last_index(), 3);
+        for (cut, seed) in (0..=fs.op_count()).flat_map(|cut| (0..8).map(move |seed| (cut, seed))) {
+            let image = tempfile::tempdir().unwrap();
+            fs.crash_image(cut, seed, image.path()).unwrap();
+            let dir = image.path().join("wal");
+            let segment = dir.join("0000000000000000-0000000000000000.wal");
+            if segment.exists() || cut == fs.op_count() {
+                let (_, found) = open(&dir).unwrap();
+                assert_eq!((found.hard_state, &found.entries[..]), log, "cut {cut}");
+            }
+        }
+    }
+}
+
+#[test]
 fn failed_open_can_be_retried() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
