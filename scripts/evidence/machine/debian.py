@@ -19,6 +19,10 @@ Restart=always
 [Install]
 WantedBy=multi-user.target
 """
+# This one exits whenever the member stops, so systemd undoes each stop that a package asks for.
+CONNECTED_APPLICATION = APPLICATION.replace("[Service]", "StartLimitIntervalSec=0\n[Service]").replace(
+    "/bin/sleep infinity", "/bin/bash -c 'exec 3<>/dev/tcp/127.0.0.1/2379; read -u 3'"
+)
 
 
 def boot(artifacts: Artifacts) -> tuple[Guest, Audit]:
@@ -87,6 +91,12 @@ def interrupt_takeover(guest: Guest) -> None:
     guest.run("dpkg --configure -a")
 
 
+def link_data_and_connect_application(guest: Guest) -> None:
+    guest.write("/etc/systemd/system/application.service", CONNECTED_APPLICATION)
+    guest.run("""systemctl daemon-reload && systemctl stop application etcd && mv /var/lib/etcd /srv/etcd &&
+        ln -s /srv/etcd /var/lib/etcd && systemctl start etcd application""")
+
+
 def takeover(artifacts: Artifacts) -> str:
     guest, audit = boot(artifacts)
     guest.write(SETTINGS, LISTEN)
@@ -110,6 +120,7 @@ def takeover(artifacts: Artifacts) -> str:
     expect_taken_over()
     step("interrupted takeover")
     roll_back()
+    link_data_and_connect_application(guest)
     with audit.writing():
         guest.run(block(PAGE, "apt install ./dist"))
     expect_taken_over()

@@ -53,12 +53,14 @@ echo "$*" >>/test/calls
 case " $* " in
   *" is-enabled "*) [ -e /test/enabled ] && echo enabled ;;
   *" is-active "*) is_running ;;
+  *" show "*) if is_running; then cat /test/pid; else echo 0; fi ;;
   *" enable "*) touch /test/enabled; [[ $* != *--now* ]] || start ;;
   *" disable "*) rm -f /test/enabled; [[ $* != *--now* ]] || stop ;;
   *" try-restart "*) if is_running; then stop; start; fi ;;
   *" restart "*) stop; start ;;
   *" start "*) start ;;
-  *" stop "*) stop ;;
+  # An application that wants the service undoes one stop.
+  *" stop "*) stop; if rm /test/application 2>/dev/null; then start; fi ;;
 esac
 END
   chmod +x /usr/bin/systemctl
@@ -113,6 +115,7 @@ expect_member() {
   retry ctl put probe "$1"
   [ "$(ctl get key --print-value-only)" = value ]
   [ "$(dpkg-query --search /usr/bin/etcd)" = "$1: /usr/bin/etcd" ]
+  cmp "/proc/$(cat /test/pid)/exe" /usr/bin/etcd
   grep -q '^ETCD_NAME=mine$' /etc/default/etcd
   id etcd
 }
@@ -128,9 +131,11 @@ replace_purge_and_roll_back() {
   retry ctl put key value
   retry grep -q 'capabilities for version 3.4' etcd.log
 
+  touch application
   bash -ec "$INSTALL"
   expect_member stele
   grep -x ETCD_ACT_AS_RELEASE=3.4 /etc/default/etcd
+  touch application
   bash -ec "$ROLL_BACK"
   expect_member etcd-server
   expect_setting 0
@@ -183,7 +188,7 @@ expect_only_enabling() {
   run_script postinst configure 0.0.1
   run_script prerm remove
   reconfigure
-  [ "$(grep -v -e daemon-reload -e reset-failed calls | xargs)" = 'disable etcd.service enable etcd.service' ]
+  [ "$(grep -v -e daemon-reload -e reset-failed -e show calls | xargs)" = 'disable etcd.service enable etcd.service' ]
 }
 
 find_the_data_through_all_settings() {
@@ -214,6 +219,18 @@ find_the_data_through_all_settings() {
   reconfigure
   grep '^{"act-as-release": "3.4","data-dir"' config
   expect_setting 0
+}
+
+allow_a_linked_state_directory() {
+  local addition=/etc/systemd/system/etcd.service.d/00-stele-linked-state.conf
+  mv /var/lib/etcd /srv/state
+  ln -s /srv/state /var/lib/etcd
+  run_script postinst configure 0.0.1
+  grep -x StateDirectory= $addition
+  rm /var/lib/etcd
+  mv /srv/state /var/lib/etcd
+  run_script postinst configure 0.0.1
+  [ ! -e $addition ]
 }
 
 expect_no_start() {
@@ -258,4 +275,5 @@ publish_old_packages
 replace_purge_and_roll_back
 obey_the_policy_and_never_wait_for_a_quorum
 find_the_data_through_all_settings
+allow_a_linked_state_directory
 stay_stopped_if_the_data_cannot_be_found_or_read
