@@ -20,8 +20,9 @@ pub struct Handoff {
 
 impl Handoff {
     /// Withdraws the proposal, so that it never enters a log. Returns false if it was claimed before.
+    /// Either way, it can no longer be released for a second proposal.
     pub fn claim(&self) -> bool {
-        self.take(WITHDRAWN)
+        self.state.swap(WITHDRAWN, Ordering::Relaxed) == UNCLAIMED
     }
 
     /// Claims the proposal to append or forward it in `term`. Returns false if it was claimed before.
@@ -32,13 +33,13 @@ impl Handoff {
             .is_ok()
     }
 
-    /// Returns whether the proposal was appended or forwarded in `term`.
+    /// Returns whether the proposal was appended or forwarded in `term`, and its caller still waits.
     pub fn was_taken_in(&self, term: u64) -> bool {
         self.state.load(Ordering::Relaxed) == term.max(1)
     }
 
-    /// Lets a proposal that was taken in `term` be submitted or withdrawn again, and returns whether
-    /// it was taken then. The caller must know that its first copy can never commit.
+    /// If [`Self::was_taken_in`] holds for `term`, lets the proposal be submitted or withdrawn again,
+    /// and returns true. Its first copy must be unable to commit.
     pub fn release(&self, term: u64) -> bool {
         let order = Ordering::Relaxed;
         self.state
@@ -48,5 +49,28 @@ impl Handoff {
 
     pub(crate) fn is_claimed(&self) -> bool {
         self.state.load(Ordering::Relaxed) != UNCLAIMED
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn abandoned_proposal_is_never_taken_again() {
+        let [left_before, left_after, waiting]: [Handoff; 3] = Default::default();
+        assert!(left_before.take(3));
+        assert!(!left_before.claim());
+        assert!(!left_before.release(3));
+        assert!(!left_before.take(4));
+
+        assert!(left_after.take(3));
+        assert!(left_after.release(3));
+        assert!(left_after.claim());
+        assert!(!left_after.take(4));
+
+        assert!(waiting.take(3));
+        assert!(waiting.release(3));
+        assert!(waiting.take(4));
     }
 }

@@ -161,11 +161,11 @@ mod tests {
         assert_eq!(proposals.queue.len(), 2);
         assert!(handoffs[1].claim());
         assert_eq!(proposals.take(1000, 3), [entry(2)]);
-        assert!(!handoffs[2].claim());
         assert_eq!(
-            handoffs.map(|handoff| handoff.was_taken_in(3)),
+            handoffs.each_ref().map(|handoff| handoff.was_taken_in(3)),
             [false, false, true]
         );
+        assert!(!handoffs[2].claim());
     }
 
     #[test]

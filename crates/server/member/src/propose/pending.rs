@@ -243,7 +243,7 @@ impl Pending {
         }
     }
 
-    /// Fails the requests that were appended or forwarded in `term`.
+    /// Fails the requests that were appended or forwarded in `term`, and whose callers still wait.
     pub fn fail_taken_in(&self, term: u64, error: &api::Error) {
         let mut wakes = WakeBatch::default();
         for shard in &self.shards {
@@ -267,10 +267,8 @@ impl Pending {
         let mut proposals = Vec::new();
         for shard in &self.shards {
             for (id, entry) in &shard.lock().requests {
-                // Released first, so that a caller that leaves after the check can withdraw it.
                 if let Proposed::Request(data, _) = &entry.proposed
                     && entry.handoff.release(term)
-                    && entry.slot.is_awaited()
                 {
                     proposals.push(Proposal {
                         id: *id,

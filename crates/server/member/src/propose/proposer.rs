@@ -55,7 +55,7 @@ pub(crate) struct Proposer {
     internal_rx: Mutex<Option<mpsc::Receiver<Op>>>,
 }
 
-/// Withdraws a proposal when its caller leaves, unless Raft has taken it.
+/// Withdraws a proposal when its caller leaves. One that Raft has taken is not proposed again.
 struct Withdrawal<'a> {
     pending: &'a Pending,
     id: u64,

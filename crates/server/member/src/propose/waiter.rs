@@ -128,11 +128,6 @@ impl<T> Slot<T> {
         (Arc::clone(&slot), Wait(slot))
     }
 
-    /// Returns whether the slot's future still exists. The caller must hold the only other reference.
-    pub fn is_awaited(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) > 1
-    }
-
     /// Completes the slot, unless it is already complete. The task is woken when `wakes` is
     /// flushed.
     pub fn complete(&self, value: T, wakes: &mut WakeBatch) {
