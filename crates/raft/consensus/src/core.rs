@@ -113,6 +113,8 @@ pub struct Core {
     conf_changes: Proposals,
     /// The voters when the oldest of the held conf changes was queued.
     voters_at_hold: Option<BTreeSet<u64>>,
+    /// The term in which this member, as the leader, has held them back for an earlier change.
+    overlap_term: Option<u64>,
     /// The tick before which a follower forwards nothing; see [`Core::resumed`].
     forward_at: u64,
     /// See [`Core::transfer_term`].
@@ -202,6 +204,7 @@ impl Core {
             proposals: new_proposal_queue(&config),
             conf_changes: new_proposal_queue(&config),
             voters_at_hold: None,
+            overlap_term: None,
             reads: Reads::new(
                 config.id,
                 config.seed,

@@ -143,19 +143,35 @@ impl Core {
         self.can_propose() && (raft.state != StateRole::Leader || !raft.has_pending_conf())
     }
 
-    /// Steps the held proposals in batches, one append per batch.
-    pub(super) fn flush_proposals(&mut self) {
-        let term = self.node.raft.term;
+    /// Steps the held conf changes, one at a time.
+    fn flush_conf_changes(&mut self) {
+        let raft = &self.node.raft;
+        let (term, is_leader) = (raft.term, raft.state == StateRole::Leader);
+        // A successor would not know that it must check them again. They time out, as in etcd.
+        if self.overlap_term.is_some_and(|it| it != term || !is_leader) {
+            self.conf_changes.clear(&mut self.out.dropped);
+        }
         while !self.conf_changes.is_empty() && self.can_propose_change() {
             let mut one = self.conf_changes.take(0, term);
             one.retain(|entry| !self.has_become_unsafe(entry));
             self.propose_entries(one);
         }
         if self.conf_changes.is_empty() {
-            self.voters_at_hold = None;
-        } else if self.voters_at_hold.is_none() {
+            (self.voters_at_hold, self.overlap_term) = (None, None);
+            return;
+        }
+        if self.voters_at_hold.is_none() {
             self.voters_at_hold = Some(self.voter_set());
         }
+        if is_leader && self.node.raft.has_pending_conf() {
+            self.overlap_term = Some(term);
+        }
+    }
+
+    /// Steps the held proposals in batches, one append per batch.
+    pub(super) fn flush_proposals(&mut self) {
+        self.flush_conf_changes();
+        let term = self.node.raft.term;
         let mut max_bytes = self.config.max_size_per_message;
         if self.node.raft.state != StateRole::Leader {
             max_bytes = max_bytes.min(MAX_FORWARDED_BYTES);

@@ -291,6 +291,23 @@ fn second_conf_change_waits_for_the_first() {
 }
 
 #[test]
+fn deposed_leader_drops_a_conf_change_that_waited_for_another() {
+    let mut core = leader();
+    acknowledge(&mut core, 2, 11);
+    settle(&mut core);
+    core.propose_conf_change(&add_learner(4), consensus::Handoff::default());
+    core.propose_conf_change(&add_learner(5), consensus::Handoff::default());
+    settle(&mut core);
+    core.step(message(MessageType::MsgHeartbeat, 2, 4)).unwrap();
+    let out = settle(&mut core);
+    assert_eq!(of_kind(&out, MessageType::MsgProp).len(), 0);
+    assert_eq!(out.dropped, [add_learner(5).id]);
+    // A later change is forwarded, as by any follower.
+    core.propose_conf_change(&add_learner(6), consensus::Handoff::default());
+    assert_eq!(of_kind(&settle(&mut core), MessageType::MsgProp).len(), 1);
+}
+
+#[test]
 fn concurrent_conf_changes_stop_before_they_break_the_quorum() {
     use ConfChangeType::{AddNode, RemoveNode};
     // Only the last change of each series costs the quorum.
