@@ -1,6 +1,7 @@
 //! The standard gRPC health service. It reports on this server, not on the cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::Error;
 use api::health::health_check_response::ServingStatus;
@@ -14,6 +15,8 @@ use super::tally::Tally;
 
 /// The only known service name, which stands for the whole server.
 const SERVER: &str = "";
+/// How often a watch of a learner's health checks for its promotion.
+const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<F: Frontend> Services<F> {
     pub(super) async fn health_check(
@@ -30,7 +33,8 @@ impl<F: Frontend> Services<F> {
     }
 
     fn serving(&self) -> ServingStatus {
-        serving_status(*self.member.serving().borrow())
+        let serves = *self.member.serving().borrow();
+        serving_status(serves, self.member.is_learner())
     }
 
     pub(super) async fn health_list(
@@ -60,12 +64,16 @@ impl<F: Frontend> Services<F> {
         let mut serving = self.member.serving();
         let mut last = None;
         loop {
-            let now = serving_status(*serving.borrow_and_update());
+            // Read first: a new member knows its role only by the time that it serves.
+            let serves = *serving.borrow_and_update();
+            let is_learner = self.member.is_learner();
+            let now = serving_status(serves, is_learner);
             if last.replace(now) != Some(now) {
                 out.send(&health_response(now)).await;
             }
             tokio::select! {
                 Ok(()) = serving.changed() => {}
+                () = tokio::time::sleep(PROMOTION_POLL_INTERVAL), if is_learner => {}
                 () = self.stop.cancelled() => break,
             }
         }
@@ -76,8 +84,9 @@ impl<F: Frontend> Services<F> {
     }
 }
 
-fn serving_status(serving: bool) -> ServingStatus {
-    if serving {
+/// A learner rejects almost all calls, so load balancers must avoid it.
+fn serving_status(serves: bool, is_learner: bool) -> ServingStatus {
+    if serves && !is_learner {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing

@@ -520,6 +520,21 @@ async fn grpc_health_reports_only_the_server() {
 }
 
 #[tokio::test]
+async fn grpc_health_reports_a_learner_as_not_serving_until_its_promotion() {
+    let server = TestServer::start();
+    server.fake.learner.store(true, Ordering::SeqCst);
+    let mut health = HealthClient::new(server.channel().await);
+    let request = HealthCheckRequest::default();
+    let check = health.check(request.clone()).await.unwrap().into_inner();
+    assert_eq!(check.status, 2);
+    let mut stream = health.watch(request).await.unwrap().into_inner();
+    let mut next = async || stream.message().await.unwrap().unwrap().status;
+    assert_eq!(next().await, 2);
+    server.fake.learner.store(false, Ordering::SeqCst);
+    assert_eq!(next().await, 1);
+}
+
+#[tokio::test]
 async fn health_watch_reports_every_change() {
     let server = TestServer::start();
     let mut health = HealthClient::new(server.channel().await);
