@@ -12,7 +12,7 @@ use http::{Request, Version};
 use http2::{PREFACE, Trace};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use threads::InlineTask;
 use tokio::io::AsyncReadExt as _;
 use tokio_util::sync::CancellationToken;
@@ -62,7 +62,7 @@ impl Default for Options {
 /// Maximum number of headers in an HTTP/1 request. Space for all of them is reserved per request.
 const MAX_HEADERS: usize = 1000;
 /// Timeout for the headers of an HTTP/1 request, and for the bytes that identify the protocol.
-const HEADER_TIMEOUT: Duration = Duration::from_mins(5);
+pub(super) const HEADER_TIMEOUT: Duration = Duration::from_mins(5);
 /// The limit on streams that etcd's HTTP server announces by default. No connection can open this many.
 const UNLIMITED_STREAMS: u32 = u32::MAX >> 1;
 /// gRPC's minimum interval between pings if `--grpc-keepalive-min-time` is 0.
@@ -72,13 +72,13 @@ impl Options {
     fn http1() -> http1::Builder {
         let mut builder = http1::Builder::new();
         builder
-            .timer(TokioTimer::new())
             // Match Go's capitalization, because scripts search for `Content-Type`.
             .title_case_headers(true)
             .max_headers(MAX_HEADERS)
             // Disconnects are detected by a lower layer (`half_close`).
             .half_close(true)
-            .header_read_timeout(HEADER_TIMEOUT);
+            // hyper's timeout would also close idle connections, so `normalize` has its own.
+            .header_read_timeout(None);
         builder
     }
 

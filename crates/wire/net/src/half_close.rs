@@ -133,6 +133,11 @@ impl HalfCloseDetector {
         true
     }
 
+    /// Returns whether a call is in progress.
+    pub fn has_call(&self) -> bool {
+        self.activity.calls.load(Ordering::Relaxed) > 0
+    }
+
     /// Records that a part of a request has arrived.
     pub fn received(&mut self) {
         (self.is_waiting, self.open_since) = (true, None);
@@ -154,7 +159,7 @@ impl HalfCloseDetector {
         io: &mut (impl AsyncRead + Unpin),
         cx: &mut Context<'_>,
     ) -> io::Result<()> {
-        if self.activity.calls.load(Ordering::Relaxed) == 0 {
+        if !self.has_call() {
             return Ok(());
         }
         let blocking = self.activity.blocking.load(Ordering::Relaxed);

@@ -2,15 +2,18 @@
 //!
 //! It handles quotes and angle brackets in the query string, and clients that half-close after
 //! their request ([`HalfCloseDetector`]). A client that does not speak HTTP at all gets no
-//! response.
+//! response, and one that does not finish its headers is disconnected.
 
+use std::future::Future as _;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
 
+use super::connection::HEADER_TIMEOUT;
 use super::half_close::{Activity, HalfCloseDetector};
 
 /// Start of the response that switches a connection to another protocol.
@@ -32,6 +35,10 @@ pub(super) struct Normalized<I> {
     /// Whether the connection was upgraded to a WebSocket.
     upgraded: bool,
     half_close: HalfCloseDetector,
+    /// Whether a request has begun to arrive since the last write.
+    has_request: bool,
+    /// Runs from the first wait for the rest of that request's headers.
+    header_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<I> Normalized<I> {
@@ -44,7 +51,20 @@ impl<I> Normalized<I> {
             version_matched: 0,
             upgraded: false,
             half_close: HalfCloseDetector::new(activity),
+            has_request: false,
+            header_timer: None,
         }
+    }
+
+    /// Fails once incomplete headers are overdue. An idle connection stays open, as in etcd.
+    fn poll_header_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.has_request || self.upgraded || self.half_close.has_call() {
+            return Poll::Pending;
+        }
+        let start = || Box::pin(tokio::time::sleep(HEADER_TIMEOUT));
+        let timer = self.header_timer.get_or_insert_with(start);
+        ready!(timer.as_mut().poll(cx));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
     fn on_write(&mut self, bytes: &[u8]) {
@@ -56,6 +76,7 @@ impl<I> Normalized<I> {
             self.line = RequestLine::Start;
         }
         self.half_close.progress();
+        (self.has_request, self.header_timer) = (false, None);
     }
 }
 
@@ -118,12 +139,13 @@ impl<I: AsyncRead + Unpin> AsyncRead for Normalized<I> {
                 // More data may be available. An error will recur on the next read.
                 let _ = Pin::new(&mut this.io).poll_read(cx, buffer);
             }
-        } else {
-            ready!(Pin::new(&mut this.io).poll_read(cx, buffer))?;
+        } else if Pin::new(&mut this.io).poll_read(cx, buffer)?.is_pending() {
+            return this.poll_header_timeout(cx);
         }
         let read = &mut buffer.filled_mut()[before..];
         if !read.is_empty() {
             this.half_close.received();
+            this.has_request |= !this.half_close.has_call();
         }
         this.version_matched = match_version(this.version_matched, read);
         this.line.sanitize_query(read);
@@ -237,6 +259,35 @@ mod tests {
         server.flush().await.unwrap();
         assert_eq!(server.read(&mut buffer).await.unwrap(), 6000);
         assert!(buffer[..6000].iter().all(|byte| *byte == b'x'));
+    }
+
+    #[tokio::test]
+    async fn only_incomplete_headers_time_out() {
+        fn starts_timer(server: &mut Normalized<tokio::io::DuplexStream>) -> bool {
+            let mut cx = Context::from_waker(std::task::Waker::noop());
+            let mut bytes = [0; 64];
+            let mut buffer = ReadBuf::new(&mut bytes);
+            while let Poll::Ready(read) = Pin::new(&mut *server).poll_read(&mut cx, &mut buffer) {
+                read.unwrap();
+            }
+            server.header_timer.is_some()
+        }
+        let activity = Arc::new(Activity::default());
+        let (mut client, server) = tokio::io::duplex(1024);
+        let mut server = Normalized::new(server, b"GET / HTTP/1.1\r\n\r\n", Arc::clone(&activity));
+        assert_eq!(server.read(&mut [0; 64]).await.unwrap(), 18);
+        let call = activity.call();
+        assert!(!starts_timer(&mut server), "during a call");
+        server.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+        drop(call);
+        assert!(!starts_timer(&mut server), "while idle");
+
+        client.write_all(b"GET / HT").await.unwrap();
+        assert!(starts_timer(&mut server));
+        let timer = server.header_timer.as_mut().unwrap();
+        timer.as_mut().reset(tokio::time::Instant::now());
+        let error = server.read(&mut [0; 64]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]
