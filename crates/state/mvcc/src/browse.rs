@@ -8,6 +8,8 @@ use crate::Store;
 use crate::index::{Entry, Tree, Usage};
 use crate::span::Span;
 
+/// The lowest key that a client can use. A revision bump leaves a record with an empty key.
+const LOWEST_KEY: &[u8] = &[0];
 /// A page ends once its names have this many bytes.
 const MAX_PAGE_BYTES: usize = 1 << 20;
 /// Number of index leaves that a search takes at a time.
@@ -158,7 +160,7 @@ impl Browser<'_> {
     pub fn prefix_usage(self, prefix: &[u8], within: Option<&KeyRanges>) -> Option<Usage> {
         let end = prefix_end(prefix);
         let span = Span {
-            start: prefix,
+            start: prefix.max(LOWEST_KEY),
             end: end.as_deref(),
         };
         // A clone of the tree would make the writer copy the nodes that it changes.
@@ -208,14 +210,14 @@ impl Browser<'_> {
     pub fn children(self, visible: &KeyRanges, prefix: &[u8], from: &[u8], limit: usize) -> Page {
         let (tree, end) = (self.0.read_rebuilt().tree.clone(), prefix_end(prefix));
         let all = Span {
-            start: prefix,
+            start: prefix.max(LOWEST_KEY),
             end: end.as_deref(),
         };
         let mut page = Page {
             total: visible.usage(&tree, all),
             ..Page::default()
         };
-        let (mut cursor, mut bytes) = (Some(from.max(prefix).to_vec()), 0);
+        let (mut cursor, mut bytes) = (Some(from.max(all.start).to_vec()), 0);
         while let Some(start) = cursor.take()
             && let Some(child) = visible.first_child(
                 &tree,
@@ -254,7 +256,7 @@ impl Browser<'_> {
     ) -> Page {
         let (finder, end) = (Finder::new(text), prefix_end(prefix));
         let all = Span {
-            start: prefix,
+            start: prefix.max(LOWEST_KEY),
             end: end.as_deref(),
         };
         let tree = || self.0.read_rebuilt().tree.clone();
@@ -264,7 +266,7 @@ impl Browser<'_> {
         };
         let (mut cost, mut bytes) = (0, 0);
         for part in visible.within(Span {
-            start: from.max(prefix),
+            start: from.max(all.start),
             ..all
         }) {
             let mut next = Some(Box::from(part.start));

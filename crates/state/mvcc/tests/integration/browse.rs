@@ -86,6 +86,30 @@ fn check(store: &Store, visible: &KeyRanges) {
     }
 }
 
+#[test]
+fn the_nameless_record_of_a_revision_bump_is_not_a_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = backend::Config::new(dir.path().join("db"));
+    let (backend, mut db) = backend::open(Arc::new(disk::RealFs), config).unwrap();
+    let mut opened = mvcc::open(backend, mvcc::Config::default()).unwrap();
+    let mut txn = opened.writer.begin(&mut db);
+    for key in [vec![], vec![0_u8]] {
+        txn.put(key, vec![0; 1], 0);
+    }
+    txn.finish();
+    db.end_entry(Position { index: 1, term: 1 });
+    let browser = opened.store.browser();
+    let all = KeyRanges(vec![(Bytes::new(), None)]);
+    for page in [
+        browser.children(&all, b"", b"", 7),
+        browser.search(&all, b"", b"", b"", 7),
+    ] {
+        assert_eq!((page.total.keys, page.children.len()), (1, 1));
+        assert_eq!(page.children[0].name.to_vec(), [0]);
+    }
+    assert_eq!(browser.prefix_usage(b"", None).unwrap().keys, 1);
+}
+
 fn key(number: u16) -> Vec<u8> {
     match number % 8 {
         0 => format!("flat{number}").into(),
