@@ -234,6 +234,21 @@ mod tests {
     }
 
     #[test]
+    fn a_child_with_an_empty_name_is_limited_like_any_other() {
+        for (prefix, key, scope) in [
+            ("/j/", "/j//x", "/j//"),
+            ("/j/", "/j//x/y", "/j//"),
+            ("/j/", "/j/x/y", "/j/x/"),
+            ("/j", "/j/x/y", "/j/x/"),
+        ] {
+            let source = format!("limits:\n- prefix: {prefix}\n  depth: 1\n  max-keys: 1\n");
+            let rules = parse(&source).unwrap();
+            let found = rules.list[0].scope_of(key.as_bytes());
+            assert_eq!(found, Some(scope.as_bytes()), "{key} below {prefix}");
+        }
+    }
+
+    #[test]
     fn all_rules_may_share_an_anchor() {
         let mut source = "limits:\n- &tenant {prefix: /0/, max-keys: 1}\n".to_owned();
         for number in 1..super::MAX_RULES {

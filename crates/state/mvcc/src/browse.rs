@@ -57,11 +57,13 @@ pub struct Change {
 }
 
 /// Returns the child prefix that contains `key`, below a prefix of `length` bytes, or `None` if the
-/// key is itself a child. A `/` directly after the prefix does not end a child, so that the
-/// children of `` and of `/a` are `/a/` and `/a/b/`.
+/// key is itself a child. If the prefix lacks a final `/`, one directly after it does not end a
+/// child, so that the children of `` and of `/a` are `/a/` and `/a/b/`. Otherwise it ends the child
+/// with the empty name, `/a//`.
 pub fn child_prefix(key: &[u8], length: usize) -> Option<&[u8]> {
-    let separator = memchr::memchr(b'/', key.get(length + 1..)?)?;
-    Some(&key[..length + separator + 2])
+    let start = length + usize::from(!key.get(..length)?.ends_with(b"/"));
+    let separator = memchr::memchr(b'/', key.get(start..)?)?;
+    Some(&key[..=start + separator])
 }
 
 /// Returns the lowest key above all keys with this prefix, if there is one.
