@@ -249,6 +249,23 @@ mod tests {
     }
 
     #[test]
+    fn curly_quotes_and_white_space_around_a_prefix_are_noticed() {
+        for (prefix, is_stray) in [
+            ("\u{201c}/j/\u{201d}", true),
+            ("\u{2018}/j/\u{2019}", true),
+            ("'/j/ '", true),
+            ("' /j/'", true),
+            ("|\n    /j/", true),
+            ("'/my jobs/'", false),
+            ("''", false),
+        ] {
+            let source = format!("limits:\n- prefix: {prefix}\n  max-keys: 1\n");
+            let rules = parse(&source).unwrap();
+            assert_eq!(rules.list[0].has_stray_characters(), is_stray, "{prefix}");
+        }
+    }
+
+    #[test]
     fn all_rules_may_share_an_anchor() {
         let mut source = "limits:\n- &tenant {prefix: /0/, max-keys: 1}\n".to_owned();
         for number in 1..super::MAX_RULES {

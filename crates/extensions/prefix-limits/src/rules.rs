@@ -76,6 +76,13 @@ impl Rule {
         (0..self.depth).try_fold(root, |parent, _| mvcc::child_prefix(key, parent.len()))
     }
 
+    /// Returns whether the prefix begins or ends with what a word processor or a copy has likely
+    /// added: white space, or a curly quote, which YAML does not take for a quote.
+    pub fn has_stray_characters(&self) -> bool {
+        let is_stray = |c: char| c.is_whitespace() || ('\u{2018}'..='\u{201f}').contains(&c);
+        self.prefix.starts_with(is_stray) || self.prefix.ends_with(is_stray)
+    }
+
     /// Returns the label values of the metrics. They name no scope, because clients choose those.
     pub fn labels(&self) -> [String; 3] {
         [
@@ -126,6 +133,10 @@ impl Rules {
             for field in rule.blanks.iter().map(|blank| blank.name()) {
                 let message = "a field of a prefix limit has no value, and is ignored";
                 tracing::warn!(prefix, depth, field, "{message}");
+            }
+            if rule.has_stray_characters() {
+                let message = "a limited prefix begins or ends with white space or a curly quote, which is a part of it";
+                tracing::warn!(prefix, depth, "{message}");
             }
             // Its keys still count towards the limits of the prefixes above it.
             if rule.mode == Mode::Exempt && !self.overrides_a_limit(rule) {
