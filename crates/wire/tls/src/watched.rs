@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use primitives::Mutex;
 
@@ -83,6 +83,27 @@ struct State<T> {
     error: Option<Error>,
     /// The error that was logged last. It is not logged again until the files have been valid.
     reported: Option<Error>,
+    overlap: Option<Overlap<T>>,
+}
+
+/// The time after a CA bundle was overwritten in place, in which the previous CAs are trusted too.
+/// A bundle that is half written is valid if it ends between two certificates.
+struct Overlap<T> {
+    since: Instant,
+    previous: Vec<u8>,
+    /// The content of the file alone, which is used once the overlap ends.
+    current: Arc<T>,
+}
+
+impl<T> State<T> {
+    /// The clock ends an overlap too, because a file with a timestamp in the future does not settle.
+    fn end_overlap_if_due(&mut self) {
+        let settled = self.settled;
+        let is_due = |overlap: &mut Overlap<T>| settled || overlap.since.elapsed() > SETTLE_TIME;
+        if let Some(overlap) = self.overlap.take_if(is_due) {
+            self.value = Some(overlap.current);
+        }
+    }
 }
 
 impl<T: Send + Sync + 'static> Watched<T> {
@@ -105,6 +126,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
                 value: None,
                 error: None,
                 reported: None,
+                overlap: None,
             }),
             latest: Mutex::default(),
         });
@@ -195,12 +217,17 @@ impl<T> Files<T> {
     /// detected at the next check.
     fn read(&self, state: &mut State<T>) {
         let now = SystemTime::now();
-        state.stamps = self.stamps();
+        let before = std::mem::replace(&mut state.stamps, self.stamps());
+        let is_in_place = matches!(
+            (&before[..], &state.stamps[..]),
+            ([Some(old)], [Some(new)]) if (old.device, old.inode) == (new.device, new.inode)
+        );
         state.settled = state
             .stamps
             .iter()
             .flatten()
             .all(|stamp| stamp.is_settled(now));
+        state.end_overlap_if_due();
         state.error = None;
         let bytes: Result<Vec<_>, _> = self.paths.iter().map(|path| read(path)).collect();
         if let Ok(bytes) = &bytes
@@ -219,11 +246,39 @@ impl<T> Files<T> {
                     );
                 }
                 self.observer.loaded(self.material, expiry);
-                state.value = Some(Arc::new(value));
+                let (value, earlier) = (Arc::new(value), state.overlap.take());
+                state.value = Some(Arc::clone(&value));
+                if self.material == Material::TrustedCa && is_in_place && !state.settled {
+                    self.keep_previous_cas(state, earlier, &bytes[0], value);
+                }
                 state.bytes = bytes;
             }
             // The cause may end without a change of the files, as a lack of descriptors does.
             Err(error) => (state.error, state.settled) = (Some(error), false),
+        }
+    }
+
+    /// Begins an [`Overlap`] with the content in `state.bytes`, or continues the `earlier` one.
+    fn keep_previous_cas(
+        &self,
+        state: &mut State<T>,
+        earlier: Option<Overlap<T>>,
+        bundle: &[u8],
+        current: Arc<T>,
+    ) {
+        let (since, previous) = earlier.map_or_else(
+            || (Instant::now(), state.bytes.concat()),
+            |overlap| (overlap.since, overlap.previous),
+        );
+        if !bundle.starts_with(&previous)
+            && let Ok((both, _)) = (self.parse)(&[[&previous[..], bundle].join(&b'\n')])
+        {
+            state.value = Some(Arc::new(both));
+            state.overlap = Some(Overlap {
+                since,
+                previous,
+                current,
+            });
         }
     }
 
@@ -347,6 +402,26 @@ mod tests {
             wait_until_settled(path);
             assert_eq!(*watched.get().unwrap(), content);
             assert!(watched.files.state.lock().settled);
+        }
+    }
+
+    #[test]
+    fn cas_outlast_a_bundle_that_is_half_written_in_place_but_not_for_good() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let observer: Arc<dyn Observer> = Arc::new(Counts::default());
+        let paths = [file.path().to_str().unwrap()];
+        let watched = Watched::new(Material::TrustedCa, &paths, &observer, text);
+        put(file.path(), "old");
+        assert_eq!(*watched.get().unwrap(), "old");
+        put(file.path(), "new");
+        // The file does not settle, however slowly this test runs.
+        let future = SystemTime::now() + Duration::from_mins(30);
+        file.as_file().set_modified(future).unwrap();
+        assert_eq!(*watched.get().unwrap(), "old\nnew");
+        let started = Instant::now();
+        while *watched.get().unwrap() != "new" {
+            assert!(started.elapsed() < Duration::from_mins(1));
+            std::thread::sleep(Duration::from_millis(50));
         }
     }
 
