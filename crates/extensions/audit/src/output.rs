@@ -4,7 +4,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::AuditConfig;
@@ -13,6 +13,9 @@ use logging::RotatingFile;
 
 /// Size up to which a write to a pipe does not interleave with others, such as the server's log.
 const ATOMIC_PIPE_BYTES: usize = 4096;
+/// Free space that the log leaves on a volume that it shares with the data: a WAL segment, and room
+/// for commits.
+const RESERVED_BYTES: u64 = 96 << 20;
 
 /// An open audit log.
 #[derive(Debug)]
@@ -20,6 +23,8 @@ pub struct Output {
     target: Target,
     config: AuditConfig,
     fs: Arc<dyn Fs>,
+    /// The directories of the member's data and WAL.
+    data_dirs: Vec<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -70,7 +75,11 @@ impl Target {
 impl Output {
     /// Opens the output, but leaves a new file to the [`Writer`](crate::Writer). A member that waits for
     /// a restore must keep its data directory empty. `fs` determines the owner of new files.
-    pub fn prepare(config: &AuditConfig, fs: Arc<dyn Fs>) -> io::Result<Self> {
+    pub fn prepare(
+        config: &AuditConfig,
+        fs: Arc<dyn Fs>,
+        data_dirs: Vec<PathBuf>,
+    ) -> io::Result<Self> {
         let is_new = !Path::new(&config.output).exists();
         let target = Target::open(config, fs.as_ref())?;
         if is_new && matches!(target, Target::File(_)) {
@@ -78,7 +87,12 @@ impl Output {
             let _ = std::fs::remove_file(&config.output);
         }
         let config = config.clone();
-        Ok(Self { target, config, fs })
+        Ok(Self {
+            target,
+            config,
+            fs,
+            data_dirs,
+        })
     }
 
     /// Opens the path again if the file was deleted or moved, and returns whether it was.
@@ -102,8 +116,27 @@ impl Output {
         matches!(&self.target, Target::File(file) if file.has_partial_line())
     }
 
+    /// Fails if `bytes` more would take the last space of a data volume. A full disk stops the
+    /// member, and on XFS prevents its next start.
+    fn check_space(&self, bytes: usize) -> io::Result<()> {
+        if matches!(self.target, Target::Stream(_)) {
+            return Ok(());
+        }
+        let path = Path::new(&self.config.output);
+        let device = |path: &Path| self.fs.id(path).ok().map(|id| id.device);
+        let needed = RESERVED_BYTES + bytes as u64;
+        if self.fs.free_space(path).is_ok_and(|free| free < needed)
+            && self.data_dirs.iter().any(|dir| device(dir) == device(path))
+        {
+            let text = "the remaining space of the volume is reserved for the member's data";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        Ok(())
+    }
+
     /// Writes a prefix of `lines`, and returns its length.
     pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        self.check_space(lines.len())?;
         match &mut self.target {
             Target::File(file) => file.write(lines),
             Target::Linked(file) => file.write(lines),
@@ -113,5 +146,42 @@ impl Output {
                 stream.write(end.map_or(chunk, |end| &chunk[..=end]))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use disk::testing::RecordingFs;
+
+    use super::*;
+
+    #[test]
+    fn the_log_leaves_the_last_space_only_of_a_data_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = AuditConfig {
+            output: dir.path().join("audit.log").display().to_string(),
+            records_reads: false,
+            excluded_users: Vec::new(),
+            rotation: logging::Rotation {
+                max_size: 1 << 20,
+                max_age_days: 0,
+                max_backups: 1,
+                local_time: false,
+                compress: false,
+            },
+        };
+        let fs = Arc::new(RecordingFs::new(dir.path()).unwrap());
+        let mut output = Output {
+            target: Target::open(&config, &disk::RealFs).unwrap(),
+            config,
+            fs: Arc::<RecordingFs>::clone(&fs),
+            data_dirs: vec![dir.path().to_owned()],
+        };
+        fs.set_free_space(RESERVED_BYTES + 2);
+        assert_eq!(output.write(b"a\n").unwrap(), 2);
+        let error = output.write(b"ab\n").unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        output.data_dirs = vec![dir.path().join("not mounted")];
+        assert_eq!(output.write(b"ab\n").unwrap(), 3);
     }
 }

@@ -268,7 +268,10 @@ fn open_audit_log(config: &Config) -> Result<Option<audit::Output>, StartError> 
         return Ok(None);
     };
     let fs = disk::for_member(&config.data_dir, config.wal_dir.as_deref());
-    audit::Output::prepare(log, fs).map(Some).map_err(|error| {
+    let mut data_dirs = vec![config.data_dir.clone()];
+    data_dirs.extend(config.wal_dir.clone());
+    let output = audit::Output::prepare(log, fs, data_dirs);
+    output.map(Some).map_err(|error| {
         let (path, cause) = (&log.output, go_compat::os_error(&error));
         failed(format!("cannot open --audit-log {path}: {cause}"))
     })
