@@ -6,7 +6,8 @@
 
 use std::fmt;
 
-use crate::script::Action;
+use crate::generate::{Scenario, focused_on};
+use crate::script::{Action, Script};
 use crate::world::Report;
 
 /// Something that at least one run must show.
@@ -16,6 +17,8 @@ pub enum Goal {
     Effect(Action),
     /// A safeguard logs a message that contains this text. Runs that focus on the action get there.
     Safeguard(Action, &'static str),
+    /// Like [`Goal::Safeguard`], for a safeguard that needs the steps of a scenario.
+    Directed(Scenario, &'static str),
 }
 
 /// What Stele does beyond etcd, by the message that it logs when it acts.
@@ -50,6 +53,9 @@ const SAFEGUARDS: &[(Action, &str)] = &[
     (Action::TryRejoin, "promoted a learner that has caught up"),
     (Action::TryReturnedVolume, "set aside the data of this member"),
     (Action::TryForcing, "ignoring --force-new-cluster"),
+    // Split clusters.
+    (Action::TrySplit, "the cluster is split"),
+    (Action::TrySplit, "the second cluster no longer responds"),
     // Space.
     (Action::AutoDefrag, "finished automatic defragmentation"),
     (Action::TryNoSpace, "disarmed the NOSPACE alarm"),
@@ -61,21 +67,32 @@ const SAFEGUARDS: &[(Action, &str)] = &[
     (Action::InitialAuth, "resuming the interrupted setup of authentication"),
 ];
 
+/// Like [`SAFEGUARDS`], for those that random faults rarely reach.
+#[rustfmt::skip]
+const DIRECTED_SAFEGUARDS: &[(Scenario, &str)] = &[
+    (Scenario::CorruptLeader, "sending a snapshot with corrupt records"),
+    (Scenario::CorruptLeader, "received a snapshot with corrupt records"),
+    (Scenario::ConcurrentRemovals, "dropped a membership change"),
+];
+
 impl Goal {
     /// Returns the goals of all actions and all safeguards.
     pub fn all() -> Vec<Self> {
         let safeguards = SAFEGUARDS.iter();
         let safeguards = safeguards.map(|(focus, text)| Self::Safeguard(*focus, text));
+        let directed = DIRECTED_SAFEGUARDS.iter();
+        let directed = directed.map(|(scenario, text)| Self::Directed(*scenario, text));
         let effects = Action::all().map(Self::Effect);
-        safeguards.chain(effects).collect()
+        safeguards.chain(directed).chain(effects).collect()
     }
 
-    /// Returns the action for [`crate::generate::focused_on`] whose scripts reach this goal.
-    pub fn focus(self) -> Action {
+    /// Returns the script for `seed` among those that lead to this goal.
+    pub fn script(self, seed: u64) -> Script {
         match self {
             // A promotion needs a learner.
-            Self::Effect(Action::Join | Action::Promote) => Action::InitialAuth,
-            Self::Effect(action) | Self::Safeguard(action, _) => action,
+            Self::Effect(Action::Join | Action::Promote) => focused_on(Action::InitialAuth, seed),
+            Self::Effect(action) | Self::Safeguard(action, _) => focused_on(action, seed),
+            Self::Directed(scenario, _) => scenario.script(seed),
         }
     }
 
@@ -83,7 +100,7 @@ impl Goal {
     pub fn is_reached(self, run: &Report) -> bool {
         match self {
             Self::Effect(action) => run.actions.contains(&action) && has_effect(action, run),
-            Self::Safeguard(_, text) => has_logged(run, text),
+            Self::Safeguard(_, text) | Self::Directed(_, text) => has_logged(run, text),
         }
     }
 }
@@ -92,7 +109,7 @@ impl fmt::Display for Goal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Effect(action) => write!(f, "{action:?}"),
-            Self::Safeguard(_, text) => write!(f, "{text:?}"),
+            Self::Safeguard(_, text) | Self::Directed(_, text) => write!(f, "{text:?}"),
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! It is a world of its own, with one member that has the name of this cluster's first. The two
 //! worlds exchange only the requests that need no cluster ID, because the transport rejects the rest.
+//! The trial of a split has a second world too, whose cluster ID is the same.
 
 use std::mem;
 
@@ -36,18 +37,45 @@ impl World {
             injected_bug: InjectedBug::Nothing,
             steps: vec![crate::generate::auto_join_step(1)],
         };
-        let dir = self.dir.join(format!("neighbor{}", script.seed));
-        std::fs::create_dir(&dir).expect("a directory for the second cluster");
-        let mut neighbor = Self::new(&script, &dir);
+        let mut neighbor = self.second_world(&script);
         URL.clone_into(&mut neighbor.hosts[0].url);
         neighbor.run(&script);
         neighbor.wait_until("the cluster has formed", Self::has_converged);
         neighbor
     }
 
+    /// Creates the world of a second cluster, whose members have not started yet.
+    pub fn second_world(&self, script: &Script) -> Self {
+        let dir = self.dir.join(format!("neighbor{}", script.seed));
+        std::fs::create_dir(&dir).expect("a directory for the second cluster");
+        Self::new(script, &dir)
+    }
+
+    /// Ends the run of a second cluster, and adopts its violations.
+    pub fn end_second_world(&self, other: Self) {
+        for violation in other.report().violations {
+            self.oracle
+                .report_violation(format!("in the second cluster: {violation}"));
+        }
+    }
+
+    /// Runs both worlds for `duration` microseconds. Each serves the other's requests by their URLs.
+    pub fn run_beside(&mut self, other: &mut Self, duration: u64) {
+        for _ in 0..duration / EXCHANGE_INTERVAL {
+            for item in mem::take(&mut self.exports) {
+                other.import(item, None);
+            }
+            other.run_until(other.now + EXCHANGE_INTERVAL);
+            for item in mem::take(&mut other.exports) {
+                self.import(item, None);
+            }
+            self.run_until(self.now + EXCHANGE_INTERVAL);
+        }
+    }
+
     /// Sends a request out of this world.
     pub fn export(&mut self, request: Request) {
-        if request.is_for_any_cluster {
+        if request.is_for_any_cluster || self.is_split {
             self.exports.push(Outgoing::Request(request));
         }
     }
@@ -77,10 +105,7 @@ impl World {
             self.neighbor = Some(neighbor);
             return self.schedule(self.now + EXCHANGE_INTERVAL, Event::Exchange);
         }
-        for violation in neighbor.report().violations {
-            self.oracle
-                .report_violation(format!("in the second cluster: {violation}"));
-        }
+        self.end_second_world(*neighbor);
     }
 
     /// Delivers an item from the other world. A request goes to `target`, or else by its URL.

@@ -236,9 +236,11 @@ pub enum Action {
     Intrude,
     /// Trial: a follower needs a corrupt record while its requests reach no peer.
     TryLateRepair,
+    /// Trial: two members without `--auto-join` are both forced, and each runs a cluster of its own.
+    TrySplit,
 }
 
-const ACTION_NAMES: [(Action, &str); 77] = [
+const ACTION_NAMES: [(Action, &str); 78] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -316,6 +318,7 @@ const ACTION_NAMES: [(Action, &str); 77] = [
     (Action::Revoke, "revoke"),
     (Action::Intrude, "intrude"),
     (Action::TryLateRepair, "try-late-repair"),
+    (Action::TrySplit, "try-split"),
 ];
 
 impl Action {
@@ -351,6 +354,7 @@ impl Action {
                     | Self::TryFullHistory
                     | Self::TryMinimalQuorum
                     | Self::TryLateRepair
+                    | Self::TrySplit
             )
     }
 

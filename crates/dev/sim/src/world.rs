@@ -166,6 +166,8 @@ pub(crate) struct World {
     pub neighbor: Option<Box<World>>,
     /// Requests and responses for the other cluster.
     pub exports: Vec<Outgoing>,
+    /// Whether the other cluster has this cluster's ID.
+    pub is_split: bool,
     /// The script's trials.
     pub trials: Vec<Step>,
     /// Until this time, databases are sent with the snapshot of an earlier entry.
@@ -252,6 +254,7 @@ impl World {
             access: Access::of(script),
             neighbor: None,
             exports: Vec::new(),
+            is_split: false,
             trials,
             rng,
             injected_bug: script.injected_bug,

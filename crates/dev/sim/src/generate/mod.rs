@@ -2,9 +2,11 @@
 
 mod access;
 mod episodes;
+mod scenarios;
 
 use primitives::Rng;
 
+pub use self::scenarios::Scenario;
 use crate::script::{Action, InjectedBug, Script, Step};
 use crate::trials::FAULT_COUNT;
 

@@ -14,6 +14,7 @@ mod load;
 mod reads;
 mod repair;
 mod space;
+mod split;
 mod tunnel;
 mod volume;
 
@@ -99,6 +100,7 @@ impl World {
                 self.try_full_history(roles, step.member % self.initial_members, b)
             }
             Action::TryLateRepair => self.try_late_repair(roles),
+            Action::TrySplit => self.try_split(roles),
             Action::TryTunnel => self.try_tunnel(roles, b),
             Action::TryFailover => self.try_failover(roles, a, b),
             Action::TryMinimalQuorum if b == 3 => self.try_slow_minimal_quorum(roles),

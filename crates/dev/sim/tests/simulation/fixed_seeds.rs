@@ -349,6 +349,11 @@ fn rolling_out_the_forcing_flag_leaves_one_cluster() {
 }
 
 #[test]
+fn both_sides_of_a_split_report_it_while_it_lasts() {
+    pass(Action::TrySplit, 2);
+}
+
+#[test]
 fn a_member_whose_real_volume_returns_joins_again() {
     pass(Action::TryReturnedVolume, 6);
 }
@@ -370,12 +375,12 @@ fn interrupted_seeding_enables_one_file_and_lets_no_intruder_in() {
 
 #[test]
 fn every_fault_and_safeguard_is_exercised() {
-    /// Number of seeds within which the scripts of a goal's focus must reach it.
+    /// Number of seeds within which a goal's scripts must reach it.
     const MAX_SEEDS: u64 = 60;
     let (mut open, mut missed) = (Goal::all(), Vec::new());
     while let Some(goal) = open.first().copied() {
         let is_reached = (0..MAX_SEEDS).any(|seed| {
-            let script = generate::focused_on(goal.focus(), seed);
+            let script = goal.script(seed);
             let report = simulate_once(&script);
             assert_eq!(report.violations, [""; 0], "{script}");
             open.retain(|goal| !goal.is_reached(&report));

@@ -1,5 +1,6 @@
 //! Regression tests: shrunk scripts of runs that once failed.
 
+use sim::generate::Scenario;
 use sim::shrink::simulate_catching_panics;
 use sim::{Report, Script};
 
@@ -60,25 +61,10 @@ fn corrupt_member_does_not_fail_an_entry_that_its_peers_apply() {
     );
 }
 
-/// The only member with the whole log has a corrupt record, and the quorum needs a member that lags.
 #[test]
 fn corrupt_leader_sends_the_snapshot_that_its_quorum_needs() {
-    let put = |number| format!("{} put 0 {} 0", 1000 + 8 * number, number % 5);
-    let puts: Vec<String> = (0..150).map(put).collect();
-    let puts = puts.join("\n");
     for seed in 1..=3 {
-        assert_passes(&format!(
-            "seed {seed} founders 3 broken nothing
-            600 isolate 2 2200 0
-            900 transfer 1 0 0
-            {puts}
-            2400 isolate 1 7000 0
-            2500 damage 0 10 1
-            8000 put 0 0 0
-            8200 recall 2 3 0
-            8300 kill 2 0 0
-            9000 recall 2 3 0"
-        ));
+        assert_passes(&Scenario::CorruptLeader.script(seed).to_string());
     }
 }
 
