@@ -1,5 +1,6 @@
 //! Checks that releases stay compatible and stable. Most take too long for CI, or need an earlier release.
 
+mod growth;
 mod routes;
 mod soak;
 mod upgrade;

@@ -1,9 +1,11 @@
 //! Soak of three members with TLS and every extension.
 //!
 //! The run is a series of *rounds*. Each has one fault and its own checked load, whose history is
-//! verified and dropped, so that the test's memory does not grow with the duration.
+//! verified and dropped, so that the test's memory does not grow with the duration. The soak fails
+//! if a member's heap, descriptors or database file keep growing, as [`super::growth`] defines it.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -19,9 +21,12 @@ use tls::TlsFiles;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::growth::{self, Usage, Verdict};
 use super::{LogCounts, replace, retry, wait_for_voter};
 use crate::backups::{Backup, back_up};
 
+/// Default duration of the soak. A run of at least this length must have enough rounds to judge growth.
+const FULL_SECONDS: u64 = 3600;
 /// Duration of a round's load before its fault, and again after it.
 const CALM_TIME: Duration = Duration::from_secs(12);
 /// Pause between two requests of a client.
@@ -29,7 +34,7 @@ const CLIENT_PAUSE: Duration = Duration::from_millis(300);
 /// Number of rounds whose keys stay in the store, and are compared after each later one.
 const KEPT_ROUNDS: usize = 10;
 /// Rounds between two NOSPACE alarms. Auto-compaction has work only if they are far apart.
-const ROUNDS_PER_ALARM: usize = 25;
+pub(super) const ROUNDS_PER_ALARM: usize = 25;
 const LEASE_ID: i64 = 1;
 const LEASE_TTL_SECONDS: i64 = 30;
 const IDENTITY_FLAG: &str = "--identity=backup.key";
@@ -80,12 +85,14 @@ struct Soak {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes an hour: just soak-extensions"]
 async fn all_extensions_survive_faults_under_load() {
-    let seconds = std::env::var("STELE_SOAK_SECONDS").map_or(3600, |text| text.parse().unwrap());
+    let seconds =
+        std::env::var("STELE_SOAK_SECONDS").map_or(FULL_SECONDS, |text| text.parse().unwrap());
     let mut soak = Soak::start().await;
     let mut clients = soak.clients();
     clients.grant(LEASE_ID, LEASE_TTL_SECONDS).await.unwrap();
     let renewals = tokio::spawn(keep_lease_alive(soak.cluster.clients()));
     let (start, mut round, mut requests) = (Instant::now(), 0, 0);
+    let mut samples = vec![Vec::new(); soak.cluster.servers.len()];
     while start.elapsed().as_secs() < seconds {
         if round % ROUNDS_PER_ALARM == 1 {
             fill_quota_and_recover(&mut clients).await;
@@ -96,7 +103,12 @@ async fn all_extensions_survive_faults_under_load() {
             soak.check_restore().await;
         }
         round += 1;
-        let usage: Vec<String> = soak.cluster.servers.iter().map(resource_usage).collect();
+        let mut usage = Vec::new();
+        for (server, samples) in soak.cluster.servers.iter().zip(&mut samples) {
+            let sample = measure(server);
+            usage.push(describe(server, sample));
+            samples.push(sample);
+        }
         println!(
             "at {} s: {round} rounds, {requests} requests; {}; backups {} KiB",
             start.elapsed().as_secs(),
@@ -108,6 +120,19 @@ async fn all_extensions_survive_faults_under_load() {
     renewals.abort();
     soak.logs.finish(soak.cluster);
     print!("{}", soak.backup.run("verify", &[IDENTITY_FLAG]).ok());
+    check_growth(&samples, seconds);
+}
+
+fn check_growth(samples: &[Vec<Usage>], seconds: u64) {
+    match growth::judge(samples) {
+        Verdict::Steady => println!("heap, descriptors and database file are steady"),
+        Verdict::Growing(findings) => panic!("resource usage keeps growing: {findings:#?}"),
+        Verdict::TooShort => {
+            let problem = format!("judging growth needs {} rounds", growth::MIN_ROUNDS);
+            assert!(seconds < FULL_SECONDS, "{problem}");
+            println!("not checked for leaks: {problem}");
+        }
+    }
 }
 
 impl Soak {
@@ -291,14 +316,26 @@ async fn fill_quota_and_recover(clients: &mut Clients) {
     println!("NOSPACE ended after {:.1?}", start.elapsed());
 }
 
-fn resource_usage(server: &Server) -> String {
+fn measure(server: &Server) -> Usage {
     let pid = server.pid().unwrap();
     let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap();
+    let file = std::fs::metadata(server.data_dir().join("member/snap/db")).unwrap();
+    Usage {
+        pid,
+        heap_bytes: testkit::pressure::heap::current(pid),
+        descriptors: descriptors.count() as u64,
+        // The file is sparse, and its length changes only in large steps.
+        file_bytes: file.blocks() * 512,
+    }
+}
+
+fn describe(server: &Server, usage: Usage) -> String {
     format!(
-        "heap {:.1} MiB, RSS {:.1} MiB, {} descriptors, disk {} KiB",
-        testkit::pressure::heap::current(pid) as f64 / f64::from(1 << 20),
-        testkit::well_behaved::resident_mib(pid),
-        descriptors.count(),
+        "heap {:.1} MiB, RSS {:.1} MiB, {} descriptors, database {} KiB, disk {} KiB",
+        usage.heap_bytes as f64 / f64::from(1 << 20),
+        testkit::well_behaved::resident_mib(usage.pid),
+        usage.descriptors,
+        usage.file_bytes >> 10,
         disk_kib(server.data_dir())
     )
 }
