@@ -20,6 +20,9 @@ pub struct Outline {
     pub first: Name,
     /// The last manifest of its main line.
     pub last: Name,
+    /// What the writer's clock showed at `last`. That is before the time of `last` if the clock was
+    /// set back, because the times in a history never decrease.
+    pub ended: Time,
 }
 
 impl Outline {
@@ -49,10 +52,14 @@ impl Lineage {
         let outline = |history: &History| {
             let (first, last) = ends(history);
             let (mut parent, mut origin) = (None, history.origin());
+            let mut ended = last.time;
             for name in [last, first] {
                 match Manifest::read(backups.reader.store.as_ref(), &name) {
                     Ok(manifest) => {
                         (parent, origin) = (manifest.parent, origin.or(manifest.origin));
+                        if name == last {
+                            ended = manifest.dating().clock.time;
+                        }
                         break;
                     }
                     Err(error) if error.damaged_object().is_some() => {}
@@ -65,6 +72,7 @@ impl Lineage {
                 origin,
                 first,
                 last,
+                ended,
             })
         };
         let outlines = backups.histories.iter().map(outline);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backup::read::{Moment, Reader};
 use backup::store::{Location, OpenOptions};
-use backup::{History, Id, Identities, Line, Name, Target, format_time};
+use backup::{History, Id, Identities, Line, Name, Target, Time, format_time};
 
 pub use self::restore::{Bump, Outcome};
 use crate::lineage::{Lineage, Outline};
@@ -95,10 +95,7 @@ impl<'i> Backups<'i> {
         if self.histories.len() == 1 {
             return Ok(0);
         }
-        let lineage = match targets {
-            [Target::Latest] => Lineage::default(),
-            _ => Lineage::read(self)?,
-        };
+        let lineage = Lineage::read(self)?;
         let may_have = |history: &History| {
             let (first, last) = ends(history);
             targets.iter().all(|target| match *target {
@@ -121,28 +118,22 @@ impl<'i> Backups<'i> {
             }
             (None, []) => "no history has that moment; there are".to_owned(),
             (None, [only]) => return Ok(*only),
-            (None, several) => match self.only_spanning(several, targets) {
+            (None, several) => match self.only_spanning(&lineage, several, targets) {
                 Some(only) => return Ok(only),
                 None => "several histories match; choose one".to_owned(),
             },
         };
-        let choices = self.histories.iter().map(|history| {
-            let (first, last) = ends(history);
-            format!(
-                "\n  --history {}   {}",
-                history.id,
-                backup::Span { first, last }
-            )
-        });
-        Err(Error::Other(format!(
-            "{problem}:{}",
-            choices.collect::<String>()
-        )))
+        Err(Error::Other(format!("{problem}:{}", choices(&lineage))))
     }
 
     /// Returns the one among `candidates` that has not ended before the earliest time in `targets`.
     /// It warns, because a history that seems to have ended may belong to an idle cluster.
-    fn only_spanning(&self, candidates: &[usize], targets: &[Target]) -> Option<usize> {
+    fn only_spanning(
+        &self,
+        lineage: &Lineage,
+        candidates: &[usize],
+        targets: &[Target],
+    ) -> Option<usize> {
         let times = targets.iter().filter_map(|target| match *target {
             Target::Time(time) => Some(time),
             Target::Latest | Target::Revision(_) => None,
@@ -154,6 +145,9 @@ impl<'i> Backups<'i> {
         let [only] = spanning[..] else {
             return None;
         };
+        if is_misdated(&lineage.0[only], time) {
+            return None;
+        }
         let ended = ended.iter().map(|at| self.histories[*at].id.to_string());
         tracing::warn!(
             history = %self.histories[only].id,
@@ -235,6 +229,40 @@ pub fn ends(history: &History) -> (Name, Name) {
     (first, history.tips().first().copied().unwrap_or(first))
 }
 
+/// Returns whether `history` may reach `time` only because its writer's clock was ahead. The cluster
+/// has then continued in another history.
+fn is_misdated(history: &Outline, time: Time) -> bool {
+    let was_set_back = history.last.time > history.ended.add_micros(MAX_CLOCK_SKEW_MICROS);
+    (was_set_back && time > history.ended) || is_in_future(history.ended)
+}
+
+fn is_in_future(time: Time) -> bool {
+    time > clock::backup_time().add_micros(MAX_CLOCK_SKEW_MICROS)
+}
+
+/// Returns a line for each history, with what an operator needs to choose one.
+fn choices(lineage: &Lineage) -> String {
+    let newest = lineage.0.iter().map(|history| history.ended).max();
+    let newest = newest.filter(|time| !is_in_future(*time));
+    let describe = |history: &Outline| {
+        let (first, last) = (history.first, history.last);
+        let mut line = format!(
+            "\n  --history {}   {}",
+            history.id,
+            backup::Span { first, last }
+        );
+        line.extend(history.parent.map(|id| format!(", descended from {id}")));
+        if is_misdated(history, last.time) {
+            line.push_str(", dated by a clock that was ahead");
+        }
+        if Some(history.ended) == newest {
+            line.push_str(", written last");
+        }
+        line
+    };
+    lineage.0.iter().map(describe).collect()
+}
+
 fn parse_choice(text: &str) -> Result<(Option<Id>, Option<Id>), Error> {
     let parse = |id: &str| {
         let invalid =
@@ -295,7 +323,7 @@ fn check_time(line: &Line, target: Target) -> Result<(), Error> {
         return Ok(());
     }
     let (asked, end) = (format_time(time), format_time(last.time));
-    if time > clock::backup_time().add_micros(MAX_CLOCK_SKEW_MICROS) {
+    if is_in_future(time) {
         return Err(Error::Other(format!(
             "{asked} is in the future; the backup ends at {end}"
         )));
@@ -306,4 +334,90 @@ fn check_time(line: &Line, target: Target) -> Result<(), Error> {
         "the backup ends before the requested time; changes after its end, if there were any, are not in it"
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use backup::store::{Memory, Store};
+    use backup::{Digest, Kind};
+    use serde_json::json;
+
+    use super::*;
+
+    const HOUR: i64 = 3_600_000_000;
+
+    /// Stores a history without data. Each manifest has a time and a reading of the clock.
+    fn write(store: &dyn Store, history: Id, parent: Option<Id>, times: [(Time, Time); 2]) {
+        let mut previous: Option<Digest> = None;
+        let kinds = [(1, Kind::Start), (2, Kind::Increment)];
+        for ((sequence, kind), (time, clock)) in kinds.into_iter().zip(times) {
+            let upload = Id(sequence);
+            let json = json!({
+                "format": 1, "kind": kind, "history": history, "parent": parent,
+                "sequence": sequence, "previous": previous, "upload": upload,
+                "cluster": Id(1), "member": Id(1), "time": time, "exact_from": 0,
+                "end": {"index": 1, "term": 1, "revision": 1},
+                "dating": {"clock": {"time": clock, "shift": 0}, "undated_until": 0},
+                "witnesses": [], "encrypted": false, "pieces": [],
+            })
+            .to_string();
+            let name = Name {
+                history,
+                sequence,
+                kind,
+                revision: 1,
+                time,
+                bytes: 0,
+                upload,
+                previous: previous.unwrap_or_default(),
+                id: Digest::of(&[json.as_bytes()]),
+            };
+            store.put(&name.object(), json.into()).unwrap();
+            previous = Some(name.id);
+        }
+    }
+
+    /// Selects by time between history 1, which has this end and this last reading of its clock, and
+    /// its descendant 2, which lasted from -8 to -7. All times are in hours from now.
+    fn select(end: i64, reading: i64, time: i64) -> Result<Id, String> {
+        let (store, now) = (Memory::default(), clock::backup_time());
+        let at = |hours: i64| now.add_micros(hours * HOUR);
+        let exact = |hours: i64| (at(hours), at(hours));
+        write(&store, Id(1), None, [exact(-12), (at(end), at(reading))]);
+        write(&store, Id(2), Some(Id(1)), [exact(-8), exact(-7)]);
+        let interrupt = Interrupt::default();
+        let backups = Backups {
+            histories: History::list_all(&store).unwrap(),
+            reader: Reader {
+                identities: Identities::default(),
+                store: Arc::new(store),
+            },
+            url: String::new(),
+            branch: None,
+            interrupt: &interrupt,
+        };
+        let chosen = backups.select(&[Target::Time(at(time))]);
+        let chosen = chosen.map_err(|error| error.to_string())?;
+        Ok(backups.histories[chosen].id)
+    }
+
+    #[test]
+    fn a_time_never_selects_a_history_that_reaches_it_only_by_a_wrong_clock() {
+        // The writer has recorded the correction, or it has stopped before it could.
+        for (end, reading) in [(-3, -9), (5, -9), (5, 5)] {
+            let error = select(end, reading, -6).unwrap_err();
+            assert!(error.contains("a clock that was ahead"), "{error}");
+            assert_eq!(select(end, reading, -10), Ok(Id(1)));
+        }
+        // A cluster that has outlasted a drill.
+        assert_eq!(select(-3, -3, -6), Ok(Id(1)));
+    }
+
+    #[test]
+    fn the_choices_name_each_parent_and_the_history_that_was_written_last() {
+        let error = select(-3, -9, -6).unwrap_err();
+        let marks = format!(", descended from {}, written last", Id(1));
+        assert!(error.ends_with(&marks), "{error}");
+        assert_eq!(error.matches("written last").count(), 1);
+    }
 }
