@@ -52,6 +52,7 @@ struct WriterState {
     can_begin: bool,
     needs_round: bool,
     was_copying: bool,
+    is_changing_keys: bool,
     audited_request: u64,
     progress: Progress,
 }
@@ -63,6 +64,7 @@ impl WriterState {
             can_begin: writer.can_begin(),
             needs_round: writer.needs_round(),
             was_copying: writer.was_copying(),
+            is_changing_keys: writer.is_changing_keys(),
             audited_request: writer.audited_request(),
             progress: writer.progress(),
         }
@@ -335,9 +337,10 @@ impl Driver {
     }
 
     /// Completes the requests whose changes are uploaded, once an audit has found the rest of the
-    /// chain. Its files may have been deleted since the periodic audit.
+    /// chain. Its files may have been deleted since the periodic audit. After a change of the keys,
+    /// the requests also wait for the full copy that the new key alone can restore.
     fn complete_requests(&self) {
-        if self.state.progress.full.is_some() {
+        if self.state.progress.full.is_some() && !self.state.is_changing_keys {
             let request = self.saved_request.min(self.state.audited_request);
             let status = &mut self.backups.shared().status;
             status.completed = status.completed.max(request);

@@ -198,3 +198,24 @@ fn a_manifest_cannot_demand_an_unbounded_allocation() {
     let error = Manifest::read(&memory, &forged).unwrap_err().to_string();
     assert!(error.contains("oversized piece"), "{error}");
 }
+
+#[cfg(feature = "encryption")]
+#[test]
+fn a_change_of_keys_lasts_until_its_full_copy_is_complete() {
+    let mut rig = Rig::on(&Memory::default(), "a");
+    rig.put("k", "v", 0);
+    rig.save();
+    assert!(!rig.writer.is_changing_keys());
+    let key = "age1rvfxx4dj57vpqxc8epu9h3k4zzez7gp3a9ayt4qupcjxqrtz23qqvttsrg";
+    rig.settings.recipients = vec![key.to_owned()];
+    rig.restart();
+    rig.begin(false).unwrap();
+    while !rig.writer.can_begin() {
+        rig.writer.step().unwrap();
+    }
+    while rig.writer.progress().fulls == 0 {
+        assert!(rig.writer.is_changing_keys() && rig.writer.is_busy());
+        rig.writer.step().unwrap();
+    }
+    assert!(!rig.writer.is_changing_keys());
+}

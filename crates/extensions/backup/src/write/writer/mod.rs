@@ -329,10 +329,24 @@ impl Writer {
             .iter()
             .any(|id| self.chain.authors.contains(id));
         // An operator who changes the keys may have lost the old one, or may delete the plaintext.
-        let has_other_keys =
-            recipients.map_or(self.chain.needs_key, |set| set.since > base.sequence);
+        let has_other_keys = self.has_other_keys(recipients);
         let is_unsound = is_tainted || self.chain.has_damaged_copy || has_other_keys;
-        round.wants_full || (is_old || is_long || is_unsound) && self.next_copy <= self.now()
+        let is_awaited = round.wants_full || (round.is_forced && has_other_keys);
+        is_awaited || (is_old || is_long || is_unsound) && self.next_copy <= self.now()
+    }
+
+    /// Returns whether the chain needs other keys than those of `recipients`.
+    fn has_other_keys(&self, recipients: Option<RecipientSet>) -> bool {
+        self.chain.base.copy().is_some_and(|base| {
+            recipients.map_or(self.chain.needs_key, |set| set.since > base.sequence)
+        })
+    }
+
+    /// Returns whether a restore of the head still depends on earlier settings of the encryption,
+    /// until the next full copy.
+    pub fn is_changing_keys(&self) -> bool {
+        let head = self.chain.head;
+        head.is_some_and(|head| self.has_other_keys(head.recipients))
     }
 
     /// Returns the head if an increment can follow it.

@@ -89,6 +89,8 @@ impl Writer {
                 self.chain
                     .add(name, &copy.upload.manifest, copy.bytes_since);
                 self.copy = None;
+                // The keys may have changed during the copy.
+                self.needs_round |= self.is_changing_keys();
                 self.copied(&name);
             }
             Ok(Step::Lost) => {
