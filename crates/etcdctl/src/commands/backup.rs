@@ -15,6 +15,8 @@ const FULL: Flag<bool> = Flag::switch("full", "make a full copy, not only an inc
 /// The hint for scripts that were written for the `backup` command of etcd 2.
 const HINT: &str = "`backup` takes `status` or `now`. For a file use `etcdctl snapshot save FILE`, or `etcdutl backup` for a \
                     member with v2 keys";
+/// What a successful `backup now` has and has not checked.
+const CHECKED: &str = "that the files exist; `etcdutl backup verify` checks their content";
 
 /// Pairs each name with the advice to run it with `etcdutl`.
 macro_rules! offline {
@@ -51,7 +53,10 @@ pub(super) fn command() -> Command {
 async fn show_status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client_with_deadline().await?;
     let status = client.backup_status(BackupStatusRequest {}).await;
-    ctl.print(&Status(status.map_err(failure)?))
+    ctl.print(&Status {
+        response: status.map_err(failure)?,
+        checked: None,
+    })
 }
 
 async fn back_up(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -69,7 +74,10 @@ async fn back_up(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     };
     let full = ctl.flag(&FULL);
     let status = client.backup_now(BackupNowRequest { full }).await;
-    ctl.print(&Status(status.map_err(failure)?))
+    ctl.print(&Status {
+        response: status.map_err(failure)?,
+        checked: Some(CHECKED),
+    })
 }
 
 fn failure(error: client::Error) -> Failure {
@@ -81,12 +89,16 @@ fn failure(error: client::Error) -> Failure {
     Failure::error(error)
 }
 
-struct Status(BackupStatusResponse);
+struct Status {
+    response: BackupStatusResponse,
+    /// An additional line of the `simple` format.
+    checked: Option<&'static str>,
+}
 
 impl Status {
     /// Returns the headings and texts of the `simple` and `table` formats.
     fn rows(&self) -> [(&'static str, String); 9] {
-        let status = &self.0;
+        let status = &self.response;
         let moment = |revision, time: &str| match time {
             "" => "none".to_owned(),
             time => format!("revision {revision} at {time}"),
@@ -115,7 +127,7 @@ impl Status {
 
     /// Returns the names in the `fields` and `json` formats, and the values.
     fn values(&self) -> [(&'static str, &'static str, Value); 12] {
-        let status = &self.0;
+        let status = &self.response;
         let age = (status.age_micros >= 0).then(|| status.age_micros as f64 / 1e6);
         [
             ("URL", "url", status.url.clone().into()),
@@ -136,7 +148,8 @@ impl Status {
 
 impl Printable for Status {
     fn simple(&self, lines: &mut Lines) {
-        for (heading, text) in self.rows() {
+        let checked = self.checked.map(|text| ("Checked", text.to_owned()));
+        for (heading, text) in self.rows().into_iter().chain(checked) {
             lines.line(format_args!("{heading:<12}{text}"));
         }
     }
@@ -157,7 +170,7 @@ impl Printable for Status {
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(prost::Message::encode_to_vec(&self.0))
+        Some(prost::Message::encode_to_vec(&self.response))
     }
 
     fn table(&self) -> Option<Table> {

@@ -410,3 +410,13 @@ fn only_root_may_ask_and_backups_are_off_by_default() {
         );
     }
 }
+
+#[test]
+fn backup_now_says_that_it_has_not_checked_the_content() {
+    let backup = Backup::directory();
+    let server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    let report = ctl(&server).ok(&["backup", "now"]);
+    assert!(report.contains("`etcdutl backup verify`"), "{report}");
+    backup.run("verify", &[]).ok();
+}
