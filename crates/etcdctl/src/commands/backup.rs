@@ -99,8 +99,9 @@ impl Status {
     /// Returns the headings and texts of the `simple` and `table` formats.
     fn rows(&self) -> [(&'static str, String); 9] {
         let status = &self.response;
+        // A member that cannot read the store knows of no backup, although there may be one.
         let moment = |revision, time: &str| match time {
-            "" => "none".to_owned(),
+            "" => "unknown".to_owned(),
             time => format!("revision {revision} at {time}"),
         };
         let or_none = |text: &str| match text {
@@ -179,5 +180,21 @@ impl Printable for Status {
             rows.each_ref().map(|row| row.0),
             [rows.map(|row| row.1)],
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_knows_of_no_backup_does_not_claim_that_there_is_none() {
+        let status = Status {
+            response: BackupStatusResponse::default(),
+            checked: None,
+        };
+        for heading in ["Restorable", "Full copy"] {
+            assert!(status.rows().contains(&(heading, "unknown".to_owned())));
+        }
     }
 }

@@ -23,7 +23,7 @@ const tile = (title, value, tone, ...details) =>
 function backupTile({ is_enabled: isEnabled, has_error: hasError, age_micros: age, revision }) {
   const tone = hasError && "warning";
   if (!isEnabled) return tile("Backup", "Off", false, "Set --backup-url");
-  if (age === null) return tile("Backup", "None yet", tone);
+  if (age === null) return tile("Backup", "Unknown", tone);
   return tile(
     "Backup",
     `${duration(Math.ceil(age / 1e6))} old`,
