@@ -35,7 +35,16 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<pb::BackupStatusResponse, Status> {
-        let request: pb::BackupNowRequest = self.receive(call, tally).await?;
+        // The call proposes nothing, so a learner can serve it too.
+        let request: pb::BackupNowRequest = self
+            .receive_with(call, tally, |_| {
+                if self.member.is_learner() {
+                    Needs::LocalData
+                } else {
+                    Needs::Cluster
+                }
+            })
+            .await?;
         self.member
             .authorize(&call.caller(), Requirement::Root)
             .await?;

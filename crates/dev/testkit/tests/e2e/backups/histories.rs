@@ -219,3 +219,14 @@ fn a_time_that_only_one_history_spans_selects_it() {
     server.stop();
     backup.fails("diff", &["--from=-0d"], "several histories match");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_serves_backup_now() {
+    let backup = Backup::directory();
+    let flags = backup.flags();
+    let mut cluster = Cluster::start(&[own::etcd()], &flags.each_ref().map(String::as_str));
+    back_up(&cluster.servers[0], &[]);
+    cluster.join(0, &own::etcd(), true).await;
+    ctl(&cluster.servers[0]).ok(&["put", "k", "v"]);
+    assert_eq!(back_up(&cluster.servers[1], &[])["revision"], 2);
+}
