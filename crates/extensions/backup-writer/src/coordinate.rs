@@ -193,14 +193,13 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
         .reports
         .iter()
         .find(|r| r.is_writer && r.lineage == lineage);
-    let mut saved = None;
-    if let Some(writer) = writer.filter(|_| !is_writer) {
-        let age = writer.status.age_micros.map(Duration::from_micros);
-        shared.saved_at = shared
-            .saved_at
-            .max(age.and_then(|age| started.checked_sub(age)));
-        saved = writer.status.progress.head;
+    // Any peer counts, because the writer may have restarted while the store is down.
+    let peers = poll.reports.iter().filter(|r| r.lineage == lineage);
+    if let Some(age) = peers.filter_map(|r| r.status.age_micros).min() {
+        shared.note_age(started, Duration::from_micros(age));
     }
+    let other_writer = writer.filter(|_| !is_writer);
+    let saved = other_writer.and_then(|writer| writer.status.progress.head);
     let has_stored = writer.is_some_and(|writer| writer.status.progress.head.is_some());
     let is_settled =
         lineage.is_some() && shared.unannounced_since.is_none() && (is_writer || has_stored);

@@ -24,14 +24,32 @@ impl Shared {
         self.yielded.or(by_peer.filter(|_| is_outranked))
     }
 
-    /// Returns the age of the backup, counted from the member's start if there is none.
+    /// Records that the backup was `age` old at the time `at`.
+    pub(super) fn note_age(&mut self, at: Duration, age: Duration) {
+        if let Some(saved_at) = at.checked_sub(age) {
+            self.saved_at = self.saved_at.max(Some(saved_at));
+        } else {
+            let known = self.age_at_start.unwrap_or(Duration::MAX);
+            self.age_at_start = Some(known.min(age.saturating_sub(at)));
+        }
+    }
+
+    /// Returns the age of the newest backup that this member knows of.
+    pub(super) fn known_age(&self, now: Duration) -> Option<Duration> {
+        let since_start = self.saved_at.map(|at| now.saturating_sub(at));
+        since_start.or(self.age_at_start.map(|age| age.saturating_add(now)))
+    }
+
+    /// Returns the age of the backup, counted from the member's start if it knows of none.
     fn age(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.saved_at.unwrap_or_default())
+        self.known_age(now).unwrap_or(now)
     }
 
     /// Returns whether the backup is older than it may be, whatever the reason.
     fn is_overdue(&self, settings: &Settings, now: Duration) -> bool {
-        let interval = self.saved_at.map_or(Duration::ZERO, |_| settings.interval);
+        let interval = self
+            .known_age(now)
+            .map_or(Duration::ZERO, |_| settings.interval);
         self.age(now) > interval.saturating_add(settings.grace)
     }
 

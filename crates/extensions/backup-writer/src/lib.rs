@@ -171,6 +171,9 @@ struct Shared {
     failing_until: Duration,
     /// The newest moment that is known to be restorable.
     saved_at: Option<Duration>,
+    /// The age of the backup when this member started, according to its peers. The member's clock
+    /// cannot express that moment.
+    age_at_start: Option<Duration>,
     wants_full: bool,
     /// The members that have reported corrupt or diverged data since this one's last full copy.
     suspects: BTreeSet<u64>,
@@ -226,6 +229,7 @@ impl Backups {
             current_at: None,
             failing_until: Duration::ZERO,
             saved_at: None,
+            age_at_start: None,
             wants_full: false,
             suspects: BTreeSet::new(),
             is_closing: false,
@@ -282,9 +286,7 @@ impl Backups {
             stored: shared.stored,
             clock: self.journal.clocks().aligned_reading(),
             status: Status {
-                age_micros: shared
-                    .saved_at
-                    .map(|at| now.saturating_sub(at).as_micros() as u64),
+                age_micros: shared.known_age(now).map(|age| age.as_micros() as u64),
                 error: shared.problem(&self.settings, member),
                 ..shared.status.clone()
             },

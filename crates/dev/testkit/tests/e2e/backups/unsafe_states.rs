@@ -71,6 +71,7 @@ fn no_member_recreates_an_unmounted_directory() {
         wait_for_metric(server, "stele_backup_failures_total", |count| count > 0.0);
     }
     wait_for_problem(&cluster.servers[0], "overdue", "mount the backup volume");
+    assert_a_restart_keeps_the_age(&mut cluster);
     cluster.servers.iter_mut().for_each(Server::kill);
     cluster.servers.iter_mut().for_each(Server::respawn);
     (cluster.servers.iter_mut()).for_each(|server| server.wait_ready().unwrap());
@@ -78,6 +79,18 @@ fn no_member_recreates_an_unmounted_directory() {
     assert!(!dir.exists());
     std::fs::rename(&away, &dir).unwrap();
     assert_eq!(back_up(&cluster.servers[0], &[])["history"], history);
+}
+
+/// Requires an overdue backup, which is at least 5 s old.
+fn assert_a_restart_keeps_the_age(cluster: &mut Cluster) {
+    cluster.servers[0].restart().unwrap();
+    let age = |at: usize| {
+        let metrics = scrape::scrape(&cluster.servers[at].endpoint());
+        let samples = &metrics["stele_backup_age_seconds"].samples;
+        samples.values().copied().sum::<f64>()
+    };
+    let agrees = || (age(1) - age(0) < 1.0).then_some(());
+    wait::until(wait::TIMEOUT, agrees).unwrap();
 }
 
 #[test]
