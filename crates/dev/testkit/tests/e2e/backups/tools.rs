@@ -107,7 +107,7 @@ async fn etcd_serves_a_moment_from_the_middle_of_an_increment() {
 #[tokio::test(flavor = "multi_thread")]
 async fn history_and_diff_bring_a_prefix_back() {
     let backup = Backup::directory();
-    let server = backup.member().start().unwrap();
+    let mut server = backup.member().start().unwrap();
     back_up(&server, &[]);
     let mut clients = Clients::new(&server.url());
     let pairs: [(&[u8], &[u8]); 4] = [
@@ -150,11 +150,25 @@ async fn history_and_diff_bring_a_prefix_back() {
     assert_eq!([dump(), value(&server, "other")], [before, String::new()]);
     // A second run overwrites nothing that has changed since, and fails only if a key is missing.
     put(&server, &["app/plain", "newer"]);
-    assert_eq!(shell(&script, &server), "FAILURE\n".repeat(4));
+    let count = |output: &str| ["SUCCESS\n", "FAILURE\n"].map(|word| output.matches(word).count());
+    assert_eq!(count(&shell(&script, &server)), [3, 1]);
     assert_eq!(value(&server, "app/plain"), "newer");
     ctl(&server).ok(&["del", "app/rewritten"]);
     let output = shell(&format!("(\n{script}) || echo status $?"), &server);
-    assert_eq!(output, "FAILURE\n".repeat(4) + "status 1\n");
+    assert_eq!(count(&output), [2, 2]);
+    assert!(output.ends_with("status 1\n"), "{output}");
+
+    server.kill();
+    assert_the_script_fails_without_a_member(&script, &server);
+}
+
+fn assert_the_script_fails_without_a_member(script: &str, server: &Server) {
+    let timeouts = "export ETCDCTL_DIAL_TIMEOUT=100ms ETCDCTL_COMMAND_TIMEOUT=100ms";
+    let output = shell(
+        &format!("{timeouts}\n(\n{script}) || echo status $?"),
+        server,
+    );
+    assert_eq!(output, "status 1\n");
 }
 
 #[test]
