@@ -140,6 +140,7 @@ async fn history_and_diff_bring_a_prefix_back() {
             && !shown.contains('\x1b'),
         "{shown}"
     );
+    assert_only_a_prefix_without_keys_causes_a_warning(&backup);
     let script = backup
         .run(
             "diff",
@@ -160,6 +161,18 @@ async fn history_and_diff_bring_a_prefix_back() {
 
     server.kill();
     assert_the_script_fails_without_a_member(&script, &server);
+}
+
+fn assert_only_a_prefix_without_keys_causes_a_warning(backup: &Backup) {
+    for (flags, warns) in [
+        (&["--from=latest", "--prefix=app/"][..], false),
+        (&["--from=latest", "--prefix=/app/"][..], true),
+        (&["--from=latest", "--key=app/", "--emit-puts"][..], true),
+    ] {
+        let output = backup.run("diff", flags);
+        assert_eq!(output.err().contains("matches no key"), warns, "{flags:?}");
+        output.ok();
+    }
 }
 
 fn assert_the_script_fails_without_a_member(script: &str, server: &Server) {

@@ -183,6 +183,9 @@ fn compare(
     read(call, |history, [mut from, mut to]| {
         let differences =
             history.differences(&mut from, &mut to, selection, output != Output::Keys)?;
+        if differences.is_empty() && selection.namespace.is_none() {
+            history.warn_if_unmatched(&mut to, selection)?;
+        }
         // A difference has only the earlier value.
         let backward = if with_after {
             history.differences(&mut to, &mut from, selection, true)?

@@ -60,6 +60,9 @@ impl Recovery {
         } else if recovery.overwrites_objects() {
             recovery.read_remains(history, &mut to, selection)?;
         }
+        if recovery.lost.is_empty() && selection.namespace.is_none() {
+            history.warn_if_unmatched(&mut to, selection)?;
+        }
         recovery.read_present(history)?;
         Ok(recovery)
     }

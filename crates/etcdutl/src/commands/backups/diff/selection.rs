@@ -65,6 +65,29 @@ impl History<'_> {
         Ok(all)
     }
 
+    /// Warns if `--prefix` or `--key` matches nothing at `moment`, because a typing error would look
+    /// like keys that have not changed.
+    pub fn warn_if_unmatched(
+        &mut self,
+        moment: &mut Moment,
+        selection: &Selection,
+    ) -> Result<(), Error> {
+        if selection.prefix.is_empty() {
+            return Ok(());
+        }
+        let mut is_matched = false;
+        self.scan(moment, &selection.prefix, |kv| {
+            is_matched |= selection.admits(&kv.key);
+        })?;
+        if !is_matched {
+            tracing::warn!(
+                key = go_compat::quote_bytes(&selection.prefix),
+                "--prefix or --key matches no key at either moment; check its spelling, including a leading /"
+            );
+        }
+        Ok(())
+    }
+
     /// Calls `visit` with each live pair that has the prefix. A fallback repeats some of them.
     pub fn scan(
         &mut self,
