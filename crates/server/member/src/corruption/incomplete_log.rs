@@ -10,14 +10,19 @@ use crate::Member;
 /// Interval between warnings while a member with an incomplete log waits for a leader.
 const INCOMPLETE_LOG_WARN_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The advice of a member that knows no leader. Its cluster may be healthy all the same, and forcing or restoring a
+/// healthy cluster splits it or loses writes.
+const RECOVERY: &str = "first ask the other members for their leader, with 'etcdctl endpoint status'. If they have one, \
+    the cluster needs no recovery: let this member catch up, or replace it. If they have none, start the members that \
+    are down. Only if a quorum is lost for good, stop the survivors and run 'etcdutl recover' on their data directories. \
+    In that case, and if this log has lost nothing that the member acknowledged, --integrity-report-only lets it vote";
+
 /// Warns for as long as the member lacks both a complete log and a leader.
 pub(crate) async fn remind(member: Arc<Member>) {
     while member.corruption.findings().catching_up {
         if member.node.leader() == 0 {
             tracing::warn!(
-                recovery = "start the other members. If they cannot form a quorum, restart one that has a complete log with \
-                            --force-new-cluster, or restore a snapshot. If this log has lost nothing that the member \
-                            acknowledged, --integrity-report-only lets it vote",
+                recovery = RECOVERY,
                 "the write-ahead log is incomplete; waiting for a leader without voting"
             );
         }
@@ -55,5 +60,23 @@ pub(crate) async fn finish_catching_up(member: &Arc<Member>) {
             .corruption
             .update_findings(|findings| findings.catching_up = false);
         tracing::info!("caught up with the leader's log; voting again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RECOVERY;
+
+    #[test]
+    fn advice_begins_with_a_check_for_a_leader_and_names_no_forcing() {
+        let steps = [
+            "etcdctl endpoint status",
+            "needs no recovery",
+            "lost for good",
+            "etcdutl recover",
+            "--integrity-report-only",
+        ];
+        assert!(steps.map(|step| RECOVERY.find(step).unwrap()).is_sorted());
+        assert!(!RECOVERY.contains("--force-new-cluster"));
     }
 }
