@@ -10,6 +10,12 @@ use membership::Member;
 
 use crate::role::Role;
 
+/// The next steps for an operator whose cluster has no leader. An election or a partition looks the
+/// same from here, so the recovery comes last.
+const NO_LEADER_HINT: &str = "start the members that still have their data, and check that they \
+    reach each other. Only if a quorum has lost its data for good, stop the survivors and run \
+    'etcdutl recover' on their data directories";
+
 /// A listed member and its status, or the reason why it gave none. The ID in `listed` is not used.
 pub(crate) struct Response {
     pub listed: Member,
@@ -49,6 +55,8 @@ pub(crate) enum Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Obstacle {
     pub reason: String,
+    /// What the operator can do, if the reason does not say it.
+    pub hint: Option<&'static str>,
     /// The listed members that did not respond, each with the error.
     pub missing: Vec<(String, String)>,
     /// The first member that has found backups, and its command to restore them.
@@ -63,6 +71,7 @@ impl Obstacle {
         };
         Self {
             reason: reason.into(),
+            hint: None,
             missing: responses.iter().filter_map(missing).collect(),
             restore: None,
         }
@@ -221,9 +230,13 @@ impl Round<'_> {
             None if self.views().all(|(_, it)| it.lacks_flag) => {
                 self.wait("no running member has --auto-join")
             }
-            None => self.wait(
-                "the cluster has no leader, and a lost quorum is never repaired automatically",
-            ),
+            None => Step::Wait(Obstacle {
+                hint: Some(NO_LEADER_HINT),
+                ..Obstacle::new(
+                    "the cluster has no leader, and a lost quorum is never repaired automatically",
+                    self.responses,
+                )
+            }),
         }
     }
 

@@ -38,7 +38,13 @@ impl WaitLog {
         (self.is_logged, self.quiet_since) = (true, Some(now));
         let ((reason, missing), errors) = (current, errors.join("; "));
         match &obstacle.restore {
-            None => tracing::warn!(reason, missing, errors, "waiting to form or join a cluster"),
+            None => tracing::warn!(
+                reason,
+                missing,
+                errors,
+                hint = obstacle.hint,
+                "waiting to form or join a cluster"
+            ),
             Some((member, command)) => tracing::warn!(
                 reason,
                 missing,

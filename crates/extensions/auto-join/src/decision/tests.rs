@@ -220,6 +220,16 @@ fn one_survivor_without_a_leader_keeps_the_others_from_forming() {
 }
 
 #[test]
+fn a_member_that_waits_for_a_lost_quorum_names_the_recovery() {
+    let survivor = View {
+        leader: 0,
+        ..view(3)
+    };
+    let hint = waits(decide(empty(2), survivor), "no leader").hint;
+    assert!(hint.unwrap().contains("etcdutl recover"));
+}
+
+#[test]
 fn different_cluster_ids_mean_wait() {
     waits(
         decide(

@@ -54,7 +54,8 @@ fn two_wiped_members_wait_beside_the_survivor_until_it_is_recovered() {
     log_line(&servers[0], &[WAITING, "m2 has not responded"]);
     servers[2].respawn();
     for server in &servers[..2] {
-        log_line(server, &[WAITING, "never repaired automatically"]);
+        let parts = [WAITING, "never repaired automatically", "etcdutl recover"];
+        log_line(server, &parts);
         assert!(!server.data_dir().exists());
     }
     servers[2].add_arg("--force-new-cluster");
