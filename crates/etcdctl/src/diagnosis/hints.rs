@@ -50,12 +50,14 @@ const CONNECTION_HINTS: [(&str, &str); 14] = [
 ];
 
 /// A server that closes the connection does not say why, and its TLS alert can get lost.
-const CLOSED_TLS: &str = "closes the connection after the TLS handshake. If it requires a client \
-                          certificate, pass one with --cert and --key. Also check that this is its \
-                          client port, not its peer port.";
-const CLOSED_PLAIN: &str = "does not respond in gRPC. If it serves TLS, write https:// in --endpoints \
-                            and pass --cacert. Also check that this is its client port, not its peer \
-                            port.";
+const CLOSED_TLS: &str = "closes the connection after the TLS handshake. A member does that while it \
+                          waits to join or to set up authentication; its log says why. If it requires a \
+                          client certificate, pass one with --cert and --key. Also check that this is \
+                          its client port, not its peer port.";
+const CLOSED_PLAIN: &str = "does not respond in gRPC. A member does not while it waits to join or to \
+                            set up authentication; its log says why. If it serves TLS, write https:// \
+                            in --endpoints and pass --cacert. Also check that this is its client port, \
+                            not its peer port.";
 
 const MEMBER_ID: &str = "Hint: this command takes a member's ID, not its name. The ID is the first \
                          column of `etcdctl member list`.";
@@ -99,4 +101,25 @@ pub fn for_argument(error: &str) -> Option<&'static str> {
     hints
         .find(|(fragment, _)| error.contains(fragment))
         .map(|(_, hint)| *hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::for_connection;
+
+    #[test]
+    fn a_closed_connection_may_be_that_of_a_member_that_waits_to_join() {
+        for (cause, uses_tls) in [
+            (
+                "peer closed connection without sending TLS close_notify",
+                true,
+            ),
+            ("connection reset by peer", true),
+            ("EOF", false),
+        ] {
+            let error = format!("error reading server preface: {cause}");
+            let hint = for_connection("m1:2379", &error, uses_tls).unwrap();
+            assert!(hint.contains("waits to join"), "{hint}");
+        }
+    }
 }
