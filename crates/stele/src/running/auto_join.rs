@@ -10,6 +10,7 @@ use config::Config;
 use disk::Fs;
 use member::PeerFuture;
 use member::os::OsRuntime;
+use membership::Version;
 use metrics::TlsMetrics;
 use peer_transport::routes::{RouteRequest, RouteResponse};
 use peer_transport::{PeerClient, RemoteCluster};
@@ -49,6 +50,7 @@ pub(super) fn arrive(
     abort: &CancellationToken,
 ) -> Result<(Arrival, StandIn), StartError> {
     warn_if_open(config, ports);
+    warn_if_without_learners(config);
     let announcement = Announcement::starting();
     let stand_in = StandIn::start(ports, &announcement).map_err(failed)?;
     let runtime = &stand_in.runtime;
@@ -97,6 +99,18 @@ fn warn_if_open(config: &Config, ports: &Ports) {
             hint = "use https peer URLs with --peer-client-cert-auth and --peer-trusted-ca-file",
             "--auto-join is set without peer certificates; anyone who reaches the peer port can join the cluster and \
              read all data"
+        );
+    }
+}
+
+/// Warns if the member acts as a release without learners, so that the operator knows before a volume is lost.
+fn warn_if_without_learners(config: &Config) {
+    let release = membership::select_release(&config.act_as_release);
+    if release.is_ok_and(|release| release < Version::V3_4) {
+        tracing::warn!(
+            "act-as-release" = config.act_as_release,
+            hint = "until all members act as 3.4 or later, use 'etcdctl member remove' and 'etcdctl member add'",
+            "--auto-join cannot add or replace members, because this release has no learners"
         );
     }
 }

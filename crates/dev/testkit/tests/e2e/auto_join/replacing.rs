@@ -127,6 +127,7 @@ fn the_old_id_stays_if_the_cluster_could_not_add_a_learner() {
         .collect();
     for server in &servers {
         retry(server, &["put", "k", "v"]);
+        log_line(server, &["cannot add or replace members", "member add"]);
     }
     let before = members(&servers[0]);
     wipe(&mut servers[2]);
