@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use data_dir::peer::{Status, View, shares_url};
 use data_dir::{Evidence, Question};
+use futures_util::future::select_ok;
 use membership::Member;
 use peer_transport::ClientError;
 
 use crate::decision::{Obstacle, Response};
 use crate::gather::gather;
 use crate::protocol::{STATUS_ROUTE, parse_status};
-use crate::startup::Startup;
+use crate::startup::{PeerQueries, Startup};
 
 /// Number of rounds per election timeout while the member waits.
 const ROUNDS_PER_ELECTION: u32 = 4;
@@ -85,15 +86,8 @@ impl Startup {
 
     /// Requests the status of one peer, or its member list if it lacks `--auto-join`.
     async fn status_at(&self, urls: &[String], timeout: Duration) -> Result<Status, ClientError> {
-        let mut result = Err(ClientError::NoResponse);
-        for url in urls {
-            let response = (self.env.peers).request(url, STATUS_ROUTE.request(""), timeout);
-            result = response.await.and_then(parse_status);
-            if result.is_ok() {
-                break;
-            }
-        }
-        if let Some(status) = result? {
+        let (_, status) = first_response(self.env.peers.as_ref(), urls, timeout).await?;
+        if let Some(status) = status {
             return Ok(status);
         }
         let cluster = self.env.peers.cluster(urls, timeout).await?;
@@ -105,5 +99,84 @@ impl Startup {
             lacks_flag: true,
             ..View::default()
         }))
+    }
+}
+
+/// Returns the URL at which a peer responds first, and its status if it has `--auto-join`. All URLs
+/// are tried at once, because one of them may drop all packets.
+async fn first_response<'a>(
+    peers: &dyn PeerQueries,
+    urls: &'a [String],
+    timeout: Duration,
+) -> Result<(&'a str, Option<Status>), ClientError> {
+    if urls.is_empty() {
+        return Err(ClientError::NoResponse);
+    }
+    let mut queries = Vec::new();
+    for url in urls {
+        queries.push(Box::pin(async move {
+            let response = peers.request(url, STATUS_ROUTE.request(""), timeout).await;
+            let status = response.and_then(parse_status);
+            status.map(|status| (url.as_str(), status))
+        }));
+    }
+    let (first, _) = select_ok(queries).await?;
+    Ok(first)
+}
+
+/// Returns the URL for a request that may take so long that it cannot be tried on each URL in turn.
+pub(crate) async fn working_url<'a>(
+    peers: &dyn PeerQueries,
+    urls: &'a [String],
+    timeout: Duration,
+) -> Result<&'a str, ClientError> {
+    if let [only] = urls {
+        return Ok(only.as_str());
+    }
+    let (url, _) = first_response(peers, urls, timeout).await?;
+    Ok(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures_util::FutureExt as _;
+    use member::PeerFuture;
+    use peer_transport::RemoteCluster;
+    use peer_transport::routes::{self, RouteRequest, RouteResponse};
+
+    use super::*;
+    use crate::protocol::encode;
+
+    /// A peer whose URLs do what they are named after.
+    struct Peer;
+
+    impl PeerQueries for Peer {
+        fn request<'a>(
+            &'a self,
+            url: &'a str,
+            _: RouteRequest,
+            _: Duration,
+        ) -> PeerFuture<'a, RouteResponse> {
+            match url {
+                "hangs" => Box::pin(pending()),
+                "fails" => Box::pin(ready(Err(ClientError::NoResponse))),
+                _ => Box::pin(ready(Ok(routes::json(encode(&Status::Removed))))),
+            }
+        }
+
+        fn cluster<'a>(&'a self, _: &'a [String], _: Duration) -> PeerFuture<'a, RemoteCluster> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn a_peer_url_that_hangs_does_not_delay_a_request() {
+        let urls = ["hangs", "fails", "works"].map(str::to_owned);
+        let found = working_url(&Peer, &urls, Duration::ZERO).now_or_never();
+        assert_eq!(found, Some(Ok("works")));
+        let found = working_url(&Peer, &[], Duration::ZERO).now_or_never();
+        assert_eq!(found, Some(Err(ClientError::NoResponse)));
     }
 }

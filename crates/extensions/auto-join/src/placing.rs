@@ -9,6 +9,7 @@ use membership::{InitialCluster, Member};
 
 use crate::admission::SILENT_ELECTIONS;
 use crate::decision::{Obstacle, Response, Round, Step};
+use crate::inquiry::working_url;
 use crate::objection::Objections;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, encode, rejection};
 use crate::role::Role;
@@ -159,17 +160,18 @@ impl Startup {
         };
         let timeout =
             SILENT_ELECTIONS * self.config.election_timeout + 3 * self.env.request_timeout;
-        let mut outcome = String::new();
-        for url in &peer.peer_urls {
-            let request = JOIN_ROUTE.request(encode(&request));
-            match self.env.peers.request(url, request, timeout).await {
-                Ok(response) => {
-                    outcome = rejection(&response).unwrap_or_else(|| "admitted".to_owned());
-                    break;
-                }
-                Err(error) => outcome = error.to_string(),
+        let peers = self.env.peers.as_ref();
+        let response = match working_url(peers, &peer.peer_urls, self.env.status_timeout).await {
+            Ok(url) => {
+                let request = JOIN_ROUTE.request(encode(&request));
+                peers.request(url, request, timeout).await
             }
-        }
+            Err(error) => Err(error),
+        };
+        let outcome = match response {
+            Ok(response) => rejection(&response).unwrap_or_else(|| "admitted".to_owned()),
+            Err(error) => error.to_string(),
+        };
         format!("asked {} to join: {outcome}", peer.name)
     }
 
