@@ -34,16 +34,7 @@ impl Startup {
         // Once this process has asked to join, a removal is meant for it, not for an earlier one.
         let (mut previous, mut has_applied) = (None, false);
         loop {
-            let fs = self.env.fs.as_ref();
-            if self.dirs.has_log(fs) && !self.dirs.has_database(fs) {
-                // A restore publishes the WAL first.
-                let cluster_id = None;
-                self.env.announcement.set(Status::Starting { cluster_id });
-                let reason = "a restore has written the WAL, but not yet the database";
-                self.wait(&Obstacle::new(reason, &[])).await;
-                continue;
-            }
-            if !self.dirs.survey(&self.env.fs).is_empty {
+            if self.await_restore().await {
                 return self.survey();
             }
             let responses = self.ask_listed(&listed, position, objection.take()).await;
@@ -86,6 +77,31 @@ impl Startup {
                 (_, Step::Wait(obstacle)) => self.wait(&obstacle).await,
             }
         }
+    }
+
+    /// Waits while a restore is writing the directory. Returns whether the directory then has data.
+    async fn await_restore(&mut self) -> bool {
+        let mut was_complete = false;
+        while !self.dirs.survey(&self.env.fs).is_empty {
+            let cluster_id = None;
+            self.env.announcement.set(Status::Starting { cluster_id });
+            let fs = self.env.fs.as_ref();
+            // Stele's restore publishes the WAL first, and etcd's the database.
+            let reason = match (self.dirs.has_log(fs), self.dirs.has_database(fs)) {
+                (true, true) if was_complete => return true,
+                (true, true) => {
+                    // etcd's restore goes on to write to both, and leaves no sign of its end.
+                    self.env.runtime.sleep(self.config.election_timeout).await;
+                    was_complete = true;
+                    continue;
+                }
+                (true, false) => "a restore has written the WAL, but not yet the database",
+                (false, _) => "a restore has written the database, but not yet the WAL",
+            };
+            was_complete = false;
+            self.wait(&Obstacle::new(reason, &[])).await;
+        }
+        false
     }
 
     async fn wait(&mut self, obstacle: &Obstacle) {

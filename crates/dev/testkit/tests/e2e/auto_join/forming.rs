@@ -93,6 +93,36 @@ fn backups_prevent_an_empty_cluster_and_the_logged_command_restores_them() {
     servers.iter().for_each(has_key);
 }
 
+/// etcd's `etcdutl` writes in place, and in this order.
+#[test]
+fn a_waiting_member_awaits_the_wal_of_a_restore_that_writes_the_database_first() {
+    let mut site = Site::new(1, "http");
+    let (list, url) = (site.list(1), site.urls[0].clone());
+    let mut server = site.spawn(0, &[]);
+    retry(&server, &["put", "k", "v"]);
+    let (snapshot, restored) = (server.home().join("saved"), server.home().join("restored"));
+    retry(&server, &["snapshot", "save", snapshot.to_str().unwrap()]);
+    let restore = std::process::Command::new(own::etcdutl())
+        .args(["snapshot", "restore", "--name=m0", list.as_str()])
+        .arg(format!("--initial-advertise-peer-urls={url}"))
+        .arg(format!("--data-dir={}", restored.display()))
+        .arg(&snapshot)
+        .output()
+        .unwrap();
+    assert!(restore.status.success(), "{restore:?}");
+    wipe(&mut server);
+    server.add_arg("--initial-cluster-state=existing");
+    server.respawn();
+    log_line(&server, &[WAITING, "m0 does not form"]);
+
+    let (from, to) = (restored.join("member"), server.data_dir().join("member"));
+    std::fs::create_dir_all(&to).unwrap();
+    std::fs::rename(from.join("snap"), to.join("snap")).unwrap();
+    log_line(&server, &[WAITING, "but not yet the WAL"]);
+    std::fs::rename(from.join("wal"), to.join("wal")).unwrap();
+    has_key(&server);
+}
+
 #[test]
 fn an_unreadable_backup_store_prevents_forming_and_an_unused_one_does_not() {
     let store = tempfile::tempdir().unwrap();
