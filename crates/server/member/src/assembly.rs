@@ -6,8 +6,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::Sender;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use apply::StateMachine;
 use bootstrap::Boot;
 use bootstrap::StartError;
 use config::{Config, Feature};
@@ -36,6 +37,7 @@ use crate::propose::proposer::Proposer;
 use crate::propose::read_rounds::ReadRounds;
 use crate::renewals::Renewals;
 use crate::rpc::inspect::Inspections;
+use crate::serving::Serving;
 use crate::snapshot::receive::SnapshotReceiver;
 use crate::snapshot::save::Snapshots;
 use crate::space::Space;
@@ -70,29 +72,45 @@ pub type StartHub<'a> = &'a mut dyn FnMut(&mvcc::Maintenance) -> io::Result<watc
 /// A member whose state is in memory and whose peers can connect, but which does not take part in
 /// Raft yet.
 pub struct Loaded<'a> {
+    parts: MemberParts<'a>,
+    raft: RaftParts,
+    peers: Vec<membership::Member>,
+    initialized: bool,
+}
+
+/// The parts that become the [`Member`].
+struct MemberParts<'a> {
     config: &'a Config,
     settings: Settings,
     env: Environment,
     state: State,
-    markers: Markers,
-    peer_sink: Arc<PeerSink>,
-    log: RaftParts,
-}
-
-/// The parts of [`Boot`] that are needed once Raft starts.
-struct RaftParts {
     files: Files,
-    wal: wal::Wal,
-    snapshotter: wal::snap::Snapshotter,
-    start: consensus::Start,
-    peers: Vec<membership::Member>,
-    snapshot_at: Option<u64>,
-    initialized: bool,
     oldest_release: Version,
     /// Whether the cluster version rises at once, because the cluster has no other member and no
     /// downgrade is in progress.
     upgrades_at_once: bool,
+}
+
+/// The parts that the start of Raft consumes.
+struct RaftParts {
+    wal: wal::Wal,
+    snapshotter: wal::snap::Snapshotter,
+    start: consensus::Start,
+    snapshot_at: Option<u64>,
+    markers: Markers,
+    peer_sink: Arc<PeerSink>,
     is_sole_voter: bool,
+}
+
+/// A running Raft node, and what the member keeps from the log that the node has taken over.
+struct RunningRaft {
+    node: Node,
+    signals: Arc<Signals>,
+    serving: Arc<Serving>,
+    local_data: LocalData,
+    corruption: Corruption,
+    applied: u64,
+    wal_min_free_bytes: u64,
 }
 
 /// A member that takes part in Raft, and the loops that its owner must run.
@@ -142,45 +160,47 @@ impl<'a> Loaded<'a> {
         for member in &boot.peers {
             env.network.add_peer(member.id, &member.peer_urls);
         }
-        let log = RaftParts {
-            files: Files {
-                fs: boot.fs,
-                dirs: boot.dirs,
-            },
-            wal: boot.wal,
-            snapshotter: boot.snapshotter,
-            start: boot.start,
-            upgrades_at_once,
-            peers: boot.peers,
-            snapshot_at: boot.snapshot_at,
-            initialized: boot.initialized,
-            oldest_release: boot.oldest_release,
-            is_sole_voter: boot.is_sole_voter,
-        };
         Ok(Self {
-            config,
-            settings,
-            env,
-            state,
-            markers,
-            peer_sink,
-            log,
+            parts: MemberParts {
+                config,
+                settings,
+                env,
+                state,
+                files: Files {
+                    fs: boot.fs,
+                    dirs: boot.dirs,
+                },
+                oldest_release: boot.oldest_release,
+                upgrades_at_once,
+            },
+            raft: RaftParts {
+                wal: boot.wal,
+                snapshotter: boot.snapshotter,
+                start: boot.start,
+                snapshot_at: boot.snapshot_at,
+                markers,
+                peer_sink,
+                is_sole_voter: boot.is_sole_voter,
+            },
+            peers: boot.peers,
+            initialized: boot.initialized,
         })
     }
 
     /// Runs the `InitialCorruptCheck` feature: fails if this member's data differs from a peer's.
     pub(crate) async fn initial_corruption_check(&self) -> Result<(), StartError> {
-        let gates = &self.config.feature_gates;
-        if !self.log.initialized || !gates.is_enabled(Feature::InitialCorruptCheck) {
+        let parts = &self.parts;
+        let gates = &parts.config.feature_gates;
+        if !self.initialized || !gates.is_enabled(Feature::InitialCorruptCheck) {
             return Ok(());
         }
         let client = HashClient {
-            id: self.settings.raft.id,
-            runtime: &*self.env.runtime,
-            network: &*self.env.network,
-            timeout: self.settings.limits.request_timeout,
+            id: parts.settings.raft.id,
+            runtime: &*parts.env.runtime,
+            network: &*parts.env.network,
+            timeout: parts.settings.limits.request_timeout,
         };
-        let checked = client.initial_check(&self.state.store, &self.log.peers);
+        let checked = client.initial_check(&parts.state.store, &self.peers);
         checked.await.map_err(|error| {
             tracing::error!(error, "checkInitialHashKV failed");
             StartError::Failed(error)
@@ -198,133 +218,34 @@ impl<'a> Loaded<'a> {
             Wiring,
         ) -> Result<Node, consensus::Error>,
     ) -> Result<(Started, T), StartError> {
-        let (config, settings, env, mut state, log) =
-            (self.config, self.settings, self.env, self.state, self.log);
-        let membership::Settings {
-            local_id: id,
-            cluster_id,
-            server_version: release,
-            ..
-        } = log_start(&state.membership);
-        let signals = Arc::new(Signals::default());
-        let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
-        let (to_applier, apply) = scheduling::apply_thread(settings.raft.shortcuts);
-        let wal_min_free_bytes = log.wal.min_free_bytes();
-        let wiring = Wiring {
-            log: Box::new(WalStore::new(log.wal, log.snapshotter.clone())),
-            transport: Box::new(RaftTransport(Arc::clone(&env.network))),
-            apply: Box::new(to_applier),
-            reads: Box::new(ReadIndexHook(Arc::clone(&hooks))),
-            events: Arc::clone(&hooks) as Arc<dyn Events>,
-        };
-        let (applied, conf_state) = (log.start.applied, log.start.conf_state.clone());
+        let (mut parts, raft) = (self.parts, self.raft);
+        let (config, oldest_release) = (parts.config, parts.oldest_release);
+        let identity = log_start(&parts.state.membership);
+        let (snapshotter, conf_state) = (raft.snapshotter.clone(), raft.start.conf_state.clone());
         let snapshots = Snapshots::new(
             config.snapshot_interval(),
-            log.start.snapshot.index,
-            log.snapshot_at,
+            raft.start.snapshot.index,
+            raft.snapshot_at,
         );
-        let (serving, report_only) = (Arc::default(), settings.limits.report_only);
-        let local_data = LocalData::new(&log.start, &self.markers);
-        let corruption = Corruption::new(
-            self.markers,
-            &log.start,
-            report_only,
-            &state.maintenance,
-            &serving,
-            &env.metrics,
-        );
-        let node = start_node(settings.raft.clone(), log.start, wiring).map_err(failed)?;
-        self.peer_sink.start(&node);
-        speed_up_first_election(config, &node, log.is_sole_voter, &env);
+        let (running, hooks, apply) = parts.start_raft(raft, start_node)?;
 
-        let (ids, epoch) = (
-            IdGenerator::new(id, settings.first_request_id),
-            env.runtime.now(),
-        );
-        let baseline = if log.upgrades_at_once {
-            release
-        } else {
-            log.oldest_release
-        };
-        let space = Arc::new(Space {
-            quota: state.quota,
-            disk_reserve_bytes: settings.disk_reserve_bytes,
-            wal_min_free_bytes,
-            defrags: Mutex::new(0),
-            disk_reading: Mutex::default(),
-            backend: Arc::clone(&state.backend),
-            files: log.files.clone(),
-            metrics: Arc::clone(&env.metrics),
-            extensions: Arc::clone(&state.extensions),
-        });
-        space.read_disk();
-        let read_rounds = Arc::new(ReadRounds {
-            reads: Arc::<PendingReads>::default(),
-            node: node.clone(),
-            runtime: Arc::clone(&env.runtime),
-        });
-        let member = Arc::new(Member {
-            id,
-            cluster_id,
-            limits: settings.limits,
-            release,
-            intervals: settings.intervals,
-            proposer: Proposer::new(
-                &node,
-                ids,
-                settings.limits,
-                &env,
-                epoch,
-                Baseline::new(baseline, log.oldest_release, release),
-            ),
-            node,
-            backend: Arc::clone(&state.backend),
-            store: state.store,
-            maintenance: state.maintenance,
-            lessor: state.lessor,
-            membership: state.membership,
-            alarms: state.alarms,
-            corruption,
-            space,
-            hub: state.hub,
-            auth: state.auth,
-            pools: Pools {
-                disk_reads: DiskReadPool::default(),
-                large_ranges: LargeRangePool::for_scans().map_err(failed)?,
-                large_pages: LargeRangePool::for_pages().map_err(failed)?,
-                passwords: state.passwords,
-                inspections: Inspections::default(),
-            },
-            extensions: state.extensions,
-            runtime: env.runtime,
-            network: env.network,
-            files: log.files,
-            events: env.events,
-            signals,
-            reads: Arc::clone(&read_rounds.reads),
-            read_rounds,
-            renewals: Renewals::default(),
-            metrics: env.metrics,
-            epoch,
-            applied: AtomicU64::new(applied),
-            serving,
-            local_data,
-            leadership: Leadership::default(),
-        });
+        let observer = parts.env.observer.take();
+        let (member, mut machine) = parts.into_member(&identity, running)?;
         hooks.connect(&member);
-        compat::log_closing_rollback(&member, log.oldest_release);
-        let mut host = Host::new(&member, &mut state.machine);
+        compat::log_closing_rollback(&member, oldest_release);
+
+        let mut host = Host::new(&member, &mut machine);
         let assembled = assemble(&mut host);
         host.connect();
         let (extensions, workers) = (host.extensions, host.workers);
         background::start(&member, config);
         apply.install(Applier::new(
-            state.machine,
+            machine,
             &member,
             snapshots,
-            log.snapshotter,
+            snapshotter,
             conf_state,
-            env.observer,
+            observer,
         ));
         let started = Started {
             member,
@@ -334,6 +255,148 @@ impl<'a> Loaded<'a> {
         };
         Ok((started, assembled))
     }
+}
+
+impl MemberParts<'_> {
+    /// Starts the Raft node. Also returns its hooks and its apply thread, which both still lack the
+    /// member.
+    fn start_raft(
+        &self,
+        raft: RaftParts,
+        start_node: impl FnOnce(
+            consensus::Config,
+            consensus::Start,
+            Wiring,
+        ) -> Result<Node, consensus::Error>,
+    ) -> Result<(RunningRaft, Arc<ConsensusHooks>, ApplyThread), StartError> {
+        let (settings, env) = (&self.settings, &self.env);
+        let signals = Arc::new(Signals::default());
+        let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
+        let (to_applier, apply) = scheduling::apply_thread(settings.raft.shortcuts);
+        let (applied, wal_min_free_bytes) = (raft.start.applied, raft.wal.min_free_bytes());
+        let wiring = Wiring {
+            log: Box::new(WalStore::new(raft.wal, raft.snapshotter)),
+            transport: Box::new(RaftTransport(Arc::clone(&env.network))),
+            apply: Box::new(to_applier),
+            reads: Box::new(ReadIndexHook(Arc::clone(&hooks))),
+            events: Arc::clone(&hooks) as Arc<dyn Events>,
+        };
+        let serving = Arc::<Serving>::default();
+        let local_data = LocalData::new(&raft.start, &raft.markers);
+        let corruption = Corruption::new(
+            raft.markers,
+            &raft.start,
+            settings.limits.report_only,
+            &self.state.maintenance,
+            &serving,
+            &env.metrics,
+        );
+        let node = start_node(settings.raft.clone(), raft.start, wiring).map_err(failed)?;
+        raft.peer_sink.start(&node);
+        speed_up_first_election(self.config, &node, raft.is_sole_voter, env);
+        let running = RunningRaft {
+            node,
+            signals,
+            serving,
+            local_data,
+            corruption,
+            applied,
+            wal_min_free_bytes,
+        };
+        Ok((running, hooks, apply))
+    }
+
+    /// Builds the member. Also returns the state machine, which belongs to the applier.
+    fn into_member(
+        self,
+        identity: &membership::Settings,
+        raft: RunningRaft,
+    ) -> Result<(Arc<Member>, StateMachine), StartError> {
+        let epoch = self.env.runtime.now();
+        let space = self.measure_space(raft.wal_min_free_bytes);
+        let read_rounds = Arc::new(ReadRounds {
+            reads: Arc::<PendingReads>::default(),
+            node: raft.node.clone(),
+            runtime: Arc::clone(&self.env.runtime),
+        });
+        let proposer = self.proposer(identity, &raft.node, epoch);
+        let (env, state) = (self.env, self.state);
+        let member = Arc::new(Member {
+            id: identity.local_id,
+            cluster_id: identity.cluster_id,
+            limits: self.settings.limits,
+            release: identity.server_version,
+            intervals: self.settings.intervals,
+            proposer,
+            node: raft.node,
+            backend: Arc::clone(&state.backend),
+            store: state.store,
+            maintenance: state.maintenance,
+            lessor: state.lessor,
+            membership: state.membership,
+            alarms: state.alarms,
+            corruption: raft.corruption,
+            space,
+            hub: state.hub,
+            auth: state.auth,
+            pools: start_pools(state.passwords)?,
+            extensions: state.extensions,
+            runtime: env.runtime,
+            network: env.network,
+            files: self.files,
+            events: env.events,
+            signals: raft.signals,
+            reads: Arc::clone(&read_rounds.reads),
+            read_rounds,
+            renewals: Renewals::default(),
+            metrics: env.metrics,
+            epoch,
+            applied: AtomicU64::new(raft.applied),
+            serving: raft.serving,
+            local_data: raft.local_data,
+            leadership: Leadership::default(),
+        });
+        Ok((member, state.machine))
+    }
+
+    /// Returns the accounting of quota and disk space, with a first reading of the disk.
+    fn measure_space(&self, wal_min_free_bytes: u64) -> Arc<Space> {
+        let space = Arc::new(Space {
+            quota: self.state.quota,
+            disk_reserve_bytes: self.settings.disk_reserve_bytes,
+            wal_min_free_bytes,
+            defrags: Mutex::new(0),
+            disk_reading: Mutex::default(),
+            backend: Arc::clone(&self.state.backend),
+            files: self.files.clone(),
+            metrics: Arc::clone(&self.env.metrics),
+            extensions: Arc::clone(&self.state.extensions),
+        });
+        space.read_disk();
+        space
+    }
+
+    fn proposer(&self, identity: &membership::Settings, node: &Node, epoch: Instant) -> Proposer {
+        let ids = IdGenerator::new(identity.local_id, self.settings.first_request_id);
+        let (release, oldest) = (identity.server_version, self.oldest_release);
+        let initial = if self.upgrades_at_once {
+            release
+        } else {
+            oldest
+        };
+        let baseline = Baseline::new(initial, oldest, release);
+        Proposer::new(node, ids, self.settings.limits, &self.env, epoch, baseline)
+    }
+}
+
+fn start_pools(passwords: auth::PasswordPool) -> Result<Pools, StartError> {
+    Ok(Pools {
+        disk_reads: DiskReadPool::default(),
+        large_ranges: LargeRangePool::for_scans().map_err(failed)?,
+        large_pages: LargeRangePool::for_pages().map_err(failed)?,
+        passwords,
+        inspections: Inspections::default(),
+    })
 }
 
 /// Logs the stored cluster version, before Raft can change it. Returns the member's identity.
