@@ -54,6 +54,8 @@ pub struct Inspection {
     pub summary: Vec<String>,
     pub(crate) state: LocalState,
     pub(crate) log: Log,
+    /// Whether a committed entry that a start replays enables authentication.
+    pub(crate) log_enables_auth: bool,
     /// The database, unless it is missing or corrupt.
     pub(crate) content: Option<Content>,
     /// The `.snap` file at which the WAL starts.
@@ -152,6 +154,7 @@ impl Inspection {
             summary: Vec::new(),
             state: LocalState::default(),
             log,
+            log_enables_auth: false,
             content: None,
             file: None,
             v2: None,

@@ -44,9 +44,10 @@ impl Inspection {
         let is_changing = rest.iter().any(|it| it.r#type != EntryType::Normal as i32);
         self.members = members_after(&base, &entries, start, commit);
         self.pending = is_changing.then(|| members_after(&base, &entries, start, u64::MAX));
+        self.log_enables_auth = committed.iter().any(enables_auth);
         if let Some(login) = self.content.as_mut().map(|it| &mut it.restrictions.login)
             && *login == Login::None
-            && committed.iter().any(enables_auth)
+            && self.log_enables_auth
         {
             *login = Login::Password;
         }
@@ -215,10 +216,19 @@ impl Inspection {
         }
     }
 
+    /// Returns whether a start gets all data of the member from the WAL.
+    fn can_rebuild_database(&self) -> bool {
+        self.log.snapshot().index == 0
+            && self.members.local().is_some()
+            && !self.is_before_v3()
+            && self.marked_corruption().is_empty()
+    }
+
     /// Returns the facts that decide the method of a recovery.
     pub fn remnant(&self) -> Remnant {
         let is_intact = self.has_wal && self.worst_effect() < Some(Effect::Unknown);
         let starts = is_intact && !self.is_excluded() && !self.is_set_aside();
+        let has_data = self.applied() > 0 || self.can_rebuild_database();
         let members = self.members.conf_state();
         Remnant {
             member_id: self.log.ids.node_id,
@@ -229,7 +239,7 @@ impl Inspection {
             learners: members.learners,
             pending_voters: self.pending.as_ref().map(|it| it.conf_state().voters),
             vote: self.run(false).ok().filter(|_| starts).map(|it| it.vote),
-            can_force: is_intact && self.run(true).is_ok(),
+            can_force: is_intact && has_data && self.run(true).is_ok(),
             is_suspect: self.content.is_some() && !self.marked_corruption().is_empty(),
         }
     }

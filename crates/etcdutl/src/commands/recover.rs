@@ -128,14 +128,19 @@ struct Applied {
 
 fn describe(survivor: &Inspection) -> String {
     let dir = survivor.dir.display();
-    let (Some(content), remnant) = (&survivor.content, survivor.remnant()) else {
-        return format!("{dir}: no usable data");
+    let remnant = survivor.remnant();
+    let database = match &survivor.content {
+        Some(content) => format!(
+            "revision {} at entry {}",
+            content.revision(),
+            remnant.applied
+        ),
+        None if remnant.is_usable() => "a complete WAL without a database".to_owned(),
+        None => return format!("{dir}: no usable data"),
     };
     format!(
-        "{dir}: member {}, revision {} at entry {}; committed up to entry {} of {}",
+        "{dir}: member {}, {database}; committed up to entry {} of {}",
         Hex(remnant.member_id),
-        content.revision(),
-        remnant.applied,
         remnant.committed,
         remnant.last
     )
@@ -203,7 +208,7 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
             "member_id": survivor.has_wal.then_some(remnant.member_id),
             "revision": content.map(Content::revision),
             "applied_index": content.map(|_| remnant.applied),
-            "committed_index": content.map(|_| remnant.committed),
+            "committed_index": (content.is_some() || remnant.is_usable()).then_some(remnant.committed),
             "last_index": (survivor.has_wal || content.is_some()).then_some(remnant.last),
             "problems": survivor.summary,
         })

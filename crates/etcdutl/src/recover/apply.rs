@@ -9,12 +9,12 @@ use std::sync::Arc;
 use backup::read::Leases;
 use data_dir::{DataDir, Kept, Marker, OtherFiles, Replacement};
 use disk::{Fs, OpenOptions};
-use membership::Member;
+use membership::{Member, Membership};
 
 use super::advice::{DATABASE_BUMP, initial_cluster};
 use super::{Method, Recovery};
 use crate::backups::{Backups, Bump};
-use crate::check::Content;
+use crate::check::Inspection;
 use crate::{Error, Interrupt, Progress, Restore, snapshot_file};
 
 impl Recovery {
@@ -67,22 +67,24 @@ impl Recovery {
             initial_memory_map_size: 0,
             bump_revision: DATABASE_BUMP,
         };
-        match (self.method, &self.backup, self.content()) {
-            (Method::Backup, Some(backup), _) => {
+        match (self.method, &self.backup) {
+            (Method::Backup, Some(backup)) => {
                 let mut backups = Backups::open(&backup.source, interrupt)?;
                 let (leases, others, bump) = (Leases::Keep, OtherFiles::Reject, Bump::Automatic);
                 backups.restore_data_dir(backup.target, leases, &restore, others, bump)?;
             }
-            (Method::Database(_), ..) => {
+            (Method::Database(_), _) => {
                 restore.run(interrupt)?;
                 old.copy_marker(fs.as_ref(), Marker::BackupHistory, new)?;
                 new.end_backup_history(fs.as_ref())?;
             }
-            (Method::Force(_), _, Some(content)) => {
-                copy_files(fs.as_ref(), &old.snap, &new.snap, interrupt)?;
+            (Method::Force(_), _) => {
+                if fs.exists(&old.snap) {
+                    copy_files(fs.as_ref(), &old.snap, &new.snap, interrupt)?;
+                }
                 copy_files(fs.as_ref(), &old.wal, &new.wal, interrupt)?;
                 old.copy_markers(fs.as_ref(), new)?;
-                force(fs, new, content)?;
+                force(fs, new, self.home())?;
             }
             _ => {
                 let reason = "the directories form a quorum and need no change";
@@ -116,8 +118,10 @@ fn copy_files(fs: &dyn Fs, from: &Path, to: &Path, interrupt: &Interrupt) -> Res
 }
 
 /// Does what a start with `--force-new-cluster` does.
-fn force(fs: &Arc<dyn Fs>, dirs: &DataDir, content: &Content) -> Result<(), Error> {
-    let (applied, members) = (content.position.index, &content.review.members);
+fn force(fs: &Arc<dyn Fs>, dirs: &DataDir, old: &Inspection) -> Result<(), Error> {
+    let (applied, empty) = (old.applied(), Membership::new(old.log.settings()));
+    let content = old.content.as_ref().filter(|_| applied > 0);
+    let members = content.map_or(&empty, |it| &it.review.members);
     let start = wal::newest_snapshot(fs.as_ref(), &dirs.wal)?.unwrap_or_default();
     if start.index > applied {
         let advice = "the member has not installed its last snapshot; start it with --force-new-cluster instead";

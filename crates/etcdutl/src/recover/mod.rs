@@ -21,7 +21,7 @@ pub use self::backup_end::{BackupEnd, Newer};
 pub use self::identity::Identity;
 pub use self::set_aside::SetAside;
 use crate::check::{Content, Inspection};
-use crate::restrictions::Restrictions;
+use crate::restrictions::{Login, Restrictions};
 use crate::{Error, Interrupt};
 
 /// An assessment of what is left of a cluster.
@@ -115,7 +115,11 @@ impl Recovery {
     fn restrictions(&self) -> Restrictions {
         let readable = self.restored().filter(|end| !end.lacks_key());
         let stored = self.content().map(|content| content.restrictions);
-        (readable.map(|end| end.restrictions).or(stored)).unwrap_or_default()
+        let logged = self.home().log_enables_auth.then(|| Restrictions {
+            login: Login::Password,
+            ..Restrictions::default()
+        });
+        (readable.map(|end| end.restrictions).or(stored).or(logged)).unwrap_or_default()
     }
 
     /// Returns the number of entries that some directory has, and the method does not keep.

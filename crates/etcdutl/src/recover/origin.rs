@@ -40,7 +40,8 @@ pub(super) fn copies<'a>(
     backup: Option<&BackupEnd>,
 ) -> Vec<Origin> {
     let directories = survivors.into_iter().map(|it| {
-        let content = it.content.as_ref().filter(|_| it.remnant().is_usable());
+        let has_position = it.applied() > 0 && it.remnant().is_usable();
+        let content = it.content.as_ref().filter(|_| has_position);
         Origin {
             name: it.dir.display().to_string(),
             cluster_id: it.log.ids.cluster_id,

@@ -25,16 +25,16 @@ pub struct Remnant {
     pub pending_voters: Option<Vec<u64>>,
     /// The vote in the [plan](crate::plan) of a start, or `None` if the member does not run.
     pub vote: Option<Vote>,
-    /// Whether the member can force a new cluster.
+    /// Whether the member can force a new cluster. Without a database, that needs a complete WAL.
     pub can_force: bool,
     /// Whether the member has found its own data to be corrupt.
     pub is_suspect: bool,
 }
 
 impl Remnant {
-    /// Returns whether a new cluster can be built on the database.
+    /// Returns whether a new cluster can be built on the database, or on the WAL alone.
     pub fn is_usable(&self) -> bool {
-        self.applied > 0 && !self.is_suspect
+        (self.applied > 0 || (self.can_force && self.committed > 0)) && !self.is_suspect
     }
 }
 
@@ -192,6 +192,20 @@ mod tests {
     fn a_voter_is_forced_rather_than_a_learner_with_the_same_entries() {
         let copies = [voter(4, 10), voter(2, 10)];
         assert_eq!(best_method(&copies, None), Some(Method::Force(1)));
+    }
+
+    #[test]
+    fn a_complete_wal_without_a_database_is_forced_if_it_has_the_most() {
+        let copies = |can_force| {
+            let bare = Remnant {
+                applied: 0,
+                can_force,
+                ..voter(1, 12)
+            };
+            [voter(1, 10), bare]
+        };
+        assert_eq!(best_method(&copies(true), None), Some(Method::Force(1)));
+        assert_eq!(best_method(&copies(false), None), Some(Method::Force(0)));
     }
 
     #[test]

@@ -220,6 +220,22 @@ fn a_database_without_its_wal_is_restored_in_place() {
 }
 
 #[test]
+fn a_complete_wal_without_its_database_becomes_a_cluster() {
+    let backup = Backup::directory();
+    let mut cluster = cluster(1, &backup.url);
+    let server = &mut cluster.servers[0];
+    // A voter that never starts costs the quorum.
+    let add = ["member", "add", "lost", "--peer-urls=http://127.0.0.1:1"];
+    eventually(server, &add);
+    server.stop();
+    std::fs::remove_dir_all(server.data_dir().join("member/snap")).unwrap();
+    let plan = plan(&backup, &[text(server.data_dir()), "--apply"]);
+    assert_eq!(plan["method"], "force-new-cluster");
+    server.respawn();
+    assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
+}
+
+#[test]
 fn a_newer_history_counts_as_lost_and_can_be_chosen() {
     let backup = Backup::directory();
     let mut cluster = cluster(1, &backup.url);
