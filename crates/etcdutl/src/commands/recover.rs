@@ -183,7 +183,9 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     let set_aside = recovery.set_aside.iter();
     facts.extend(set_aside.map(|data| ("Set aside", data.to_string())));
     facts.extend(recovery.notes().into_iter().map(|note| ("Note", note)));
-    let can_apply = recovery.method != Method::Restart && !recovery.home().live.has_separate_wal();
+    let live = &recovery.home().live;
+    let is_replaceable = !live.has_separate_wal() && live.attached_dirs().is_empty();
+    let can_apply = recovery.method != Method::Restart && is_replaceable;
     let home = data_dir(recovery).display();
     facts.push((
         "Changed",

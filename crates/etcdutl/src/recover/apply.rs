@@ -15,7 +15,7 @@ use super::advice::{DATABASE_BUMP, initial_cluster};
 use super::{Method, Recovery};
 use crate::backups::{Backups, Bump};
 use crate::check::Inspection;
-use crate::{Error, Interrupt, Progress, Restore, snapshot_file};
+use crate::{Error, Interrupt, Progress, Restore, files, snapshot_file};
 
 impl Recovery {
     /// Prepares the directory of the first member. Returns where its old content is kept, if it had
@@ -26,6 +26,10 @@ impl Recovery {
             let advice = "--apply cannot replace a separate WAL directory; run the commands that recover prints without it";
             return Err(Error::Other(advice.to_owned()));
         }
+        files::require_one_volume(
+            &live,
+            "run the commands that recover prints without --apply",
+        )?;
         let Some(first) = self.first_member() else {
             return Err(Error::Other(format!(
                 "{} does not say which member it belongs to; pass --name and --initial-advertise-peer-urls",

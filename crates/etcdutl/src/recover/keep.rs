@@ -13,6 +13,8 @@ use crate::check::Inspection;
 
 /// The data directory, inside the real one, in which a new `member` directory is built.
 const STAGING_DIR: &str = "recovering";
+/// The arguments with which `find` lists the data in one directory.
+const ENTRIES: &str = "-mindepth 1 -maxdepth 1 ! -name 'removed-*' ! -name lost+found";
 
 /// Returns a path as one argument of a command.
 pub(super) fn path_word(path: &Path) -> String {
@@ -68,9 +70,24 @@ pub(super) fn put_back(home: &Inspection) -> String {
     commands.join(" && ")
 }
 
-/// Returns whether the data was set aside inside `member`, which is then a link or a mount point.
+/// Returns whether only the contents of `member` may move, because it is or holds a link or a mount
+/// point. Data is set aside inside `member` for the same reason.
 fn member_stays(home: &Inspection) -> bool {
-    home.dirs.member.parent() == Some(&home.live.member)
+    let live = &home.live;
+    home.dirs.member.parent() == Some(&live.member)
+        || live.attached_dirs().contains(&live.member.as_path())
+        || !staying_parts(home).is_empty()
+}
+
+/// Returns the names of the links and mount points in `member`. Data that was set aside has taken
+/// its own links along, and [`put_back`] copies those.
+fn staying_parts(home: &Inspection) -> Vec<&Path> {
+    let live = &home.live;
+    let parts = live.attached_dirs().into_iter();
+    let parts = parts.filter(|dir| !home.is_set_aside() && dir.parent() == Some(&live.member));
+    parts
+        .filter_map(|dir| dir.file_name().map(Path::new))
+        .collect()
 }
 
 /// Returns where `path` is after [`move_aside`], if that moves it.
@@ -102,11 +119,19 @@ pub(super) fn restore_into(home: &Inspection, restore: impl Fn(&DataDir) -> Stri
     let mut parts = vec![format!("mkdir -m 700 {from}")];
     parts.extend(user.map(|(uid, gid)| format!("chown {uid}:{gid} {from}")));
     parts.push(restore(&staging));
-    parts.push(if member_stays(home) {
-        format!("mv {from}/member/* {to}/member/ && rmdir {from}/member {from}")
+    if member_stays(home) {
+        let names = staying_parts(home).into_iter();
+        let dirs = names.map(|name| (staging.member.join(name), live.member.join(name)));
+        for (new, old) in dirs.chain([(staging.member.clone(), live.member.clone())]) {
+            let (new, old) = (path_word(&new), path_word(&old));
+            parts.push(format!(
+                "find {new}/ {ENTRIES} -exec mv -t {old}/ {{}} + && rmdir {new}"
+            ));
+        }
     } else {
-        format!("mv {from}/member {to}/ && rmdir {from}")
-    });
+        parts.push(format!("mv {from}/member {to}/"));
+    }
+    parts.push(format!("rmdir {from}"));
     parts.join(" && ")
 }
 
@@ -120,8 +145,14 @@ fn command(home: &Inspection, verb: &str) -> Option<String> {
     let (member, root) = (path_word(&live.member), path_word(&kept.root));
     let mut parts = vec![format!("mkdir -m 700 {root}")];
     if member_stays(home) {
-        let test = "-mindepth 1 -maxdepth 1 ! -name 'removed-*' ! -name lost+found";
-        parts.push(contents(&live.member, test, &kept.member));
+        let names = staying_parts(home);
+        let mut test = vec![ENTRIES.to_owned()];
+        test.extend(names.iter().map(|it| format!("! -name {}", path_word(it))));
+        parts.push(contents(&live.member, &test.join(" "), &kept.member));
+        for name in names {
+            let (from, to) = (live.member.join(name), kept.member.join(name));
+            parts.push(contents(&from, ENTRIES, &to));
+        }
     } else if live.member.symlink_metadata().is_ok() {
         parts.push(format!("{verb} {member} {root}/"));
     }

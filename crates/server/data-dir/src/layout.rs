@@ -1,6 +1,7 @@
 //! The layout of a data directory (docs/operating/install.md).
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use disk::{Fs, OpenOptions};
@@ -64,6 +65,18 @@ impl DataDir {
     /// Returns whether the WAL stays where it is when `member` is moved.
     pub fn has_separate_wal(&self) -> bool {
         !self.wal.starts_with(&self.member)
+    }
+
+    /// Returns those of `member` and the directories in it that are links or mount points. A tool
+    /// that replaced `member` as a whole would take their data off its volume.
+    pub fn attached_dirs(&self) -> Vec<&Path> {
+        let device = |dir: &Path| dir.metadata().ok().map(|found| found.dev());
+        let is_attached = |dir: &Path| {
+            dir.is_dir() && (dir.is_symlink() || device(dir) != device(&disk::parent(dir)))
+        };
+        let mut dirs = vec![self.member.as_path(), &self.snap, &self.wal];
+        dirs.retain(|dir| dir.starts_with(&self.member) && is_attached(dir));
+        dirs
     }
 
     /// Returns the same layout below another root. A separate WAL keeps its place.

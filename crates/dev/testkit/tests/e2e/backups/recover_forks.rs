@@ -151,7 +151,7 @@ fn the_printed_commands_bring_back_data_that_was_set_aside() {
         (beside, None, ""),
         (beside, None, "--apply"),
         (numbered, Some(("log", "log.removed-a1-2")), ""),
-        (inside, None, "--apply"),
+        (inside, None, ""),
         (inside, Some(("log", "log/removed-a1")), ""),
     ] {
         let scratch = Backup::directory();
@@ -217,7 +217,9 @@ fn data_that_was_set_aside_is_reported_and_never_chosen_or_an_obstacle() {
     let printed = scratch.etcdutl().ok(&["recover", "data"]);
     assert_eq!(printed.matches(LOST).count(), 1, "{printed}");
 
-    // `--apply` moves it along with `member`, and the printed command follows.
+    // `--apply` moves it along with a `member` that is no link, and the printed command follows.
+    fs::remove_file(scratch.path("data/member")).unwrap();
+    move_files(&scratch.path("one"), &scratch.path("data/member"));
     fs::remove_dir_all(scratch.path("data/member/wal")).unwrap();
     let report = plan(&scratch, &["data", "--apply"]);
     let command = &report["set_aside"][0]["command"];

@@ -236,6 +236,36 @@ fn a_complete_wal_without_its_database_becomes_a_cluster() {
 }
 
 #[test]
+fn linked_directories_stay_on_their_volumes() {
+    for (linked, has_other_file) in [
+        ("member", false),
+        ("member/wal", false),
+        ("member/wal", true),
+    ] {
+        let backup = Backup::directory();
+        let mut cluster = cluster(1, &backup.url);
+        let server = &mut cluster.servers[0];
+        back_up(server, &[]);
+        server.kill();
+        let (dir, volume) = (server.data_dir(), server.home().join("volume"));
+        std::fs::rename(dir.join(linked), &volume).unwrap();
+        std::os::unix::fs::symlink(&volume, dir.join(linked)).unwrap();
+        std::fs::write(dir.join("member/snap/db"), "garbage").unwrap();
+        if has_other_file {
+            std::fs::write(dir.join("server.crt"), "stays").unwrap();
+        }
+
+        let args = [text(dir), "--backup", &backup.url];
+        let apply = ["recover", "--apply"].into_iter().chain(args);
+        let refusal = backup.etcdutl().run(apply).err();
+        assert!(refusal.contains("is a link or a mount point"), "{refusal}");
+        let _started = follow(&backup, &plan(&backup, &args));
+        assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
+        assert!(dir.join(linked).is_symlink());
+    }
+}
+
+#[test]
 fn a_newer_history_counts_as_lost_and_can_be_chosen() {
     let backup = Backup::directory();
     let mut cluster = cluster(1, &backup.url);
