@@ -200,19 +200,16 @@ impl Recovery {
                 "Disarm the NOSPACE alarm. It returns if the database still exceeds its quota.";
             steps.push(step(text, [self.etcdctl(first, "alarm disarm")]));
         }
-        steps.extend(self.additions(first));
-        let mut needs = Vec::new();
+        let additions = self.additions(first);
+        // The record outlasts the flag, so the additions must stay.
+        if !additions.is_empty() && self.home().state.join.is_some() {
+            let text = "If the other members have --auto-join, skip the steps that add them: move their old data aside, \
+                        and start them with their usual configuration. They join by themselves.";
+            steps.push(step(text, []));
+        }
+        steps.extend(additions);
         let uses_tls = first.client_urls.iter().any(|url| url.starts_with("https"));
-        needs.extend(uses_tls.then_some(
-            "ETCDCTL_CACERT, and ETCDCTL_CERT and ETCDCTL_KEY if the members require a client certificate",
-        ));
-        needs.extend(match restrictions.login {
-            Login::None => None,
-            Login::Password => Some(
-                "root's password as ETCDCTL_PASSWORD (or type it when asked), or another administrator as ETCDCTL_USER",
-            ),
-            Login::Certificate => Some("root's certificate as ETCDCTL_CERT and ETCDCTL_KEY"),
-        });
+        let needs = credentials(uses_tls, restrictions.login);
         if !steps.is_empty() && !needs.is_empty() {
             let text = format!("For etcdctl, export {}.", needs.join("; and "));
             steps.insert(0, step(text, []));
@@ -298,6 +295,24 @@ impl Recovery {
     }
 }
 
+/// Returns the variables that `etcdctl` needs.
+fn credentials(uses_tls: bool, login: Login) -> Vec<&'static str> {
+    let tls = match login {
+        Login::Certificate => "ETCDCTL_CACERT",
+        Login::None | Login::Password => {
+            "ETCDCTL_CACERT, and ETCDCTL_CERT and ETCDCTL_KEY if the members require a client certificate"
+        }
+    };
+    let user = match login {
+        Login::None => None,
+        Login::Password => Some(
+            "root's password as ETCDCTL_PASSWORD (or type it when asked), or another administrator as ETCDCTL_USER",
+        ),
+        Login::Certificate => Some("root's certificate as ETCDCTL_CERT and ETCDCTL_KEY"),
+    };
+    uses_tls.then_some(tls).into_iter().chain(user).collect()
+}
+
 /// Returns the command that restores `backup` after the data in `live` has been moved aside.
 fn restore_backup(backup: &BackupEnd, live: &DataDir) -> String {
     let source = &backup.source;
@@ -364,4 +379,17 @@ fn listen_urls(advertised: &[String]) -> String {
     let mut urls: Vec<String> = advertised.iter().map(listen).collect();
     urls.dedup();
     shell_word(&urls.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_certificate_variables_are_named_once() {
+        for login in [Login::None, Login::Password, Login::Certificate] {
+            let text = credentials(true, login).join("; ");
+            assert_eq!(text.matches("ETCDCTL_KEY").count(), 1, "{text}");
+        }
+    }
 }

@@ -92,10 +92,14 @@ impl Recovery {
     }
 
     /// Returns a directory for a member that starts empty. The token makes it differ from what an
-    /// earlier recovery has left on the member's host.
+    /// earlier recovery has left on the member's host. It lies next to the survivor's, as hosts tend
+    /// to have the same layout, or else in the working directory.
     pub(super) fn new_directory(&self, name: &str) -> PathBuf {
         let stem = format!("{}.{}", name.replace('/', "_"), self.token());
-        data_dir::unused_name(Path::new(&stem), ".etcd")
+        let home = (!self.survivors.is_empty()).then(|| &self.home().live.root);
+        let home = home.and_then(|root| std::path::absolute(root).ok());
+        let parent = home.as_deref().and_then(Path::parent);
+        data_dir::unused_name(&parent.unwrap_or(Path::new("")).join(stem), ".etcd")
     }
 
     /// Fails if the flags contradict a directory that keeps its member.

@@ -103,6 +103,7 @@ fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
     assert_eq!(plan["method"], "force-new-cluster");
     let steps = plan["steps"].to_string();
     assert!(steps.contains("Restart all clients") && steps.contains("revision may go back"));
+    assert_eq!(steps.matches("--data-dir /").count(), 3, "{steps}");
     let _started = follow_with(&backup, &plan, ("ETCDCTL_USER", "admin:other"));
     for server in &cluster.servers {
         let members = eventually(server, &["--user=root:secret", "member", "list"]);
@@ -136,6 +137,7 @@ fn a_survivor_that_has_spent_the_forcing_flag_can_force_again() {
     cluster.servers[1].kill();
     let survivor = &mut cluster.servers[0];
     let mut plan = plan(&backup, &[text(survivor.data_dir())]);
+    assert!(plan["steps"].to_string().contains("join by themselves"));
     // The start needs the member's usual flags, which already include the printed one.
     let steps = plan["steps"].as_array_mut().unwrap();
     let start = steps
