@@ -16,6 +16,11 @@ pub(crate) struct PageReport {
 }
 
 impl PageReport {
+    /// Returns whether the file is intact, but etcd can panic on it until it is defragmented.
+    pub fn needs_defrag(&self) -> bool {
+        self.errors.is_empty() && self.single_child_branch.is_some()
+    }
+
     /// Returns a warning if etcd cannot work on the database at `path` although it is intact. Stele
     /// can, so the warning must not change an exit code.
     pub fn warning(&self, path: &Path) -> Option<String> {
@@ -29,7 +34,7 @@ impl PageReport {
                     shell_word(&dir.to_string_lossy())
                 )
             }
-            None => "If you restore this file for etcd, run 'etcdutl defrag' on the new data directory before you start it".to_owned(),
+            None => "Stele's 'etcdutl snapshot restore' repairs that; after any other restore, run 'etcdutl defrag' on the new data directory before you start etcd".to_owned(),
         };
         Some(format!(
             "etcd needs a defrag first: branch page {page} has a single child, on which etcd can panic when it deletes a record. \

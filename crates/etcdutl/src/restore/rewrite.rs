@@ -11,7 +11,7 @@ use mvcc::{Revision, SCHEDULED_COMPACTION};
 use wal::WalSnapshot;
 
 use crate::files::Database;
-use crate::{Error, Interrupt, pages};
+use crate::{Error, Interrupt, defrag, pages};
 
 /// The changes to make to a snapshot's database.
 pub(super) struct Change<'c> {
@@ -22,24 +22,24 @@ pub(super) struct Change<'c> {
     pub position: &'c WalSnapshot,
     /// Added to the last revision, which is then marked as compacted; 0 does neither.
     pub bump: u64,
-    /// Whether the snapshot's checksum was verified. If not, its pages are checked.
+    /// Whether the snapshot's checksum was verified. If not, page errors fail the restore.
     pub is_verified: bool,
 }
 
-/// Changes the database in one commit. Returns the new membership.
+/// Changes the database in one commit, and defragments it if etcd could panic on it. Returns the new membership.
 pub(super) fn rewrite(
     fs: &Arc<dyn Fs>,
     path: &Path,
     change: &Change<'_>,
     interrupt: &Interrupt,
 ) -> Result<Membership, Error> {
-    if !change.is_verified {
-        let database = Database::open(fs.clone(), path, None)?;
-        let errors = pages::check_pages(&database, false, interrupt)?.errors;
-        if !errors.is_empty() {
-            return Err(Error::Integrity(errors));
-        }
-    }
+    let database = Database::open(fs.clone(), path, None);
+    let needs_defrag = match database.and_then(|it| pages::check_pages(&it, false, interrupt)) {
+        Ok(found) if change.is_verified || found.errors.is_empty() => found.needs_defrag(),
+        Ok(found) => return Err(Error::Integrity(found.errors)),
+        Err(_) if change.is_verified => false,
+        Err(error) => return Err(error),
+    };
     let options = bbolt::Options {
         append_only: true,
         ..bbolt::Options::default()
@@ -71,6 +71,10 @@ pub(super) fn rewrite(
     records.write(&mut tx)?;
     tx.commit()?;
     db.close()?;
+    // Stele can use the file as it is, so a lack of space must not fail the restore.
+    if needs_defrag && let Err(error) = defrag::defragment_file(fs.clone(), path, None, interrupt) {
+        tracing::warn!(%error, "etcd needs a defrag first; run 'etcdutl defrag' on the restored directory");
+    }
     Ok(membership)
 }
 

@@ -100,14 +100,24 @@ async fn single_child_branch_is_a_warning_whose_advice_lets_etcd_compact() {
         assert!(output.err().contains(WARNING), "{output:?}");
         output.ok();
     }
-    let mut ours = start(&own::etcd(), &restore(db_text, home.path(), "ours"));
+    let copy = |name: &str| {
+        let copy = home.path().join(name);
+        testkit::files::copy_dir(&dir, &copy);
+        copy
+    };
+    let mut ours = start(&own::etcd(), &copy("ours"));
     compact_first_record(&ours).await.unwrap();
     ours.stop();
     let repaired = etcdutl(&["check", ours.data_dir().to_str().unwrap()]).ok();
     assert!(!repaired.contains(WARNING), "{repaired}");
 
+    // A restore repairs the file.
+    let mut restored = start(&real, &restore(db_text, home.path(), "restored"));
+    compact_first_record(&restored).await.unwrap();
+    restored.stop();
+
     // The warning is true.
-    let mut theirs = start(&real, &restore(db_text, home.path(), "theirs"));
+    let mut theirs = start(&real, &copy("theirs"));
     let _ = compact_first_record(&theirs).await;
     assert!(theirs.wait_exit(wait::TIMEOUT).is_some());
     assert!(
