@@ -375,3 +375,25 @@ fn a_start_without_the_flag_completes_a_forced_cluster() {
     assert!(boot.is_sole_voter);
     assert!(boot.start.forced_out.contains(&lost));
 }
+
+#[test]
+fn a_snap_file_of_another_cluster_adds_no_member() {
+    let (own, other) = (temp_dir(), temp_dir());
+    let scenario = Scenario {
+        existing: &[],
+        wal_dir: None,
+    };
+    let [own_file, other_file] = [(&own, "own"), (&other, "other")].map(|(home, token)| {
+        save_snapshot(&home.path().join("snapshot"));
+        let restore = Restore {
+            initial_cluster_token: token.to_owned(),
+            ..scenario.restore(home.path())
+        };
+        let interrupt = Interrupt::default();
+        restore.run_on(&real(), small_wal(), &interrupt).unwrap();
+        let snap = restore.data_dir.join("member/snap");
+        snap.join(wal::snap::file_name(1, 1))
+    });
+    std::fs::copy(other_file, own_file).unwrap();
+    assert!(scenario.boot(own.path()).unwrap().is_sole_voter);
+}

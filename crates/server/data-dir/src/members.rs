@@ -34,8 +34,8 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Reads the file of a snapshot recorded in the WAL. Returns `None` if it is missing or
-    /// unreadable.
+    /// Reads the file of a snapshot recorded in the WAL. Returns `None` if it is missing,
+    /// unreadable, or from another cluster.
     pub fn read(fs: &dyn Fs, dirs: &DataDir, at: &WalSnapshot) -> Option<Self> {
         let path = dirs.snap_file(at);
         if at.index == 0 || !fs.exists(&path) {
@@ -46,6 +46,14 @@ impl SnapshotFile {
                 tracing::warn!(path = %path.display(), %error, "failed to read a snap file");
             })
             .ok()?;
+        // The name holds only a term and an index, which two clusters can have in common.
+        let recorded = at.conf_state.as_ref().map_or(&[][..], |it| &it.voters[..]);
+        let voters = &snapshot.metadata.conf_state.voters;
+        let is_known = !recorded.is_empty() && !voters.is_empty();
+        if is_known && !voters.iter().any(|id| recorded.contains(id)) {
+            tracing::warn!(path = %path.display(), "ignored a snap file that has none of the WAL's voters");
+            return None;
+        }
         Some(Self {
             conf_state: snapshot.metadata.conf_state,
             store: read_store(&snapshot.data),
