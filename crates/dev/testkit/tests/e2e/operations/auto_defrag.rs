@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use testkit::grpc::Clients;
+use testkit::inject::tmpfs::Tmpfs;
 use testkit::{Cluster, Server, Version, interop, need, own, wait};
 
 use super::{json, retry};
@@ -119,6 +120,25 @@ async fn space_that_is_reused_between_compactions_is_kept() {
     }
     server.wait_for_log(FINISHED);
     assert!(size(&server) < 1 << 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nospace_recovery_needs_no_more_disk_space_than_a_manual_one() {
+    // The volume is smaller than the usual reserve, and does not hold the WAL.
+    let volume = need!(Tmpfs::mount(64));
+    let log = tempfile::tempdir().unwrap();
+    let server = Server::builder(own::etcd())
+        .data_dir(volume.path().join("data"))
+        .arg(format!("--wal-dir={}/wal", log.path().display()))
+        .args(&FLAGS)
+        .arg(SMALL_QUOTA)
+        .start()
+        .unwrap();
+    assert!(!fill(&server, "/jobs/", 10_000).await);
+    server.wait_for_log("is not below 90% of its quota");
+    clear(&server, "/jobs/").await;
+    server.wait_for_log(FINISHED);
+    wait_until_disarmed(&server);
 }
 
 #[tokio::test(flavor = "multi_thread")]
