@@ -91,12 +91,13 @@ impl Files<'_> {
             has_file,
             oldest_release: boot.oldest_release,
             has_v2_keys,
+            lists_member: boot.membership.local().is_some(),
         };
         let is_due = data_dir::snapshots_before_raft(&survey, log, &self.state, run);
         if is_due {
             save_snapshot(boot, applied)?;
             log.hard_state.commit = log.hard_state.commit.max(applied.index);
-        } else if log.discarded_bytes > self.memory.raft_log() {
+        } else if log.discarded_bytes > self.memory.raft_log() && survey.lists_member {
             // A snapshot keeps the next start from reading a long log again.
             boot.snapshot_at.get_or_insert(applied.index);
         }
@@ -106,7 +107,7 @@ impl Files<'_> {
         let has_room = || !wal::purge::is_short(self.fs, &self.dirs.snap, MIN_FREE_BYTES);
         let wanted = boot.wal.wants_snapshot_at().map(|index| index.max(next));
         let wanted = wanted.or((needs_file && has_room()).then_some(next));
-        boot.snapshot_at = boot.snapshot_at.or(wanted);
+        boot.snapshot_at = boot.snapshot_at.or(wanted.filter(|_| survey.lists_member));
         Ok(is_due)
     }
 

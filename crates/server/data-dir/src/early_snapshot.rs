@@ -23,6 +23,8 @@ pub struct AppliedLog {
     pub oldest_release: Version,
     /// Whether the log or that file has v2 keys that the operator may still want to migrate.
     pub has_v2_keys: bool,
+    /// Whether the database lists the member that the log belongs to.
+    pub lists_member: bool,
 }
 
 /// Decides whether a start takes a snapshot at the database's position before Raft runs.
@@ -39,10 +41,11 @@ pub fn snapshots_before_raft(
     // An earlier start may have stopped after the record, before it had room for the file.
     let lacks_file = !survey.has_file && at.0 > 0 && (log.snapshot.index, log.snapshot.term) == at;
     // In these cases, the log may be the better copy of the data, or the only one. Before 3.6, that
-    // includes the membership.
+    // includes the membership. A database that lacks the member may be another cluster's.
     let keeps_log = run.forces
         || state.diverged.is_some()
         || survey.has_v2_keys
+        || !survey.lists_member
         || survey.oldest_release < Version::V3_6;
     (frees_segment || lacks_file) && !keeps_log
 }
@@ -76,6 +79,7 @@ mod tests {
                 has_file: true,
                 oldest_release: Version::V3_6,
                 has_v2_keys: false,
+                lists_member: true,
             },
             log: Recovered::default(),
             state: LocalState::default(),
@@ -111,6 +115,11 @@ mod tests {
         assert!(!snapshots(|it| it.state.diverged = Some(String::new())));
         assert!(!snapshots(|it| it.survey.has_v2_keys = true));
         assert!(!snapshots(|it| it.survey.oldest_release = Version::V3_5));
+    }
+
+    #[test]
+    fn database_that_lacks_the_member_is_not_recorded_in_its_log() {
+        assert!(!snapshots(|it| it.survey.lists_member = false));
     }
 
     #[test]
