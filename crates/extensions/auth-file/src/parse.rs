@@ -34,6 +34,8 @@ pub struct AuthFile {
     pub accounts: Accounts,
     /// What the file's author probably did not intend.
     pub warnings: Vec<Error>,
+    /// Whether it and its password files are regular files. A pipe can be read only once.
+    pub is_rereadable: bool,
     path: PathBuf,
     /// Whether a starting member reads the file, and so must accept what earlier releases did.
     is_start: bool,
@@ -108,6 +110,7 @@ impl AuthFile {
         let mut file = Self {
             accounts: Accounts::default(),
             warnings: Vec::new(),
+            is_rereadable: path.is_file(),
             path: path.to_owned(),
             is_start,
             user_lines: BTreeMap::new(),
@@ -223,6 +226,7 @@ impl AuthFile {
 
     fn read_password(&mut self, name: &Spanned<String>) -> Result<Login, Error> {
         let path = self.path.with_file_name("").join(&name.value);
+        self.is_rereadable &= path.is_file();
         let in_file = |problem: &str| format!("{}: {problem}", path.display());
         let error = |problem: &str| self.error_at(name, &in_file(problem));
         let content = read(&path).map_err(|cause| error(&cause.to_string()))?;

@@ -3,7 +3,7 @@
 
 mod stage;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +22,32 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between two warnings of a waiting member.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The requests that create the users and roles of a file, or what is wrong with the file.
-pub type Seed = Result<Vec<AuthOp>, auth_file::Error>;
+/// The content of a file, or what is wrong with the file.
+pub type Seed = Result<Content, auth_file::Error>;
+
+/// The users and roles of a file.
+pub struct Content {
+    /// The requests that create them.
+    requests: Vec<AuthOp>,
+    /// The file, if it can be read again.
+    path: Option<PathBuf>,
+}
+
+impl Content {
+    /// Returns the requests for what the file holds now. A member can wait long for its peers, and
+    /// the passwords may be changed meanwhile.
+    fn current_requests(&self) -> Vec<AuthOp> {
+        match self.path.as_deref().map(read) {
+            Some(Ok(current)) => return current.requests,
+            Some(Err(error)) => tracing::warn!(
+                %error,
+                "failed to read --initial-auth-file again; using its content from this member's start"
+            ),
+            None => {}
+        }
+        self.requests.clone()
+    }
+}
 
 /// Reads the file and its passwords.
 pub fn read(path: &Path) -> Seed {
@@ -34,7 +58,10 @@ pub fn read(path: &Path) -> Seed {
     file.require_root()?;
     let root_role = AuthOp::RoleAdd(pb::AuthRoleAddRequest { name: ROOT.into() });
     let changes = file.plan(&Accounts::default())?.into_iter().map(|it| it.op);
-    Ok(std::iter::once(root_role).chain(changes).collect())
+    Ok(Content {
+        requests: std::iter::once(root_role).chain(changes).collect(),
+        path: file.is_rereadable.then(|| path.to_owned()),
+    })
 }
 
 /// The extension.
@@ -124,8 +151,8 @@ impl InitialAuth {
             (Stage::New, Ok(seed)) => {
                 self.begin(term).await?;
                 let enable = AuthOp::Enable(pb::AuthEnableRequest {});
-                for op in seed.iter().chain([&enable]) {
-                    self.setup.propose(term, op.clone()).await?;
+                for op in seed.current_requests().into_iter().chain([enable]) {
+                    self.setup.propose(term, op).await?;
                 }
                 self.finish(term).await?;
             }

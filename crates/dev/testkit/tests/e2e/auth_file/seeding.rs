@@ -112,6 +112,21 @@ fn a_member_without_a_leader_serves_only_once_it_is_seeded() {
 }
 
 #[test]
+fn a_member_that_has_waited_seeds_what_its_files_hold_by_then() {
+    let (files, mut site) = (Files::with_user("ann"), Site::new(2, "http"));
+    files.write("other", "outdated");
+    let mut first = spawn_member(&mut site, 0, &[&files.flag()]);
+    first.wait_for_log("serving peer traffic");
+    // Both members read the old password, and neither has a quorum while the other is paused.
+    first.pause();
+    let second = spawn_member(&mut site, 1, &[&files.flag()]);
+    second.wait_for_log("starting an etcd server");
+    files.write("other", "other");
+    first.resume();
+    assert_eq!(seeded_user(&mut first), "ann");
+}
+
+#[test]
 fn a_crash_after_any_step_ends_with_one_whole_file() {
     let (old, new) = (Files::with_user("ann"), Files::with_user("bob"));
     for step in [
