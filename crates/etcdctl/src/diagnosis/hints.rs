@@ -54,10 +54,10 @@ const CLOSED_TLS: &str = "closes the connection after the TLS handshake. A membe
                           waits to join or to set up authentication; its log says why. If it requires a \
                           client certificate, pass one with --cert and --key. Also check that this is \
                           its client port, not its peer port.";
-const CLOSED_PLAIN: &str = "does not respond in gRPC. A member does not while it waits to join or to \
-                            set up authentication; its log says why. If it serves TLS, write https:// \
-                            in --endpoints and pass --cacert. Also check that this is its client port, \
-                            not its peer port.";
+const CLOSED_PLAIN: &str = "does not respond in gRPC. That is normal while a member waits to join or \
+                            to set up authentication; its log says why. If it serves TLS, write \
+                            https:// in --endpoints and pass --cacert. Also check that this is its \
+                            client port, not its peer port.";
 
 const MEMBER_ID: &str = "Hint: this command takes a member's ID, not its name. The ID is the first \
                          column of `etcdctl member list`.";
