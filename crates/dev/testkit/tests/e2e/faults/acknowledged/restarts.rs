@@ -150,4 +150,12 @@ async fn member_that_restarts_while_it_replaces_a_lost_volume_serves_no_data() {
         assert_eq!(clients(server).flush_to_disk().await.is_ok(), serves);
         server.kill();
     }
+    // The flag removes the first of a wiped member's two markers, and the second still holds.
+    let dir = server.data_dir().join("member");
+    std::fs::write(dir.join("incomplete-log"), "lost-volume\n").unwrap();
+    std::fs::write(dir.join("unpublished"), "").unwrap();
+    server.add_arg("--integrity-report-only");
+    server.respawn();
+    let error = local_read(server).await.unwrap_err();
+    assert_eq!(error.message(), api::Error::NoLeader.text());
 }
