@@ -138,7 +138,7 @@ async fn ca_bundle_is_reloaded_only_if_valid() {
         dir.put("server-ca.crt", bad);
         assert_eq!(verdicts().await, (true, true));
     }
-    std::fs::rename(dir.put("next.crt", new.pem()), &files.trusted_ca).unwrap();
+    dir.put("server-ca.crt", new.pem());
     assert_eq!(verdicts().await, (false, true));
 }
 
