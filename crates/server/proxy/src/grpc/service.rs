@@ -142,7 +142,7 @@ impl Service {
                 Ok(None) => return Ok(()),
                 Err(status) => {
                     if stream.has_responded() && !is_observe
-                        || !stream.is_retryable(&status)
+                        || !(stream.is_retryable(&status) || failed_to_resume(&status, restarts))
                         || restarts == MAX_STREAM_RESTARTS
                     {
                         return Err(status);
@@ -171,6 +171,13 @@ impl Service {
             out.send(&response).await;
         }
     }
+}
+
+/// Returns whether a member has failed the first read of an Observe that was moved to it, as one
+/// does that lacks a quorum or is stopping. On a stream that was not just moved, the same status
+/// more likely hides a denial, which the client must see at once.
+fn failed_to_resume(status: &Status, restarts: u32) -> bool {
+    restarts > 0 && status.message() == "election: observe closed early"
 }
 
 /// Returns whether a Range may return many keys. Locks and elections read only the first key of a
@@ -215,4 +222,17 @@ fn log_call(info: &CallInfo, length: usize, response: &Result<Bytes, Status>) {
         code = ?code,
         "finished unary call"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moved_observer_outlasts_a_member_that_cannot_read() {
+        let closed = Status::unknown("election: observe closed early");
+        assert!(failed_to_resume(&closed, 1));
+        assert!(!failed_to_resume(&closed, 0));
+        assert!(!failed_to_resume(&Status::permission_denied("denied"), 1));
+    }
 }
