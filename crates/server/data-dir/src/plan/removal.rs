@@ -1,10 +1,34 @@
 //! Whether the cluster has removed a member with `--auto-join`, and what then becomes of its data.
+//!
+//! [`step`] is the table of cases, and the other functions establish its facts.
 
 use membership::{Member, Membership};
 
 use super::{Evidence, Listing, Plan, Question, Refusal};
 use crate::peer::{Status, View, shares_url};
-use crate::{Fork, Survey};
+use crate::{Contents, Fork, Survey};
+
+/// What suggests that a member was removed.
+#[derive(Clone, Copy)]
+enum Sign {
+    /// Only its own marker, which outlasts a forcing that was undone.
+    Marker,
+    /// Only a leader that does not know it, and that may merely lag.
+    Stranger,
+    /// A peer that lists it as removed, or both of the other signs.
+    Proof,
+}
+
+/// What the sign amounts to, once the member's data has been read.
+#[derive(Clone, Copy)]
+enum Standing {
+    /// The sign has another explanation.
+    Member,
+    /// It was removed, but the cluster lists it again and needs its vote. If the peer that says so
+    /// merely lags, the member is rejected again and starts over.
+    Reinstated,
+    Removed,
+}
 
 /// Returns the next step of a member with data, or `None` if it restarts from that data.
 pub(super) fn step(
@@ -15,57 +39,79 @@ pub(super) fn step(
     let Some(id) = survey.member_id() else {
         return Ok(None);
     };
-    let ask = |announced| {
-        Ok(Some(Plan::Ask(Question {
-            peers: listing.peers.clone(),
-            announced,
-            reason: "this member was removed, and keeps its data until a peer with --auto-join has a leader"
-                .to_owned(),
-        })))
-    };
     if evidence.statuses.is_none() {
         let cluster_id = survey.ids.map(|(_, cluster_id)| cluster_id);
-        return ask(Status::Starting { cluster_id });
+        return Ok(Some(ask(listing, Status::Starting { cluster_id })));
     }
-    let views = || evidence.own_views(survey);
-    let is_rejected = views().any(|it| it.removed.contains(&id));
-    let is_removed = is_rejected || survey.state.removed_id() == Some(id);
-    let strangers = || views().filter(|it| it.is_leader() && it.member(id).is_none());
-    if !is_removed && strangers().next().is_none() {
+    let peers: Vec<&View> = evidence.own_views(survey).collect();
+    let Some(sign) = find_sign(id, survey, &peers) else {
         return Ok(None);
-    }
+    };
     let Some(contents) = &survey.contents else {
         return Ok(Some(Plan::ReadContents));
     };
-    let members = contents.members.as_ref();
-    if !is_removed && !strangers().any(|leader| is_left_behind(members, leader)) {
-        return Ok(None);
-    }
-    let is_own = |other| other == id || members.is_some_and(|it| it.member(other).is_some());
-    let mut own = survey.state.forks.clone();
-    own.retain(|fork| members.is_none_or(|it| fork.has_happened(it, contents.committed)));
-    let forks = views().filter_map(|peer| fork_between(&own, is_own, peer));
+    let standing = weigh(sign, id, survey, contents, &peers);
     let last_write = contents.last_write;
-    if let Some(fork) = forks.min().filter(|fork| *fork < last_write) {
-        return Err(Refusal::Forked { fork, last_write });
+    let fork_before_write = first_fork(id, survey, contents, &peers).filter(|it| *it < last_write);
+    let can_join = evidence.views().any(|peer| admits(peer, id, listing));
+    match (standing, fork_before_write, can_join) {
+        (Standing::Member, _, _) | (Standing::Reinstated, None, _) => Ok(None),
+        (_, Some(fork), _) => Err(Refusal::Forked { fork, last_write }),
+        (Standing::Removed, None, true) => Ok(Some(Plan::SetAside(id))),
+        // Until the member can join, its data may be the best that is left.
+        (Standing::Removed, None, false) => Ok(Some(ask(listing, Status::Removed))),
     }
-    // The stored removal outlasts a forcing that was undone, and then the cluster still needs this
-    // member's vote. If the peer merely lags, the member is rejected again and starts over.
-    let has_leader = |peer: &View| peer.can_admit() && peer.leader != id;
-    let is_listed = views().any(|it| has_leader(it) && it.member(id).is_some());
+}
+
+fn ask(listing: &Listing, announced: Status) -> Plan {
+    let reason =
+        "this member was removed, and keeps its data until a peer with --auto-join has a leader";
+    Plan::Ask(Question {
+        peers: listing.peers.clone(),
+        announced,
+        reason: reason.to_owned(),
+    })
+}
+
+fn find_sign(id: u64, survey: &Survey, peers: &[&View]) -> Option<Sign> {
+    let is_rejected = peers.iter().any(|peer| peer.removed.contains(&id));
+    let is_marked = survey.state.removed_id() == Some(id);
+    let has_stranger = peers.iter().any(|peer| is_stranger(peer, id));
+    match (is_rejected, is_marked, has_stranger) {
+        (true, _, _) | (false, true, true) => Some(Sign::Proof),
+        (false, true, false) => Some(Sign::Marker),
+        (false, false, true) => Some(Sign::Stranger),
+        (false, false, false) => None,
+    }
+}
+
+fn weigh(sign: Sign, id: u64, survey: &Survey, contents: &Contents, peers: &[&View]) -> Standing {
+    let members = contents.members.as_ref();
     let is_intact = survey.ids.is_some() && members.is_some_and(|it| it.local().is_some());
-    if is_listed && is_intact && !is_rejected && strangers().next().is_none() {
-        return Ok(None);
+    let lists_it = |peer: &&View| has_other_leader(peer, id) && peer.member(id).is_some();
+    let has_left_it = |peer: &&View| is_stranger(peer, id) && is_left_behind(members, peer);
+    match sign {
+        Sign::Marker if is_intact && peers.iter().any(lists_it) => Standing::Reinstated,
+        Sign::Stranger if !peers.iter().any(has_left_it) => Standing::Member,
+        Sign::Marker | Sign::Stranger | Sign::Proof => Standing::Removed,
     }
-    // Without a leader the member could not join anyway, and its data may be the best that is left.
-    // A peer without `--auto-join` admits nobody and reports no forks, so the operator must add the member.
+}
+
+/// Returns whether a `peer` is a leader that does not know member `id`.
+fn is_stranger(peer: &View, id: u64) -> bool {
+    peer.is_leader() && peer.member(id).is_none()
+}
+
+/// Returns whether a `peer` is a voter with `--auto-join` whose leader is not member `id`.
+fn has_other_leader(peer: &View, id: u64) -> bool {
+    peer.can_admit() && peer.leader != id
+}
+
+/// Returns whether member `id` could join through a `peer` under a new ID. A peer without
+/// `--auto-join` admits nobody and reports no forks, so the operator must have added the member.
+fn admits(peer: &View, id: u64, listing: &Listing) -> bool {
     let is_added = |it: &Member| it.id != id && shares_url(it, &listing.own_urls);
-    let can_join =
-        |peer: &View| has_leader(peer) || peer.lacks_flag && peer.members.iter().any(is_added);
-    if evidence.views().any(can_join) {
-        return Ok(Some(Plan::SetAside(id)));
-    }
-    ask(Status::Removed)
+    has_other_leader(peer, id) || peer.lacks_flag && peer.members.iter().any(is_added)
 }
 
 /// Returns whether the cluster of a `leader` that does not know this member was forced from a log
@@ -74,6 +120,16 @@ fn is_left_behind(own: Option<&Membership>, leader: &View) -> bool {
     own.is_some_and(|own| {
         own.local().is_some() && own.members().any(|it| leader.removed.contains(&it.id))
     })
+}
+
+/// Returns the earliest index after which the log of member `id` differs from that of a peer.
+fn first_fork(id: u64, survey: &Survey, contents: &Contents, peers: &[&View]) -> Option<u64> {
+    let members = contents.members.as_ref();
+    let is_own = |other| other == id || members.is_some_and(|it| it.member(other).is_some());
+    let mut own = survey.state.forks.clone();
+    own.retain(|fork| members.is_none_or(|it| fork.has_happened(it, contents.committed)));
+    let with_peer = |peer: &&View| fork_between(&own, is_own, peer);
+    peers.iter().filter_map(with_peer).min()
 }
 
 /// Returns the index after which the logs of this member and of a `peer` differ, if they do.
