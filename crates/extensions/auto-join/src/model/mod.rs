@@ -25,7 +25,11 @@ const NO_VOTE_WITH_GAP: &str = "no member votes with a log that it knows to be i
 const NO_LAST_COPY_SET_ASIDE: &str = "no member sets aside the last copy of a write";
 const ONE_CLUSTER: &str = "two clusters arise only if the operator ignores the manual";
 const RECOVERS: &str = "a quorum with complete logs serves again once the faults end";
+/// A state that every check must reach, or it says nothing about forks.
+const BOTH_SIDES_WRITE: &str = "each side of a fork has a write that the other lacks";
 
+/// Number of clients' writes in a run: one for each side of a fork.
+const WRITES: u8 = 2;
 /// Number of turns of every host after which a cluster that does not serve counts as stuck.
 const MAX_TURNS: usize = 50;
 
@@ -36,10 +40,23 @@ enum Sabotage {
     ForgetForks,
     /// An empty member takes its old ID as if it had never run.
     IgnoreLostVolume,
+    /// A member obeys `--force-new-cluster` whatever its peers report.
+    ForceDespitePeers,
+    /// A member with `--force-new-cluster` waits for its peers forever.
+    WaitWithoutDeadline,
+}
+
+/// Which leaders may commit the second write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SecondWrite {
+    /// Those whose log lacks the first, which takes far fewer states.
+    AcrossFork,
+    Anywhere,
 }
 
 struct Starts {
     initial: World,
+    second_write: SecondWrite,
     sabotage: Option<Sabotage>,
     hasher: RandomState,
     /// The results of [`Starts::serves_again`], by the hash of the state.
@@ -47,9 +64,10 @@ struct Starts {
 }
 
 impl Starts {
-    fn new(size: Id, faults: u8, sabotage: Option<Sabotage>) -> Self {
+    fn new(size: Id, faults: u8, second_write: SecondWrite, sabotage: Option<Sabotage>) -> Self {
         Self {
-            initial: World::new(size, faults, 1),
+            initial: World::new(size, faults, WRITES),
+            second_write,
             sabotage,
             hasher: RandomState::new(),
             outcomes: Mutex::default(),
@@ -121,6 +139,12 @@ fn has_two_clusters(world: &World) -> bool {
     hosts().any(|one| hosts().any(|other| serves_apart(one, other)))
 }
 
+fn has_writes_on_both_sides(world: &World) -> bool {
+    let hosts = || 0..world.hosts.len();
+    let has_more = |one, other| world.writes(one).any(|it| !world.log(other).contains(it));
+    hosts().any(|one| hosts().any(|other| has_more(one, other) && has_more(other, one)))
+}
+
 impl Model for Starts {
     type State = World;
     type Action = Action;
@@ -137,7 +161,12 @@ impl Model for Starts {
                 actions.extend(world.faults(at).into_iter().map(|it| Action::Fault(at, it)));
             }
         }
-        let writers = world.leaders().filter(|_| world.writes_left > 0);
+        let may_write = |at: &usize| match self.second_write {
+            _ if world.writes_left == 0 => false,
+            SecondWrite::AcrossFork => world.writes(*at).next().is_none(),
+            SecondWrite::Anywhere => true,
+        };
+        let writers = world.leaders().filter(may_write);
         actions.extend(writers.map(Action::Write));
         actions.extend(world.isolated.map(|_| Action::Heal));
     }
@@ -160,53 +189,82 @@ impl Model for Starts {
             Property::<Self>::always(RECOVERS, |model, world| {
                 !has_intact_quorum(world) || model.serves_again(world)
             }),
+            Property::sometimes(BOTH_SIDES_WRITE, |_, world| has_writes_on_both_sides(world)),
         ]
     }
 }
 
-/// Returns the number of states, and the shortest way to violate a property, if there is one.
-fn check(model: Starts) -> (usize, Option<(&'static str, Vec<Action>)>) {
-    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures);
+/// Checks all runs of `size` members with this many `faults`.
+fn assert_holds(size: Id, faults: u8, second_write: SecondWrite) {
+    let checker = Starts::new(size, faults, second_write, None).checker();
+    let checker = checker.finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
-    let violation = checker.discoveries().into_iter().next();
-    let violation = violation.map(|(property, path)| {
+    let states = checker.unique_state_count();
+    println!("{size} members, {faults} faults, {second_write:?}: {states} states");
+    let mut discoveries = checker.discoveries();
+    let example = discoveries.remove(BOTH_SIDES_WRITE);
+    if let Some((property, path)) = discoveries.into_iter().next() {
         println!("{:?}", path.last_state());
-        (property, path.into_actions())
-    });
-    (checker.unique_state_count(), violation)
+        panic!("violated: {property}: {:?}", path.into_actions());
+    }
+    assert!(example.is_some(), "never reached: {BOTH_SIDES_WRITE}");
 }
 
-/// Checks all runs of `size` members with this many `faults`, and one more with `STELE_LONG=1`.
-fn assert_holds(size: Id, faults: u8) {
-    let is_long = std::env::var_os("STELE_LONG").is_some_and(|value| value == "1");
-    let faults = faults + u8::from(is_long);
-    let (states, violation) = check(Starts::new(size, faults, None));
-    println!("{size} members, {faults} faults: {states} states");
-    assert_eq!(violation, None);
+/// With `STELE_LONG=1`, checks a second write anywhere, and then one more fault.
+fn check(size: Id, faults: u8) {
+    if std::env::var_os("STELE_LONG").is_some_and(|value| value == "1") {
+        assert_holds(size, faults, SecondWrite::Anywhere);
+        assert_holds(size, faults + 1, SecondWrite::AcrossFork);
+    } else {
+        assert_holds(size, faults, SecondWrite::AcrossFork);
+    }
+}
+
+/// Returns a run that violates a `property` without a safeguard.
+fn counterexample(size: Id, faults: u8, sabotage: Sabotage, property: &'static str) -> Vec<Action> {
+    let checker = Starts::new(size, faults, SecondWrite::AcrossFork, Some(sabotage)).checker();
+    let checker = checker.finish_when(HasDiscoveries::AnyOf([property].into()));
+    let path = checker.spawn_bfs().join().discovery(property);
+    let actions = path.expect("the model misses the fault").into_actions();
+    println!("{actions:?}");
+    actions
+}
+
+fn is_forcing(action: &Action) -> bool {
+    matches!(action, Action::Fault(_, Fault::Force | Fault::Recover))
 }
 
 #[test]
 fn the_properties_hold_for_two_members() {
-    assert_holds(2, 3);
+    check(2, 3);
 }
 
 #[test]
 fn the_properties_hold_for_three_members() {
-    assert_holds(3, 2);
+    check(3, 2);
 }
 
 #[test]
 fn without_the_record_of_forks_a_forced_member_makes_the_majority_drop_its_writes() {
-    let (_, violation) = check(Starts::new(3, 2, Some(Sabotage::ForgetForks)));
-    let (property, actions) = violation.expect("the model misses the fault");
-    assert_eq!(property, NO_LAST_COPY_SET_ASIDE);
-    let is_forcing = |it: &Action| matches!(it, Action::Fault(_, Fault::Force | Fault::Recover));
-    assert!(actions.iter().any(is_forcing), "{actions:?}");
+    let actions = counterexample(3, 2, Sabotage::ForgetForks, NO_LAST_COPY_SET_ASIDE);
+    assert!(actions.iter().any(is_forcing));
 }
 
 #[test]
 fn without_the_record_of_a_lost_volume_a_wiped_member_votes() {
-    let (_, violation) = check(Starts::new(2, 1, Some(Sabotage::IgnoreLostVolume)));
-    let (property, _) = violation.expect("the model misses the fault");
-    assert_eq!(property, NO_VOTE_WITH_GAP);
+    let actions = counterexample(2, 1, Sabotage::IgnoreLostVolume, NO_VOTE_WITH_GAP);
+    let is_loss = |it: &Action| matches!(it, Action::Fault(_, Fault::LoseVolume));
+    assert!(actions.iter().any(is_loss));
+}
+
+#[test]
+fn without_the_objection_of_peers_the_forcing_flag_splits_a_healthy_cluster() {
+    let actions = counterexample(3, 1, Sabotage::ForceDespitePeers, ONE_CLUSTER);
+    assert!(actions.iter().any(is_forcing));
+}
+
+#[test]
+fn without_a_deadline_a_member_with_the_forcing_flag_keeps_a_quorum_from_serving() {
+    let actions = counterexample(3, 2, Sabotage::WaitWithoutDeadline, RECOVERS);
+    assert!(actions.iter().any(is_forcing));
 }

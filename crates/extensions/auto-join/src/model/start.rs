@@ -65,10 +65,11 @@ impl Start<'_> {
                 return self.enter(Announced::Forcing, Vec::new());
             }
             let others = (0..self.world.hosts.len()).filter(|it| *it != self.at);
-            let statuses = Some(others.map(|it| self.world.status(self.at, it)).collect());
+            let is_deaf = self.force && self.sabotage == Some(Sabotage::ForceDespitePeers);
+            let status = |it| self.world.status(self.at, it).filter(|_| !is_deaf);
             evidence = Evidence {
-                statuses,
-                is_overdue,
+                statuses: Some(others.map(status).collect()),
+                is_overdue: is_overdue && self.sabotage != Some(Sabotage::WaitWithoutDeadline),
             };
             step = plan(&survey, &intent, &evidence);
         }
@@ -95,10 +96,9 @@ impl Start<'_> {
     fn set_aside(&mut self, id: Id) {
         let (world, at) = (&*self.world, self.at);
         let others = || (0..world.hosts.len()).filter(|it| *it != at);
-        let is_last_copy = |entry: &Entry| {
-            matches!(entry, Entry::Write(_)) && !others().any(|it| world.log(it).contains(entry))
-        };
-        self.world.has_dropped_last_copy |= world.log(at).iter().any(is_last_copy);
+        let is_last_copy = |write: &Entry| !others().any(|it| world.log(it).contains(write));
+        let has_last_copy = world.writes(at).any(is_last_copy);
+        self.world.has_dropped_last_copy |= has_last_copy;
         let mark = Operation::WriteRecord(id, JoinStage::Removed);
         self.enter(Announced::Starting, vec![mark, Operation::MoveAside]);
     }

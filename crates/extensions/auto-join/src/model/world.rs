@@ -179,6 +179,11 @@ impl World {
         &self.hosts[at].volume.log
     }
 
+    /// Returns the clients' writes in the log on a host.
+    pub fn writes(&self, at: usize) -> impl Iterator<Item = &Entry> {
+        (self.log(at).iter()).filter(|entry| matches!(entry, Entry::Write(_)))
+    }
+
     /// Returns the ID of the member that runs on a host, and whether it votes.
     pub fn running(&self, at: usize) -> Option<(Id, Vote)> {
         match self.hosts[at].process {
