@@ -56,7 +56,11 @@ impl Worker for Scrubber {
             }
             // The store has registered the record for repair.
             Err(mvcc::Error::CorruptRecord(_)) => {}
-            Err(error) => tracing::error!(%error, "failed to compare records with their checksums"),
+            Err(error) => tracing::error!(
+                %error,
+                hint = "if the disk cannot read the database, replace this member before a client's read ends it",
+                "failed to compare records with their checksums"
+            ),
         }
         let rest = self
             .settings
