@@ -54,8 +54,11 @@ fn released_chart_upgrades_in_place_and_grows_its_volumes() {
         let runner = Runner::start(&tools);
         install_released_chart(&runner);
         let (members, identity) = (wait_for_voters(&runner, 3), retry(&runner, IDENTITY));
-        // The pods gain the shutdown delay, although the reused values lack it, and nothing else.
+        // The pods get today's image, and the shutdown delay although the reused values lack it.
         let mut spec = pod_spec(&runner);
+        let image = &mut spec["containers"][0]["image"];
+        let (released, _) = image.as_str().unwrap().rsplit_once("-stele.").unwrap();
+        *image = format!("{released}-stele.{}", env!("CARGO_PKG_VERSION")).into();
         spec["terminationGracePeriodSeconds"] = 35.into();
         spec["containers"][0]["lifecycle"] = json!({"preStop": {"sleep": {"seconds": 5}}});
         let load = Load::start();
