@@ -207,6 +207,21 @@ fn assert_serves(binary: &Path, etcdctl: &Path, dir: &Path, want: &[(String, Str
 }
 
 #[test]
+fn migration_in_place_never_takes_a_linked_wal_off_its_volume() {
+    let unpacked = old::unpack("3.4.15-mixed");
+    let dir = unpacked.member("m1");
+    let (wal, elsewhere) = (dir.join("member/wal"), dir.with_file_name("volume"));
+    std::fs::rename(&wal, &elsewhere).unwrap();
+    std::os::unix::fs::symlink(&elsewhere, &wal).unwrap();
+    let refused = run(&["migrate-v2", text(&dir)]);
+    assert!(refused.code != 0 && refused.err.contains("pass --output"));
+    assert!(wal.is_symlink());
+    let output = dir.with_file_name("migrated");
+    ok(&["migrate-v2", text(&dir), "--output", text(&output)]);
+    assert_eq!(line(&ok(&["check", text(&output)]), "Verdict"), "sound");
+}
+
+#[test]
 fn migrated_directories_are_served_by_our_server_and_the_real_one() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
