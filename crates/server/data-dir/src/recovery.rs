@@ -86,10 +86,24 @@ pub fn best_method(remnants: &[Remnant], backup: Option<u64>) -> Option<Method> 
     let best = ranked.max_by_key(|(method, tie_break)| (kept(*method), *tie_break));
     let best = best.map(|(method, _)| method);
     // A quorum has every committed entry, unless its directories are old copies.
+    let is_safe = best.is_none() || !has_outdated_quorum(remnants);
     match leader(remnants) {
-        Some(leader) if leader.last >= best.map_or(0, kept) => Some(Method::Restart),
+        Some(leader) if is_safe && leader.last >= best.map_or(0, kept) => Some(Method::Restart),
         _ => best,
     }
+}
+
+/// Returns whether members that lack a committed entry could elect a leader among themselves. Raft
+/// rules that out, so the directories are copies from different moments.
+fn has_outdated_quorum(remnants: &[Remnant]) -> bool {
+    let Some(newest) = best_informed(remnants).map(|at| &remnants[at]) else {
+        return false;
+    };
+    let started = startable(remnants).into_iter().map(|at| &remnants[at]);
+    let outdated =
+        started.filter(|it| it.last < newest.committed && it.vote == Some(Vote::Allowed));
+    let voting = outdated.filter(|it| newest.voters.contains(&it.member_id));
+    voting.count() > newest.voters.len() / 2
 }
 
 /// Returns the position of the directory that knows the newest membership.
@@ -192,6 +206,16 @@ mod tests {
     fn a_voter_is_forced_rather_than_a_learner_with_the_same_entries() {
         let copies = [voter(4, 10), voter(2, 10)];
         assert_eq!(best_method(&copies, None), Some(Method::Force(1)));
+    }
+
+    #[test]
+    fn copies_from_different_moments_are_not_restarted_if_the_older_ones_are_a_quorum() {
+        let method = |lasts: [u64; 3]| {
+            let copies: Vec<_> = (1..).zip(lasts).map(|(id, last)| voter(id, last)).collect();
+            best_method(&copies, None)
+        };
+        assert_eq!(method([10, 14, 12]), Some(Method::Force(1)));
+        assert_eq!(method([10, 14, 14]), Some(Method::Restart));
     }
 
     #[test]
