@@ -7,6 +7,8 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Builder, Cluster, Server, need, own, wait};
 
+use super::corruption::{eventually, status};
+
 /// The election timeout of the tests in which it must not expire.
 const ELECTION_SECONDS: i64 = 10;
 
@@ -94,6 +96,13 @@ async fn stopping_leader_passes_over_a_voter_that_does_not_apply() {
     cluster.servers[healthy].kill();
     cluster.servers[healthy].restart().unwrap();
     hang_apply(&cluster, hung).await;
+    // A voter reports that it is up to date until it learns that the auth change is committed.
+    let committed = status(&cluster.servers[old]).await.raft_index;
+    eventually(async || {
+        let known = status(&cluster.servers[hung]).await.raft_index;
+        (known >= committed).then_some(()).ok_or(known)
+    })
+    .await;
     cluster.servers[old].stop();
     assert_eq!(cluster.leader().await, healthy);
 }
