@@ -135,7 +135,8 @@ async fn nospace_recovery_needs_no_more_disk_space_than_a_manual_one() {
         .start()
         .unwrap();
     assert!(!fill(&server, "/jobs/", 10_000).await);
-    server.wait_for_log("is not below 90% of its quota");
+    let is_full = "is not below 90% of its quota";
+    write_until(&server, |round| format!("/jobs/{round}-"), is_full).await;
     clear(&server, "/jobs/").await;
     server.wait_for_log(FINISHED);
     wait_until_disarmed(&server);
