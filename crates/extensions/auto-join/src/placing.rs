@@ -90,7 +90,7 @@ impl Startup {
             let reason = match (self.dirs.has_log(fs), self.dirs.has_database(fs)) {
                 (true, true) if was_complete => return true,
                 (true, true) => {
-                    // etcd's restore goes on to write to both, and leaves no sign of its end.
+                    // etcd's restore continues to write to both, and does not mark its completion.
                     self.env.runtime.sleep(self.config.election_timeout).await;
                     was_complete = true;
                     continue;

@@ -102,7 +102,7 @@ pub(crate) fn free_bytes(stats: &rustix::fs::StatVfs) -> u64 {
 }
 
 /// Returns whether `path` is on ext4, and this process is the root for which that reserves blocks.
-/// The root of a user namespace is not. Other file systems count blocks as free that nobody can use.
+/// The root of a user namespace is not. Other file systems count blocks as free that no user can allocate.
 fn may_use_reserved_blocks(path: &Path) -> bool {
     let is_identity = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
     // The type of `EXT4_SUPER_MAGIC` differs between C libraries.

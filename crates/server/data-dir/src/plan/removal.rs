@@ -108,7 +108,7 @@ fn has_other_leader(peer: &View, id: u64) -> bool {
 }
 
 /// Returns whether member `id` could join through a `peer` under a new ID. A peer without
-/// `--auto-join` admits nobody and reports no forks, so the operator must have added the member.
+/// `--auto-join` admits no member and reports no forks, so the operator must have added the member.
 fn admits(peer: &View, id: u64, listing: &Listing) -> bool {
     let is_added = |it: &Member| it.id != id && shares_url(it, &listing.own_urls);
     has_other_leader(peer, id) || peer.lacks_flag && peer.members.iter().any(is_added)
