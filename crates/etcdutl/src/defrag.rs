@@ -32,6 +32,7 @@ pub(crate) fn defragment_file(
     let mut config = backend::Config::new(path);
     config.bbolt.lock_timeout = timeout;
     config.bbolt.cancel_lock_wait = Some(interrupt.flag());
+    config.bbolt.checks_scan = true;
     files::log_opening(path, timeout);
     let (backend, _writer) = backend::open(fs, config).map_err(files::cannot_open(path))?;
     let progress = Progress::new(interrupt, "defragmenting", backend.size_in_use());

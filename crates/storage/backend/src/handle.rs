@@ -81,7 +81,7 @@ impl Backend {
     }
 
     /// Returns the latest values of `keys`, in the same order. Like [`Backend::get`] for each key,
-    /// but all values come from the same state, and the kernel reads ahead in the file.
+    /// but all values come from the same state, and the surroundings of uncached pages are read too.
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         bucket: Bucket,

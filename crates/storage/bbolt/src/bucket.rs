@@ -56,12 +56,13 @@ impl<'a> Bucket<'a> {
         self.root
     }
 
-    /// Returns the leaf element for `key`, whether it holds a value or a bucket.
+    /// Returns the leaf element for `key`, whether it holds a value or a bucket. Its value is not
+    /// requested from the disk.
     pub(crate) fn element(&self, key: &[u8]) -> Result<Option<Element<'a>>, Error> {
-        element_in(&self.leaf(key, ReadAhead::On)?, key)
+        element_in(&self.leaf(key, ReadAhead::Off)?, key)
     }
 
-    /// Like [`Bucket::element`], but reads only the pages that it needs from the disk.
+    /// Like [`Bucket::element`], but also requests the value.
     pub(crate) fn element_without_read_ahead(
         &self,
         key: &[u8],

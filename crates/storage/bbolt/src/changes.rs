@@ -432,8 +432,6 @@ impl Changes {
 
     /// Copies a page's elements into an in-memory node that replaces the page.
     pub(crate) fn materialize_page(&mut self, id: PageId) -> Result<NodeId, Error> {
-        // A page fault would read the surroundings too.
-        self.space().request(id, 1);
         let page = self.space().page(id)?;
         let len = (page.len() / self.page_size as usize) as u64;
         if page.count() > 1 {

@@ -213,6 +213,7 @@ impl<'a> Checker<'a, '_> {
             self.report(id, format!("page {id}: tree too deep"));
             return;
         }
+        self.space.read_ahead(id);
         let page = match self.space.page(id) {
             Ok(page) => page,
             Err(e @ Error::Io { .. }) => return self.report(id, format!("page {id}: {e}")),

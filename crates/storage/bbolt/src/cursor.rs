@@ -60,10 +60,6 @@ impl<'a> Cursor<'a> {
     /// Moves to the first key that is greater than or equal to `key`.
     pub fn seek(&mut self, key: &[u8]) -> Result<Option<Item<'a>>, Error> {
         self.stack.clear();
-        // The pages of the path are far apart, so the kernel's read-ahead would be wasted on them.
-        if let NodeRef::Page(root) = self.root {
-            self.space.request(root, 1);
-        }
         let mut view = self.space.view(self.root)?;
         loop {
             if view.is_leaf() {
@@ -73,11 +69,6 @@ impl<'a> Cursor<'a> {
             }
             let index = view.search_child(key)?;
             self.push(view, index)?;
-            if let View::Page(branch) = view
-                && let Ok(child) = branch.child(index)
-            {
-                self.space.request(child, 1);
-            }
             view = self.child(view, index)?;
         }
         let leaf = self.stack[self.stack.len() - 1];

@@ -53,6 +53,7 @@ impl ReadTx {
             } else if free.binary_search(&id).is_ok() {
                 info(PageKind::Free, 0, 0)
             } else {
+                space.read_ahead(id);
                 let header = space.header(id)?;
                 let kind = match header.flags {
                     FLAG_BRANCH => PageKind::Branch,

@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use disk::KernelReadAhead;
+
 use crate::cursor::{Cursor, Item};
 use crate::error::{Error, corrupt};
 use crate::format::{MAX_DEPTH, PageId};
@@ -106,6 +108,7 @@ pub struct Leaves<'a> {
     level: Level,
     /// The ranks of the level's pages, in file order.
     ranks: Vec<usize>,
+    _kernel: Option<KernelReadAhead<'a>>,
 }
 
 impl<'a> Leaves<'a> {
@@ -121,6 +124,7 @@ impl<'a> Leaves<'a> {
             root,
             level,
             ranks,
+            _kernel: space.kernel_read_ahead(),
         })
     }
 
@@ -159,7 +163,10 @@ impl<'a> Leaves<'a> {
         (start, end): (&[u8], Option<&[u8]>),
         visit: &mut impl FnMut(Item<'a>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let id = if let NodeRef::Page(id) = leaf { id } else { 0 };
+        let id = match leaf {
+            NodeRef::Page(id) => self.space.page_reading_ahead(id)?.id(),
+            NodeRef::Node(_) | NodeRef::Inline(_) => 0,
+        };
         let mut cursor = Cursor::new(self.space, leaf);
         let (mut item, mut last) = (cursor.first()?, None);
         while let Some((key, value)) = item {

@@ -22,6 +22,9 @@ pub struct Options {
     /// A larger file is opened without [`crate::Db::scan`], so that the caller can read it during
     /// that scan.
     pub max_scan_at_open_bytes: u64,
+    /// Makes [`crate::Db::scan`] use [checked reads](crate::ReadTx::with_checked_reads), which
+    /// include all values.
+    pub checks_scan: bool,
     /// Locks the mapped file in memory (`mlock`).
     pub mlock: bool,
     /// Page size of a new file in bytes, or 0 for the system's page size. An existing file keeps
@@ -44,7 +47,7 @@ pub struct Options {
 
 impl Options {
     /// Returns the size of the largest file that fits into the page cache with a wide margin. A
-    /// larger file is read without the kernel's read-ahead wherever its pages are scattered.
+    /// larger file is read without read-ahead wherever its pages are scattered.
     pub fn max_cached_bytes(&self) -> u64 {
         self.max_prefetch_bytes / 2
     }
@@ -59,6 +62,7 @@ impl Default for Options {
             initial_mmap: 0,
             max_prefetch_bytes: 0,
             max_scan_at_open_bytes: u64::MAX,
+            checks_scan: false,
             mlock: false,
             page_size: 0,
             append_only: false,

@@ -1,8 +1,9 @@
-//! Prefetching: requests the leaves that a scan will visit, in a file that exceeds the page cache.
+//! Prefetching: requests the leaves that a scan will visit.
 //!
-//! On a page fault, the kernel reads the surrounding part of the file. But a file that reuses its
-//! free pages has neighboring leaves far apart, and the cache evicts those surroundings before the
-//! scan needs them. The scan would then read the file many times over.
+//! A scan usually reads ahead, which means that it requests the part of the file behind each leaf.
+//! But a file that reuses its free pages has neighboring leaves far apart. If it exceeds the page
+//! cache, those parts are evicted before the scan needs them, and the scan would read the file many
+//! times over. It then requests only the leaves.
 
 use crate::error::Error;
 use crate::format::PageId;
@@ -13,8 +14,8 @@ use crate::space::Space;
 const MAX_WINDOW_BYTES: usize = 4 << 20;
 /// Number of recent leaves whose lengths predict those of the next ones.
 const SAMPLE_LEAVES: usize = 8;
-/// A branch is left to the kernel's read-ahead if its runs of adjacent leaves are this long on
-/// average. That takes less CPU time than explicit requests.
+/// A scan reads ahead in a branch whose runs of adjacent leaves are this long on average. That takes
+/// less CPU time than requests for the leaves.
 const MIN_SEQUENTIAL_RUN_LEAVES: usize = 16;
 
 /// The prefetching state of one forward scan.
@@ -22,7 +23,7 @@ const MIN_SEQUENTIAL_RUN_LEAVES: usize = 16;
 pub(crate) struct Prefetcher {
     /// The parent of the last visited leaf.
     branch: PageId,
-    /// Whether the leaves of `branch` are left to the kernel.
+    /// Whether the scan reads ahead in `branch`.
     is_sequential: bool,
     /// The children of `branch` below this index have been requested.
     requested: usize,
@@ -42,8 +43,8 @@ impl Prefetcher {
     ) -> Result<Page<'a>, Error> {
         let id = branch.child(index)?;
         let is_same_branch = self.branch == branch.id();
-        if !space.exceeds_cache() || (is_same_branch && self.is_sequential) {
-            return space.page(id);
+        if is_same_branch && self.is_sequential {
+            return space.page_reading_ahead(id);
         }
         let page = if is_same_branch && index < self.requested {
             space.page_with_overflow_requested(id)?
@@ -55,8 +56,9 @@ impl Prefetcher {
             self.visited += 1;
             if !is_same_branch {
                 (self.branch, self.requested) = (branch.id(), 0);
-                let runs = self.runs(branch, 0..branch.count()).count();
-                self.is_sequential = runs * MIN_SEQUENTIAL_RUN_LEAVES <= branch.count();
+                let runs = || self.runs(branch, 0..branch.count()).count();
+                self.is_sequential =
+                    !space.exceeds_cache() || runs() * MIN_SEQUENTIAL_RUN_LEAVES <= branch.count();
             }
             if !self.is_sequential {
                 self.request_from(space, branch, index + 1);

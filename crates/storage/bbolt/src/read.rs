@@ -167,6 +167,7 @@ impl ReadTx {
         if len == 0 {
             return Ok(0);
         }
+        self.pin.map.read_ahead(offset, len as u64);
         loop {
             match self.pin.shared.file.read_at(&mut buf[..len], offset) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),

@@ -1,14 +1,12 @@
 //! Page access. This is the only module that creates slices from the memory mapping.
 
-use disk::Map;
+use disk::{KernelReadAhead, Map};
 
 use crate::error::{Error, corrupt};
 use crate::format::{Header, PAGE_HEADER_LEN, PageId};
 use crate::nodes::{Child, Entries, NodeId, Nodes};
 use crate::page::{Element, Location, Page};
 
-/// Number of bytes that checked reads request at once. The kernel may ignore any more.
-const WINDOW_BYTES: u64 = 128 << 10;
 /// Size of the largest node that a point read requests as a whole. Of a larger one, it requests the
 /// keys and one value.
 const MAX_REQUESTED_NODE_BYTES: usize = 32 << 10;
@@ -29,7 +27,7 @@ pub(crate) struct Space<'a> {
     exceeds_cache: bool,
 }
 
-/// Whether the kernel may read the surroundings of the uncached pages that a lookup needs.
+/// Whether a lookup also reads the surroundings of the uncached pages that it needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadAhead {
     On,
@@ -109,12 +107,6 @@ impl<'a> Space<'a> {
             return Ok(());
         }
         let offset = id * self.page_size;
-        if !self.exceeds_cache {
-            // Unlike a page fault, a system call reads nothing around a scattered page.
-            let window = offset - offset % WINDOW_BYTES;
-            self.map.advise(window, WINDOW_BYTES);
-            self.map.advise(window + WINDOW_BYTES, WINDOW_BYTES);
-        }
         (self.map.load(offset, pages * self.page_size)).map_err(Error::io("read a page"))
     }
 
@@ -171,7 +163,8 @@ impl<'a> Space<'a> {
             .ok_or(corrupt(header.id, "out of bounds"))
     }
 
-    /// Returns branch or leaf page `id`.
+    /// Returns branch or leaf page `id`. Unless it has been requested, each access to an uncached part
+    /// of it waits for the disk.
     pub(crate) fn page(&self, id: PageId) -> Result<Page<'a>, Error> {
         self.page_with(self.header(id)?)
     }
@@ -192,7 +185,29 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Like [`Space::page`], but reads nothing around the page from the disk.
+    /// Lets the kernel read ahead for a reader of the whole file. Checked reads do without that,
+    /// because they must fail only for the pages that are unreadable.
+    pub(crate) fn kernel_read_ahead(&self) -> Option<KernelReadAhead<'a>> {
+        (!self.is_checked).then(|| self.map.kernel_read_ahead())
+    }
+
+    /// Starts reading page `id` and the following ones, for a reader that moves forward in the file.
+    pub(crate) fn read_ahead(&self, id: PageId) {
+        (self.map).read_ahead(id.saturating_mul(self.page_size), self.page_size);
+    }
+
+    /// Like [`Space::page`], but first requests the page and the following ones.
+    pub(crate) fn page_reading_ahead(&self, id: PageId) -> Result<Page<'a>, Error> {
+        self.read_ahead(id);
+        let header = self.header(id)?;
+        if header.overflow > 0 {
+            let pages = u64::from(header.overflow) + 1;
+            (self.map).read_ahead(id * self.page_size, pages * self.page_size);
+        }
+        self.page_with(header)
+    }
+
+    /// Like [`Space::page`], but first requests the page.
     pub(crate) fn requested_page(&self, id: PageId) -> Result<Page<'a>, Error> {
         self.request(id, 1);
         self.page_with_overflow_requested(id)
@@ -217,7 +232,7 @@ impl<'a> Space<'a> {
     /// Announces an access to a range of the file. Fails only inside [`disk::if_cached`].
     fn announce(&self, offset: u64, len: usize, read_ahead: ReadAhead) -> Result<(), Error> {
         match read_ahead {
-            ReadAhead::On => self.map.check(offset, len as u64),
+            ReadAhead::On => self.map.request_around(offset, len as u64),
             ReadAhead::Off => self.map.request(offset, len as u64),
         }
         .map_err(Error::io("read a page"))

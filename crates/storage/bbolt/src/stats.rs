@@ -74,6 +74,9 @@ impl Bucket<'_> {
         let mut nested = BucketStats::default();
         let mut todo = vec![(self.root(), 1)];
         while let Some((node, depth)) = todo.pop() {
+            if let NodeRef::Page(id) = node {
+                self.space().read_ahead(id);
+            }
             let view = self.space().view(node)?;
             let inline = matches!(node, NodeRef::Inline(_));
             *seen += u64::from(!inline);

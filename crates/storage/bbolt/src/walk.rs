@@ -73,6 +73,7 @@ pub(crate) struct Inventory {
 ///
 /// Fails if a page is referenced twice, is out of bounds or has the wrong type.
 pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Error> {
+    let _kernel = space.kernel_read_ahead();
     let mut used = PageSet::new(space.high_water());
     let mut freelist_page = None;
     if meta.freelist != NO_FREELIST {
@@ -97,6 +98,7 @@ pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Erro
         // In file order, the disk is read sequentially.
         leaves.sort_unstable();
         for id in leaves {
+            space.read_ahead(id);
             let page = space.page(id)?;
             if page.is_leaf() {
                 mark_page(&page)?;

@@ -555,6 +555,25 @@ fn checked_reads_report_unreadable_pages() {
 }
 
 #[test]
+fn checked_scan_reports_unreadable_pages() {
+    let (dir, db) = db(small_pages());
+    let options = bbolt::Options {
+        checks_scan: true,
+        max_scan_at_open_bytes: 0,
+        ..small_pages()
+    };
+    for n in 0..200u32 {
+        put(&db, &n.to_be_bytes(), &vec![n as u8; 5000]);
+    }
+    db.close().unwrap();
+    let path = dir.path().join("db");
+    let db = bbolt::Db::open(std::sync::Arc::new(disk::RealFs), &path, options).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.set_len(64 << 10).unwrap();
+    assert!(matches!(db.scan(), Err(Error::Io { .. })));
+}
+
+#[test]
 fn check_of_a_read_only_database_reads_every_value() {
     let (dir, db) = db(small_pages());
     // These commits leave free pages, so that only the large value is at the end of the file.

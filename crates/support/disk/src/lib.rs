@@ -6,6 +6,7 @@
 //!
 //! Architecture invariant: this crate knows no file format.
 
+mod map;
 mod ownership;
 mod real;
 mod recent;
@@ -15,12 +16,10 @@ mod unlinked;
 mod write_behind;
 
 use std::io;
-use std::mem::MaybeUninit;
-use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use map::{KernelReadAhead, Map};
 pub use ownership::{for_file, for_member, may_change_owners};
 pub use real::RealFs;
 pub use residency::{if_cached, may_wait};
@@ -148,161 +147,6 @@ pub trait File: Send + Sync + std::fmt::Debug {
             }
         }
         Ok(())
-    }
-}
-
-/// A shared read-only mapping of a file.
-#[derive(Debug)]
-pub struct Map {
-    inner: memmap2::MmapRaw,
-    /// Keeps the file in use while it is mapped, because an unlinked file is truncated once it is
-    /// unused.
-    file: Arc<real::SharedFile>,
-    requested: recent::RecentRanges,
-    residency: residency::Residency,
-}
-
-/// Number of mapped bytes released per system call. Other threads that allocate memory block during
-/// each call.
-const RELEASE_CHUNK_BYTES: usize = 32 << 20;
-
-/// Number of bytes per system call of [`Map::load`].
-const LOAD_CHUNK_BYTES: usize = 16 << 10;
-/// Number of bytes that one thread of [`Map::prefetch`] reads sequentially.
-const PREFETCH_CHUNK_BYTES: u64 = 32 << 20;
-/// Number of concurrent sequential reads in [`Map::prefetch`].
-const PREFETCH_THREADS: u64 = 8;
-
-impl Drop for Map {
-    fn drop(&mut self) {
-        // Unmapping would otherwise release all pages in one long call.
-        if self.len() > RELEASE_CHUNK_BYTES {
-            self.release();
-        }
-    }
-}
-
-impl Map {
-    /// Returns a pointer to the start of the mapping.
-    ///
-    /// Reading a page beyond the end of the file kills the process, and writes to the file change
-    /// the mapped bytes. Code that creates a slice from this pointer must prove that the range lies
-    /// inside the file and is not written while the slice lives.
-    pub fn as_ptr(&self) -> *const u8 {
-        self.inner.as_ptr()
-    }
-
-    /// Returns the length of the mapping in bytes.
-    pub fn len(&self) -> usize {
-        self.inner.len()
-    }
-
-    /// Returns whether the mapping is empty.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Releases the resident pages to the OS. They remain readable, and are faulted in again on
-    /// access. Use this when reading a file that is larger than the available memory.
-    pub fn release(&self) {
-        for start in (0..self.len()).step_by(RELEASE_CHUNK_BYTES) {
-            let len = RELEASE_CHUNK_BYTES.min(self.len() - start);
-            // SAFETY: the range lies inside the mapping, which lives as long as `self`. The mapping
-            // is shared and read-only, so the file holds all of its bytes and later reads return
-            // the same data.
-            unsafe {
-                // Errors are ignored: the pages just stay resident.
-                let start = self.as_ptr().add(start);
-                libc::madvise(start.cast_mut().cast(), len, libc::MADV_DONTNEED);
-            }
-        }
-    }
-
-    /// Announces an access to a range. Fails inside [`if_cached`] if that would wait for the disk.
-    #[inline]
-    pub fn check(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.is_known_to_be_cached(offset, len).map(drop)
-    }
-
-    #[inline]
-    fn is_known_to_be_cached(&self, offset: u64, len: u64) -> io::Result<bool> {
-        if residency::may_wait() {
-            return Ok(false);
-        }
-        match self.residency.require(self, offset, len) {
-            Some(false) => Err(io::ErrorKind::WouldBlock.into()),
-            known => Ok(known.is_some()),
-        }
-    }
-
-    /// Starts reading exactly this range into the page cache. An access to an uncached page would
-    /// otherwise read the device's whole read-ahead window around it. Fails only where
-    /// [`Map::check`] does.
-    pub fn request(&self, offset: u64, len: u64) -> io::Result<()> {
-        if !self.is_known_to_be_cached(offset, len)? {
-            self.advise(offset, len);
-        }
-        Ok(())
-    }
-
-    /// Like [`Map::request`], for a range that may not be accessed. It never fails [`if_cached`].
-    pub fn advise(&self, offset: u64, len: u64) {
-        if len > 0 && self.requested.insert(offset, len) {
-            let advice = rustix::fs::Advice::WillNeed;
-            let _ = rustix::fs::fadvise(&**self.file, offset, NonZeroU64::new(len), advice);
-        }
-    }
-
-    /// Reads a range into the page cache. An error means that the disk cannot read it, in which case
-    /// an access to the mapping would kill the process.
-    ///
-    /// `MADV_POPULATE_READ` would save the copy, but Linux lacks it before 5.14, and 6.1 retries an
-    /// unreadable sector forever.
-    pub fn load(&self, offset: u64, len: u64) -> io::Result<()> {
-        let mut scratch = [MaybeUninit::uninit(); LOAD_CHUNK_BYTES];
-        let mut done = 0;
-        while done < len {
-            let part = &mut scratch[..(len - done).min(LOAD_CHUNK_BYTES as u64) as usize];
-            match rustix::io::pread(&**self.file, part, offset + done) {
-                Ok(([], _)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok((read, _)) => done += read.len() as u64,
-                Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the first `len` bytes into the page cache, with enough concurrent requests to keep the
-    /// disk busy. This is only an optimization, so errors are ignored.
-    pub fn prefetch(&self, len: u64) {
-        let next = AtomicU64::new(0);
-        let read = || {
-            let offsets = || next.fetch_add(PREFETCH_CHUNK_BYTES, Ordering::Relaxed);
-            for offset in std::iter::repeat_with(offsets).take_while(|offset| *offset < len) {
-                let _ = self.load(offset, PREFETCH_CHUNK_BYTES.min(len - offset));
-            }
-        };
-        std::thread::scope(|scope| {
-            for _ in 1..PREFETCH_THREADS.min(len / PREFETCH_CHUNK_BYTES) {
-                let _ = std::thread::Builder::new().spawn_scoped(scope, read);
-            }
-            read();
-        });
-    }
-
-    /// Locks the first `len` bytes of the mapping in memory (`mlock`). Bytes beyond the end of the
-    /// file cannot be locked.
-    pub fn lock(&self, len: u64) -> io::Result<()> {
-        let len = usize::try_from(len).unwrap_or(usize::MAX).min(self.len());
-        // SAFETY: the range lies inside the mapping, which lives as long as `self`; locking changes
-        // nothing that safe code can see.
-        let rc = unsafe { libc::mlock(self.as_ptr().cast(), len) };
-        if rc == 0 {
-            Ok(())
-        } else {
-            Err(io::Error::last_os_error())
-        }
     }
 }
 

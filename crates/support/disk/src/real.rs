@@ -11,8 +11,6 @@ use std::sync::Arc;
 use rustix::fs::{CWD, FallocateFlags, FlockOperation, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::recent::RecentRanges;
-use crate::residency::Residency;
 use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, unlinked};
 
 /// The operating system's file system.
@@ -218,12 +216,7 @@ impl File for RealFile {
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::InvalidInput)?;
         let mut options = memmap2::MmapOptions::new();
         options.len(len);
-        Ok(Map {
-            inner: options.map_raw_read_only(&**self.0)?,
-            file: Arc::clone(&self.0),
-            requested: RecentRanges::new(),
-            residency: Residency::new(&self.0),
-        })
+        Ok(Map::new(options.map_raw_read_only(&**self.0)?, &self.0))
     }
 }
 

@@ -38,8 +38,8 @@ impl Drop for Restore {
     }
 }
 
-/// Runs `read`, during which [`Map::check`] and [`Map::request`] fail for pages that are not in the
-/// page cache. Returns `None` if one did, so `read` must be repeatable after such an error.
+/// Runs `read`, during which [`Map::request`] and [`Map::request_around`] fail for pages that are not
+/// in the page cache. Returns `None` if one did, so `read` must be repeatable after such an error.
 #[inline]
 pub fn if_cached<T>(read: impl FnOnce() -> T) -> Option<T> {
     let _restore = Restore(MODE.replace(Mode::CachedOnly));
@@ -80,9 +80,17 @@ impl Residency {
         }
     }
 
-    /// Returns whether a range of `map` is cached, or `None` if the system cannot report that. An
-    /// uncached range fails the enclosing [`if_cached`].
+    /// Like [`Residency::has`], but an uncached range fails the enclosing [`if_cached`].
     pub fn require(&self, map: &Map, offset: u64, len: u64) -> Option<bool> {
+        let is_cached = self.has(map, offset, len)?;
+        if !is_cached {
+            MODE.set(Mode::Missed);
+        }
+        Some(is_cached)
+    }
+
+    /// Returns whether a range of `map` is cached, or `None` if the system cannot report that.
+    pub fn has(&self, map: &Map, offset: u64, len: u64) -> Option<bool> {
         let end = offset.saturating_add(len).min(map.len() as u64);
         if offset >= end {
             return Some(true);
@@ -90,7 +98,6 @@ impl Residency {
         let period = crate::recent::period();
         for page in (offset >> self.page_shift)..=((end - 1) >> self.page_shift) {
             if !self.is_cached(map, page, period)? {
-                MODE.set(Mode::Missed);
                 return Some(false);
             }
         }

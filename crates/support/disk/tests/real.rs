@@ -72,6 +72,40 @@ fn a_mapping_may_be_longer_than_the_file_and_shows_later_writes() {
     map.lock(4096).unwrap();
 }
 
+/// Its large folios would make the neighbours of an unreadable sector unreadable too.
+#[test]
+fn the_kernel_reads_nothing_ahead_once_a_scan_has_ended() {
+    const READ_BYTES: usize = 1 << 20;
+    let bytes_from_disk = || {
+        let io = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+        let bytes = io.lines().find_map(|it| it.strip_prefix("read_bytes: "));
+        bytes.map_or(0, |bytes| bytes.parse::<usize>().unwrap())
+    };
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = dir.path().join("f");
+    let file = RealFs.open(&path, OpenOptions::create()).unwrap();
+    file.write_all_at(&vec![1; 8 * READ_BYTES], 0).unwrap();
+    file.sync_all().unwrap();
+    let excess = |has_scanned: bool| {
+        let evicted = std::fs::File::open(&path).unwrap();
+        rustix::fs::fadvise(evicted, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        let map = file.map(8 * READ_BYTES as u64).unwrap();
+        drop(has_scanned.then(|| map.kernel_read_ahead()));
+        let before = bytes_from_disk();
+        for offset in (0..READ_BYTES).step_by(4096) {
+            // SAFETY: the byte lies in the file, and nothing writes to it anymore.
+            assert_eq!(unsafe { map.as_ptr().add(offset).read_volatile() }, 1);
+            map.load((4 * READ_BYTES + offset) as u64, 1).unwrap();
+        }
+        (bytes_from_disk() - before).saturating_sub(2 * READ_BYTES)
+    };
+    for has_scanned in [false, true] {
+        // The first attempt can also count the test's code.
+        let least = (0..3).map(|_| excess(has_scanned)).min();
+        assert!(least < Some(64 << 10), "{least:?}");
+    }
+}
+
 #[test]
 fn directories_are_created_listed_and_removed_recursively() {
     let dir = tempfile::tempdir().unwrap();

@@ -50,30 +50,26 @@ fn bytes_read_by_this_thread() -> u64 {
     bytes.map_or(0, |bytes| bytes.parse().unwrap())
 }
 
+/// Evicts the file from the page cache, and opens it without reading its tree.
+fn open_cold(path: &Path, options: Options) -> Db {
+    let file = File::open(path).unwrap();
+    rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    let unscanned = Options {
+        max_scan_at_open_bytes: 0,
+        ..options
+    };
+    open(path, unscanned)
+}
+
 /// Asserts that `read` takes at most `max_bytes` of the cold file from the disk.
 fn check(path: &Path, name: &str, max_bytes: u64, read: impl Fn(&Db)) {
     let mut seen = Vec::new();
     // The first attempt can also count the test's code.
     for _ in 0..3 {
-        let file = File::open(path).unwrap();
-        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
-        let unscanned = Options {
-            max_scan_at_open_bytes: 0,
-            ..options()
-        };
-        let db = open(path, unscanned);
-        // The roots are read with the device's read-ahead, whose size differs between machines.
-        let tx = db.read().unwrap();
-        tx.bucket(b"key")
-            .unwrap()
-            .unwrap()
-            .cursor()
-            .first()
-            .unwrap();
+        let db = open_cold(path, options());
         let before = bytes_read_by_this_thread();
         read(&db);
         let bytes = bytes_read_by_this_thread() - before;
-        drop(tx);
         db.close().unwrap();
         match bytes {
             0 => return testkit::skip::report(&Skip::new(format!("{name} read no disk"))),
@@ -122,6 +118,44 @@ fn scans_and_deletions_touch_only_the_pages_that_they_need() {
     check(&path, "a lookup of placements", leaf_bytes / 2, |db| {
         let placements = db.read().unwrap().placements(b"key", &keys).unwrap();
         assert_eq!(placements, vec![Placement::Alone; keys.len()]);
+    });
+}
+
+/// Without the kernel's read-ahead, a scan would otherwise wait for the disk at each page.
+#[test]
+fn scans_of_a_file_that_fits_into_the_cache_read_ahead() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = dir.path().join("db");
+    let (keys, _) = write(&path);
+    let reads_ahead = |name: &str, read: &dyn Fn(&bbolt::ReadTx, bbolt::Bucket<'_>)| {
+        let cached = Options {
+            max_prefetch_bytes: u64::MAX,
+            ..options()
+        };
+        let db = open_cold(&path, cached);
+        let (tx, before) = (db.read().unwrap(), bytes_read_by_this_thread());
+        read(&tx, tx.bucket(b"key").unwrap().unwrap());
+        match bytes_read_by_this_thread() - before {
+            0 => testkit::skip::report(&Skip::new(format!("{name} read no disk"))),
+            bytes => assert!(bytes >= 256 << 10, "{name} read {bytes} bytes"),
+        }
+    };
+    reads_ahead("a cursor", &|_, bucket| {
+        let mut cursor = bucket.cursor();
+        cursor.first().unwrap();
+        cursor.next().unwrap();
+    });
+    reads_ahead("a lookup", &|_, bucket| {
+        bucket.lookups()(&keys[100]).unwrap();
+    });
+    reads_ahead("the checked leaves", &|tx, _| {
+        let tx = tx.with_checked_reads();
+        let bucket = tx.bucket(b"key").unwrap().unwrap();
+        let ignore = |_| Ok::<_, bbolt::Error>(());
+        bucket.leaves().unwrap().try_for_each(0..1, ignore).unwrap();
+    });
+    reads_ahead("a copy", &|tx, _| {
+        tx.copy_chunk(1 << 20, &mut [0; 4096]).unwrap();
     });
 }
 
