@@ -25,8 +25,6 @@ pub const THREE_MEMBERS: &str = "three members, TLS";
 const CLUSTERS: [(&str, usize); 2] = [("one member", 1), (THREE_MEMBERS, 3)];
 /// The limit for the p99 of writes and of reads, and for the final lag of the watches.
 pub const LIMIT_MS: f64 = 100.0;
-/// After a size with a latency below this, the next size is skipped to save time.
-const EASY_MS: f64 = LIMIT_MS / 10.0;
 /// The column of the largest cluster that was served.
 pub const NODES: &str = "nodes";
 /// The disk space that a member needs, as a multiple of its live values.
@@ -95,14 +93,10 @@ fn search(
             .inspect_err(|error| eprintln!("{row}, {}: {error}", side.label()));
         let Ok(outcome) = outcome else { break };
         table.add(&row, side.label(), round, Ok(kubernetes::values(&outcome)));
-        let latency = worst_latency(&outcome);
-        if latency < LIMIT_MS {
+        if worst_latency(&outcome) < LIMIT_MS {
             (served, misses) = (nodes, 0);
         } else {
             misses += 1;
-        }
-        if latency < EASY_MS {
-            sizes.next();
         }
     }
     Ok(served)

@@ -134,7 +134,7 @@ fn publish(all: &[(&Part, Results)], dir: &Path) -> Result<(), Error> {
         for problem in results.problems() {
             eprintln!("{}: {problem}", part.name);
         }
-        if results.has_failures() || table.contains(regions::MISSING) {
+        if !is_complete(part, results) {
             incomplete.push(part.name);
         }
     }
@@ -158,6 +158,17 @@ fn publish(all: &[(&Part, Results)], dir: &Path) -> Result<(), Error> {
     Err(Error::Figures(format!(
         "the pages lack some runs; repeat --parts {names}"
     )))
+}
+
+/// Returns whether the table of a part has all its values. That etcd cannot complete a load is a
+/// result, which a repetition would not change.
+fn is_complete(part: &Part, results: &Results) -> bool {
+    let table = regions::table(part, results);
+    let mut rows = table.lines().skip(2).zip(part.rows);
+    !results.has_own_failures()
+        && rows.all(|(line, (_, workload))| {
+            !line.contains(regions::MISSING) || results.has_etcd_failed(workload)
+        })
 }
 
 fn replace_region(page: &str, name: &str, content: &str) -> Result<String, Error> {
@@ -188,6 +199,28 @@ mod tests {
     use super::*;
 
     pub const PAGE: &str = include_str!("../../../../../docs/reference/performance.md");
+
+    #[test]
+    fn load_that_only_etcd_fails_is_a_result() {
+        let part = Part {
+            rows: &[("Load", "load")],
+            columns: &[("Rate", "rate", parts::Cell::Pair(0))],
+            ..KUBERNETES
+        };
+        let with_failure = |subject: Option<&str>| {
+            let mut table =
+                report::Table::new("", String::new(), &[report::Column::new("rate", 0)]);
+            table.add("load", report::OURS, 0, Ok(vec![Some(1.0)]));
+            if let Some(subject) = subject {
+                table.add("load", subject, 1, Err(Error::Figures("timeout".into())));
+            }
+            let results = serde_json::from_value(serde_json::json!({ "tables": [table] }));
+            is_complete(&part, &results.unwrap())
+        };
+        assert!(with_failure(Some(report::BASE)));
+        assert!(!with_failure(Some(report::OURS)));
+        assert!(!with_failure(None));
+    }
 
     #[test]
     fn every_part_has_valid_arguments_and_a_region() {

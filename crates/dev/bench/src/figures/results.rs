@@ -74,9 +74,20 @@ impl Results {
         Spread::of(ratios.collect())
     }
 
-    /// Returns whether a run failed.
-    pub fn has_failures(&self) -> bool {
-        self.tables.iter().any(|table| !table.failures.is_empty())
+    fn failures(&self) -> impl Iterator<Item = &String> {
+        self.tables.iter().flat_map(|table| &table.failures)
+    }
+
+    /// Returns whether a run failed, other than one on etcd.
+    pub fn has_own_failures(&self) -> bool {
+        let of_etcd = format!(" ({BASE}, round");
+        self.failures().any(|failure| !failure.contains(&of_etcd))
+    }
+
+    /// Returns whether a run of this workload failed on etcd.
+    pub fn has_etcd_failed(&self, workload: &str) -> bool {
+        let start = format!("{workload} ({BASE}, round");
+        self.failures().any(|failure| failure.starts_with(&start))
     }
 
     /// Describes the failed runs, the broken promises, and where Stele is behind etcd.
