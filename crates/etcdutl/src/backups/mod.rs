@@ -117,7 +117,12 @@ impl<'i> Backups<'i> {
                 format!("retention has deleted that moment from history {id}; there are")
             }
             (None, []) => "no history has that moment; there are".to_owned(),
-            (None, [only]) => return Ok(*only),
+            (None, [only]) => {
+                if targets.contains(&Target::Latest) {
+                    warn_if_followed(&lineage, &lineage.0[*only]);
+                }
+                return Ok(*only);
+            }
             (None, several) => match self.only_spanning(&lineage, several, targets) {
                 Some(only) => return Ok(only),
                 None => "several histories match; choose one".to_owned(),
@@ -256,7 +261,7 @@ fn choices(lineage: &Lineage) -> String {
             line.push_str(", dated by a clock that was ahead");
         }
         if Some(history.ended) == newest {
-            line.push_str(", written last");
+            line.push_str(", has the latest time");
         }
         line
     };
@@ -282,6 +287,21 @@ fn parse_choice(text: &str) -> Result<(Option<Id>, Option<Id>), Error> {
 pub fn format_error(error: Duration) -> go_compat::GoDuration {
     let millis = (error.as_micros() + 500) / 1000;
     go_compat::GoDuration(Duration::from_millis(millis as u64))
+}
+
+/// Warns if the end of `history` may not be the latest state of the cluster.
+fn warn_if_followed(lineage: &Lineage, history: &Outline) {
+    let later = lineage.0.iter();
+    let later = later.filter(|other| lineage.may_follow(other, history.id));
+    let later: Vec<String> = later.map(|other| other.id.to_string()).collect();
+    if !later.is_empty() {
+        tracing::warn!(
+            history = %history.id,
+            later = later.join(","),
+            "'latest' is the end of the only history that has the first moment, and lacks the changes in later \
+             histories; if your cluster has continued in one of them, compare that too with --history"
+        );
+    }
 }
 
 fn warn_if_inexact(moment: &Moment) {
@@ -414,10 +434,10 @@ mod tests {
     }
 
     #[test]
-    fn the_choices_name_each_parent_and_the_history_that_was_written_last() {
+    fn the_choices_name_each_parent_and_the_history_with_the_latest_time() {
         let error = select(-3, -9, -6).unwrap_err();
-        let marks = format!(", descended from {}, written last", Id(1));
+        let marks = format!(", descended from {}, has the latest time", Id(1));
         assert!(error.ends_with(&marks), "{error}");
-        assert_eq!(error.matches("written last").count(), 1);
+        assert_eq!(error.matches("latest time").count(), 1);
     }
 }

@@ -27,12 +27,20 @@ impl ClockReading {
 
     /// Returns by how much the settings of two clocks differ, or zero if they agree.
     pub(crate) fn error(self, other: Self) -> Duration {
-        let error = self.shift.saturating_sub(other.shift).saturating_abs();
-        if error > CLOCK_TOLERANCE_MICROS {
-            Duration::from_micros(error.unsigned_abs())
-        } else {
-            Duration::ZERO
-        }
+        beyond_tolerance(self.shift.saturating_sub(other.shift).saturating_abs())
+    }
+
+    /// Returns by how much the clock was behind `time`, or zero if it was not.
+    pub(crate) fn lag_behind(self, time: Time) -> Duration {
+        beyond_tolerance(time.micros_since(self.time))
+    }
+}
+
+fn beyond_tolerance(micros: i64) -> Duration {
+    if micros > CLOCK_TOLERANCE_MICROS {
+        Duration::from_micros(micros.unsigned_abs())
+    } else {
+        Duration::ZERO
     }
 }
 

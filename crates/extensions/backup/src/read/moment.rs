@@ -112,7 +112,12 @@ impl Reader {
             ([.., previous, last], end) if is_by_time => {
                 let (from, to) = (previous.dating().clock, last.dating().clock);
                 let end = end.unwrap_or(to);
-                from.error(to).max(from.error(end)).max(to.error(end))
+                // A clock that was behind may have been corrected while the writer was down, which
+                // changes no shift. `previous` can then have changes from after the requested time.
+                let lag = from.lag_behind(previous.time);
+                lag.max(from.error(to))
+                    .max(from.error(end))
+                    .max(to.error(end))
             }
             _ => Duration::ZERO,
         };

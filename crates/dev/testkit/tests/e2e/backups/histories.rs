@@ -230,3 +230,29 @@ async fn a_learner_serves_backup_now() {
     ctl(&cluster.servers[0]).ok(&["put", "k", "v"]);
     assert_eq!(back_up(&cluster.servers[1], &[])["revision"], 2);
 }
+
+#[test]
+fn diff_warns_if_latest_is_the_end_of_an_earlier_history() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    let diff = |from: &str| {
+        let output = backup.run("diff", &[&IDENTITY[..], &["--from", from]].concat());
+        assert_eq!(output.code, 0, "{}", output.err());
+        output.err()
+    };
+    back_up(&server, &[]);
+    for value in ["2", "3"] {
+        ctl(&server).ok(&["put", "k", value]);
+    }
+    back_up(&server, &[]);
+    server.add_arg("--force-new-cluster");
+    server.restart().unwrap();
+    back_up(&server, &[]);
+    ctl(&server).ok(&["put", "k", "4"]);
+    let current = back_up(&server, &[])["history"].clone();
+
+    let warning = diff("2");
+    assert!(warning.contains("lacks the changes in later histories"));
+    assert!(warning.contains(current.as_str().unwrap()), "{warning}");
+    assert!(!diff("4").contains("later histories"));
+}
