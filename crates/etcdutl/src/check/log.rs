@@ -26,6 +26,8 @@ pub(crate) struct Log {
     first: Option<u64>,
     /// The index of the last entry.
     pub last: u64,
+    /// The first index and the term of each run of entries with the same term.
+    terms: Vec<(u64, u64)>,
     snapshots: Vec<WalSnapshot>,
     /// The entries that affect the membership.
     pub members: MemberLog,
@@ -75,6 +77,12 @@ impl Log {
             LogRecord::Entry(entry) => {
                 self.first.get_or_insert(entry.index);
                 self.last = entry.index;
+                // An entry replaces all those from its index on.
+                let kept = self.terms.partition_point(|run| run.0 < entry.index);
+                self.terms.truncate(kept);
+                if self.terms.last().is_none_or(|run| run.1 != entry.term) {
+                    self.terms.push((entry.index, entry.term));
+                }
                 self.members.extend([&entry]);
             }
             LogRecord::State(state) => self.state = state,
@@ -101,6 +109,13 @@ impl Log {
     /// Returns the index of the last entry, or of the snapshot if that is higher.
     pub fn last_index(&self) -> u64 {
         self.last.max(self.snapshot().index)
+    }
+
+    /// Returns the term of the last entry or snapshot up to `index`, or 0 if there is none.
+    pub fn term_at(&self, index: u64) -> u64 {
+        let run = self.terms.iter().rfind(|run| run.0 <= index);
+        let snapshot = Some(self.snapshot()).filter(|it| it.index <= index);
+        (run.map_or(0, |run| run.1)).max(snapshot.map_or(0, |it| it.term))
     }
 
     pub fn describe(&self) -> String {

@@ -233,7 +233,9 @@ impl Inspection {
         Remnant {
             member_id: self.log.ids.node_id,
             last: self.applied().max(self.log.last_index()),
+            last_term: self.log.term_at(u64::MAX),
             committed: self.committed(),
+            committed_term: self.log.term_at(self.committed()),
             applied: self.applied(),
             voters: members.voters,
             learners: members.learners,

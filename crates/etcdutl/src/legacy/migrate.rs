@@ -157,7 +157,8 @@ impl MigrateV2 {
         fill: impl FnOnce(&Arc<dyn Fs>, &DataDir) -> Result<(), Error>,
     ) -> Result<Vec<PathBuf>, Error> {
         let Some(output) = &self.output else {
-            let advice = "pass --output, and then put the new files in the place of the old ones";
+            let advice = "migrate a copy of the directory, or pass --output to migrate-v2, and then put the new files \
+                          in the place of the old ones";
             files::require_one_volume(old, advice)?;
             let fs = old.file_system();
             let replacement = Replacement::begin(fs.as_ref(), old, Kept::V2)?;

@@ -56,7 +56,11 @@ impl Recovery {
                 .into_iter()
                 .map(|at| &self.survivors[at]);
             let starts = dirs.filter_map(|it| Some(start(&it.live, &self.member_of(it)?)));
-            let text = "Start these members, each on its host and with its other usual flags.";
+            // The flag keeps members from forming an empty cluster on paths that their hosts lack.
+            let starts =
+                starts.map(|command| format!("{command} --initial-cluster-state existing"));
+            let text = "Start these members, each on its host and with its other usual flags. \
+                        If a directory is a copy from another host, use the original's path instead.";
             steps.push(step(text, starts));
         } else if let Some(first) = self.first_member() {
             steps.extend(self.first_steps(&first, is_applied));
@@ -237,15 +241,12 @@ impl Recovery {
     /// Returns the step that adds `old`, the last member of `cluster`.
     fn addition(&self, old: &Member, cluster: &[Member]) -> Step {
         let (first, member) = (&cluster[0], named(old));
-        // The addition of a voter that never starts may be what has cost the quorum.
-        let has_started = !old.name.is_empty();
-        let is_learner = member.is_learner || !has_started;
         let (name, urls) = (
             shell_word(&member.name),
             shell_word(&member.peer_urls.join(",")),
         );
-        let role = if is_learner { " --learner" } else { "" };
-        let add = format!("member add {name} --peer-urls {urls}{role}");
+        // A voter that fails to start would cost the quorum again.
+        let add = format!("member add {name} --peer-urls {urls} --learner");
         let pause = (cluster.len() > 2).then(|| format!("sleep {STABLE_CONNECTION_SECONDS}"));
         let mut commands = Vec::from_iter(pause);
         commands.push(self.etcdctl(first, &add));
@@ -257,40 +258,72 @@ impl Recovery {
             ),
             shell_word(&initial_cluster(cluster))
         ));
-        // The list is a linearizable read, which works also while an alarm fails a health check.
-        if !is_learner && !member.client_urls.is_empty() {
-            commands.push(self.etcdctl(&member, "member list"));
-        }
-        let name = &member.name;
-        let text = if has_started {
+        let (name, has_started) = (&member.name, !old.name.is_empty());
+        let is_promoted = has_started && !member.is_learner;
+        commands.extend(is_promoted.then(|| self.promotion(first, name)));
+        let mut text = if has_started {
+            let end = if is_promoted {
+                " Then promote it; repeat that command until it has caught up."
+            } else {
+                ""
+            };
             format!(
-                "Add {name}, start it on its host with an empty data directory and its other usual flags, and wait until it has caught up."
+                "Add {name} as a learner, and start it on its host with an empty data directory and its other usual flags.{end}"
             )
         } else {
             format!(
                 "Skip this step unless you need {name}, which never started. Add it as a learner, start it, and promote it once it has caught up."
             )
         };
+        if self.home().live.has_separate_wal() {
+            text.push_str(" If it has a --wal-dir, move the files in that aside before the start.");
+        }
         step(text, commands)
+    }
+
+    /// Returns a command that makes `first` promote the learner `name`, once that has started.
+    fn promotion(&self, first: &Member, name: &str) -> String {
+        let (program, row) = (self.program(first), format!(", started, {name}, "));
+        // The pipe would hide a prompt for the password.
+        let id = format!(
+            "{program} member list </dev/null | grep -F {} | cut -d, -f1",
+            shell_word(&row)
+        );
+        self.retried(&format!(
+            r#"id=$({id}); [ -n "$id" ] && {program} member promote "$id""#
+        ))
     }
 
     /// Returns a command that sends `args` to `member`, and retries while the cluster is not ready.
     fn etcdctl(&self, member: &Member, args: &str) -> String {
+        self.retried(&format!("{} {args}", self.program(member)))
+    }
+
+    /// Returns the call of `etcdctl` for `member`, for use in [`Self::retried`].
+    fn program(&self, member: &Member) -> String {
         let endpoints = match &member.client_urls[..] {
             [] => DEFAULT_CLIENT_URL.to_owned(),
             urls => shell_word(&urls.join(",")),
         };
+        let user = match self.restrictions().login {
+            Login::Password => r#" "$@""#,
+            Login::None | Login::Certificate => "",
+        };
+        format!("etcdctl --endpoints {endpoints}{user}")
+    }
+
+    /// Returns a subshell that repeats `command` until it succeeds.
+    fn retried(&self, command: &str) -> String {
         // `etcdctl` fails if a flag is also set as a variable.
-        let (prepare, user) = match self.restrictions().login {
-            Login::Password => (
-                r#"set --; [ -n "${ETCDCTL_USER-}" ] || { unset ETCDCTL_USER; set -- --user root; }; "#,
-                r#" "$@""#,
-            ),
-            Login::None | Login::Certificate => ("", ""),
+        let prepare = match self.restrictions().login {
+            Login::Password => {
+                r#"set --; [ -n "${ETCDCTL_USER-}" ] || { unset ETCDCTL_USER; set -- --user root; }; "#
+            }
+            Login::None | Login::Certificate => "",
         };
         format!(
             "(unset ETCDCTL_ENDPOINTS; {prepare}for try in $(seq {MAX_ATTEMPTS}); do \
-             etcdctl --endpoints {endpoints}{user} {args} && exit; sleep 1; done; exit 1)"
+             {command} && exit; sleep 1; done; exit 1)"
         )
     }
 }
@@ -306,7 +339,7 @@ fn credentials(uses_tls: bool, login: Login) -> Vec<&'static str> {
     let user = match login {
         Login::None => None,
         Login::Password => Some(
-            "root's password as ETCDCTL_PASSWORD (or type it when asked), or another administrator as ETCDCTL_USER",
+            "root's password as ETCDCTL_PASSWORD, or another administrator as ETCDCTL_USER=NAME:PASSWORD",
         ),
         Login::Certificate => Some("root's certificate as ETCDCTL_CERT and ETCDCTL_KEY"),
     };

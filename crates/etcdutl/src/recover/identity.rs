@@ -1,6 +1,6 @@
 //! The first member of the recovered cluster: its directory, its name and its URLs.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use data_dir::recovery::best_informed;
 use membership::Member;
@@ -92,14 +92,20 @@ impl Recovery {
     }
 
     /// Returns a directory for a member that starts empty. The token makes it differ from what an
-    /// earlier recovery has left on the member's host. It lies next to the survivor's, as hosts tend
-    /// to have the same layout, or else in the working directory.
+    /// earlier recovery has left on the member's host. Hosts tend to have the same layout, so it
+    /// lies next to the survivor's, or inside it if only that has the right owner and volume. Without
+    /// a survivor, it lies in the working directory.
     pub(super) fn new_directory(&self, name: &str) -> PathBuf {
         let stem = format!("{}.{}", name.replace('/', "_"), self.token());
-        let home = (!self.survivors.is_empty()).then(|| &self.home().live.root);
-        let home = home.and_then(|root| std::path::absolute(root).ok());
-        let parent = home.as_deref().and_then(Path::parent);
-        data_dir::unused_name(&parent.unwrap_or(Path::new("")).join(stem), ".etcd")
+        let home = (!self.survivors.is_empty()).then(|| &self.home().live);
+        let place = home.and_then(|home| {
+            let mut place = std::path::absolute(&home.root).ok()?;
+            if home.is_like_its_parent() {
+                place.pop();
+            }
+            Some(place)
+        });
+        data_dir::unused_name(&place.unwrap_or_default().join(stem), ".etcd")
     }
 
     /// Fails if the flags contradict a directory that keeps its member.

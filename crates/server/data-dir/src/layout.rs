@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use disk::{Fs, OpenOptions};
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use crate::paths::{normalize, spell_below};
 
@@ -70,13 +71,18 @@ impl DataDir {
     /// Returns those of `member` and the directories in it that are links or mount points. A tool
     /// that replaced `member` as a whole would take their data off its volume.
     pub fn attached_dirs(&self) -> Vec<&Path> {
-        let device = |dir: &Path| dir.metadata().ok().map(|found| found.dev());
-        let is_attached = |dir: &Path| {
-            dir.is_dir() && (dir.is_symlink() || device(dir) != device(&disk::parent(dir)))
-        };
         let mut dirs = vec![self.member.as_path(), &self.snap, &self.wal];
         dirs.retain(|dir| dir.starts_with(&self.member) && is_attached(dir));
         dirs
+    }
+
+    /// Returns whether a directory next to the root would have the root's owner and volume. That
+    /// holds too if the root does not exist yet.
+    pub fn is_like_its_parent(&self) -> bool {
+        let owner = |dir: &Path| dir.metadata().ok().map(|found| found.uid());
+        let is_like =
+            || owner(&self.root) == owner(&self.root.join("..")) && !is_attached(&self.root);
+        !self.root.exists() || is_like()
     }
 
     /// Returns the same layout below another root. A separate WAL keeps its place.
@@ -124,6 +130,15 @@ impl DataDir {
     pub(crate) fn replacement_dir(&self) -> PathBuf {
         self.root.join("member.staging")
     }
+}
+
+/// Returns whether a directory is a link or a mount point.
+fn is_attached(dir: &Path) -> bool {
+    let device = |dir: &Path| dir.metadata().ok().map(|found| found.dev());
+    // A bind mount can have its parent's device. Linux reports it from 5.8 on.
+    let is_mount_root = statx(CWD, dir, AtFlags::empty(), StatxFlags::empty())
+        .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
+    dir.is_dir() && (dir.is_symlink() || is_mount_root || device(dir) != device(&dir.join("..")))
 }
 
 #[cfg(test)]

@@ -13,8 +13,12 @@ pub struct Remnant {
     pub member_id: u64,
     /// The index of the last entry in the WAL or the database, committed or not.
     pub last: u64,
+    /// The term of the last entry in the WAL.
+    pub last_term: u64,
     /// The index of the last entry that is known to be committed.
     pub committed: u64,
+    /// The term of that entry, or a lower one if the WAL does not show it.
+    pub committed_term: u64,
     /// The index of the last entry in the database, or 0 if that is missing or unreadable.
     pub applied: u64,
     /// The voters after the committed entries, if the files show them.
@@ -99,11 +103,19 @@ fn has_outdated_quorum(remnants: &[Remnant]) -> bool {
     let Some(newest) = best_informed(remnants).map(|at| &remnants[at]) else {
         return false;
     };
+    let lacks_entry =
+        |it: &&Remnant| it.last < newest.committed || it.last_term < newest.committed_term;
     let started = startable(remnants).into_iter().map(|at| &remnants[at]);
-    let outdated =
-        started.filter(|it| it.last < newest.committed && it.vote == Some(Vote::Allowed));
-    let voting = outdated.filter(|it| newest.voters.contains(&it.member_id));
-    voting.count() > newest.voters.len() / 2
+    let outdated = started.filter(|it| lacks_entry(it) && it.vote == Some(Vote::Allowed));
+    // A candidate counts the votes by its own membership, which may be an earlier one.
+    outdated.clone().any(|candidate| {
+        let grants_vote = |it: &&Remnant| {
+            candidate.voters.contains(&it.member_id)
+                && (it.last_term, it.last) <= (candidate.last_term, candidate.last)
+        };
+        grants_vote(&candidate)
+            && outdated.clone().filter(grants_vote).count() > candidate.voters.len() / 2
+    })
 }
 
 /// Returns the position of the directory that knows the newest membership.
@@ -216,6 +228,46 @@ mod tests {
         };
         assert_eq!(method([10, 14, 12]), Some(Method::Force(1)));
         assert_eq!(method([10, 14, 14]), Some(Method::Restart));
+    }
+
+    #[test]
+    fn a_copy_that_was_the_only_voter_is_not_restarted_beside_later_ones() {
+        let sole = Remnant {
+            voters: vec![1],
+            ..voter(1, 7)
+        };
+        let copies = [sole, voter(2, 17), voter(3, 17)];
+        assert_eq!(best_method(&copies, None), Some(Method::Force(1)));
+    }
+
+    #[test]
+    fn a_long_log_of_an_earlier_term_counts_as_outdated() {
+        let in_term = |term, remnant| Remnant {
+            last_term: term,
+            committed_term: term,
+            ..remnant
+        };
+        let method = |second| {
+            let with_tail = Remnant {
+                last: 29,
+                ..voter(1, 14)
+            };
+            let copies = [in_term(2, with_tail), second, in_term(3, voter(3, 22))];
+            best_method(&copies, None)
+        };
+        assert_eq!(method(in_term(2, voter(2, 14))), Some(Method::Force(2)));
+        assert_eq!(method(in_term(3, voter(2, 22))), Some(Method::Restart));
+    }
+
+    #[test]
+    fn members_that_lag_behind_two_additions_are_restarted() {
+        let among = |voters: u64, remnant| Remnant {
+            voters: (1..=voters).collect(),
+            ..remnant
+        };
+        let mut copies = [1, 4, 5].map(|id| among(5, voter(id, 20))).to_vec();
+        copies.extend([among(4, voter(2, 12)), among(3, voter(3, 10))]);
+        assert_eq!(best_method(&copies, None), Some(Method::Restart));
     }
 
     #[test]

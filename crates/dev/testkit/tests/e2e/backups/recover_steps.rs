@@ -113,6 +113,59 @@ fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
 }
 
 #[test]
+fn a_member_that_fails_to_start_does_not_cost_the_quorum_again() {
+    let backup = Backup::directory();
+    let mut cluster = cluster(2, &backup.url);
+    cluster.servers[0].stop();
+    cluster.servers[1].kill();
+    let survivor = &mut cluster.servers[0];
+    // A directory next to the link would be on another volume.
+    let (dir, volume) = (survivor.data_dir(), survivor.home().join("volume"));
+    std::fs::rename(dir, &volume).unwrap();
+    std::os::unix::fs::symlink(&volume, dir).unwrap();
+    let mut plan = plan(&backup, &[text(dir)]);
+    let mut steps = plan["steps"].as_array_mut().unwrap().iter_mut();
+    let addition = steps.find(|step| step.to_string().contains("member add"));
+    let commands = addition.unwrap()["commands"].as_array_mut().unwrap();
+    let start = commands.split_off(1)[0].to_string();
+    assert!(start.contains(&format!("{}/", text(dir))), "{start}");
+    let _started = follow(&backup, &plan);
+    eventually(survivor, &["put", "k", "recovered"]);
+}
+
+#[test]
+fn the_commands_of_a_restart_create_no_cluster_on_a_missing_directory() {
+    let backup = Backup::directory();
+    let mut cluster = cluster(1, &backup.url);
+    cluster.servers[0].stop();
+    let dir = cluster.servers[0].data_dir();
+    let plan = plan(&backup, &[text(dir)]);
+    assert_eq!(plan["method"], "restart");
+    std::fs::remove_dir_all(dir).unwrap();
+    let start = plan["steps"][0]["commands"][0].as_str().unwrap();
+    let output = operator_shell(&backup).run(["-c", &format!("exec {start}")]);
+    assert_ne!(output.code, 0);
+}
+
+#[test]
+fn a_bind_mount_counts_as_a_mount_point() {
+    testkit::need!(testkit::root::require());
+    let backup = Backup::directory();
+    let mut cluster = cluster(2, &backup.url);
+    cluster.servers.iter_mut().for_each(Server::kill);
+    let sh = operator_shell(&backup);
+    if sh.run(["-c", "unshare --mount true"]).code != 0 {
+        return testkit::skip::report(&testkit::Skip::new("needs a mount namespace"));
+    }
+    let script = r#"unshare --mount sh -c 'mount --bind "$0/member/wal" "$0/member/wal" &&
+        exec etcdutl recover "$0" --apply' "$0""#;
+    let refusal = sh
+        .run(["-c", script, text(cluster.servers[0].data_dir())])
+        .err();
+    assert!(refusal.contains("is a link or a mount point"), "{refusal}");
+}
+
+#[test]
 fn the_last_step_points_the_services_at_the_new_directories() {
     let backup = Backup::directory();
     back_up(&backup.member().start().unwrap(), &[]);
