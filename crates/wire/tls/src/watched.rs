@@ -32,6 +32,8 @@ type Parse<T> = Box<dyn Fn(&[Vec<u8>]) -> Result<Parsed<T>, Error> + Send + Sync
 struct Stamp {
     device: u64,
     inode: u64,
+    /// A new file can get the inode of the one that it replaces.
+    created: Option<SystemTime>,
     len: u64,
     modified: (i64, i64),
     /// Unlike the modification time, `cp -p` and `rsync` cannot preserve this.
@@ -44,10 +46,15 @@ impl Stamp {
         Some(Self {
             device: meta.dev(),
             inode: meta.ino(),
+            created: meta.created().ok(),
             len: meta.len(),
             modified: (meta.mtime(), meta.mtime_nsec()),
             changed: (meta.ctime(), meta.ctime_nsec()),
         })
+    }
+
+    fn is_same_file(self, other: Self) -> bool {
+        (self.device, self.inode, self.created) == (other.device, other.inode, other.created)
     }
 
     fn is_settled(self, now: SystemTime) -> bool {
@@ -97,9 +104,10 @@ struct Overlap<T> {
 
 impl<T> State<T> {
     /// The clock ends an overlap too, because a file with a timestamp in the future does not settle.
-    fn end_overlap_if_due(&mut self) {
-        let settled = self.settled;
-        let is_due = |overlap: &mut Overlap<T>| settled || overlap.since.elapsed() > SETTLE_TIME;
+    fn end_overlap_if_due(&mut self, is_in_place: bool) {
+        let is_complete = self.settled || !is_in_place;
+        let is_due =
+            |overlap: &mut Overlap<T>| is_complete || overlap.since.elapsed() > SETTLE_TIME;
         if let Some(overlap) = self.overlap.take_if(is_due) {
             self.value = Some(overlap.current);
         }
@@ -220,14 +228,14 @@ impl<T> Files<T> {
         let before = std::mem::replace(&mut state.stamps, self.stamps());
         let is_in_place = matches!(
             (&before[..], &state.stamps[..]),
-            ([Some(old)], [Some(new)]) if (old.device, old.inode) == (new.device, new.inode)
+            ([Some(old)], [Some(new)]) if old.is_same_file(*new)
         );
         state.settled = state
             .stamps
             .iter()
             .flatten()
             .all(|stamp| stamp.is_settled(now));
-        state.end_overlap_if_due();
+        state.end_overlap_if_due(is_in_place);
         state.error = None;
         let bytes: Result<Vec<_>, _> = self.paths.iter().map(|path| read(path)).collect();
         if let Ok(bytes) = &bytes
@@ -423,6 +431,34 @@ mod tests {
             assert!(started.elapsed() < Duration::from_mins(1));
             std::thread::sleep(Duration::from_millis(50));
         }
+    }
+
+    #[test]
+    fn renamed_bundle_ends_an_overlap_and_begins_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, staged) = (dir.path().join("ca"), dir.path().join("new"));
+        let observer: Arc<dyn Observer> = Arc::new(Counts::default());
+        let paths = [path.to_str().unwrap()];
+        let watched = Watched::new(Material::TrustedCa, &paths, &observer, text);
+        let rename = |content: &str| {
+            put(&staged, content);
+            fs::rename(&staged, &path).unwrap();
+        };
+        rename("one");
+        watched.get().unwrap();
+        put(&path, "two");
+        watched.get().unwrap();
+        rename("two");
+        assert_eq!(*watched.get().unwrap(), "two");
+        let Some(created) = Stamp::of(paths[0]).unwrap().created else {
+            return;
+        };
+        // The last of these files can have the inode of the one that was read.
+        while Stamp::of(paths[0]).unwrap().created == Some(created) {
+            rename("three");
+            rename("three");
+        }
+        assert_eq!(*watched.get().unwrap(), "three");
     }
 
     #[test]
