@@ -137,7 +137,8 @@ impl Service {
         let is_observe = info.method == Method::Observe;
         let (mut restarts, mut observed) = (0, None);
         loop {
-            let mut response = match stream.next().await {
+            let has_begun = is_observe && (restarts > 0 || observed.is_some());
+            let mut response = match unless_ended_early(stream.next().await, has_begun) {
                 Ok(Some(response)) => response,
                 Ok(None) => return Ok(()),
                 Err(status) => {
@@ -178,6 +179,18 @@ impl Service {
 /// more likely hides a denial, which the client must see at once.
 fn failed_to_resume(status: &Status, restarts: u32) -> bool {
     restarts > 0 && status.message() == "election: observe closed early"
+}
+
+/// Turns the end of an Observe that `has_begun` into an error that is retried. etcd ends it with
+/// the status OK if a read fails, and the client would silently miss all later leaders.
+fn unless_ended_early(
+    next: Result<Option<Bytes>, Status>,
+    has_begun: bool,
+) -> Result<Option<Bytes>, Status> {
+    match next {
+        Ok(None) if has_begun => Err(Status::new(Code::Unavailable, "the member ended the call")),
+        other => other,
+    }
 }
 
 /// Returns whether a Range may return many keys. Locks and elections read only the first key of a
@@ -227,6 +240,13 @@ fn log_call(info: &CallInfo, length: usize, response: &Result<Bytes, Status>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_observer_outlasts_a_member_that_ends_the_call_without_an_error() {
+        let status = unless_ended_early(Ok(None), true).unwrap_err();
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(matches!(unless_ended_early(Ok(None), false), Ok(None)));
+    }
 
     #[test]
     fn a_moved_observer_outlasts_a_member_that_cannot_read() {
