@@ -99,7 +99,10 @@ impl Startup {
                 (false, _) => "a restore has written the database, but not yet the WAL",
             };
             was_complete = false;
-            self.wait(&Obstacle::new(reason, &[])).await;
+            let mut obstacle = Obstacle::new(reason, &[]);
+            obstacle.hint =
+                Some("if the restore has failed, move `member` out of the data directory");
+            self.wait(&obstacle).await;
         }
         false
     }

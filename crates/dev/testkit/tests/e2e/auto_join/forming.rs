@@ -118,7 +118,10 @@ fn a_waiting_member_awaits_the_wal_of_a_restore_that_writes_the_database_first()
     let (from, to) = (restored.join("member"), server.data_dir().join("member"));
     std::fs::create_dir_all(&to).unwrap();
     std::fs::rename(from.join("snap"), to.join("snap")).unwrap();
-    log_line(&server, &[WAITING, "but not yet the WAL"]);
+    log_line(
+        &server,
+        &[WAITING, "but not yet the WAL", "if the restore has failed"],
+    );
     std::fs::rename(from.join("wal"), to.join("wal")).unwrap();
     has_key(&server);
 }
