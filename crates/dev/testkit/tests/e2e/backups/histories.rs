@@ -236,7 +236,7 @@ fn diff_warns_if_latest_is_the_end_of_an_earlier_history() {
     let backup = Backup::directory();
     let mut server = backup.member().start().unwrap();
     let diff = |from: &str| {
-        let output = backup.run("diff", &[&IDENTITY[..], &["--from", from]].concat());
+        let output = backup.run("diff", &["--from", from]);
         assert_eq!(output.code, 0, "{}", output.err());
         output.err()
     };
