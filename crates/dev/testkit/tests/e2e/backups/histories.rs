@@ -245,6 +245,8 @@ fn diff_warns_if_latest_is_the_end_of_an_earlier_history() {
         ctl(&server).ok(&["put", "k", value]);
     }
     back_up(&server, &[]);
+    // After a kill, forcing would discard the last put.
+    server.stop();
     server.add_arg("--force-new-cluster");
     server.restart().unwrap();
     back_up(&server, &[]);
