@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::scenario::{FaultKind, Scenario, seconds};
+use super::scenario::{FaultKind, Scenario, Watched, seconds};
 
 /// Stele's harm may exceed etcd's by this share, because harm that both suffer varies between runs.
 const RELATIVE_TOLERANCE: f64 = 0.2;
@@ -91,6 +91,13 @@ impl Harm {
             Self::CatchUp => 1.0 + election_s,
             // If a fault strikes etcd's clients too, its timing decides about one more.
             Self::FailedCommands | Self::OverdueLeases | Self::CanceledLateWatches => etcd.min(1.0),
+            // On any server, a quiet watch that resumes after a compaction is canceled. Members that
+            // stop sooner can make each watcher resume once more before the last compaction.
+            Self::CanceledQuietWatches => {
+                let groups = scenario.watchers.iter();
+                let quiet = groups.filter(|it| it.kind == Watched::Quiet && it.behind_s == 0);
+                etcd.min(quiet.map(|it| f64::from(it.count)).sum())
+            }
             _ => 0.0,
         }
     }
@@ -423,6 +430,20 @@ pub mod tests {
         ] {
             assert!(is_worse(&[pair(harm, 1.0, 0.0)]), "{harm:?}");
         }
+    }
+
+    #[test]
+    fn quiet_watchers_may_be_canceled_once_more_only_if_etcd_cancels_them_too() {
+        let scenario = Scenario {
+            watchers: serde_json::from_str(r#"[{"kind": "quiet", "count": 3}]"#).unwrap(),
+            ..Scenario::default()
+        };
+        let is_worse = |ours, etcd| {
+            let pairs = [pair(Harm::CanceledQuietWatches, ours, etcd)];
+            matches!(judge(&scenario, &pairs), Verdict::Worse(_))
+        };
+        assert!(!is_worse(9.0, 6.0));
+        assert!(is_worse(12.0, 6.0) && is_worse(1.0, 0.0));
     }
 
     #[test]
