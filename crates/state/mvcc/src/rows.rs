@@ -14,8 +14,8 @@ const MAX_VALUES_PER_LOOKUP: usize = 256;
 /// Maximum number of values that a read loads without read-ahead.
 const MAX_POINT_READS: usize = 128;
 /// Number of records whose disk reads start together. WAL syncs queue behind two such groups, for
-/// about 5 ms on a volume of 3,000 IOPS.
-const RECORDS_PER_REQUEST: usize = 8;
+/// about 3 ms on a volume of 3,000 IOPS.
+const RECORDS_PER_REQUEST: usize = 4;
 /// The fewest bytes that the disk reads for a record.
 const PAGE_BYTES: usize = 4096;
 /// Maximum distance in revisions between records that count as neighbours in the file.
