@@ -314,8 +314,9 @@ fn a_member_that_differs_from_the_majority_writes_only_until_another_can() {
     assert!(restores(damaged));
 
     enable_backups(other);
-    other.wait_for_log("saved a full backup");
-    assert!(restores(healthy));
+    // Both write during the handover. If the minority's last increment ends the history, the first
+    // full copy is on a side branch, and the new writer has to make another.
+    wait::until(wait::TIMEOUT, || restores(healthy).then_some(())).unwrap();
 }
 
 #[test]
