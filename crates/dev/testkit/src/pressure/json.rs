@@ -38,7 +38,8 @@ pub(super) async fn idle_watch(target: Target) -> Result<Ending, Ending> {
     let mut socket = open_web_socket(&target, "/v3/watch").await?;
     let frame = [frame_header(CREATE.len()).as_slice(), CREATE].concat();
     socket.write_all(&frame).await?;
-    read_until(&mut socket, br#""created":true"#).await?;
+    // A rejected watcher is also reported as created, but more fields follow.
+    read_until(&mut socket, br#""created":true}"#).await?;
     // Nothing more arrives, unless the member closes the WebSocket.
     let closed = timeout(STALL_TIME, socket.read_u8()).await;
     Ok(closed.map_or(Ending::Served, |_| Ending::Rejected))
@@ -59,10 +60,12 @@ async fn stall_in_message(mut socket: TcpStream, start: &[u8]) -> Result<Ending,
 
 pub(super) async fn open_web_socket(target: &Target, path: &str) -> Result<TcpStream, Ending> {
     let mut socket = TcpStream::connect(&target.endpoint).await?;
+    // Like etcd, the member ignores the `Authorization` header of a WebSocket.
+    let cookie = (target.token.as_ref()).map(|token| format!("Cookie: token={token}\r\n"));
     let handshake = format!(
         "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n{}\r\n",
-        target.authorization()
+        cookie.unwrap_or_default()
     );
     socket.write_all(handshake.as_bytes()).await?;
     let head = read_until(&mut socket, b"\r\n\r\n").await?;
@@ -94,7 +97,7 @@ pub(super) async fn read_until(socket: &mut TcpStream, needle: &[u8]) -> Result<
     let mut received = Vec::with_capacity(1024);
     while !received.windows(needle.len()).any(|part| part == needle) {
         let Ok(count) = timeout(wait::TIMEOUT, socket.read_buf(&mut received)).await else {
-            return Err(Ending::Unexpected("a silent WebSocket".to_owned()));
+            return Err(Ending::Unexpected("a missing response".to_owned()));
         };
         if count? == 0 {
             return Err(Ending::Rejected);
