@@ -160,7 +160,7 @@ impl Member {
         self.check_lease_deadline(deadline)?;
         match need {
             Need::Round(round) if self.proposer.baseline.has_read_index() => {
-                self.wait_for_round(round, arrival).await;
+                self.wait_for_round(round, arrival).await?;
             }
             Need::Round(_) => Box::pin(self.confirm_through_log()).await,
             Need::Apply(index) => Box::pin(self.wait_for_entry(id, index)).await?,
@@ -171,18 +171,32 @@ impl Member {
     }
 
     /// Waits until `round` is answered, or until the next tick.
-    async fn wait_for_round(&self, round: Stamp, arrival: &Arrival) {
-        let (slot, wait) = Slot::new();
+    ///
+    /// Both come from the consensus thread. If that is blocked for two election timeouts, the followers
+    /// have given up on this leader. The wait then fails, so that the client renews at another member.
+    async fn wait_for_round(&self, round: Stamp, arrival: &Arrival) -> Result<(), Error> {
+        let (slot, mut wait) = Slot::new();
         let begun = {
             let mut rounds = self.renewals.rounds.lock();
             if rounds.machine.is_confirmed(arrival) || self.is_stopping() {
-                return;
+                return Ok(());
             }
-            rounds.waiting.push((round, slot));
+            rounds.waiting.push((round, Arc::clone(&slot)));
             rounds.open(self.now())
         };
         self.send_round(begun);
-        wait.await;
+        // A single timer would also expire if the whole process had merely been suspended.
+        for _ in 0..2 {
+            let woken = self
+                .runtime
+                .timeout(self.limits.election_timeout, &mut wait);
+            if woken.await.is_some() {
+                return Ok(());
+            }
+        }
+        let waiting = &mut self.renewals.rounds.lock().waiting;
+        waiting.retain(|(_, other)| !Arc::ptr_eq(other, &slot));
+        Err(Error::Timeout)
     }
 
     /// Takes the place of a round while a member runs etcd 3.0, which answers none.
