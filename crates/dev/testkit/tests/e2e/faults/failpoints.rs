@@ -454,6 +454,30 @@ async fn sleeping_failpoint_does_not_block_other_clients() {
     }
 }
 
+/// Without an error, the client would keep its stream to this member until its lease expires.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn renewal_times_out_while_the_consensus_thread_is_blocked() {
+    let cluster = start(3);
+    let leader = &cluster.servers[cluster.leader().await];
+    let mut clients = Clients::new(&leader.url());
+    clients.grant(1, 1000).await.unwrap();
+    let failpoints = leader.failpoints();
+    failpoints.set("raftBeforeSave", "sleep(\"1h\")");
+    wait::until(wait::TIMEOUT, || {
+        (failpoints.count("raftBeforeSave") > 0).then_some(())
+    })
+    .expect("the leader is blocked");
+    let renewal = async {
+        let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 1 });
+        let responses = clients.lease.lease_keep_alive(request).await?;
+        responses.into_inner().message().await
+    };
+    let result = tokio::time::timeout(wait::TIMEOUT, renewal).await;
+    let status = result.expect("the renewal ends").unwrap_err();
+    assert_eq!(status.message(), "etcdserver: request timed out");
+}
+
 /// Starts three members, and restarts a follower with the failpoint `terms` once it needs a
 /// snapshot. Returns that follower's index.
 async fn follower_needs_snapshot(terms: &str) -> (Cluster, usize) {
