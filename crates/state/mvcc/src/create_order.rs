@@ -312,6 +312,19 @@ mod tests {
         assert!(Order::build(&index, 0, ALL, 10_000, order.bytes).is_some());
     }
 
+    #[test]
+    fn only_idle_ranges_and_those_of_another_epoch_are_evicted() {
+        let mut orders = Orders::default();
+        for (name, epoch, at) in [("current", 2, 10), ("idle", 2, 9), ("earlier", 1, 10)] {
+            let order = Order::build(&Tree::default(), epoch, ALL, at, MAX_BYTES).unwrap();
+            assert!(orders.put((name.as_bytes().into(), None), order).is_none());
+        }
+        assert_eq!(orders.take_stale(2, 10).len(), 2);
+        let current = (b"current".as_slice().into(), None);
+        assert!(orders.take(&current).is_some());
+        assert_eq!(orders.bytes, 0);
+    }
+
     proptest! {
         /// A read may be at an earlier revision than the cache, as when another one has overtaken it.
         #[test]

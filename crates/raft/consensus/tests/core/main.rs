@@ -291,6 +291,38 @@ fn second_conf_change_waits_for_the_first() {
 }
 
 #[test]
+fn pending_conf_change_holds_up_forwarded_changes_but_not_forwarded_writes() {
+    let mut core = leader();
+    acknowledge(&mut core, 2, 11);
+    core.propose_conf_change(&add_learner(4), consensus::Handoff::default());
+    settle(&mut core);
+    let change = Entry {
+        r#type: EntryType::ConfChange as i32,
+        data: add_learner(5).encode_to_vec().into(),
+        ..Entry::default()
+    };
+    let write = Entry {
+        data: Bytes::from_static(b"write"),
+        ..Entry::default()
+    };
+    let forwarded = Message {
+        entries: vec![change.clone(), write.clone()],
+        ..message(MessageType::MsgProp, 2, 0)
+    };
+    let appended = |core: &mut Core| {
+        let written = settle(core).persist.into_iter().flat_map(|job| job.entries);
+        written.map(|entry| entry.data).collect::<Vec<_>>()
+    };
+    core.step(forwarded).unwrap();
+    assert_eq!(appended(&mut core), [write.data]);
+    acknowledge(&mut core, 2, 12);
+    core.poll();
+    core.apply_conf_change(12, Some(&add_learner(4))).unwrap();
+    core.applied(12);
+    assert_eq!(appended(&mut core), [change.data]);
+}
+
+#[test]
 fn deposed_leader_drops_a_conf_change_that_waited_for_another() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);

@@ -131,3 +131,25 @@ fn plain_local_part(text: &str) -> Option<(String, &str)> {
     let has_empty_atom = local.split('.').any(str::is_empty);
     (!has_empty_atom).then_some((local, rest.as_str()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::formats::der::{NULL, SEQUENCE, encode};
+
+    #[test]
+    fn trailing_bytes_and_empty_lists_are_rejected() {
+        let parses = |lists: &[u8], after: &[u8]| {
+            let value = [&encode(SEQUENCE, lists)[..], after].concat();
+            Constraints::parse(Reader(&value)).is_some()
+        };
+        let subtree = encode(SEQUENCE, &encode(DNS, b"corp.test"));
+        for number in [0, 1] {
+            let list = encode(constructed(number), &subtree);
+            assert!(parses(&list, &[]));
+            assert!(!parses(&list, NULL));
+            assert!(!parses(&[&list[..], NULL].concat(), &[]));
+            assert!(!parses(&encode(constructed(number), &[]), &[]));
+        }
+    }
+}
