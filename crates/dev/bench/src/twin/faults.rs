@@ -21,7 +21,8 @@ const DATABASE: &str = "member/snap/db";
 const CPU_PERIOD: Duration = Duration::from_millis(100);
 /// How long a throttled member runs in each period.
 const CPU_QUOTA: Duration = Duration::from_millis(10);
-/// The pause after each member of a rolling restart, in which the clients reconnect.
+/// The pause after each restart, in which the clients reconnect. etcd takes seconds to stop and Stele
+/// does not, so without it only Stele's clients would be interrupted twice within a short TTL.
 const RESTART_PAUSE: Duration = Duration::from_secs(3);
 /// How long a procedure waits for a member that it has started.
 const READY_TIMEOUT: Duration = Duration::from_secs(40);
@@ -111,7 +112,6 @@ impl<'a> Injector<'a> {
             FaultKind::RollingRestart => {
                 for index in victims {
                     self.restart(index).await;
-                    sleep(RESTART_PAUSE).await;
                 }
             }
             FaultKind::Join => {
@@ -133,7 +133,7 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Restarts a member gracefully, and waits until it serves.
+    /// Restarts a member gracefully, and waits until it serves and the clients have reconnected.
     pub async fn restart(&self, index: usize) {
         let has_exited = self.members.hold(index, Signal::TERM).await;
         self.expect(has_exited, || {
@@ -142,6 +142,7 @@ impl<'a> Injector<'a> {
         self.members.release(index).await;
         let ready = timeout(READY_TIMEOUT, self.members.all[index].ready()).await;
         self.expect(ready.is_ok(), || format!("member {index} did not start"));
+        sleep(RESTART_PAUSE).await;
     }
 
     fn expect(&self, has_succeeded: bool, failure: impl FnOnce() -> String) {

@@ -8,6 +8,9 @@ use std::fmt;
 
 use super::scenario::{FaultKind, Scenario, Watched, seconds};
 
+/// The number of decided pairs of runs that a finding needs. If both sides were equal, a harm with a
+/// wide spread would become a finding once in 70 times.
+pub const REPETITIONS: usize = 4;
 /// Stele's harm may exceed etcd's by this share, because harm that both suffer varies between runs.
 const RELATIVE_TOLERANCE: f64 = 0.2;
 /// The deadline of the load's requests, in seconds.
@@ -256,7 +259,7 @@ fn leases_shorter_than_a_failover(scenario: &Scenario) -> f64 {
 pub struct Excess {
     /// The kind.
     pub harm: Harm,
-    /// The amount in Stele's best run.
+    /// The amount in the best of Stele's runs that count.
     pub ours: f64,
     /// The amount in etcd's worst run.
     pub etcd: f64,
@@ -276,7 +279,7 @@ pub enum Verdict {
     Broken(Vec<String>),
     /// No pair of runs can be compared, for this reason.
     Undecided(&'static str),
-    /// Stele did worse in every run.
+    /// Stele did worse in every run that counts.
     Worse(Vec<Excess>),
     /// Stele did no worse, apart from the named trade-offs.
     Passed(Vec<&'static str>),
@@ -330,7 +333,20 @@ pub fn judge(scenario: &Scenario, pairs: &[Pair]) -> Verdict {
     compare(scenario, &decided)
 }
 
-/// Compares Stele's best run with etcd's worst, so that one more pair can only remove a finding.
+/// Returns the number of Stele's best runs that are ignored, given the harm in etcd's worst one.
+///
+/// After a fault, random election timeouts can decide whether a lease is lost. Without a fault they
+/// cannot, so a loss that etcd never has is a finding as soon as it occurs twice.
+fn ignored_runs(scenario: &Scenario, harm: Harm, etcd: f64) -> usize {
+    let is_calm = (scenario.faults.iter()).all(|it| it.kind == FaultKind::RollingRestart);
+    if harm == Harm::LostLeases && etcd == 0.0 && is_calm {
+        REPETITIONS - 2
+    } else {
+        0
+    }
+}
+
+/// Compares Stele's best run with etcd's worst, apart from the [`ignored_runs`].
 pub fn compare(scenario: &Scenario, pairs: &[&Pair]) -> Verdict {
     let (mut excesses, mut accepted) = (Vec::new(), Vec::new());
     let has_etcd_elected = pairs.iter().any(|it| it.etcd.get(Harm::NewTerms) > 0.0);
@@ -342,12 +358,11 @@ pub fn compare(scenario: &Scenario, pairs: &[&Pair]) -> Verdict {
         if pairs.iter().any(|pair| pair.hides(harm)) {
             continue;
         }
-        let ours = pairs
-            .iter()
-            .filter(|it| is_complete(it) == has_complete)
-            .map(|it| it.ours.get(harm))
-            .fold(f64::MAX, f64::min);
         let etcd = pairs.iter().map(|it| it.etcd.get(harm)).fold(0.0, f64::max);
+        let comparable = pairs.iter().filter(|it| is_complete(it) == has_complete);
+        let mut amounts: Vec<f64> = comparable.map(|it| it.ours.get(harm)).collect();
+        amounts.sort_by(f64::total_cmp);
+        let ours = amounts[ignored_runs(scenario, harm, etcd).min(amounts.len() - 1)];
         let limit =
             etcd * (1.0 + RELATIVE_TOLERANCE) + harm.tolerance(scenario, etcd, has_etcd_elected);
         if ours <= limit {
@@ -478,7 +493,7 @@ pub mod tests {
     #[test]
     fn best_run_of_stele_must_be_worse_than_the_worst_of_etcd() {
         let runs =
-            |all: [(f64, f64); 2]| all.map(|(ours, etcd)| pair(Harm::LostLeases, ours, etcd));
+            |all: [(f64, f64); 2]| all.map(|(ours, etcd)| pair(Harm::StuckWatches, ours, etcd));
         assert!(is_worse(&runs([(9.0, 0.0), (5.0, 1.0)])));
         assert!(!is_worse(&runs([(9.0, 0.0), (0.0, 0.0)])));
         assert!(!is_worse(&runs([(5.0, 0.0), (20.0, 6.0)])));

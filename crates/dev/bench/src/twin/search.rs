@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use super::judge::{self, Pair, SATURATED, Verdict};
+use super::judge::{self, Pair, REPETITIONS, SATURATED, Verdict};
 use super::scenario::Scenario;
 use super::{Lab, file, shrink};
 use crate::Error;
 
 /// The number of decided scenarios that a clean search needs.
 pub const MIN_DECIDED: usize = 40;
-/// The number of decided pairs of runs in which Stele must be worse. If both sides were equal, a harm
-/// with a wide spread would pass this test once in 70 times.
-const REPETITIONS: usize = 4;
 /// The number of pairs after which a suspect remains undecided.
 const MAX_PAIRS: usize = 2 * REPETITIONS - 1;
 
@@ -97,7 +94,7 @@ fn is_open(verdict: &Verdict) -> bool {
     matches!(verdict, Verdict::Worse(_) | Verdict::Undecided(_))
 }
 
-/// Repeats a suspect until it has been worse [`REPETITIONS`] times, or once was not.
+/// Repeats a suspect until it is dismissed, or has [`REPETITIONS`] decided pairs.
 fn confirm(scenario: &Scenario, pairs: &mut Vec<Pair>, mut run: impl FnMut() -> Pair) -> Verdict {
     loop {
         pairs.push(run());
@@ -270,11 +267,14 @@ mod tests {
     use super::super::judge::tests::pair;
     use super::*;
 
-    /// Returns the verdict on a suspect whose repetitions lose these numbers of leases, and how many
-    /// of them ran. `None` is a saturated one.
-    fn repeat(lost: &[Option<u32>]) -> (Verdict, usize) {
+    const CRASH: &str = "[{kind: crash, members: [0]}]";
+
+    /// Returns the verdict on a suspect with these `faults` whose repetitions lose these numbers of
+    /// leases, and how many of them ran. `None` is a saturated one.
+    fn repeat(faults: &str, lost: &[Option<u32>]) -> (Verdict, usize) {
+        let scenarios = file::parse(&format!("- {{faults: {faults}}}")).unwrap();
         let (mut pairs, mut lost) = (vec![pair(Harm::LostLeases, 5.0, 0.0)], lost.iter());
-        let verdict = confirm(&Scenario::default(), &mut pairs, || {
+        let verdict = confirm(&scenarios[0], &mut pairs, || {
             let lost = lost.next().unwrap();
             let mut pair = pair(Harm::LostLeases, lost.unwrap_or(0).into(), 0.0);
             pair.ours.is_saturated = lost.is_none();
@@ -285,6 +285,7 @@ mod tests {
 
     #[test]
     fn finding_needs_four_decided_pairs() {
+        let repeat = |lost| repeat(CRASH, lost);
         assert!(matches!(repeat(&[Some(3); 5]), (Verdict::Worse(_), 3)));
         assert!(matches!(
             repeat(&[Some(3), None, Some(3), Some(3)]),
@@ -295,6 +296,16 @@ mod tests {
             (Verdict::Passed(_), 2)
         ));
         assert!(matches!(repeat(&[None; 6]), (Verdict::Undecided(_), 6)));
+    }
+
+    #[test]
+    fn leases_that_are_lost_twice_without_a_fault_are_a_finding() {
+        for faults in ["[]", "[{kind: rolling-restart, members: [0, 1, 2]}]"] {
+            let twice = repeat(faults, &[Some(0), Some(0), Some(3)]);
+            assert!(matches!(twice, (Verdict::Worse(_), 3)), "{twice:?}");
+            let once = repeat(faults, &[Some(0); 3]);
+            assert!(matches!(once, (Verdict::Passed(_), 3)), "{once:?}");
+        }
     }
 
     #[test]
