@@ -171,11 +171,12 @@ pub const THROUGHPUT: Part = Part {
     ],
 };
 
+/// Repeated, because one stall of the disk decides the p99 of a short run.
 const TAILS: Part = Part {
     name: "tails",
     args: &[
         "--only=tails",
-        "--rounds=1",
+        "--rounds=3",
         "--seconds=3",
         "--tail-keys=100000",
     ],
@@ -196,7 +197,7 @@ const TAILS: Part = Part {
 
 const NOISY: Part = Part {
     name: "noisy",
-    args: &["--only=fairness", "--rounds=1", "--seconds=2"],
+    args: &["--only=fairness", "--rounds=3", "--seconds=2"],
     heading: "Flood",
     rows: &[
         ("Lists of 20,000 keys", "lists of 20,000 keys"),
@@ -320,10 +321,11 @@ const DEGRADED: Part = Part {
     ],
 };
 
-/// Repeated, because most gaps include a random election timeout.
+/// Repeated, because most gaps include a random election timeout. More clusters at once would
+/// saturate two slow cores, and their runs would be discarded.
 const FAILOVER: Part = Part {
     name: "failover",
-    args: &["--only=degraded", "--rounds=5", "--unmixed"],
+    args: &["--only=degraded", "--rounds=5", "--unmixed", "--jobs=4"],
     heading: "Fault of the leader",
     rows: &[
         ("Isolated", "failover: leader is isolated"),
