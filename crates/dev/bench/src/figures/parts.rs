@@ -171,7 +171,7 @@ pub const THROUGHPUT: Part = Part {
     ],
 };
 
-/// Repeated, because one stall of the disk decides the p99 of a short run.
+/// Repeated, because a single stall decides the p99 of a short run.
 const TAILS: Part = Part {
     name: "tails",
     args: &[
