@@ -30,8 +30,9 @@ type scenario struct {
 }
 
 type preload struct {
-	Keys  int `json:"keys"`
-	Bytes int `json:"bytes"`
+	Keys          int `json:"keys"`
+	Bytes         int `json:"bytes"`
+	NeighborBytes int `json:"neighbor_bytes"`
 }
 
 type writer struct {
@@ -47,6 +48,7 @@ type holders struct {
 	TTL     int64 `json:"ttl_s"`
 	Clients int   `json:"clients"`
 	Member  *int  `json:"member"`
+	InLoop  bool  `json:"in_loop"`
 }
 
 type watchers struct {

@@ -46,14 +46,23 @@ func (l *load) drawValues() {
 	}
 }
 
+// preloadPuts returns the put of the nth preloaded key, between those of its neighbors if it has any.
+func (l *load) preloadPuts(n int) []clientv3.Op {
+	put := clientv3.OpPut(fmt.Sprint(preloadedPrefix, n), l.values[preloadedPrefix])
+	neighbor := randomValue(l.Scenario.Preload.NeighborBytes)
+	if neighbor == "" {
+		return []clientv3.Op{put}
+	}
+	return []clientv3.Op{clientv3.OpPut("overwritten", neighbor), put, clientv3.OpPut(fmt.Sprint("kept/", n), neighbor)}
+}
+
 func (l *load) preload(ctx context.Context) error {
-	value := l.values[preloadedPrefix]
 	errs := make([]error, preloadConcurrency)
 	var workers sync.WaitGroup
 	for worker := range preloadConcurrency {
 		workers.Go(func() {
 			for n := worker; n < l.Scenario.Preload.Keys && errs[worker] == nil; n += preloadConcurrency {
-				_, errs[worker] = l.client.Put(ctx, fmt.Sprint(preloadedPrefix, n), value)
+				_, errs[worker] = l.client.Txn(ctx).Then(l.preloadPuts(n)...).Commit()
 			}
 		})
 	}

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -36,6 +38,10 @@ func (l *load) startHolders(ctx context.Context) ([]*clientv3.Client, error) {
 		for n := range group.Clients {
 			index, count := first+n, (group.Count+group.Clients-1-n)/group.Clients
 			started.Go(func() {
+				if group.InLoop {
+					clients[index], errs[index] = l.startLoop(ctx, group, count)
+					return
+				}
 				clients[index], errs[index] = l.streamFrom(group.Member, n, func(client *clientv3.Client) error {
 					return l.holdAll(ctx, client, count, group.TTL)
 				})
@@ -79,6 +85,44 @@ func (l *load) hold(ctx context.Context, client *clientv3.Client, ttl int64) err
 		l.record(func() { l.lose(lease.ID) })
 	}()
 	return nil
+}
+
+// startLoop grants count leases, and starts a client that renews them one after another.
+func (l *load) startLoop(ctx context.Context, group holders, count int) (*clientv3.Client, error) {
+	endpoints := l.Endpoints
+	if group.Member != nil {
+		endpoints = []string{l.Members[*group.Member]}
+	}
+	client, err := l.connect(endpoints...)
+	if err != nil {
+		return nil, err
+	}
+	var ids []clientv3.LeaseID
+	for range count {
+		lease, err := client.Grant(ctx, group.TTL)
+		if err != nil {
+			return nil, err
+		}
+		l.record(func() { l.held[lease.ID] = true })
+		ids = append(ids, lease.ID)
+	}
+	go func() {
+		for ticks := time.Tick(seconds(float64(group.TTL) / 3)); ; <-ticks {
+			ids = slices.DeleteFunc(ids, func(id clientv3.LeaseID) bool { return !l.renewOnce(client, id) })
+		}
+	}()
+	return client, nil
+}
+
+// renewOnce returns false if the lease is lost. After any other error, the next pass of the loop tries again.
+func (l *load) renewOnce(client *clientv3.Client, id clientv3.LeaseID) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), deadline)
+	defer cancel()
+	if _, err := client.KeepAliveOnce(ctx, id); errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		l.record(func() { l.lose(id) })
+		return false
+	}
+	return true
 }
 
 // lose counts a lease as lost, once. The caller holds the mutex.

@@ -34,7 +34,7 @@ impl FaultKind {
     }
 
     /// Returns whether the fault cuts the victim's links to all its peers, in at least one direction.
-    pub fn cuts_off_member(self) -> bool {
+    fn cuts_off_member(self) -> bool {
         self.cuts() != [None; 2]
     }
 

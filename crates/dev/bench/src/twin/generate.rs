@@ -2,6 +2,7 @@
 //!
 //! Each dimension is drawn on its own from the supported conditions, and most often near an ordinary
 //! value. The load is then limited to what etcd can be expected to sustain on the drawn disks and links.
+//! Some scenarios have a [`Theme`], which combines values that would rarely be drawn together.
 
 use super::scenario::{
     Command, Compaction, Fault, FaultKind, Holders, Link, Maintenance, Preload, Scenario, Watched,
@@ -34,13 +35,40 @@ pub fn scenario(seed: u64) -> Scenario {
         name: format!("seed {seed}"),
         ..Scenario::default()
     };
+    let theme = match draw.0.u32(..100) {
+        0..10 => Theme::DistantMembers,
+        10..25 => Theme::NearQuota,
+        _ => Theme::None,
+    };
     draw.cluster(&mut scenario);
     draw.disks_and_links(&mut scenario);
-    draw.data(&mut scenario);
+    if theme == Theme::DistantMembers {
+        scenario.peer_links.round_trip_ms = draw.between(30.0, MAX_ROUND_TRIP_MS) as u32;
+    }
+    if theme == Theme::NearQuota {
+        draw.data_near_quota(&mut scenario);
+    } else {
+        draw.data(&mut scenario);
+    }
     draw.streams(&mut scenario);
     draw.maintenance(&mut scenario);
-    draw.faults(&mut scenario);
+    if theme != Theme::DistantMembers {
+        draw.faults(&mut scenario);
+    }
+    if theme == Theme::DistantMembers || draw.chance(30) {
+        let holder = draw.renewal_loop(&scenario);
+        scenario.leases.push(holder);
+    }
     scenario
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Theme {
+    None,
+    /// Long round trips, no fault, and a client that renews in a loop.
+    DistantMembers,
+    /// A database with mixed record sizes that takes most of its quota from the start.
+    NearQuota,
 }
 
 struct Draw(fastrand::Rng);
@@ -124,6 +152,7 @@ impl Draw {
             it.preload = Preload {
                 keys: rounded(total / bytes).min(2000.0) as u32,
                 bytes: bytes as u32,
+                neighbor_bytes: 0,
             };
             if self.chance(50) {
                 let rate = self.near(1e6, 10e6).min(share_of([it.client_links]));
@@ -138,6 +167,32 @@ impl Draw {
             let written = rate * f64::from(it.seconds) * self.between(0.2, 2.0);
             let preloaded = it.preloaded_bytes() * self.between(2.0, 4.0);
             it.quota_mib = rounded((written + preloaded) / MIB).max(MIN_QUOTA_MIB) as u32;
+        }
+    }
+
+    /// Draws a preload that takes 55 to 80% of the quota. Some records are just above half a page.
+    fn data_near_quota(&mut self, it: &mut Scenario) {
+        let large = self.between(2e4, 2e5);
+        let bytes = self.pick(&[2100.0, large, large, large]);
+        let neighbor_bytes = self.pick(&[30, 300, 300, 2100]);
+        // Each key's records waste about a page.
+        let stored = bytes + 2.0 * f64::from(neighbor_bytes) + 4096.0;
+        let total = self.between(15e6, 30e6);
+        it.preload = Preload {
+            keys: rounded(total / stored) as u32,
+            bytes: bytes as u32,
+            neighbor_bytes,
+        };
+        it.quota_mib = (total / self.between(0.55, 0.8) / MIB) as u32;
+        it.puts_per_s = 5.0;
+        if self.chance(40) {
+            it.writers.push(Writer {
+                per_s: rounded(1e5 / bytes).min(MAX_PUTS_PER_S / it.initial_members() as f64),
+                bytes: bytes as u32,
+                last_bytes: 0,
+                keys: 3,
+                burst: 0,
+            });
         }
     }
 
@@ -203,9 +258,7 @@ impl Draw {
         let ttl_s = self.pick(&[2, 3, 5, 10, 10, 10, 15, 30]);
         let clients = self.near(1.0, 20.0) as u32;
         // An etcd follower forwards the renewals of a stream one at a time, three times in each TTL.
-        let links = it.pair_links.iter().map(|(_, link)| link);
-        let round_trips = links.chain([&it.peer_links]).map(|it| it.round_trip_ms);
-        let per_client = ttl_s * 1000 / 6 / round_trips.max().unwrap_or(0).max(1);
+        let per_client = ttl_s * 1000 / 6 / longest_round_trip_ms(it).max(1);
         // The renewals of all holders must not saturate the cores either.
         let most = (per_client * clients).min(20 * ttl_s);
         Holders {
@@ -213,6 +266,25 @@ impl Draw {
             ttl_s,
             clients,
             member: Some(member),
+            in_loop: false,
+        }
+    }
+
+    /// Draws a client that renews its leases in turn, in at most half of their TTL on etcd. If the
+    /// leader will not change, it uses only that member, where a renewal needs no peer.
+    fn renewal_loop(&mut self, it: &Scenario) -> Holders {
+        let keeps_leader = it.faults.is_empty() && !it.rollback;
+        let mut renewal_ms = it.client_links.round_trip_ms + 15;
+        if !keeps_leader {
+            renewal_ms += longest_round_trip_ms(it);
+        }
+        let ttl_s = self.pick(&[5, 10]);
+        Holders {
+            count: (self.between(100.0, 300.0) as u32).min(ttl_s * 1000 / 2 / renewal_ms),
+            ttl_s,
+            clients: 1,
+            member: keeps_leader.then_some(0),
+            in_loop: true,
         }
     }
 
@@ -256,9 +328,25 @@ impl Draw {
         it.rollback = self.chance(20);
     }
 
+    /// Draws a fault of a majority that is shorter than the advised TTL.
+    fn quorum_loss(&mut self, it: &Scenario) -> Fault {
+        let mut members: Vec<usize> = (0..it.voters).collect();
+        self.0.shuffle(&mut members);
+        members.truncate(it.voters / 2 + 1);
+        Fault {
+            kind: self.pick(&[FaultKind::Isolated, FaultKind::Pause, FaultKind::Crash]),
+            members,
+            at_s: self.0.u32(10..=14),
+            for_s: Some(self.near(7.0, 1.0)),
+        }
+    }
+
     /// Draws a fault that leaves time before it to show that etcd sustains the load, and time after
     /// it for the recovery.
     fn fault(&mut self, it: &Scenario) -> Fault {
+        if it.voters > 1 && self.chance(15) {
+            return self.quorum_loss(it);
+        }
         let slow_ms = self.between(100.0, 3000.0) as u32;
         let mut kinds = vec![
             FaultKind::Crash,
@@ -304,6 +392,14 @@ fn share_of(links: impl IntoIterator<Item = Link>) -> f64 {
     limited
         .min()
         .map_or(f64::MAX, |mbit| f64::from(mbit) * 125e3 * LINK_SHARE)
+}
+
+fn longest_round_trip_ms(scenario: &Scenario) -> u32 {
+    let pairs = scenario
+        .pair_links
+        .iter()
+        .map(|(_, link)| link.round_trip_ms);
+    pairs.fold(scenario.peer_links.round_trip_ms, u32::max)
 }
 
 fn slowest_sync_s(scenario: &Scenario) -> f64 {
@@ -352,7 +448,18 @@ mod tests {
     #[test]
     fn every_dimension_is_drawn_but_none_always() {
         type Has = fn(&Scenario) -> bool;
-        let dimensions: [(&str, Has); 20] = [
+        let dimensions: [(&str, Has); 23] = [
+            ("renewal loop", |it| it.leases.iter().any(|it| it.in_loop)),
+            ("mixed records", |it| it.preload.neighbor_bytes > 0),
+            ("lost quorum", |it| {
+                let mut outages = it.faults.iter().filter(|it| {
+                    matches!(
+                        it.kind,
+                        FaultKind::Isolated | FaultKind::Pause | FaultKind::Crash
+                    )
+                });
+                outages.any(|fault| fault.members.len() > 1)
+            }),
             ("one voter", |it| it.voters == 1),
             ("five voters", |it| it.voters == 5),
             ("learner", |it| it.learner),

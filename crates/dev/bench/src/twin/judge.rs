@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::scenario::{FaultKind, Scenario, Watched, seconds};
+use super::scenario::{FaultKind, Scenario, Watched};
 
 /// The number of decided pairs of runs that a finding needs. If both sides were equal, a harm with a
 /// wide spread would become a finding once in 70 times.
@@ -221,18 +221,11 @@ struct TradeOff {
     allowance: fn(&Scenario) -> f64,
 }
 
-const TRADE_OFFS: [TradeOff; 2] = [
-    TradeOff {
-        name: "pause at a hung database",
-        harm: Harm::Gap,
-        allowance: pause_at_hung_database,
-    },
-    TradeOff {
-        name: "wait for a quorum at each renewal",
-        harm: Harm::LostLeases,
-        allowance: leases_shorter_than_a_failover,
-    },
-];
+const TRADE_OFFS: [TradeOff; 1] = [TradeOff {
+    name: "pause at a hung database",
+    harm: Harm::Gap,
+    allowance: pause_at_hung_database,
+}];
 
 fn pause_at_hung_database(scenario: &Scenario) -> f64 {
     let faults = scenario.faults.iter();
@@ -240,18 +233,6 @@ fn pause_at_hung_database(scenario: &Scenario) -> f64 {
     let mut victims = hung.flat_map(|fault| &fault.members);
     let may_pause = scenario.voters > 1 && victims.any(|it| !scenario.etcd_members.contains(it));
     f64::from(may_pause) * 2.0 * scenario.longest_election_timeout().as_secs_f64()
-}
-
-/// Counts the leases that can expire while the leader of a cluster without etcd is cut off. It steps
-/// down within two timeouts, and the election takes two more. A client renews after a third of the TTL.
-fn leases_shorter_than_a_failover(scenario: &Scenario) -> f64 {
-    let faults = scenario.faults.iter();
-    let mut cuts = faults.filter(|it| it.kind.cuts_off_member());
-    let applies = scenario.etcd_members.is_empty() && cuts.any(|it| it.members.contains(&0));
-    let limit = 6 * scenario.longest_election_timeout();
-    let groups = scenario.leases.iter();
-    let short = groups.filter(|it| applies && seconds(it.ttl_s) <= limit);
-    short.map(|it| f64::from(it.count)).sum()
 }
 
 /// A harm of which Stele had more than etcd.
@@ -407,27 +388,12 @@ pub mod tests {
     }
 
     #[test]
-    fn only_short_leases_of_a_leader_that_is_cut_off_are_an_accepted_loss() {
-        let verdict = |fields: &str, lost| {
-            let leases = "[{count: 30, ttl_s: 2, clients: 1}, {count: 50, ttl_s: 10, clients: 1}]";
-            let text = format!("- {{leases: {leases}, {fields}}}");
-            let scenarios = file::parse(&text).unwrap();
-            judge(&scenarios[0], &[pair(Harm::LostLeases, lost, 0.0)])
-        };
-        let leader = "faults: [{kind: cannot-receive, members: [0]}]";
-        let accepted = Verdict::Passed(vec!["wait for a quorum at each renewal"]);
-        assert_eq!(verdict(leader, 30.0), accepted);
-        for (fields, lost) in [
-            (leader, 31.0),
-            (&format!("{leader}, etcd_members: [1]"), 1.0),
-            ("faults: [{kind: cannot-receive, members: [1]}]", 1.0),
-            ("faults: [{kind: crash, members: [0]}]", 1.0),
-        ] {
-            assert!(
-                matches!(verdict(fields, lost), Verdict::Worse(_)),
-                "{fields}"
-            );
-        }
+    fn leader_that_is_cut_off_may_lose_no_lease_that_etcd_keeps() {
+        let leases = "[{count: 30, ttl_s: 2, clients: 1}]";
+        let text = format!("- {{leases: {leases}, faults: [{{kind: isolated, members: [0]}}]}}");
+        let scenarios = file::parse(&text).unwrap();
+        let verdict = judge(&scenarios[0], &[pair(Harm::LostLeases, 1.0, 0.0)]);
+        assert!(matches!(verdict, Verdict::Worse(_)), "{verdict}");
     }
 
     #[test]

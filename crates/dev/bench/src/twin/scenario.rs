@@ -95,6 +95,7 @@ impl Default for Scenario {
                 ttl_s: 10,
                 clients: 6,
                 member: None,
+                in_loop: false,
             }],
             watchers: Vec::new(),
             compaction: None,
@@ -134,6 +135,10 @@ pub struct Preload {
     pub keys: u32,
     /// The size of each value.
     pub bytes: u32,
+    /// Unless it is 0, each key is written between two records of this size. The first is soon
+    /// overwritten, so a compaction deletes it and rewrites its neighbors.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub neighbor_bytes: u32,
 }
 
 /// Puts at a fixed rate.
@@ -175,6 +180,10 @@ pub struct Holders {
     /// The member at which the streams begin. By default, they are spread over the endpoints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub member: Option<usize>,
+    /// Whether each client renews its leases one after another with `KeepAliveOnce`, and has no
+    /// stream. If it is given a `member`, it uses no other.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub in_loop: bool,
 }
 
 /// Watchers, each with a stream of its own.
