@@ -147,11 +147,11 @@ impl World {
     /// Suspends a machine. When it resumes, clients may reach it before its peers do.
     fn suspend(&mut self, member: usize, until: u64) {
         let reconnected = until + self.rng.below(MAX_RECONNECT_MICROS) as u64;
-        // A mixed cluster keeps its leases only while the leader's clock runs.
+        // A leader that renews within a window keeps its leases only while its clock runs.
         let is_mixed = self.hosts.iter().any(|host| host.is_etcd);
         let host = &mut self.hosts[member];
         host.paused_until = until.max(host.paused_until);
-        if !is_mixed {
+        if self.has_strict_leases && !is_mixed {
             host.clocks.suspend(self.now, until);
         }
         self.isolate(member, reconnected);

@@ -185,6 +185,8 @@ pub(crate) struct World {
     pub oracle: Arc<Oracle>,
     /// The backup store, if the script has backups.
     pub backup_store: Option<backup::store::Memory>,
+    /// Whether all members have `FastLeaseKeepAlive=false`.
+    pub has_strict_leases: bool,
     pub report: Report,
 }
 
@@ -269,6 +271,7 @@ impl World {
             held: BTreeMap::new(),
             oracle: Arc::default(),
             backup_store: crate::backups::store_for(script),
+            has_strict_leases: script.seed.is_multiple_of(3),
             report: Report::default(),
         }
     }
@@ -430,6 +433,9 @@ impl World {
         arrival: Option<Arrival>,
     ) {
         let host = &mut self.hosts[member];
+        if self.has_strict_leases {
+            flags.add("--feature-gates=FastLeaseKeepAlive=false");
+        }
         if let Some(bytes) = host.quota_bytes {
             flags.add(&format!("--quota-backend-bytes={bytes}"));
         }

@@ -34,6 +34,7 @@ use self::flow::Flow;
 pub use self::monitor::ApplySurvey;
 use self::monitor::Monitor;
 use self::responses::Responses;
+use self::rounds::Rounds;
 use self::timers::{Candidacy, Extension};
 use crate::proposals::Proposals;
 use crate::reads::Reads;
@@ -75,8 +76,7 @@ struct LeaderState {
     /// The context of the read that the leader awaits, and the tick at which it stops waiting; see
     /// [`Core::doubt_leadership`].
     confirmation: Option<(u64, u64)>,
-    /// The context and the stamp of each round in flight; see [`Core::confirm_leadership`].
-    rounds: Vec<(u64, u64)>,
+    rounds: Rounds,
     /// See [`Core::is_paused`].
     is_paused: bool,
 }
@@ -265,7 +265,7 @@ impl Core {
         self.limit_inflight_bytes();
         self.proposals.expire(self.ticks, &mut self.out.dropped);
         self.conf_changes.expire(self.ticks, &mut self.out.dropped);
-        let (context, outcome) = self.reads.tick(self.ticks);
+        let (context, outcome) = self.reads.tick(self.ticks, self.config.read_resend);
         self.out.reads.extend(outcome);
         if let Some(context) = context {
             self.send_read_index(context);

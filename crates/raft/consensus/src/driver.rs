@@ -155,7 +155,11 @@ impl Driver {
         if now >= self.next_tick {
             self.detect_long_pause(now);
             self.core.tick();
-            self.sinks.events.ticked();
+            if self.core.leadership().role == Role::Leader
+                && let Some(stamp) = self.sinks.events.begin_round()
+            {
+                self.core.stamp_heartbeats(stamp);
+            }
             self.update_retention();
             self.rejected = 0;
             self.next_tick += self.tick;

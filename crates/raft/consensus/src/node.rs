@@ -65,11 +65,12 @@ pub trait Events: Send + Sync {
     fn leadership(&self, _change: LeadershipChange) {}
     /// This leader is about to replicate `entries`, which may be committed before its own WAL has them.
     fn replicating(&self, _entries: &[Entry]) {}
-    /// A quorum has answered the round of [`Node::confirm_leadership`] with this stamp, and this member
-    /// has led `term` since it was sent.
+    /// This leader is about to send the heartbeats of a tick. Returns the stamp that makes them a round.
+    fn begin_round(&self) -> Option<u64> {
+        None
+    }
+    /// A quorum has answered the round with this stamp, and this member has led `term` since it was sent.
     fn confirmed(&self, _term: u64, _stamp: u64) {}
-    /// A heartbeat interval has passed.
-    fn ticked(&self) {}
     /// An entry of the current term was committed for the first time. It may not be applied yet.
     fn first_commit_in_term(&self, _term: u64) {}
     /// A leader has revealed lost entries ([`Start::may_be_old_copy`]), and this member has stopped
@@ -295,7 +296,7 @@ impl Node {
         Ok(())
     }
 
-    /// Asks for a round of heartbeats; see [`Events::confirmed`]. Stamps must rise, because a later
+    /// Asks for a round between two ticks; see [`Events::confirmed`]. Stamps must rise, because a later
     /// request can take the place of this one. A request may be dropped. The round may start on the
     /// calling thread; see [`Node::run_waiting`].
     pub fn confirm_leadership(&self, stamp: u64) {

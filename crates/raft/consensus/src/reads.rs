@@ -4,6 +4,7 @@
 //! from other members, so one round of heartbeats confirms its leadership for all of them.
 
 use std::mem;
+use std::time::Duration;
 
 use crate::{ReadError, ReadOutcome};
 
@@ -143,8 +144,12 @@ impl Reads {
     }
 
     /// Returns a context to send if a resend is due, and the failed requests if the round has timed
-    /// out.
-    pub fn tick(&mut self, now: u64) -> (Option<u64>, Option<ReadOutcome>) {
+    /// out. `retry_timeout` is the time between two resends, for the log.
+    pub fn tick(
+        &mut self,
+        now: u64,
+        retry_timeout: Duration,
+    ) -> (Option<u64>, Option<ReadOutcome>) {
         let Some(round) = &self.round else {
             return (None, None);
         };
@@ -154,6 +159,7 @@ impl Reads {
         if self.is_warning_due(now) {
             tracing::warn!(
                 "sent-request-id" = round.contexts.last().copied().unwrap_or_default(),
+                "retry-timeout" = %go_compat::GoDuration(retry_timeout),
                 "waiting for ReadIndex response took too long, retrying"
             );
         }
@@ -244,10 +250,10 @@ mod tests {
         let mut reads = Reads::new(1, 7, 5, 70);
         reads.add(&[1]);
         let first = reads.start(0).unwrap();
-        assert_eq!(reads.tick(4), (None, None));
-        let (second, _) = reads.tick(5);
+        assert_eq!(reads.tick(4, Duration::ZERO), (None, None));
+        let (second, _) = reads.tick(5, Duration::ZERO);
         assert!(second.is_some_and(|second| second != first));
-        assert_eq!(reads.tick(9), (None, None));
+        assert_eq!(reads.tick(9, Duration::ZERO), (None, None));
         assert!(reads.on_response(&first.to_be_bytes(), 9).local.is_some());
         assert!(reads.is_idle());
     }
@@ -292,10 +298,10 @@ mod tests {
         reads.add(&[1]);
         reads.start(0).unwrap();
         for now in 1..70 {
-            assert_eq!(reads.tick(now).1, None);
+            assert_eq!(reads.tick(now, Duration::ZERO).1, None);
         }
         assert_eq!(
-            reads.tick(70).1,
+            reads.tick(70, Duration::ZERO).1,
             Some(ReadOutcome {
                 ids: vec![1],
                 result: Err(ReadError::TimedOut)

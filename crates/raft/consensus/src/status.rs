@@ -31,8 +31,6 @@ pub struct Status {
     pub has_uncommitted_change: bool,
     /// See [`Core::is_stuck`].
     pub stuck: bool,
-    /// See [`Core::is_election_early`].
-    pub is_election_early: bool,
     /// First index of the log.
     pub first_index: u64,
     /// Last index of the log.
@@ -55,7 +53,6 @@ pub(crate) struct SharedStatus {
     has_uncommitted_change: AtomicBool,
     stuck: AtomicBool,
     has_or_expects_leader: AtomicBool,
-    is_election_early: AtomicBool,
     first_index: AtomicU64,
     last_index: AtomicU64,
     log_bytes: AtomicUsize,
@@ -91,8 +88,6 @@ impl SharedStatus {
             .store(core.sole_voter_read_index().unwrap_or(0), Ordering::SeqCst);
         self.single_member
             .store(core.is_single_member(), Ordering::Relaxed);
-        self.is_election_early
-            .store(core.is_election_early(), Ordering::Release);
         self.term.store(term, Ordering::Release);
         self.transfer_term
             .store(core.transfer_term(), Ordering::Relaxed);
@@ -185,7 +180,6 @@ impl SharedStatus {
             transferee: self.transferee.load(Ordering::Acquire),
             has_uncommitted_change: self.has_uncommitted_change.load(Ordering::Acquire),
             stuck: self.is_stuck(),
-            is_election_early: self.is_election_early.load(Ordering::Acquire),
             first_index: self.first_index.load(Ordering::Relaxed),
             last_index: self.last_index.load(Ordering::Relaxed),
             log_bytes: self.log_bytes.load(Ordering::Relaxed),

@@ -29,6 +29,7 @@ mod config;
 mod headers;
 mod io;
 mod kind;
+mod lease_batch;
 mod link;
 mod outbox;
 mod peer;

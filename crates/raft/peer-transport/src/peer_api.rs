@@ -1,6 +1,7 @@
 //! The non-Raft peer API and its types.
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use lease::Verdict;
 use membership::Member;
 
 use crate::io::BoxFuture;
@@ -73,13 +74,6 @@ pub enum LeaseError {
     Other(String),
 }
 
-/// The request and the response of `/leases/batch`: lease IDs, and their TTLs in the same order.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct LeaseBatch {
-    #[prost(sfixed64, repeated, tag = "1")]
-    pub values: Vec<i64>,
-}
-
 /// Why a learner was not promoted. The messages are part of the wire protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PromoteError {
@@ -125,10 +119,9 @@ pub trait PeerApi: Send + Sync + 'static {
     /// Renews a lease locally, after waiting up to 1 s for the committed entries to be applied.
     /// Returns the TTL in seconds.
     fn renew_lease(&self, id: i64, is_from_etcd: bool) -> BoxFuture<'_, Result<i64, LeaseError>>;
-    /// Renews those of the leases that need no waiting. Returns a TTL in seconds for each ID, or 0 if
-    /// that lease was not renewed. A negative TTL means that it does not exist.
-    fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<i64>> {
-        Box::pin(std::future::ready(vec![0; ids.len()]))
+    /// Renews those of the leases that need no wait of their own. Returns a verdict for each ID.
+    fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<Verdict>> {
+        Box::pin(std::future::ready(vec![Verdict::RenewAlone; ids.len()]))
     }
     /// Returns a lease's remaining TTL, and its keys if requested. Waits like
     /// [`PeerApi::renew_lease`]. The response header is ignored.

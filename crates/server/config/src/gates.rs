@@ -29,7 +29,7 @@ impl Stage {
 pub enum Feature {
     /// The leader compares the hashes that members keep of each compaction.
     CompactHashCheck,
-    /// A lease that is known locally is renewed without waiting for the applied index.
+    /// A leader that has recently heard from a quorum renews a lease without asking it again.
     FastLeaseKeepAlive,
     /// Compares hashes with other members before serving.
     InitialCorruptCheck,

@@ -30,12 +30,12 @@ use crate::corruption::markers::Markers;
 use crate::extension::{Extension, Host, Worker};
 use crate::files::Files;
 use crate::leadership::Leadership;
+use crate::leases::Leases;
 use crate::local_data::LocalData;
 use crate::member::Pools;
 use crate::network::RaftTransport;
 use crate::propose::proposer::Proposer;
 use crate::propose::read_rounds::ReadRounds;
-use crate::renewals::Renewals;
 use crate::rpc::inspect::Inspections;
 use crate::serving::Serving;
 use crate::snapshot::receive::SnapshotReceiver;
@@ -321,6 +321,13 @@ impl MemberParts<'_> {
         });
         let proposer = self.proposer(identity, &raft.node, epoch);
         let (env, state) = (self.env, self.state);
+        let leases = Leases::new(
+            state.lessor,
+            raft.node.clone(),
+            Arc::clone(&env.runtime),
+            epoch,
+            self.settings.limits.election_timeout,
+        );
         let member = Arc::new(Member {
             id: identity.local_id,
             cluster_id: identity.cluster_id,
@@ -332,7 +339,7 @@ impl MemberParts<'_> {
             backend: Arc::clone(&state.backend),
             store: state.store,
             maintenance: state.maintenance,
-            lessor: state.lessor,
+            leases,
             membership: state.membership,
             alarms: state.alarms,
             corruption: raft.corruption,
@@ -348,7 +355,6 @@ impl MemberParts<'_> {
             signals: raft.signals,
             reads: Arc::clone(&read_rounds.reads),
             read_rounds,
-            renewals: Renewals::default(),
             metrics: env.metrics,
             epoch,
             applied: AtomicU64::new(raft.applied),

@@ -87,7 +87,7 @@ impl Member {
             self.proposer.route.lose();
         }
         self.proposer.availability_changed.notify_waiters();
-        self.wake_renewals();
+        self.leases.wake_renewals();
         self.leadership.current.send_replace(change.now);
     }
 

@@ -24,6 +24,7 @@ mod event;
 pub mod extension;
 mod files;
 mod leadership;
+mod leases;
 mod local_data;
 mod member;
 mod network;

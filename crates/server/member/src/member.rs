@@ -11,7 +11,7 @@ use lease::Lessor;
 use member_api::Caller;
 use membership::{Membership, Version};
 use metrics::Metrics;
-use primitives::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use primitives::{MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::Event;
 use crate::compat::{self, gate};
@@ -19,11 +19,11 @@ use crate::corruption::{Condition, Corruption, records};
 use crate::extension::{Extension, Extensions};
 use crate::files::Files;
 use crate::leadership::Leadership;
+use crate::leases::Leases;
 use crate::local_data::LocalData;
 use crate::peer_api::PeerService;
 use crate::propose::proposer::Proposer;
 use crate::propose::read_rounds::ReadRounds;
-use crate::renewals::Renewals;
 use crate::rpc::inspect::Inspections;
 use crate::serving::Serving;
 use crate::space::Space;
@@ -47,7 +47,6 @@ pub struct Member {
     pub(crate) proposer: Proposer,
     pub(crate) reads: Arc<PendingReads>,
     pub(crate) read_rounds: Arc<ReadRounds>,
-    pub(crate) renewals: Renewals,
     pub(crate) leadership: Leadership,
 
     // The replicated state, which only the applier writes.
@@ -56,7 +55,7 @@ pub struct Member {
     pub(crate) maintenance: mvcc::Maintenance,
     pub(crate) backend: Arc<backend::Backend>,
     pub(crate) hub: Arc<watch::Hub>,
-    pub(crate) lessor: Arc<Mutex<Lessor>>,
+    pub(crate) leases: Leases,
     pub(crate) membership: Arc<RwLock<Membership>>,
     pub(crate) alarms: Arc<AlarmView>,
     pub(crate) auth: Arc<auth::AuthView>,
@@ -150,7 +149,7 @@ impl Member {
 
     /// Locks the lessor.
     pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
-        self.lessor.lock()
+        self.leases.lessor()
     }
 
     /// Returns the view of tokens and permissions, for reloading the token keys.
@@ -355,7 +354,7 @@ impl Member {
     fn fail_requests(&self) {
         self.proposer.pending.fail_all(&api::Error::Stopped);
         self.reads.fail_all(&api::Error::Stopped);
-        self.wake_renewals();
+        self.leases.wake_renewals();
         self.proposer.availability_changed.notify_waiters();
     }
 

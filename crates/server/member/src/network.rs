@@ -66,7 +66,7 @@ pub trait Network: Send + Sync + 'static {
         urls: &'a [String],
         ids: &'a [i64],
         timeout: Duration,
-    ) -> PeerFuture<'a, Vec<i64>>;
+    ) -> PeerFuture<'a, Vec<lease::Verdict>>;
     /// Forwards a query for a lease's remaining time to the leader.
     fn lease_time_to_live<'a>(
         &'a self,

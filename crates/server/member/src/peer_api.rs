@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
-use lease::Outcome;
+use lease::{Outcome, Verdict};
 use member_api::{Caller, Cluster as _, Maintenance as _, Requirement};
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use peer_transport::{
@@ -11,7 +11,7 @@ use peer_transport::{
 };
 
 use crate::Member;
-use crate::renewals::Mode;
+use crate::renewals::Origin;
 
 /// Implements [`peer_transport::PeerApi`] for a member.
 pub(crate) struct PeerService(pub Arc<Member>);
@@ -98,23 +98,27 @@ impl peer_transport::PeerApi for PeerService {
     }
 
     fn renew_lease(&self, id: i64, is_from_etcd: bool) -> BoxFuture<'_, Result<i64, LeaseError>> {
-        let mode = if is_from_etcd {
-            Mode::AloneFromEtcd
+        let origin = if is_from_etcd {
+            Origin::Etcd
         } else {
-            Mode::Alone
+            Origin::Stele
         };
         let deadline = self.0.runtime.now() + self.0.limits.request_timeout;
         Box::pin(async move {
-            let outcomes = self.0.renew_as_leader(&[id], mode, deadline).await;
-            match outcomes.map_err(lease_error)?[..] {
-                [Some(Outcome::Renewed(ttl))] => Ok(ttl),
-                _ => Err(LeaseError::NotFound),
+            let outcome = self.0.renew_alone_as_leader(id, origin, deadline).await;
+            match outcome.map_err(lease_error)? {
+                Outcome::Renewed(ttl) => Ok(ttl),
+                Outcome::Gone => Err(LeaseError::NotFound),
             }
         })
     }
 
-    fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<i64>> {
-        Box::pin(async move { self.0.renew_batch_for_peer(&ids).await })
+    fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<Verdict>> {
+        let deadline = self.0.runtime.now() + self.0.limits.request_timeout;
+        Box::pin(async move {
+            let verdicts = self.0.renew_batch_as_leader(&ids, deadline).await;
+            verdicts.unwrap_or_else(|_| vec![Verdict::RenewAlone; ids.len()])
+        })
     }
 
     fn lease_time_to_live(

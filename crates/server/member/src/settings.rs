@@ -27,6 +27,8 @@ pub struct Limits {
     pub report_only: bool,
     /// `--fast-failover`.
     pub fast_failover: bool,
+    /// Feature `FastLeaseKeepAlive`: a recent round of heartbeats confirms a renewal.
+    pub fast_renewals: bool,
 }
 
 impl Limits {
@@ -42,6 +44,7 @@ impl Limits {
             stop_serving_on_defrag: gates.is_enabled(Feature::StopGrpcServiceOnDefrag),
             report_only: config.integrity_report_only,
             fast_failover: config.fast_failover,
+            fast_renewals: gates.is_enabled(Feature::FastLeaseKeepAlive),
         }
     }
 }

@@ -257,7 +257,7 @@ impl Lessor {
     }
 
     /// Makes this lessor the primary of `term`. Each lease restarts at `now` with its TTL, or its
-    /// checkpointed remaining TTL, plus `extend` (the election timeout). With many leases, the
+    /// checkpointed remaining TTL, plus `extend`. With many leases, the
     /// expiries are spread out.
     ///
     /// This takes constant time, because later calls of [`Lessor::expired`] set the timers lazily.
@@ -295,7 +295,7 @@ impl Lessor {
             return Ok(Renewal::Expired);
         }
         primary.last_renewal = primary.last_renewal.max(now);
-        let expiry = primary.last_renewal.saturating_add(seconds(lease.ttl));
+        let expiry = primary.renewed_expiry(lease);
         primary.start(lease, handle, expiry, now, &self.config);
         if lease.timing.is_checkpointing {
             return Ok(Renewal::Checkpointing);

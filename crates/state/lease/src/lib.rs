@@ -25,4 +25,7 @@ pub use config::{
 pub use error::{Error, RecoverError};
 pub use lessor::{Expired, Lessor, Renewal, TimeToLive};
 pub use listing::Listing;
-pub use renewals::{Arrival, Decision, Need, Outcome, Present, Renewals, Situation, Stamp};
+pub use renewals::{
+    Arrival, Decision, Need, Outcome, Present, Renewals, Situation, Stamp, Verdict, Window,
+    extension,
+};

@@ -69,6 +69,14 @@ impl Primary {
         self.start.saturating_add(seconds(left))
     }
 
+    /// Returns the expiry of a lease after the latest renewal. The lease keeps the extension that it
+    /// got at the promotion, because the former leader may still acknowledge a later renewal.
+    pub(crate) fn renewed_expiry(&self, lease: &Lease) -> Duration {
+        let ttl = seconds(lease.ttl);
+        let extended = self.expiry(lease).min(self.start.saturating_add(ttl));
+        self.last_renewal.saturating_add(ttl).max(extended)
+    }
+
     /// Sets the lease's expiry and schedules its timers.
     pub(crate) fn start(
         &mut self,

@@ -2,21 +2,38 @@
 //!
 //! A *round* is a heartbeat that a quorum answers while this member leads one term. It shows that
 //! any successor is elected after the round was sent, and a successor restarts every lease with its
-//! TTL plus an election timeout. The rule is therefore: **a renewal is acknowledged once a round is
-//! answered that was sent no earlier than the renewal's arrival, less a slack.**
+//! TTL plus an [`extension`]. The rule is therefore: **a renewal is acknowledged once a round is
+//! answered that was sent no earlier than the renewal's arrival, less a *window*.** No window exceeds
+//! the extension, so no lease ends early as long as the leader's clock runs.
 //!
-//! Among Stele members the slack is zero, and the rule needs no clock. An etcd follower forwards
-//! the renewals of a stream one at a time, and answers a round only between its syncs, so a round
-//! for each would cost its clients their leases. A mixed cluster thus has a slack, which the
-//! successor's extra election timeout covers as long as the leader's clock runs.
+//! A *fresh* round is one that was sent after the arrival. Only that shows that no successor had
+//! granted the lease by then, so a lease is never reported as gone on the strength of the window.
 
 use std::time::Duration;
 
 use crate::changes::Changes;
 use crate::{Error, Lessor, Renewal};
 
-/// The longest slack. It is etcd's default election timeout, because a successor may have that one.
-const MAX_SLACK: Duration = Duration::from_secs(1);
+/// The longest [`Window::Short`]. An etcd successor with the default flags extends leases by this much.
+const MAX_SHORT_WINDOW: Duration = Duration::from_secs(1);
+
+/// Returns the time that a new leader adds to every lease.
+pub fn extension(election_timeout: Duration) -> Duration {
+    2 * election_timeout
+}
+
+/// How long before a renewal's arrival the round that confirms it may have been sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Window {
+    /// Two election timeouts. An etcd leader that is cut off renews for about as long.
+    #[default]
+    Full,
+    /// One election timeout, but at most a second. It replaces [`Self::Closed`] in a mixed cluster:
+    /// an etcd follower forwards one renewal at a time, so a round for each would lose its leases.
+    Short,
+    /// The round must be fresh, and the rule needs no clock.
+    Closed,
+}
 
 /// Names a round: the nanoseconds at which it began, raised so that each exceeds the previous one.
 pub type Stamp = u64;
@@ -31,8 +48,8 @@ pub struct Situation {
     /// Whether it is the only voter, or forms a quorum with the etcd member that has forwarded the
     /// renewal. That member had not left this term when the client sent it.
     pub has_quorum: bool,
-    /// Whether a member is known to be etcd.
-    pub is_mixed: bool,
+    /// Its window.
+    pub window: Window,
     /// Whether it is handing over, so that a successor may serve clients at any moment.
     pub is_transferring: bool,
     /// Its election timeout.
@@ -44,8 +61,10 @@ pub struct Situation {
 pub struct Arrival {
     term: u64,
     committed: u64,
-    /// The earliest round that confirms them, unless they need none.
-    round: Option<Stamp>,
+    /// The earliest round within their window, unless they need no round.
+    recent_round: Option<Stamp>,
+    /// The earliest fresh round, unless they need no round.
+    fresh_round: Option<Stamp>,
 }
 
 /// The state of the member at a decision.
@@ -66,6 +85,15 @@ pub enum Outcome {
     Renewed(i64),
     /// The lease does not exist.
     Gone,
+}
+
+/// The result for one lease of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The renewal is acknowledged with this result.
+    Final(Outcome),
+    /// The renewal must be repeated on its own, so that its wait delays no other.
+    RenewAlone,
 }
 
 /// What must happen before a renewal is decided again.
@@ -119,31 +147,33 @@ impl Renewals {
         self.begun
     }
 
-    /// Notes that a quorum has answered a round of `term`. Returns whether no later one has begun.
-    pub fn round_answered(&mut self, term: u64, round: Stamp) -> bool {
+    /// Notes that a quorum has answered a round of `term`.
+    pub fn round_answered(&mut self, term: u64, round: Stamp) {
         self.answered = self.answered.max((term, round));
-        round == self.begun
     }
 
-    /// Returns whether renewals that arrived together need no further round.
-    pub fn is_confirmed(&self, arrival: &Arrival) -> bool {
+    /// Returns whether `round` or a later one was answered in the term of `arrival`.
+    pub fn is_answered(&self, arrival: &Arrival, round: Stamp) -> bool {
         let (term, answered) = self.answered;
-        (arrival.round).is_none_or(|round| term == arrival.term && answered >= round)
+        term == arrival.term && answered >= round
     }
 
     /// Notes the arrival of renewals. Their first decision must follow at once.
     pub fn arrive(&self, situation: &Situation, now: Duration) -> Arrival {
-        let mut round = Some(self.begun + 1);
-        if situation.has_quorum && !situation.is_transferring {
-            round = None;
-        } else if situation.is_mixed && !situation.is_transferring {
-            let slack = situation.election_timeout.min(MAX_SLACK);
-            round = round.min(Some(now.saturating_sub(slack).as_nanos() as Stamp));
-        }
+        let fresh = self.begun + 1;
+        let within = |window| fresh.min(now.saturating_sub(window).as_nanos() as Stamp);
+        let recent = match situation.window {
+            _ if situation.is_transferring => fresh,
+            Window::Full => within(extension(situation.election_timeout)),
+            Window::Short => within(situation.election_timeout.min(MAX_SHORT_WINDOW)),
+            Window::Closed => fresh,
+        };
+        let needs_round = !situation.has_quorum || situation.is_transferring;
         Arrival {
             term: situation.term,
             committed: situation.committed,
-            round,
+            recent_round: needs_round.then_some(recent),
+            fresh_round: needs_round.then_some(fresh),
         }
     }
 
@@ -164,11 +194,16 @@ impl Renewals {
             return Decision::Wait(Need::Promotion);
         }
         let renewal = lessor.renew(id, present.now);
-        if let Some(round) = arrival.round.filter(|_| !self.is_confirmed(arrival)) {
+        let is_unanswered = |round: &Stamp| !self.is_answered(arrival, *round);
+        if let Some(round) = arrival.recent_round.filter(is_unanswered) {
             return Decision::Wait(Need::Round(round));
         }
         if let Some(index) = self.changes.pending(id, present.applied, arrival.committed) {
             return Decision::Wait(Need::Apply(index));
+        }
+        let seems_gone = matches!(renewal, Ok(Renewal::Expired) | Err(_));
+        if seems_gone && let Some(round) = arrival.fresh_round.filter(is_unanswered) {
+            return Decision::Wait(Need::Round(round));
         }
         Decision::Wait(match renewal {
             Ok(Renewal::Renewed {

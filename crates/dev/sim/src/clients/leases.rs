@@ -16,6 +16,9 @@ use crate::world::{Event, MS, World};
 const RENEW_INTERVAL: u64 = 250 * MS;
 /// The TTL of the leases in a burst.
 pub(crate) const BURST_TTL_MILLIS: u64 = 1000;
+/// By how much a lease may end early if the successor has a shorter election timeout. It is twice the
+/// difference between the timeouts that members draw.
+const UNEQUAL_TIMEOUTS_MILLIS: u64 = 60;
 
 impl World {
     /// Grants a lease, attaches a key to it and renews it for `renew_millis` milliseconds.
@@ -74,11 +77,16 @@ impl World {
             let ttl = match member.lease_renew_now(lease, at) {
                 Some(ttl) => ttl,
                 None => {
-                    // As in a burst from a client, an unknown lease shares the stream.
                     let mut stream = member.lease_keep_alive(&caller, true);
-                    stream.push(-lease);
+                    // An unknown lease on the stream makes the batch wait for a fresh round.
+                    let follows_unknown = lease % 3 == 0;
+                    if follows_unknown {
+                        stream.push(-lease);
+                    }
                     stream.push(lease);
-                    poll_fn(|cx| stream.poll_reply(cx)).await.result.ok()?;
+                    if follows_unknown {
+                        poll_fn(|cx| stream.poll_reply(cx)).await.result.ok()?;
+                    }
                     poll_fn(|cx| stream.poll_reply(cx)).await.result.ok()?.ttl
                 }
             };
@@ -90,11 +98,15 @@ impl World {
     /// Records a grant that was sent at time `sent`, and attaches a key to the lease.
     pub(super) fn record_grant(&mut self, member: usize, lease: i64, ttl: i64, sent: u64) {
         let key = format!("lease/{lease}");
+        // Members' clocks may run slightly faster than simulated time.
+        let mut millis = ttl as u64 * 999;
+        if !self.has_strict_leases {
+            millis -= UNEQUAL_TIMEOUTS_MILLIS;
+        }
         self.clients.history.leases.push(LeaseHistory {
             id: lease,
             key: key.clone(),
-            // Members' clocks may run slightly faster than simulated time.
-            ttl: Duration::from_millis(ttl as u64 * 999),
+            ttl: Duration::from_millis(millis),
             renewed: vec![Duration::from_micros(sent)],
             revoked: None,
         });

@@ -229,7 +229,7 @@ impl Network for Peers {
         urls: &'a [String],
         ids: &'a [i64],
         timeout: Duration,
-    ) -> PeerFuture<'a, Vec<i64>> {
+    ) -> PeerFuture<'a, Vec<lease::Verdict>> {
         if self.is_etcd {
             return Box::pin(async { Err(ClientError::NoResponse) });
         }

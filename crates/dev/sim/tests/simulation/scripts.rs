@@ -11,14 +11,15 @@ fn assert_passes(script: &str) -> Report {
     report
 }
 
-/// A leader resumes after its machine was suspended. By its own clock, its leadership was confirmed
-/// a moment ago. If it renewed leases on that basis, the current leader would expire them early.
+/// A leader resumes after its machine was suspended. If it renewed leases on the strength of its last
+/// round, the current leader would expire them early. In the runs with `FastLeaseKeepAlive=false`, its
+/// clock has stopped too.
 #[test]
 fn suspended_leader_does_not_renew_leases() {
     // The last renewals are sent just as the leader resumes.
     let lease = |number| format!("{} lease 0 1 1300", 850 + number / 3);
     let leases = (0..24).map(lease).collect::<Vec<_>>().join("\n");
-    for seed in 1..=3 {
+    for seed in [1, 2, 3, 6] {
         assert_passes(&format!(
             "seed {seed} founders 3 broken nothing
             700 transfer 1 0 0

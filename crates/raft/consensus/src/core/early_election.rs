@@ -4,9 +4,14 @@
 //! evidence lifts that, so a leader is deposed only if a quorum has lost it.
 //!
 //! The leader may be alive, for example behind a tunnel that restarts, and no follower can tell. Its
-//! clients lose nothing by the election. A quorum confirms each read and each lease renewal, a read
-//! in flight goes to the successor, and the member proposes its overwritten writes again. etcd and
-//! earlier releases do not do all of that, so the transport never reports them as down.
+//! clients lose nothing by the election. A quorum confirms each read, a read in flight goes to the
+//! successor, and the member proposes its overwritten writes again. etcd and earlier releases do not
+//! do all of that, so the transport never reports them as down.
+//!
+//! That leader may renew leases for two more election timeouts. The successor extends all leases by
+//! as much, counted from its election, so none ends early however soon that election comes. The old
+//! leader can miss a revocation meanwhile. To the holder, that is the same as a revocation just after
+//! its renewal: it finds out at the next one, and its keys are gone for every read and transaction.
 //!
 //! All voters learn of a crash at the same moment, and would split the vote. Each therefore
 //! supports only the best candidate that it knows of. If that one fails, the usual timer takes over.
@@ -70,8 +75,6 @@ impl Core {
     }
 
     /// Returns whether this member has found its leader to be down within the last election timeout.
-    /// A new leader then extends all leases by the timeout that it has not waited for, so that their
-    /// holders have as long to reconnect as with etcd.
     pub fn is_election_early(&self) -> bool {
         self.early
             .evidence

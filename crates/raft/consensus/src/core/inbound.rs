@@ -13,7 +13,7 @@ impl Core {
     /// Steps a message from a peer. An error means that the message was rejected without being
     /// stepped.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
-        let message = translate::message_in(message, self.config.id)?;
+        let mut message = translate::message_in(message, self.config.id)?;
         // A forwarded proposal can return with this member as its sender.
         if message.from != self.config.id && self.forced_out.contains(&message.from) {
             return Ok(());
@@ -48,6 +48,7 @@ impl Core {
                 return self.step_append_response(message);
             }
             Type::MsgHeartbeatResponse if message.term == self.node.raft.term => {
+                self.take_stamp(&mut message);
                 self.step_heartbeat_response(message);
                 return Ok(());
             }

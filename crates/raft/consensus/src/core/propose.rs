@@ -89,6 +89,13 @@ impl Core {
         }
     }
 
+    /// Ends the [doubt](Self::doubt_leadership), if the read with this context was its test.
+    pub(super) fn end_doubt(&mut self, context: &[u8]) {
+        if let Some(leader) = &mut self.leader {
+            (leader.confirmation).take_if(|(it, _)| context == it.to_be_bytes());
+        }
+    }
+
     /// Returns the last term that is known to have begun with a leadership transfer, or 0.
     pub fn transfer_term(&self) -> u64 {
         self.transfer_term

@@ -197,9 +197,7 @@ impl Core {
         );
 
         for state in ready.take_read_states() {
-            if self.on_confirmed(&state.request_ctx) {
-                continue;
-            }
+            self.end_doubt(&state.request_ctx);
             let completed = self.reads.on_response(&state.request_ctx, state.index);
             self.out.reads.extend(completed.local);
             self.respond_to_remote_reads(completed.remote, state.index);

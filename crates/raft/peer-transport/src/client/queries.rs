@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use super::http::IdentifyCluster;
 use super::{ClientError, ForwardError, HttpPool, RequestBody, full};
 use crate::io::Dialer;
-use crate::peer_api::LeaseBatch;
+use crate::lease_batch::LeaseBatch;
 use crate::routes::{RouteRequest, RouteResponse};
 use crate::runtime::{PeerRuntime, run_on};
 use crate::{
@@ -321,14 +321,13 @@ impl PeerClient {
         Ok(response.ttl)
     }
 
-    /// Forwards several renewals to a Stele leader. Returns a TTL in seconds for each ID, or 0 if that
-    /// lease was not renewed. A negative TTL means that it does not exist.
+    /// Forwards several renewals to a Stele leader. Returns a verdict for each ID.
     pub async fn renew_leases(
         &self,
         urls: &[String],
         ids: &[i64],
         timeout: Duration,
-    ) -> Result<Vec<i64>, ClientError> {
+    ) -> Result<Vec<lease::Verdict>, ClientError> {
         self.try_urls(urls, |url| async move {
             let values = ids.to_vec();
             let body = LeaseBatch { values }.encode_to_vec();
@@ -342,7 +341,7 @@ impl PeerClient {
                     "lease: batch size mismatch".to_owned(),
                 ));
             }
-            Ok(ttls.values)
+            Ok(ttls.to_verdicts())
         })
         .await
     }

@@ -15,7 +15,7 @@ use super::listen::Handler as _;
 use super::raft::next_data;
 use super::{PeerServer, Reply, reject_wrong_method, reply};
 use crate::body::Body;
-use crate::peer_api::LeaseBatch;
+use crate::lease_batch::LeaseBatch;
 use crate::routes::{Route, RouteRequest};
 use crate::{HashKv, LeaseError, PromoteError, Versions, headers};
 
@@ -177,8 +177,8 @@ impl PeerServer {
         match read_message(request, self.read_timeout()).await {
             Ok(LeaseBatch { values: ids }) => {
                 failpoint::pass_async!(beforeServeHTTPLeaseRenew);
-                let values = self.api.renew_leases(ids).await;
-                reply::protobuf(&LeaseBatch { values })
+                let verdicts = self.api.renew_leases(ids).await;
+                reply::protobuf(&LeaseBatch::from_verdicts(&verdicts))
             }
             Err(rejection) => rejection,
         }

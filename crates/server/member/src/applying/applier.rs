@@ -393,17 +393,9 @@ impl ApplyHost for MemberHost<'_> {
             self.member
                 .spawn(|member| overwritten::propose_again(member, led));
         }
-        // Check the role under the lessor lock. A loss of leadership is published before the lessor
-        // is demoted, so a demotion cannot slip in between the check and the promotion and be
-        // undone.
-        let mut lessor = self.member.lessor();
-        let status = self.member.node.status();
-        if status.role == consensus::Role::Leader && status.term == term {
+        let leads = self.member.leases.promote(term);
+        if leads {
             *self.led_term = Some(term);
-            // As in etcd, leases get two election timeouts. An ordinary election has taken the first.
-            let timeouts = 1 + u32::from(status.is_election_early);
-            let extension = timeouts * self.member.limits.election_timeout;
-            lessor.promote(term, self.member.now(), extension);
         }
     }
 

@@ -58,20 +58,18 @@ impl Events for ConsensusHooks {
 
     fn replicating(&self, entries: &[Entry]) {
         if let Some(member) = self.member.get() {
-            member.note_lease_changes(entries);
+            member.leases.note_changes(entries);
         }
     }
 
     fn confirmed(&self, term: u64, stamp: u64) {
         if let Some(member) = self.member.get() {
-            member.on_round_answered(term, stamp);
+            member.leases.round_answered(term, stamp);
         }
     }
 
-    fn ticked(&self) {
-        if let Some(member) = self.member.get() {
-            member.tick_renewals();
-        }
+    fn begin_round(&self) -> Option<u64> {
+        Some(self.member.get()?.leases.begin_round())
     }
 
     fn proposals_refused(&self, ids: &[u64]) {

@@ -99,7 +99,7 @@ impl Network for SocketNetwork {
         urls: &'a [String],
         ids: &'a [i64],
         timeout: Duration,
-    ) -> PeerFuture<'a, Vec<i64>> {
+    ) -> PeerFuture<'a, Vec<lease::Verdict>> {
         Box::pin(self.client.renew_leases(urls, ids, timeout))
     }
 

@@ -1,113 +1,112 @@
-//! Renewals on the leader: its rounds, and the waits that a decision asks for.
-//!
-//! A round begins at once if none is in flight, and otherwise when that one is answered. Each tick
-//! allows one more, so rounds overlap on a slow link, and are still shared under load.
+//! Renewals on the leader: the waits that a decision asks for.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use api::Error;
-use api::raftpb::{Entry, EntryType};
-use consensus::{Role, Status};
-use lease::{Arrival, Decision, Need, Outcome, Present, Situation, Stamp};
-use member_api::State as _;
+use consensus::Status;
+use lease::{Arrival, Decision, Need, Outcome, Situation, Verdict, Window};
 
-use super::{Mode, Outcomes};
 use crate::Member;
-use crate::propose::waiter::{Slot, WakeBatch};
-use crate::tasks::leases;
+use crate::leases::{BatchDecision, Patience};
+use crate::tasks::leases::clear_checkpoint;
 
-/// The state machine, and the batches that wait for a round. Its lock is taken after the lessor's.
-#[derive(Debug, Default)]
-pub(super) struct Rounds {
-    machine: lease::Renewals,
-    waiting: Vec<(Stamp, Arc<Slot<()>>)>,
-    /// Whether a round has begun since the last tick, and is not answered yet.
-    is_open: bool,
+/// The kind of member that has received a renewal from its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Stele,
+    Etcd,
 }
 
-impl Rounds {
-    /// Returns a round for the caller to send, unless one is open.
-    fn open(&mut self, now: Duration) -> Option<Stamp> {
-        let was_open = std::mem::replace(&mut self.is_open, true);
-        (!was_open).then(|| self.machine.begin_round(now))
-    }
+/// A renewal or a batch that has arrived at the leader.
+struct Attempt {
+    arrival: Arrival,
+    deadline: Instant,
+    patience: Patience,
+    has_waited: bool,
+}
 
-    fn wake_up_to(&mut self, round: Stamp, wakes: &mut WakeBatch) {
-        for (_, slot) in self.waiting.extract_if(.., |(needed, _)| *needed <= round) {
-            slot.complete((), wakes);
+impl Attempt {
+    /// Returns the error for an attempt that must go to the next leader.
+    fn give_up(&self) -> Error {
+        if self.has_waited {
+            let error = Error::LeaderChanged;
+            tracing::warn!(%error, "Failed to check current member's leadership");
         }
+        Error::NotPrimaryLessor
     }
 }
 
 impl Member {
-    /// Renews leases on this member. Fails with `NotPrimaryLessor` if it does not lead.
-    pub(crate) async fn renew_as_leader(
+    /// Returns a verdict for each lease. Fails with `NotPrimaryLessor` if this member does not lead.
+    pub(crate) async fn renew_batch_as_leader(
         &self,
         ids: &[i64],
-        mode: Mode,
         deadline: Instant,
-    ) -> Result<Outcomes, Error> {
+    ) -> Result<Vec<Verdict>, Error> {
         failpoint::pass_async!(beforeCheckpointInLeaseRenew);
-        let (arrival, mut has_waited) = (self.arrive(mode), false);
+        let mut attempt = self.begin_attempt(Origin::Stele, deadline);
         loop {
-            match self.decide(ids, &arrival, mode) {
-                Ok(outcomes) => return Ok(outcomes),
-                Err(Some(need)) => self.wait_for(need, ids[0], &arrival, deadline).await?,
-                Err(None) => break,
+            match self
+                .leases
+                .decide_batch(ids, &attempt.arrival, self.applied())
+            {
+                BatchDecision::Final(verdicts) => return Ok(verdicts),
+                BatchDecision::Wait(need) => self.wait_for(need, ids[0], &mut attempt).await?,
+                BatchDecision::NotLeader => return Err(attempt.give_up()),
             }
-            has_waited = true;
-        }
-        if has_waited {
-            let error = Error::LeaderChanged;
-            tracing::warn!(%error, "Failed to check current member's leadership");
-        }
-        Err(Error::NotPrimaryLessor)
-    }
-
-    /// Renews a lease that arrived `at`, if this member is the sole voter and nothing must be awaited.
-    pub(crate) fn renew_as_sole_voter(&self, id: i64, at: Instant) -> Option<Outcome> {
-        let (term, now) = (self.node.term(), at.saturating_duration_since(self.epoch));
-        let situation = Situation {
-            term,
-            committed: self.node.read_index_now()?,
-            has_quorum: true,
-            is_mixed: false,
-            is_transferring: false,
-            election_timeout: self.limits.election_timeout,
-        };
-        let (led_term, applied) = (Some(term), self.applied());
-        let (mut lessor, rounds) = (self.lessor(), self.renewals.rounds.lock());
-        let arrival = rounds.machine.arrive(&situation, now);
-        match rounds.machine.decide(
-            &mut lessor,
-            id,
-            &arrival,
-            &Present {
-                led_term,
-                applied,
-                now,
-            },
-        ) {
-            Decision::Final(outcome) => Some(outcome),
-            _ => None,
         }
     }
 
-    fn arrive(&self, mode: Mode) -> Arrival {
+    /// Renews one lease. Fails with `NotPrimaryLessor` if this member does not lead.
+    pub(crate) async fn renew_alone_as_leader(
+        &self,
+        id: i64,
+        origin: Origin,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
+        failpoint::pass_async!(beforeCheckpointInLeaseRenew);
+        let mut attempt = self.begin_attempt(origin, deadline);
+        loop {
+            match self
+                .leases
+                .decide_alone(id, &attempt.arrival, self.applied())
+            {
+                Decision::Final(outcome) => return Ok(outcome),
+                Decision::Wait(need) => self.wait_for(need, id, &mut attempt).await?,
+                Decision::NotLeader => return Err(attempt.give_up()),
+            }
+        }
+    }
+
+    fn begin_attempt(&self, origin: Origin, deadline: Instant) -> Attempt {
         let status = self.node.status();
-        let has_quorum = self.node.read_index_now().is_some()
-            || (mode == Mode::AloneFromEtcd && self.is_quorum_with_any_peer(&status));
+        let is_sole_voter = self.node.read_index_now().is_some();
+        let origin_completes_quorum =
+            origin == Origin::Etcd && self.is_quorum_with_any_peer(&status);
         let situation = Situation {
             term: status.term,
             committed: status.committed,
-            has_quorum,
-            is_mixed: self.network.is_etcd(None),
+            has_quorum: is_sole_voter || origin_completes_quorum,
+            window: self.renewal_window(),
             is_transferring: status.transferee != 0,
             election_timeout: self.limits.election_timeout,
         };
-        let now = self.now();
-        self.renewals.rounds.lock().machine.arrive(&situation, now)
+        Attempt {
+            arrival: self.leases.arrive(&situation),
+            deadline,
+            patience: Patience::default(),
+            has_waited: false,
+        }
+    }
+
+    fn renewal_window(&self) -> Window {
+        if self.limits.fast_renewals {
+            Window::Full
+        } else if self.network.is_etcd(None) {
+            Window::Short
+        } else {
+            Window::Closed
+        }
     }
 
     /// Returns whether this member and any other one form a quorum. A forwarded renewal does not name
@@ -120,137 +119,37 @@ impl Member {
             && !status.has_uncommitted_change
     }
 
-    /// Returns the outcomes, or else what the whole batch needs. That is `None` for another leader.
-    fn decide(&self, ids: &[i64], arrival: &Arrival, mode: Mode) -> Result<Outcomes, Option<Need>> {
-        let status = self.node.status();
-        let (mut lessor, rounds) = (self.lessor(), self.renewals.rounds.lock());
-        let present = Present {
-            led_term: (status.role == Role::Leader).then_some(status.term),
-            applied: self.applied(),
-            now: self.now(),
-        };
-        let mut result = Ok(Outcomes::new());
-        // Every lease is extended, even if the first one shows that all must wait.
-        for id in ids {
-            match (
-                rounds.machine.decide(&mut lessor, *id, arrival, &present),
-                &mut result,
-            ) {
-                (_, Err(_)) => {}
-                (Decision::Final(outcome), Ok(outcomes)) => outcomes.push(Some(outcome)),
-                (Decision::Wait(need), Ok(outcomes))
-                    if mode == Mode::Batch && !matches!(need, Need::Promotion | Need::Round(_)) =>
-                {
-                    outcomes.push(None);
-                }
-                (Decision::Wait(need), _) => result = Err(Some(need)),
-                (Decision::NotLeader, _) => result = Err(None),
-            }
-        }
-        result
-    }
-
-    async fn wait_for(
-        &self,
-        need: Need,
-        id: i64,
-        arrival: &Arrival,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        self.check_lease_deadline(deadline)?;
+    async fn wait_for(&self, need: Need, id: i64, attempt: &mut Attempt) -> Result<(), Error> {
+        self.check_lease_deadline(attempt.deadline)?;
+        attempt.has_waited = true;
         match need {
             Need::Round(round) if self.proposer.baseline.has_read_index() => {
-                self.wait_for_round(round, arrival).await?;
+                let patience = &mut attempt.patience;
+                self.leases
+                    .wait_for_round(round, &attempt.arrival, patience)
+                    .await?;
             }
             Need::Round(_) => Box::pin(self.confirm_through_log()).await,
             Need::Apply(index) => Box::pin(self.wait_for_entry(id, index)).await?,
-            Need::Clearing(term) if Box::pin(leases::clear_checkpoint(self, term, id)).await => {}
-            _ => self.wait_before_lease_retry(deadline).await?,
+            Need::Clearing(term) => {
+                let is_cleared = Box::pin(clear_checkpoint(self, term, id)).await;
+                if !is_cleared {
+                    self.wait_before_lease_retry(attempt.deadline).await?;
+                }
+            }
+            Need::Promotion | Need::Expiry | Need::Checkpoint => {
+                self.wait_before_lease_retry(attempt.deadline).await?;
+            }
         }
         Ok(())
     }
 
-    /// Waits until `round` is answered, or until the next tick.
-    ///
-    /// Both come from the consensus thread. If that is blocked for two election timeouts, the followers
-    /// have given up on this leader. The wait then fails, so that the client renews at another member.
-    async fn wait_for_round(&self, round: Stamp, arrival: &Arrival) -> Result<(), Error> {
-        let (slot, mut wait) = Slot::new();
-        let begun = {
-            let mut rounds = self.renewals.rounds.lock();
-            if rounds.machine.is_confirmed(arrival) || self.is_stopping() {
-                return Ok(());
-            }
-            rounds.waiting.push((round, Arc::clone(&slot)));
-            rounds.open(self.now())
-        };
-        self.send_round(begun);
-        // A single timer would also expire if the whole process had merely been suspended.
-        for _ in 0..2 {
-            let woken = self
-                .runtime
-                .timeout(self.limits.election_timeout, &mut wait);
-            if woken.await.is_some() {
-                return Ok(());
-            }
-        }
-        let waiting = &mut self.renewals.rounds.lock().waiting;
-        waiting.retain(|(_, other)| !Arc::ptr_eq(other, &slot));
-        Err(Error::Timeout)
-    }
-
     /// Takes the place of a round while a member runs etcd 3.0, which answers none.
     async fn confirm_through_log(&self) {
-        let (term, now) = (self.node.term(), self.now());
-        let round = self.renewals.rounds.lock().machine.begin_round(now);
+        let term = self.node.term();
+        let round = self.leases.begin_round();
         if self.confirm_leadership().await && self.node.term() == term {
-            self.on_round_answered(term, round);
-        }
-    }
-
-    fn send_round(&self, round: Option<Stamp>) {
-        if let Some(round) = round {
-            self.node.confirm_leadership(round);
-        }
-    }
-
-    /// Wakes the batches that a round has confirmed, and begins the next one for the others.
-    pub(crate) fn on_round_answered(&self, term: u64, round: Stamp) {
-        let mut wakes = WakeBatch::default();
-        let mut rounds = self.renewals.rounds.lock();
-        rounds.is_open &= !rounds.machine.round_answered(term, round);
-        rounds.wake_up_to(round, &mut wakes);
-        let next = (!rounds.waiting.is_empty()).then(|| rounds.open(self.now()));
-        drop(rounds);
-        self.send_round(next.flatten());
-    }
-
-    /// Lets the waiting batches decide again, at a tick, a change of leader or a stop. They then
-    /// check their deadlines, and ask for another round.
-    pub(crate) fn wake_renewals(&self) {
-        let mut wakes = WakeBatch::default();
-        let mut rounds = self.renewals.rounds.lock();
-        rounds.is_open = false;
-        rounds.wake_up_to(Stamp::MAX, &mut wakes);
-    }
-
-    /// Counts a tick. The leader of a mixed cluster always keeps a round under way, because one that
-    /// began only with a renewal would outlast the slack if a follower's syncs are slow.
-    pub(crate) fn tick_renewals(&self) {
-        self.wake_renewals();
-        if self.is_leader() && self.network.is_etcd(None) {
-            let round = self.renewals.rounds.lock().open(self.now());
-            self.send_round(round);
-        }
-    }
-
-    /// Notes the grants and revocations among the entries that this leader is about to replicate.
-    pub(crate) fn note_lease_changes(&self, entries: &[Entry]) {
-        let mut rounds = self.renewals.rounds.lock();
-        for entry in entries {
-            let is_request = entry.r#type == EntryType::Normal as i32;
-            let lease = is_request.then(|| apply::changed_lease(&entry.data));
-            rounds.machine.appended(entry.index, lease.flatten());
+            self.leases.round_answered(term, round);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The renewals of one keep-alive stream. They wait concurrently, and only their responses keep the
 //! order of the requests.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -9,17 +10,17 @@ use api::Error;
 use api::etcdserverpb::{LeaseKeepAliveResponse, ResponseHeader};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use lease::Outcome;
+use lease::{Outcome, Verdict};
 use member_api::{Caller, KeepAlive, KeepAliveReply, State as _};
 use peer_transport::BoxFuture;
+use tokio::sync::SemaphorePermit;
 
-use super::{Mode, Outcomes};
+use super::{Connection, Mode};
 use crate::Member;
 
 /// Maximum number of batches in flight. Further requests gather into one.
 const MAX_BATCHES: usize = 64;
-/// Maximum number of leases that are renewed alone at a time. A follower needs a connection for each,
-/// so the peer transport must keep this many idle connections.
+/// Maximum number of leases that are renewed alone at a time.
 const MAX_ALONE: usize = 32;
 /// Maximum time between a renewal and its response. A client counts the TTL from the response, and
 /// would overestimate the life of its lease.
@@ -67,7 +68,7 @@ fn forget_outdated(requests: &mut VecDeque<Request>, now: Instant) -> Vec<usize>
 }
 
 /// The numbers of a batch's requests, its mode and its result.
-type Finished = (Vec<usize>, Mode, Result<Outcomes, Error>);
+type Finished = (Vec<usize>, Mode, Result<Vec<Verdict>, Error>);
 
 /// Implements [`KeepAlive`] for a member. Requests are numbered from the start of the stream.
 pub(crate) struct Stream<'a> {
@@ -77,11 +78,14 @@ pub(crate) struct Stream<'a> {
     /// The requests without a response, and the number of the first.
     requests: VecDeque<Request>,
     first: usize,
-    /// The requests for the next batch, and those that wait to be renewed alone.
+    /// The requests for the next batch.
     unsent: Vec<usize>,
-    left_alone: VecDeque<usize>,
+    /// The requests that wait to be renewed alone. The oldest goes first, because it holds up the
+    /// responses to all others.
+    left_alone: BinaryHeap<Reverse<usize>>,
     in_flight: FuturesUnordered<BoxFuture<'a, Finished>>,
     alone_in_flight: usize,
+    uses_own_connection: bool,
     /// Runs while the first request waits.
     stuck_timer: Option<BoxFuture<'static, ()>>,
 }
@@ -95,9 +99,10 @@ impl<'a> Stream<'a> {
             requests: VecDeque::new(),
             first: 0,
             unsent: Vec::new(),
-            left_alone: VecDeque::new(),
+            left_alone: BinaryHeap::new(),
             in_flight: FuturesUnordered::new(),
             alone_in_flight: 0,
+            uses_own_connection: false,
             stuck_timer: None,
         }
     }
@@ -105,34 +110,57 @@ impl<'a> Stream<'a> {
     fn send_waiting(&mut self) {
         if !self.unsent.is_empty() && self.in_flight.len() - self.alone_in_flight < MAX_BATCHES {
             let numbers = std::mem::take(&mut self.unsent);
-            self.send(numbers, Mode::Batch);
+            self.send(numbers, Mode::Batch, None);
         }
         while self.alone_in_flight < MAX_ALONE
-            && let Some(number) = self.left_alone.pop_front()
+            && let Some(&Reverse(number)) = self.left_alone.peek()
+            && let Some((connection, permit)) = self.find_connection()
         {
+            self.left_alone.pop();
             self.alone_in_flight += 1;
-            self.send(vec![number], Mode::Alone);
+            self.uses_own_connection |= connection == Connection::Own;
+            self.send(vec![number], Mode::Alone(connection), permit);
         }
     }
 
-    fn send(&mut self, numbers: Vec<usize>, mode: Mode) {
-        let id = |number: &usize| self.requests[number - self.first].id;
-        let ids: Vec<i64> = numbers.iter().map(id).collect();
-        let (member, caller) = (self.member, self.caller);
-        let renewal = async move { (numbers, mode, member.renew(caller, &ids, mode).await) };
-        self.in_flight.push(Box::pin(renewal));
+    /// Returns a free connection, with its permit if it is pooled. A stream never waits for the pool,
+    /// because its own connection gives it the rate that it would have with etcd.
+    fn find_connection(&self) -> Option<(Connection, Option<SemaphorePermit<'a>>)> {
+        if self.member.node.leader() == self.member.id {
+            return Some((Connection::Unneeded, None));
+        }
+        if !self.uses_own_connection {
+            return Some((Connection::Own, None));
+        }
+        let permit = self.member.leases.queue().borrow_connection()?;
+        Some((Connection::Pooled, Some(permit)))
     }
 
-    fn finish(&mut self, (numbers, mode, result): Finished, now: Instant) {
-        self.alone_in_flight -= usize::from(mode != Mode::Batch);
+    fn send(&mut self, numbers: Vec<usize>, mode: Mode, permit: Option<SemaphorePermit<'a>>) {
+        let id = |number: &usize| self.requests[number - self.first].id;
+        let ids: Vec<i64> = numbers.iter().map(id).collect();
+        let member = self.member;
+        let caller = self.caller;
+        self.in_flight.push(Box::pin(async move {
+            let result = member.renew(caller, &ids, mode).await;
+            drop(permit);
+            (numbers, mode, result)
+        }));
+    }
+
+    fn finish(&mut self, (numbers, mode, verdicts): Finished, now: Instant) {
+        if let Mode::Alone(connection) = mode {
+            self.alone_in_flight -= 1;
+            if connection == Connection::Own {
+                self.uses_own_connection = false;
+            }
+        }
         for (at, number) in numbers.into_iter().enumerate() {
-            let result = match &result {
-                Ok(outcomes) => outcomes.get(at).copied().flatten().map(Ok),
-                Err(error) => Some(Err(error.clone())),
-            };
-            match result {
-                Some(result) => self.requests[number - self.first].result = Some((result, now)),
-                None => self.left_alone.push_back(number),
+            let request = &mut self.requests[number - self.first];
+            match verdicts.as_ref().map(|verdicts| verdicts[at]) {
+                Ok(Verdict::Final(outcome)) => request.result = Some((Ok(outcome), now)),
+                Ok(Verdict::RenewAlone) => self.left_alone.push(Reverse(number)),
+                Err(error) => request.result = Some((Err(error.clone()), now)),
             }
         }
     }

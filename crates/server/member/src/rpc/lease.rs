@@ -71,7 +71,7 @@ impl Lease for Member {
         {
             return None;
         }
-        let Outcome::Renewed(ttl) = self.renew_as_sole_voter(id, at)? else {
+        let Outcome::Renewed(ttl) = self.leases.renew_as_sole_voter(id, at, self.applied())? else {
             return None;
         };
         failpoint::pass!(beforeCheckpointInLeaseRenew);

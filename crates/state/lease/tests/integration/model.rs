@@ -63,6 +63,7 @@ struct ModelLease {
 
 #[derive(Default)]
 struct Model {
+    promoted_at: u64,
     leases: BTreeMap<i64, ModelLease>,
     keys: BTreeMap<u8, i64>,
     primary: bool,
@@ -134,6 +135,7 @@ impl Pair {
                 let term = lessor.term().map_or(1, |term| term + 1);
                 lessor.promote(term, now, Duration::from_millis(EXTEND_MILLIS));
                 model.primary = true;
+                model.promoted_at = model.now;
                 for lease in model.leases.values_mut() {
                     let left = if lease.remaining > 0 {
                         lease.remaining
@@ -182,7 +184,11 @@ impl Pair {
             assert_eq!(got, Ok(Renewal::Expired));
             return;
         }
-        lease.expiry = Some(model.now + lease.ttl as u64 * 1000);
+        let ttl = lease.ttl as u64 * 1000;
+        let extended = lease
+            .expiry
+            .min(Some(model.promoted_at + EXTEND_MILLIS + ttl));
+        lease.expiry = extended.max(Some(model.now + ttl));
         let clear_checkpoint = lease.remaining > 0;
         assert_eq!(
             got,

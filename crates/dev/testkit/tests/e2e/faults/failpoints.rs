@@ -469,12 +469,15 @@ async fn renewal_times_out_while_the_consensus_thread_is_blocked() {
     })
     .expect("the leader is blocked");
     let renewal = async {
-        let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 1 });
-        let responses = clients.lease.lease_keep_alive(request).await?;
-        responses.into_inner().message().await
+        // Renewals succeed until the last round is two election timeouts old.
+        loop {
+            if let Err(status) = super::leadership::renew(clients.clone(), 1).await {
+                break status;
+            }
+        }
     };
     let result = tokio::time::timeout(wait::TIMEOUT, renewal).await;
-    let status = result.expect("the renewal ends").unwrap_err();
+    let status = result.expect("a renewal fails");
     assert_eq!(status.message(), "etcdserver: request timed out");
 }
 

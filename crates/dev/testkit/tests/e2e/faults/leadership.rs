@@ -110,7 +110,7 @@ async fn lease_request_without_leader_is_served_by_next_leader() {
 }
 
 /// Renews a lease once and returns its TTL.
-async fn renew(mut clients: Clients, id: i64) -> Result<i64, tonic::Status> {
+pub(crate) async fn renew(mut clients: Clients, id: i64) -> Result<i64, tonic::Status> {
     let stream = tokio_stream::iter([api::etcdserverpb::LeaseKeepAliveRequest { id }]);
     let mut responses = clients.lease.lease_keep_alive(stream).await?.into_inner();
     let response = responses.message().await?;

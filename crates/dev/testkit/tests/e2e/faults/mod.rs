@@ -12,7 +12,7 @@ mod hostile_peers;
 mod lagging;
 mod large_responses;
 mod large_restart;
-mod leadership;
+pub(crate) mod leadership;
 mod memory_budget;
 mod new_watchers;
 mod outdated_permissions;

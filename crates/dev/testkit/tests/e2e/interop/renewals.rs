@@ -14,6 +14,8 @@ use testkit::inject::links::{Impairment, Shape};
 use testkit::raw::{self, RawConnection, kind};
 use testkit::{Builder, Cluster, Server, Version, interop, need, own, scrape, wait};
 
+use crate::faults::leadership::renew;
+
 const LEASES: i64 = 60;
 
 /// Every third lease does not exist, and the others have different TTLs.
@@ -48,7 +50,10 @@ async fn each_renewal_gets_its_own_ttl(leader: &Path) {
 
 /// Sends `count` renewals without waiting, and checks that the responses are in order.
 async fn renew_on_one_stream(client: &Client, count: i64) {
-    let ids = (0..count).map(|number| 1 + number % LEASES);
+    renew_all(client, (0..count).map(|number| 1 + number % LEASES)).await;
+}
+
+async fn renew_all(client: &Client, ids: impl Iterator<Item = i64> + Clone) {
     let (requests, mut responses) = client.lease_keep_alive_stream().await.unwrap().split();
     let send = async {
         for id in ids.clone() {
@@ -162,7 +167,9 @@ async fn renewals_through_etcd_wait_for_no_disk(followers: usize, slow: &[usize]
         disk.delay(".wal", Duration::from_millis(300));
     }
     tokio::spawn(async move { while clients.put("k", "v").await.is_ok() {} });
-    let renewals = renew_on_one_stream(&client, 20 * LEASES);
+    // In a larger quorum, an unknown lease needs a fresh round.
+    let ids = (1..=LEASES).filter(|id| followers <= 2 || ttl(*id) > 0);
+    let renewals = renew_all(&client, ids.cycle().take(1200));
     tokio::time::timeout(wait::TIMEOUT, renewals).await.unwrap();
 }
 
@@ -296,7 +303,11 @@ async fn unknown_leases_do_not_make_their_stream_wait_for_the_leaders_wal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_of_one_stream_are_extended_while_they_all_wait_for_a_quorum() {
-    let cluster = Cluster::start(&[own::etcd(), own::etcd()], &["--election-timeout=3000"]);
+    let flags = [
+        "--election-timeout=3000",
+        "--feature-gates=FastLeaseKeepAlive=false",
+    ];
+    let cluster = Cluster::start(&[own::etcd(), own::etcd()], &flags);
     let leader = cluster.leader().await;
     let (leader, follower) = (&cluster.servers[leader], &cluster.servers[1 - leader]);
     let mut clients = Clients::new(&leader.url());
@@ -310,7 +321,7 @@ async fn leases_of_one_stream_are_extended_while_they_all_wait_for_a_quorum() {
         }
     };
     until_fresh(2, false).await;
-    // Among Stele members, not even so recent a round confirms a later renewal.
+    // Without the feature gate, not even so recent a round confirms a later renewal.
     connection.renew(3, 1).await;
     wait_for_renewals(leader, 1).await;
     follower.pause();
@@ -333,6 +344,83 @@ async fn renewal_stops_waiting_for_a_quorum_when_the_leader_steps_down() {
     connection.renew(1, 1).await;
     let log = leader.wait_for_log("Failed to check current member's leadership");
     assert!(log.contains("etcdserver: leader changed"), "{log}");
+}
+
+/// If each renewal waited for a round trip, they would take minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_in_a_loop_wait_for_no_round_trip() {
+    let binaries = [own::etcd(), own::etcd()];
+    let cluster = Cluster::start_linked(&binaries, &["--election-timeout=3000"]).await;
+    let mut clients = Clients::new(&cluster.servers[cluster.leader().await].url());
+    clients.grant(1, 1000).await.unwrap();
+    cluster.links().set_shape(Shape {
+        bytes_per_second: 0,
+        round_trip: Duration::from_millis(700),
+    });
+    let began = Instant::now();
+    for _ in 0..300 {
+        assert_eq!(renew(clients.clone(), 1).await.unwrap(), 1000);
+        assert!(began.elapsed() < wait::TIMEOUT);
+    }
+}
+
+/// The slow sync extends the leader's check of its quorum to at least five election timeouts. If the
+/// renewal waited for that, it would fail with `no leader`.
+#[tokio::test(flavor = "multi_thread")]
+async fn cut_off_leader_fails_renewals_before_it_steps_down() {
+    let binaries = [own::etcd(), own::etcd()];
+    let cluster = Cluster::start_with(&binaries, &["--election-timeout=2000"], Builder::syncs);
+    let at = cluster.leader().await;
+    let leader = &cluster.servers[at];
+    let mut clients = Clients::new(&leader.url());
+    clients.grant(1, 1000).await.unwrap();
+    leader.syncs().delay(".wal", wait::TIMEOUT);
+    let mut writer = clients.clone();
+    tokio::spawn(async move { writer.put("k", "v").await });
+    cluster.servers[1 - at].pause();
+    let status = loop {
+        match renew(clients.clone(), 1).await {
+            Ok(ttl) => assert_eq!(ttl, 1000),
+            Err(status) => break status,
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
+    assert_eq!(status.message(), "etcdserver: request timed out");
+    leader.syncs().clear();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_needs_one_connection_per_stream_and_a_fixed_pool() {
+    const STREAMS: usize = 10;
+    const POOL: usize = 32;
+    let binaries = [need!(interop::etcd(Version::V37)), own::etcd()];
+    let cluster = Cluster::start(&binaries, &["--election-timeout=3000"]);
+    cluster.move_leader(0).await;
+    let follower = &cluster.servers[1];
+    Clients::new(&follower.url()).grant(1, 1000).await.unwrap();
+    let descriptors = format!("/proc/{}/fd", follower.pid());
+    let open_files = || std::fs::read_dir(&descriptors).unwrap().count();
+    let before = open_files();
+
+    cluster.servers[0].pause();
+    let mut connections = Vec::new();
+    for _ in 0..STREAMS {
+        let mut connection = Unread::open(&follower.endpoint()).await;
+        connection.renew(1, POOL).await;
+        connections.push(connection);
+    }
+    let mut peak = 0;
+    for _ in 0..25 {
+        peak = peak.max(open_files());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.servers[0].resume();
+    wait_for_renewals(follower, (STREAMS * POOL) as u64).await;
+    // Each stream also has its client's connection, and the member opens a few for other purposes.
+    assert!(
+        peak <= before + 2 * STREAMS + POOL + 20,
+        "{before} to {peak}"
+    );
 }
 
 /// An HTTP/2 connection with large windows that never reads.

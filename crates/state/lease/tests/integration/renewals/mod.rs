@@ -3,6 +3,7 @@
 
 mod world;
 
+use lease::Window;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use self::world::{Action, World};
@@ -23,18 +24,21 @@ enum Omission {
 
 #[derive(Clone, Copy, Default)]
 struct Rules {
-    /// The number of renewals, and of rounds.
-    renewals: u8,
-    /// Whether a member is etcd.
+    /// The number of rounds.
+    rounds: u8,
+    window: Window,
+    /// Whether the lease is granted only after the election.
+    successor_grants: bool,
+    /// Whether an etcd member forwards renewals, and forms a quorum with the leader.
     is_mixed: bool,
     /// Whether the first leader's clock can stop.
     stops_clock: bool,
     /// Whether a client asks for a revocation, which may be denied.
     revokes: bool,
     checkpoints: bool,
-    /// Whether the successor's election timeout is much shorter than the first leader's.
+    /// Whether the successor extends the lease by only one of the first leader's election timeouts.
     has_hasty_successor: bool,
-    /// Whether a deposed leader of a mixed cluster must know of revocations too.
+    /// Whether a deposed leader with a window must know of revocations too.
     is_strict: bool,
     omission: Option<Omission>,
 }
@@ -78,114 +82,131 @@ fn check(rules: Rules) -> Option<&'static str> {
     Some(property)
 }
 
-fn stele() -> Rules {
+/// The default flags. One round confirms both renewals, also at different leaders, because the
+/// successor can form a quorum with the member that forwards.
+fn fast() -> Rules {
     let is_long = std::env::var_os("STELE_LONG").is_some_and(|value| value == "1");
     Rules {
-        renewals: 1 + u8::from(is_long),
+        rounds: 1 + u8::from(is_long),
+        is_mixed: true,
         ..Rules::default()
     }
 }
 
-fn mixed() -> Rules {
+/// Stele members with `FastLeaseKeepAlive=false`.
+fn strict() -> Rules {
     Rules {
-        is_mixed: true,
-        ..stele()
+        window: Window::Closed,
+        is_mixed: false,
+        ..fast()
     }
 }
 
 #[test]
-fn leases_last_among_stele_members_although_a_clock_stops() {
+fn leases_last_while_clocks_run() {
     assert_eq!(
         check(Rules {
-            stops_clock: true,
-            has_hasty_successor: true,
-            ..stele()
+            rounds: 2,
+            ..fast()
         }),
         None
     );
 }
 
 #[test]
-fn leases_last_in_a_mixed_cluster() {
-    assert_eq!(check(mixed()), None);
+fn leases_last_without_a_window_although_a_clock_stops() {
+    let rules = Rules {
+        stops_clock: true,
+        has_hasty_successor: true,
+        ..strict()
+    };
+    assert_eq!(check(rules), None);
+}
+
+#[test]
+fn short_window_needs_only_half_the_extension() {
+    let rules = Rules {
+        window: Window::Short,
+        has_hasty_successor: true,
+        ..fast()
+    };
+    assert_eq!(check(rules), None);
+}
+
+#[test]
+fn replaced_leader_does_not_deny_the_grant_of_its_successor() {
+    let rules = Rules {
+        successor_grants: true,
+        ..fast()
+    };
+    assert_eq!(check(rules), None);
 }
 
 #[test]
 fn revocations_hold() {
-    for cluster in [stele(), mixed()] {
-        assert_eq!(
-            check(Rules {
-                revokes: true,
-                ..cluster
-            }),
-            None
-        );
+    for cluster in [fast(), strict()] {
+        let rules = Rules {
+            revokes: true,
+            ..cluster
+        };
+        assert_eq!(check(rules), None);
     }
 }
 
 #[test]
 fn checkpoints_shorten_no_renewed_lease() {
-    for cluster in [stele(), mixed()] {
-        assert_eq!(
-            check(Rules {
-                checkpoints: true,
-                ..cluster
-            }),
-            None
-        );
+    for cluster in [fast(), strict()] {
+        let rules = Rules {
+            checkpoints: true,
+            ..cluster
+        };
+        assert_eq!(check(rules), None);
     }
 }
 
 #[test]
 fn model_finds_the_fault_without_each_safeguard() {
-    let without = |omission, rules| {
-        check(Rules {
-            omission: Some(omission),
-            ..rules
-        })
+    let grants = Rules {
+        successor_grants: true,
+        ..fast()
     };
-    let (revokes, checkpoints) = (true, true);
-    assert_eq!(without(Omission::Confirmation, stele()), Some(LASTS));
-    assert_eq!(
-        without(Omission::WaitForChanges, Rules { revokes, ..stele() }),
-        Some(STAYS_REVOKED)
-    );
-    assert_eq!(
-        without(
-            Omission::WaitForCheckpoint,
-            Rules {
-                checkpoints,
-                ..stele()
-            }
-        ),
-        Some(LASTS)
-    );
-    assert_eq!(without(Omission::Expiry, stele()), Some(ENDS));
+    let revokes = Rules {
+        revokes: true,
+        ..fast()
+    };
+    let checkpoints = Rules {
+        checkpoints: true,
+        ..fast()
+    };
+    for (omission, mut rules, property) in [
+        (Omission::Confirmation, fast(), LASTS),
+        (Omission::Confirmation, grants, IS_FOUND),
+        (Omission::WaitForChanges, revokes, STAYS_REVOKED),
+        (Omission::WaitForCheckpoint, checkpoints, LASTS),
+        (Omission::Expiry, fast(), ENDS),
+    ] {
+        rules.omission = Some(omission);
+        assert_eq!(check(rules), Some(property));
+    }
 }
 
 /// These are the exceptions that `guarantees.md` states.
 #[test]
-fn slack_of_a_mixed_cluster_has_three_costs() {
-    assert_eq!(
-        check(Rules {
-            stops_clock: true,
-            ..mixed()
-        }),
-        Some(LASTS)
-    );
-    assert_eq!(
-        check(Rules {
-            has_hasty_successor: true,
-            ..mixed()
-        }),
-        Some(LASTS)
-    );
-    assert_eq!(
-        check(Rules {
-            revokes: true,
-            is_strict: true,
-            ..mixed()
-        }),
-        Some(STAYS_REVOKED)
-    );
+fn window_has_three_costs() {
+    let stopped_clock = Rules {
+        stops_clock: true,
+        ..fast()
+    };
+    assert_eq!(check(stopped_clock), Some(LASTS));
+    let hasty_successor = Rules {
+        has_hasty_successor: true,
+        ..fast()
+    };
+    assert_eq!(check(hasty_successor), Some(LASTS));
+    let missed_revocation = Rules {
+        revokes: true,
+        is_strict: true,
+        ..fast()
+    };
+    assert_eq!(check(missed_revocation), Some(STAYS_REVOKED));
 }

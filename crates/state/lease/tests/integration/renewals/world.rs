@@ -10,13 +10,14 @@ use std::time::Duration;
 use backend::{Bucket, Records};
 use bytes::Bytes;
 use lease::{
-    Arrival, Config, Decision, Lessor, Need, Outcome, Present, Renewals, Situation, Stamp,
+    Arrival, Config, Decision, Lessor, Need, Outcome, Present, Renewals, Situation, Stamp, Window,
 };
 
 use super::{Omission, Rules};
 
 const ID: i64 = 1;
 const TTL: u64 = 3;
+const RENEWALS: u8 = 2;
 const MAX_SECONDS: u64 = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -40,6 +41,7 @@ pub enum Action {
         keeps_uncommitted: bool,
     },
     Commit,
+    Grant,
     Apply(usize),
     Revoke {
         is_permitted: bool,
@@ -142,7 +144,8 @@ impl Leader {
             Entry::Grant => drop(lessor.grant(&mut NoDatabase, ID, TTL as i64, now)),
             Entry::NewTerm(term) if term == self.term => {
                 let is_hasty = rules.has_hasty_successor && term > 1;
-                lessor.promote(term, now, if is_hasty { Duration::ZERO } else { SECOND });
+                let timeout = if is_hasty { SECOND / 2 } else { SECOND };
+                lessor.promote(term, now, lease::extension(timeout));
             }
             Entry::Revoke(true) | Entry::Expire if lessor.revoke(&mut NoDatabase, ID).is_ok() => {
                 lessor.detach_revoked(ID, &[]);
@@ -196,6 +199,7 @@ struct Call {
     arrival: Arrival,
     sent: u64,
     must_fail: bool,
+    follows_grant: bool,
     has_cleared: bool,
 }
 
@@ -216,10 +220,13 @@ pub struct World {
 
 impl World {
     /// Returns a cluster in which a follower has acknowledged the grant, before the leader has applied it.
+    /// The rules can leave the grant to the successor instead.
     pub fn new(rules: Rules) -> Self {
         let mut leader = Leader::elected(1, 10 * SECOND, &[], 0, rules);
-        leader.append(Entry::Grant, rules);
-        leader.committed = 2;
+        if !rules.successor_grants {
+            leader.append(Entry::Grant, rules);
+        }
+        leader.committed = leader.log.len();
         leader.apply(rules);
         Self {
             now: 0,
@@ -228,7 +235,7 @@ impl World {
             renewals: 0,
             rounds: 0,
             expired_at: None,
-            promised: TTL,
+            promised: if rules.successor_grants { 0 } else { TTL },
             has_revived: false,
             has_missed: false,
         }
@@ -263,7 +270,7 @@ impl World {
             has_ended
         };
         self.expired_at
-            .or((self.now..=self.now + TTL + 1).find(ends))
+            .or((self.now..=self.now + TTL + 2).find(ends))
     }
 
     pub fn actions(&self, rules: Rules) -> Vec<Action> {
@@ -274,8 +281,10 @@ impl World {
                 .iter()
                 .chain(&self.leaders[last].log)
                 .any(|it| matches!(it, Entry::Revoke(_)));
-        let (may_tick, may_arrive) = (self.now < MAX_SECONDS, self.renewals < rules.renewals);
+        let (may_tick, may_arrive) = (self.now < MAX_SECONDS, self.renewals < RENEWALS);
+        let may_grant = last > 0 && !self.leaders[last].log.contains(&Entry::Grant);
         let mut all = vec![
+            (may_grant, Action::Grant),
             (true, Action::Commit),
             (true, Action::Scan),
             (rules.checkpoints, Action::Checkpoint),
@@ -341,6 +350,7 @@ impl World {
                     .expired_at
                     .or(self.has_committed(Entry::Expire).then_some(self.now));
             }
+            Action::Grant => self.current().append(Entry::Grant, rules),
             Action::Apply(leader) => return self.leaders[leader].apply(rules),
             Action::Revoke { is_permitted } => {
                 self.current().append(Entry::Revoke(is_permitted), rules);
@@ -356,7 +366,7 @@ impl World {
 
     /// A quorum answers a round at once, or never. A later answer would confirm no more.
     fn advance_round(&mut self, at: usize, rules: Rules) -> bool {
-        let may_begin = at + 1 == self.leaders.len() && self.rounds < rules.renewals;
+        let may_begin = at + 1 == self.leaders.len() && self.rounds < rules.rounds;
         let leader = &mut self.leaders[at];
         if let Some(round) = leader.round.take() {
             leader.renewals.round_answered(leader.term, round);
@@ -375,16 +385,18 @@ impl World {
             term: leader.term,
             committed: leader.committed as u64,
             has_quorum: has_quorum || rules.omission == Some(Omission::Confirmation),
-            is_mixed: rules.is_mixed,
+            window: rules.window,
             is_transferring: false,
             election_timeout: SECOND,
         };
-        let is_excused = rules.is_mixed && !rules.is_strict && at + 1 < self.leaders.len();
+        let is_deposed = at + 1 < self.leaders.len();
+        let is_excused = is_deposed && rules.window != Window::Closed && !rules.is_strict;
         self.calls.push(Call {
             leader: at,
             arrival: leader.renewals.arrive(&situation, leader.clock),
             sent: self.now,
             must_fail: self.has_committed(Entry::Revoke(true)) && !is_excused,
+            follows_grant: self.has_committed(Entry::Grant),
             has_cleared: false,
         });
         self.renewals += 1;
@@ -413,8 +425,9 @@ impl World {
                 self.has_revived |= call.must_fail;
             }
             Decision::Final(Outcome::Gone) => {
-                self.has_missed |=
-                    self.expired_at.is_none() && !self.has_committed(Entry::Revoke(true));
+                self.has_missed |= call.follows_grant
+                    && self.expired_at.is_none()
+                    && !self.has_committed(Entry::Revoke(true));
             }
             Decision::NotLeader => {}
         }
