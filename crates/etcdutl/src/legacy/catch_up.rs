@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Entry, EntryType};
-use apply::{AlarmView, Quota, StateMachine, StateMachineParts};
+use apply::{AlarmView, StateMachine, StateMachineParts};
 use auth::{AuthStore, AuthView, Cost, TokenProvider};
 use backend::{Backend, Position};
 use disk::Fs;
@@ -112,7 +112,6 @@ fn open_state_machine(
         kv: restored.writer,
         lessor: Arc::new(Mutex::new(lessor)),
         membership: Arc::new(RwLock::new(Membership::new(settings))),
-        quota: Quota::new(-1),
         alarm_view: Arc::new(AlarmView::default()),
         auth: auth.map_err(|error| failed(&error))?,
     };

@@ -93,7 +93,7 @@ impl AutoDefrag {
 
     async fn forecast(&self, samples: &VecDeque<Sample>) -> Option<GrowthWarning> {
         // A negative quota is unlimited.
-        let quota = u64::try_from(self.storage.quota.bytes()).ok()?;
+        let quota = self.storage.quota.limit()?;
         let (first, last) = (*samples.front()?, *samples.back()?);
         let recent = samples[samples.len().saturating_sub(RECENT_INTERVALS + 1)];
         if last.needed <= recent.needed || self.member.has_no_space() {

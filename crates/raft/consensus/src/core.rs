@@ -41,8 +41,8 @@ use crate::reads::Reads;
 use crate::storage::LogStorage;
 use crate::window::Window;
 use crate::{
-    Config, Error, Leadership, MemberProgress, Output, Position, ReadError, Start, transitions,
-    translate,
+    Config, Error, Gate, Leadership, MemberProgress, Output, Position, ReadError, Start,
+    transitions, translate,
 };
 use primitives::Rng;
 
@@ -109,6 +109,7 @@ pub struct Core {
     unacknowledged: Option<u64>,
     window: Window,
     proposals: Proposals,
+    gate: Gate,
     /// Proposed conf changes. A leader accepts one at a time.
     conf_changes: Proposals,
     /// The voters when the oldest of the held conf changes was queued.
@@ -202,6 +203,7 @@ impl Core {
                 config.max_applying_entries,
             ),
             proposals: new_proposal_queue(&config),
+            gate: Box::new(|_| true),
             conf_changes: new_proposal_queue(&config),
             voters_at_hold: None,
             overlap_term: None,
@@ -578,6 +580,7 @@ impl Core {
     pub fn wants_applied(&self) -> bool {
         self.campaign_wanted
             || !self.conf_changes.is_empty()
+            || self.proposals.has_delayed()
             || self.window.delivered() < self.committable()
     }
 

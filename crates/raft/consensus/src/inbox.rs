@@ -63,8 +63,8 @@ pub(crate) struct Queue {
     pub persisted: Option<(u64, u64)>,
     /// Results of reads from the WAL. The core requests one per member at a time.
     pub entries_read: Vec<(LogRead, Vec<Entry>)>,
-    /// The applied index has advanced and must be checked.
-    pub applied_changed: bool,
+    /// The applied index has advanced, or the gate may admit a delayed proposal.
+    pub may_have_room: bool,
     /// The log thread has failed.
     pub log_failed: bool,
 }
@@ -80,7 +80,7 @@ impl threads::Input for Queue {
             && self.down.is_empty()
             && self.persisted.is_none()
             && self.entries_read.is_empty()
-            && !self.applied_changed
+            && !self.may_have_room
             && !self.log_failed
     }
 }

@@ -51,6 +51,6 @@ pub use node::{Apply, Clock, Events, NoPeers, Node, ReadSink, Ticket, Transport,
 pub use status::Status;
 pub use steps::Steps;
 pub use types::{
-    ApplyBatch, Leadership, LeadershipChange, LogRead, MemberProgress, Output, Persist, Proposal,
-    ReadError, ReadOutcome, Role,
+    ApplyBatch, Gate, Leadership, LeadershipChange, LogRead, MemberProgress, NextEntry, Output,
+    Persist, Proposal, ReadError, ReadOutcome, Role,
 };

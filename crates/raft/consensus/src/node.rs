@@ -19,8 +19,8 @@ use crate::ready_loop::ReadyLoop;
 use crate::status::{SharedStatus, Status};
 use crate::{
     ApplyBatch, ApplySurvey, ConfChangeError, Config, Core, Error, Handoff, Job, LeadershipChange,
-    LogReader, LogStore, LogWriter, MemberProgress, Proposal, ProposalsRejected, ReadOutcome,
-    Start, StepError, Steps, Stopped,
+    LogReader, LogStore, LogWriter, MemberProgress, NextEntry, Proposal, ProposalsRejected,
+    ReadOutcome, Start, StepError, Steps, Stopped,
 };
 
 /// Maximum number of queued control requests; never reached in normal operation.
@@ -63,6 +63,11 @@ pub trait ReadSink: Send {
 pub trait Events: Send + Sync {
     /// The leader, role or term changed. Called before any output that the change causes.
     fn leadership(&self, _change: LeadershipChange) {}
+    /// Returns whether this leader may append a proposal now. Otherwise it is offered again after any
+    /// input, such as a tick, the progress of apply or [`Node::retry_delayed`].
+    fn may_append(&self, _entry: NextEntry<'_>) -> bool {
+        true
+    }
     /// This leader is about to replicate `entries`, which may be committed before its own WAL has them.
     fn replicating(&self, _entries: &[Entry]) {}
     /// This leader is about to send the heartbeats of a tick. Returns the stamp that makes them a round.
@@ -204,7 +209,9 @@ impl Node {
         has_threads: bool,
     ) -> Result<Assembled, Error> {
         let last_snapshot = start.snapshot.index;
-        let core = Core::new(config.clone(), start, config.seed)?;
+        let mut core = Core::new(config.clone(), start, config.seed)?;
+        let events = Arc::clone(&wiring.events);
+        core.set_gate(Box::new(move |entry| events.may_append(entry)));
         let shared = Arc::new(SharedStatus::new(&core));
         let inbox = Arc::new(Inbox::default());
         let log_readers = LogReaders::new(config.id, wiring.log.reader(), &inbox, &clock);
@@ -269,6 +276,12 @@ impl Node {
                 stopped: taken.is_err(),
             }),
         }
+    }
+
+    /// Offers the proposals again that [`Events::may_append`] has delayed.
+    pub fn retry_delayed(&self) {
+        // A stopped node has dropped them.
+        let _ = self.inner.inbox.push(|queue| queue.may_have_room = true);
     }
 
     /// Returns whether this is a single-member cluster, without learners.
@@ -384,7 +397,7 @@ impl Node {
     pub fn applied(&self, index: u64) {
         if self.inner.shared.set_applied(index) {
             // A stopped node is not waiting for room.
-            let _ = self.inner.inbox.push(|queue| queue.applied_changed = true);
+            let _ = self.inner.inbox.push(|queue| queue.may_have_room = true);
         }
     }
 

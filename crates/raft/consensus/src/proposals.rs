@@ -2,14 +2,15 @@
 //!
 //! Proposals that Raft cannot accept now (no leader, a leadership transfer, too much unpersisted
 //! data) are held for a while instead of dropped, as etcd's clients expect. Their callers can
-//! withdraw them meanwhile.
+//! withdraw them meanwhile. A leader's gate can also *delay* single proposals, which others then
+//! overtake. The delayed ones stay at the front of the queue, in their order.
 
 use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;
 
-use crate::Handoff;
 use crate::storage::entry_size;
+use crate::{Handoff, NextEntry, Position};
 
 /// The ID and the hand-off of a local proposal; `None` for a forwarded one.
 pub(crate) type Origin = Option<(u64, Handoff)>;
@@ -21,6 +22,7 @@ struct Pending {
     entry: Entry,
     /// The tick at which it is dropped.
     deadline: u64,
+    is_delayed: bool,
 }
 
 impl Pending {
@@ -76,6 +78,7 @@ impl Proposals {
             origin,
             entry,
             deadline: now + self.hold_ticks,
+            is_delayed: false,
         });
         Ok(())
     }
@@ -83,22 +86,69 @@ impl Proposals {
     /// Removes the entries for one message: at least one, and otherwise at most `max_bytes`. Returns
     /// those that were not withdrawn.
     pub fn take(&mut self, max_bytes: u64, term: u64) -> Vec<Entry> {
+        let unused = Position { index: 0, term };
+        self.take_admitted(max_bytes, unused, &mut |_| true)
+    }
+
+    /// Like [`Self::take`], for entries from position `first` on. It leaves those that `gate` delays,
+    /// and offers only the oldest of them again.
+    pub fn take_admitted(
+        &mut self,
+        max_bytes: u64,
+        first: Position,
+        gate: &mut dyn FnMut(NextEntry<'_>) -> bool,
+    ) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(self.queue.len().min(1024));
-        let mut size = 0u64;
-        while let Some(next) = self.queue.front() {
-            size += entry_size(&next.entry) as u64;
-            if !entries.is_empty() && size > max_bytes {
+        let mut size = 0;
+        let mut skipped = 0;
+        while let Some(next) = self.queue.get(skipped) {
+            let bytes = entry_size(&next.entry) as u64;
+            if !entries.is_empty() && size + bytes > max_bytes {
                 break;
             }
-            if let Some(next) = self.queue.pop_front() {
-                self.bytes -= entry_size(&next.entry);
-                if next.origin.is_none_or(|(_, handoff)| handoff.take(term)) {
-                    entries.push(next.entry);
-                }
+            let index = first.index + entries.len() as u64;
+            let is_admitted = gate(NextEntry {
+                at: Position { index, ..first },
+                data: &next.entry.data,
+                overtakes: skipped > 0,
+            });
+            if !is_admitted {
+                skipped = self.delay(skipped);
+            } else if let Some(next) = self.remove(skipped)
+                && next
+                    .origin
+                    .is_none_or(|(_, handoff)| handoff.take(first.term))
+            {
+                size += bytes;
+                entries.push(next.entry);
             }
         }
         debug_assert_eq!(self.queue.is_empty(), self.bytes == 0);
         entries
+    }
+
+    /// Delays the proposal at `place`, and returns the number of delayed ones. They must leave an eighth
+    /// of the queue to the proposals that may overtake them, so any more are lost and time out.
+    fn delay(&mut self, place: usize) -> usize {
+        let is_crowded =
+            self.bytes > self.max_bytes / 8 * 7 || self.queue.len() > self.max_items / 8 * 7;
+        if is_crowded && place > 0 {
+            self.remove(place);
+        } else {
+            self.queue[place].is_delayed = true;
+        }
+        self.queue.partition_point(|held| held.is_delayed)
+    }
+
+    fn remove(&mut self, place: usize) -> Option<Pending> {
+        let removed = self.queue.remove(place)?;
+        self.bytes -= entry_size(&removed.entry);
+        Some(removed)
+    }
+
+    /// Returns whether the gate has delayed a proposal.
+    pub fn has_delayed(&self) -> bool {
+        self.queue.front().is_some_and(|held| held.is_delayed)
     }
 
     /// Drops withdrawn and expired proposals, and adds the IDs of expired local ones to `dropped`.
@@ -166,6 +216,21 @@ mod tests {
             [false, false, true]
         );
         assert!(!handoffs[2].claim());
+    }
+
+    #[test]
+    fn delayed_proposals_keep_their_order_and_leave_room_for_others() {
+        let mut proposals = Proposals::new(7, 10_000, 8);
+        let first = Position { index: 5, term: 3 };
+        let mut gate = |next: NextEntry<'_>| next.data.len() < 10;
+        for size in 10..30 {
+            proposals.push(None, entry(size), 0).unwrap();
+            assert_eq!(proposals.take_admitted(1000, first, &mut gate), []);
+            proposals.push(None, entry(1), 0).unwrap();
+            assert_eq!(proposals.take_admitted(1000, first, &mut gate), [entry(1)]);
+        }
+        assert!(proposals.has_delayed());
+        assert_eq!(proposals.take(1000, 4), Vec::from_iter((10..17).map(entry)));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::ops::Range;
 use api::raftpb::{Entry, HardState, Message, Snapshot};
 use bytes::Bytes;
 
-use crate::Handoff;
+use crate::{Handoff, Position};
 
 /// A request to append an entry.
 #[derive(Clone, Debug)]
@@ -32,6 +32,20 @@ impl Proposal {
         }
     }
 }
+
+/// A proposal that a leader is about to append, unless its [gate](crate::Core::set_gate) delays it.
+#[derive(Clone, Copy, Debug)]
+pub struct NextEntry<'a> {
+    /// The position that it would get. If its caller withdraws it, the next one gets that position.
+    pub at: Position,
+    /// Its content.
+    pub data: &'a [u8],
+    /// Whether it would overtake a proposal that the gate has delayed.
+    pub overtakes: bool,
+}
+
+/// Returns whether a leader may append a proposal now.
+pub type Gate = Box<dyn FnMut(NextEntry<'_>) -> bool + Send>;
 
 /// The Raft role of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -42,6 +42,7 @@ use crate::snapshot::receive::SnapshotReceiver;
 use crate::snapshot::save::Snapshots;
 use crate::space::Space;
 use crate::tasks::background::{self, Signals};
+use crate::write_gate::WriteGate;
 use crate::{
     DiskReadPool, IdGenerator, LargeRangePool, Member, Network, PeerSink, PendingReads, Runtime,
     Settings,
@@ -369,6 +370,7 @@ impl MemberParts<'_> {
     fn measure_space(&self, wal_min_free_bytes: u64) -> Arc<Space> {
         let space = Arc::new(Space {
             quota: self.state.quota,
+            gate: WriteGate::default(),
             disk_reserve_bytes: self.settings.disk_reserve_bytes,
             wal_min_free_bytes,
             defrags: Mutex::new(0),

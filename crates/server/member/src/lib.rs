@@ -42,6 +42,7 @@ mod settings;
 mod snapshot;
 mod space;
 mod tasks;
+mod write_gate;
 
 pub use applying::applier::ApplyObserver;
 pub use applying::scheduling::ApplyThread;

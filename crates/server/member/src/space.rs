@@ -12,6 +12,7 @@ use primitives::Mutex;
 use crate::Member;
 use crate::extension::{Extension, Extensions};
 use crate::files::Files;
+use crate::write_gate::WriteGate;
 
 /// Minimum time between two readings of the free disk space, each of which starts a thread.
 const DISK_READING_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,6 +28,7 @@ pub(crate) struct DiskReading {
 /// The room that the database has, and the rewrites of its file.
 pub(crate) struct Space {
     pub quota: Quota,
+    pub gate: WriteGate,
     /// Free disk space that an automatic defragmentation must leave.
     pub disk_reserve_bytes: u64,
     /// See [`wal::Wal::min_free_bytes`].

@@ -10,6 +10,7 @@
 mod alarm;
 mod digests;
 mod fingerprints;
+mod footprint;
 mod host;
 mod invalid_utf8;
 mod kv;
@@ -25,6 +26,7 @@ mod unknown_fields;
 pub use alarm::{AlarmView, Alarms};
 pub use digests::{DIGEST_SPAN, Digest, Digests};
 pub use fingerprints::{Fingerprint, Fingerprints};
+pub use footprint::Footprint;
 pub use host::ApplyHost;
 pub use kv::{is_rebuilding, range_options, range_response, store_error};
 pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachine, StateMachineParts};

@@ -36,8 +36,6 @@ pub struct StateMachineParts {
     pub lessor: Arc<Mutex<Lessor>>,
     /// Members and versions, shared with readers.
     pub membership: Arc<RwLock<Membership>>,
-    /// Limit on the size of the database.
-    pub quota: Quota,
     /// The view through which other threads read the alarms.
     pub alarm_view: Arc<AlarmView>,
     /// Users and roles.
@@ -52,9 +50,6 @@ pub struct StateMachine {
     kv: mvcc::Writer,
     lessor: Arc<Mutex<Lessor>>,
     membership: Arc<RwLock<Membership>>,
-    quota: Quota,
-    /// See [`Quota::admits`].
-    is_leader: bool,
     alarms: Alarms,
     alarm_view: Arc<AlarmView>,
     auth: AuthStore,
@@ -133,7 +128,6 @@ impl StateMachine {
     /// Creates a state machine from its components and loads the alarms from the database.
     pub fn new(parts: StateMachineParts) -> Result<Self, backend::Error> {
         let alarms = Alarms::load(&parts.backend)?;
-        parts.alarm_view.set(&alarms);
         let consistent = parts.backend.position().unwrap_or_default();
         let mut machine = Self {
             member_id: parts.member_id,
@@ -142,8 +136,6 @@ impl StateMachine {
             kv: parts.kv,
             lessor: parts.lessor,
             membership: parts.membership,
-            quota: parts.quota,
-            is_leader: true,
             alarms,
             alarm_view: parts.alarm_view,
             auth: parts.auth,
@@ -153,6 +145,7 @@ impl StateMachine {
             fingerprints: Arc::default(),
             revoked: None,
         };
+        machine.publish_alarms();
         machine.adopt_stored_version();
         Ok(machine)
     }
@@ -182,10 +175,9 @@ impl StateMachine {
         membership.version()
     }
 
-    /// Tells the quota whether this member leads. That affects responses and the proposal of the
-    /// alarm, but not the state.
-    pub fn set_is_leader(&mut self, is_leader: bool) {
-        self.is_leader = is_leader;
+    fn publish_alarms(&self) {
+        self.alarm_view.set(&self.alarms);
+        self.kv.maintenance().set_alarm(self.alarm_view.no_space());
     }
 
     /// Returns the position of the last entry written to the backend, which may not be committed
@@ -379,9 +371,7 @@ impl StateMachine {
         // File sizes differ between members, so exceeding the quota must not prevent the change. It
         // only turns the response into an error.
         let cost = Quota::cost(&op);
-        let available = self
-            .quota
-            .admits(&self.backend, self.kv.store(), cost, self.is_leader);
+        let available = self.kv.store().admits(&self.backend, cost);
         let mut result = self.dispatch(op, has_waiter, now);
         match result {
             Err(error @ api::Error::Other { .. }) => return Err(Fatal::Store(error)),
@@ -583,7 +573,7 @@ impl StateMachine {
             }
             Err(_) => Vec::new(),
         };
-        self.alarm_view.set(&self.alarms);
+        self.publish_alarms();
         pb::AlarmResponse {
             header: kv::header(self.kv.store().current_revision()),
             alarms,
@@ -721,7 +711,7 @@ impl StateMachine {
             }
         }
         self.alarms = Alarms::load(&self.backend).map_err(|e| failed(&e))?;
-        self.alarm_view.set(&self.alarms);
+        self.publish_alarms();
         let source = self.backend.as_ref();
         self.auth.recover(source).map_err(|e| failed(&e))?;
         *self.membership.write() = membership;

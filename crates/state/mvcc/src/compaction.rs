@@ -9,6 +9,7 @@ use std::time::Duration;
 use backend::Ticket;
 use primitives::{Condvar, Mutex};
 
+use crate::quota::Baseline;
 use crate::{Error, Store, compaction_pass};
 
 /// Key in the `meta` bucket for the revision of the last applied compaction.
@@ -41,8 +42,10 @@ struct Queue {
     scheduled: i64,
     /// The revision of the last finished compaction.
     finished: i64,
-    /// The compactions up to this revision do not rest, because apply has waited for them.
+    /// The compactions up to this revision do not rest, because writes have waited for them.
     hurried: i64,
+    /// Set when the quota first sees a pending job, and cleared when none is left.
+    baseline: Option<Baseline>,
     failed: Option<Error>,
     stop: Option<Stop>,
 }
@@ -83,6 +86,7 @@ impl Compaction {
         queue.scheduled = unfinished.unwrap_or(finished);
         queue.finished = finished;
         queue.hurried = finished;
+        queue.baseline = None;
         queue.failed = None;
         queue.stop = None;
         queue.jobs.clear();
@@ -136,7 +140,7 @@ impl Compaction {
         }
     }
 
-    /// Returns whether apply or another compaction waits for the running one.
+    /// Returns whether a write or another compaction waits for the running one.
     pub fn is_behind(&self) -> bool {
         let queue = self.queue.lock();
         queue.hurried > queue.finished || !queue.jobs.is_empty()
@@ -167,7 +171,12 @@ impl Compaction {
 
     /// Records that the compaction at `revision` has finished.
     pub fn finish(&self, revision: i64) {
-        self.update_and_notify(|queue| queue.finished = queue.finished.max(revision));
+        self.update_and_notify(|queue| {
+            queue.finished = queue.finished.max(revision);
+            if !queue.is_pending() {
+                queue.baseline = None;
+            }
+        });
     }
 
     /// Returns the revision of the last finished compaction, or −1 if there is none.
@@ -175,10 +184,22 @@ impl Compaction {
         self.queue.lock().finished
     }
 
-    /// Returns whether a job at or below `revision` is queued or running.
-    pub fn is_pending(&self, revision: i64) -> bool {
-        let queue = self.queue.lock();
-        queue.outcome(revision.min(queue.scheduled)).is_none()
+    /// Returns whether a job is queued or running.
+    pub fn is_pending(&self) -> bool {
+        self.queue.lock().is_pending()
+    }
+
+    /// Returns the baseline of the pending jobs, if there are any. The first call measures it.
+    pub fn baseline(&self, measure: impl FnOnce() -> Baseline) -> Option<Baseline> {
+        let mut queue = self.queue.lock();
+        queue
+            .is_pending()
+            .then(|| *queue.baseline.get_or_insert_with(measure))
+    }
+
+    /// Records that the running job waits for a defragmentation.
+    pub fn suspend(&self, now: Baseline) {
+        self.queue.lock().baseline.get_or_insert(now).was_suspended = true;
     }
 
     /// Records a failure, after which no further compaction finishes.
@@ -217,6 +238,10 @@ impl Compaction {
 }
 
 impl Queue {
+    fn is_pending(&self) -> bool {
+        self.outcome(self.scheduled).is_none()
+    }
+
     fn outcome(&self, revision: i64) -> Option<Result<(), Error>> {
         if revision <= self.finished {
             return Some(Ok(()));

@@ -2,6 +2,9 @@
 //!
 //! WAL syncs queue behind a commit's pages, so a batch is small on a fast disk. Each batch also waits
 //! for its own syncs, so it grows with their latency, or the compaction would fall behind the writes.
+//!
+//! The estimates here only set that pace. Whether a batch fits the [quota](crate::quota) is decided
+//! afterwards, from the engine's own plan of its commit.
 
 use std::time::Duration;
 
@@ -56,15 +59,13 @@ impl Batch {
         }
     }
 
-    /// Sizes the batch for the `latency` of the last sync, and for the `room` below the quota. A
+    /// Sizes the batch for the `latency` of the last sync. A
     /// compaction that `is_behind` gets the largest size.
-    pub fn resize(&mut self, latency: Duration, room: u64, is_behind: bool) {
+    pub fn resize(&mut self, latency: Duration, is_behind: bool) {
         self.latency = self.latency.min(latency);
         let scale = (self.latency.div_duration_f32(LATENCY_PER_SCALE) as usize).clamp(1, MAX_SCALE);
         let scale = if is_behind { MAX_SCALE } else { scale };
-        // A commit writes its pages before it frees the old ones.
-        let fitting = REWRITTEN_BYTES.max((room / 4) as usize);
-        self.max_rewritten = fitting.min(scale * REWRITTEN_BYTES);
+        self.max_rewritten = scale * REWRITTEN_BYTES;
         if self.sleep.is_none() {
             self.limit = scale * DEFAULT_BATCH_RECORDS;
         }
@@ -139,17 +140,16 @@ mod tests {
     }
 
     #[test]
-    fn batches_grow_with_slow_syncs_or_a_backlog_but_fit_the_room() {
+    fn batches_grow_with_slow_syncs_or_a_backlog() {
         let mut batch = Batch::new(&Config::default());
-        let mut size = |millis, room_mib: u64, is_behind| {
-            batch.resize(Duration::from_millis(millis), room_mib << 20, is_behind);
+        let mut size = |millis, is_behind| {
+            batch.resize(Duration::from_millis(millis), is_behind);
             (batch.limit, batch.max_rewritten >> 20)
         };
-        assert_eq!(size(101, 1000, false), (25_000, 50));
-        assert_eq!(size(101, 40, false), (25_000, 10));
-        assert_eq!(size(1, 1000, true), (32_000, 64));
+        assert_eq!(size(101, false), (25_000, 50));
+        assert_eq!(size(1, true), (32_000, 64));
         // One slow sync on a fast disk changes nothing.
-        assert_eq!(size(101, 1000, false), (1000, 2));
+        assert_eq!(size(101, false), (1000, 2));
     }
 
     #[test]

@@ -69,10 +69,11 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
     if let Some(observer) = observer {
         observer.index_compacted(began.elapsed());
     }
-    let Some(Outcome { hash, deleted }) = compaction_records::run(store, job, &swept)? else {
+    let backend = store.backend();
+    let outcome = backend.compacting(|| compaction_records::run(store, job, &swept))?;
+    let Some(Outcome { hash, deleted }) = outcome else {
         return Ok(false);
     };
-    let backend = store.backend();
     let took = start.elapsed();
     if let Some(observer) = observer {
         observer.compacted(took);

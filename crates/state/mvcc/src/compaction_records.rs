@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Bucket, Op, Pacer, Placement, View};
+use backend::{Backend, Bucket, MaintenanceGuard, Op, Pacer, Placement, View};
 use bytes::Bytes;
 
 use crate::compaction::{FINISHED, Job};
@@ -16,6 +16,7 @@ use crate::compaction_batch::Batch;
 use crate::compaction_pass::{Swept, now};
 use crate::hash::Hasher;
 use crate::image::MAX_MAPPED_BYTES;
+use crate::quota::{Baseline, BatchDecision};
 use crate::revision::{REVISION_LEN, RevisionKey};
 use crate::{Error, Revision, Store};
 
@@ -24,6 +25,9 @@ use crate::{Error, Revision, Store};
 const MAX_BYTES_PER_VIEW: usize = 1 << 20;
 /// Number of indexed records whose leaves are looked up together. WAL syncs queue behind these reads.
 const RECORDS_PER_LOOKUP: usize = 256;
+/// How many times longer than the previous one the next part of a split batch may be. Planning all
+/// remaining deletions for each part would take quadratic time.
+const MAX_PART_GROWTH: usize = 4;
 
 /// The result of a compaction that has finished.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +46,7 @@ pub(crate) fn run(store: &Store, job: &Job, swept: &[Swept]) -> Result<Option<Ou
         batch: Batch::new(&store.config),
         pacer: store.backend().pacer(None),
         began: now(),
-        ops: Vec::new(),
+        keys: Vec::new(),
         deleted: 0,
         read: 0,
     };
@@ -63,7 +67,9 @@ pub(crate) fn run(store: &Store, job: &Job, swept: &[Swept]) -> Result<Option<Ou
             None => return Ok(None),
         },
     };
-    deleter.commit(true)?;
+    if !deleter.commit(true)? {
+        return Ok(None);
+    }
     let deleted = deleter.deleted;
     Ok(Some(Outcome { hash, deleted }))
 }
@@ -92,8 +98,8 @@ struct Deleter<'a> {
     pacer: Pacer,
     /// When the work on the current batch began.
     began: Instant,
-    /// The deletions of the current batch.
-    ops: Vec<Op>,
+    /// The records that the current batch deletes.
+    keys: Vec<Bytes>,
     deleted: usize,
     /// Bytes read since mapped memory was last released.
     read: usize,
@@ -172,9 +178,9 @@ impl Deleter<'_> {
     /// Reads all records, and deletes those that `swept` does not keep, whether it has them or not.
     /// Returns their hash, or `None` after a stop request.
     fn scan(&mut self, swept: &[Swept]) -> Result<Option<u32>, Error> {
-        if !self.ops.is_empty() {
-            // The scan would find these records again.
-            self.commit(false)?;
+        // The scan would find the records of the current batch again.
+        if !self.keys.is_empty() && !self.commit(false)? {
+            return Ok(None);
         }
         let mut scan = Scan {
             next: Some(vec![0; REVISION_LEN]),
@@ -233,10 +239,7 @@ impl Deleter<'_> {
 
     fn delete(&mut self, key: &[u8], placement: Placement) {
         self.batch.deleted(placement == Placement::Shared);
-        self.ops.push(Op::Delete {
-            bucket: Bucket::Key,
-            key: Bytes::copy_from_slice(key),
-        });
+        self.keys.push(Bytes::copy_from_slice(key));
     }
 
     /// Commits the batch if it is full. Returns `false` after a stop request.
@@ -245,7 +248,9 @@ impl Deleter<'_> {
         if !self.batch.is_full() {
             return Ok(queue.pause(Duration::ZERO));
         }
-        self.commit(false)?;
+        if !self.commit(false)? {
+            return Ok(false);
+        }
         // As in etcd, a full batch is followed by a sleep even if it ends with the last record.
         let rest = match self.batch.restart() {
             Some(configured) => configured,
@@ -259,23 +264,74 @@ impl Deleter<'_> {
 
     fn begin_batch(&mut self) {
         let latency = self.backend.file_stats().last_commit.meta_sync;
-        self.batch.resize(
-            latency,
-            self.backend.room(),
-            self.store.compaction.is_behind(),
-        );
+        self.batch
+            .resize(latency, self.store.compaction.is_behind());
         self.began = now();
     }
 
     /// Makes the deletions of the current batch durable, with `finishedCompactRev` if `complete`.
-    fn commit(&mut self, complete: bool) -> Result<(), Error> {
-        let began = now();
-        let _no_rewrite = self.backend.maintenance();
-        // etcd takes the batch transaction lock here. Stele has none, so writers never wait for a
-        // compaction.
+    /// Near the quota, that takes several commits. Returns `false` after a stop request between them.
+    fn commit(&mut self, complete: bool) -> Result<bool, Error> {
+        let keys = std::mem::take(&mut self.keys);
+        self.deleted += keys.len();
+        let mut rest = &keys[..];
+        let mut wanted = rest.len();
+        loop {
+            let began = now();
+            let _no_rewrite = self.wait_for_defragmentation();
+            let part = self.fitting_part(&rest[..wanted]);
+            rest = &rest[part.len()..];
+            self.commit_part(part, complete && rest.is_empty())?;
+            if let Some(observer) = &self.store.config.observer {
+                observer.step(began.elapsed(), part.len());
+            }
+            if rest.is_empty() {
+                return Ok(true);
+            }
+            if !self.store.compaction.pause(Duration::ZERO) {
+                return Ok(false);
+            }
+            wanted = rest.len().min(MAX_PART_GROWTH * part.len());
+        }
+    }
+
+    fn wait_for_defragmentation(&self) -> MaintenanceGuard<'_> {
+        self.backend.try_maintenance().unwrap_or_else(|| {
+            self.store
+                .compaction
+                .suspend(Baseline::of(&self.backend.usage()));
+            self.backend.maintenance()
+        })
+    }
+
+    /// Returns as many of the first `keys` as the quota lets one commit delete, but at least one.
+    fn fitting_part<'k>(&self, mut keys: &'k [Bytes]) -> &'k [Bytes] {
+        let Some(usage) = self.store.usage(&self.backend) else {
+            return keys;
+        };
+        // After an error, the commit meets the same damage and reports it.
+        while let Ok(demand) = self.backend.demand_of_deletions(keys) {
+            match usage.size_batch(demand, keys.len()) {
+                BatchDecision::Commit => break,
+                BatchDecision::ReleaseViews => {
+                    self.store.release_all_views();
+                    break;
+                }
+                BatchDecision::Split => keys = &keys[..keys.len() * 2 / 3],
+            }
+        }
+        keys
+    }
+
+    fn commit_part(&self, keys: &[Bytes], complete: bool) -> Result<(), Error> {
+        // etcd takes the batch transaction lock here. Stele has none, so writers wait for a compaction
+        // only near the quota.
         failpoint::pass!(compactAfterAcquiredBatchTxLock);
-        let mut ops = std::mem::take(&mut self.ops);
-        let deleted = ops.len();
+        let delete = |key: &Bytes| Op::Delete {
+            bucket: Bucket::Key,
+            key: key.clone(),
+        };
+        let mut ops: Vec<Op> = keys.iter().map(delete).collect();
         if complete {
             // `finishedCompactRev` is committed with the last deletions, so the two batch commit
             // failpoints fire between this one and its counterpart.
@@ -293,10 +349,6 @@ impl Deleter<'_> {
         }
         failpoint::pass!(compactAfterCommitBatch);
         failpoint::pass!(compactAfterSetFinishedCompact, if complete);
-        self.deleted += deleted;
-        if let Some(observer) = &self.store.config.observer {
-            observer.step(began.elapsed(), deleted);
-        }
         Ok(())
     }
 }

@@ -42,6 +42,7 @@ mod op_counts;
 mod options;
 mod partition;
 mod pins;
+pub mod quota;
 mod read;
 mod record;
 mod restore;

@@ -4,7 +4,8 @@
 //! sent takes a [`Hold`], which never delays anything. Before its records are removed, a hold gets a
 //! view of the database that still has them. Backups register their views here too.
 //!
-//! A view keeps freed pages from being reused, so [`Space::objects_to`] limits all of them.
+//! A view keeps freed pages from being reused, so [`Space::objects_to`] limits all of them. The
+//! [quota](crate::quota) also releases them as soon as a write or a compaction needs their pages.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,6 +29,9 @@ const ROOM_WITHOUT_QUOTA_BYTES: u64 = 2 << 30;
 /// How many times their pool, which is a quarter of the memory budget, responses may hold before one
 /// that needs more is ended. Otherwise the member could run out of memory.
 const MAX_POOL_MULTIPLE: usize = 4;
+
+/// The reason for releasing a view whose pages are needed.
+pub(crate) const APPROACHING_QUOTA: &str = "the database is approaching its quota";
 
 /// The space of the database at one moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,7 +70,7 @@ impl Space {
             .idle_since
             .map(|(_, since)| self.now.saturating_sub(since));
         if self.has_halved_room(pinned.in_use) {
-            Some("the database is approaching its quota")
+            Some(APPROACHING_QUOTA)
         } else if self.is_disk_short && self.in_use > pinned.in_use {
             Some("the disk is nearly full")
         } else if is_short && idle >= Some(MAX_IDLE_TIME) {
@@ -87,6 +91,7 @@ struct Pinned {
     in_use: u64,
     /// The number of reads at the last check, and when a check first saw that number.
     idle_since: Option<(u64, Duration)>,
+    _counted: Arc<()>,
 }
 
 /// The source of a hold's records.
@@ -104,14 +109,6 @@ impl Holding {
             Self::Pinned(pinned) => Ok(ValueSource::Frozen(pinned.view.clone())),
             Self::Released => Err(Error::Closed),
         }
-    }
-
-    const fn pinned(view: View, in_use: u64) -> Self {
-        Self::Pinned(Pinned {
-            view,
-            in_use,
-            idle_since: None,
-        })
     }
 }
 
@@ -214,9 +211,25 @@ pub struct Pins {
     holds: Slots,
     /// The holds that have got a view.
     views: Slots,
+    /// Has one more reference for each hold that still has its view.
+    view_count: Arc<()>,
 }
 
 impl Pins {
+    fn pinned(&self, view: View, in_use: u64) -> Holding {
+        Holding::Pinned(Pinned {
+            view,
+            in_use,
+            idle_since: None,
+            _counted: Arc::clone(&self.view_count),
+        })
+    }
+
+    /// Returns whether any hold has a view.
+    pub(crate) fn has_views(&self) -> bool {
+        Arc::strong_count(&self.view_count) > 1
+    }
+
     /// Pins a revision. The caller must still hold the index lock (read or write) under which it
     /// found `revision` readable.
     pub(crate) fn pin(&self, revision: i64) -> Pin<'_> {
@@ -253,7 +266,7 @@ impl Pins {
     /// Registers a view that was taken while `in_use` bytes of the database were in use.
     pub fn hold_view(&self, view: View, in_use: u64) -> Hold {
         let hold = self.hold(i64::MAX, 0, Reads::default(), Weak::new());
-        *hold.0.holding.lock() = Holding::pinned(view, in_use);
+        *hold.0.holding.lock() = self.pinned(view, in_use);
         self.views.push(&hold.0);
         hold
     }
@@ -325,11 +338,23 @@ impl Pins {
         for slot in slots {
             let mut holding = slot.holding.lock();
             if matches!(*holding, Holding::Live) {
-                *holding = Holding::pinned(view.clone(), backend.size_in_use());
+                *holding = self.pinned(view.clone(), backend.size_in_use());
                 drop(holding);
                 self.views.push(slot);
             }
         }
+    }
+
+    /// Takes their views from all holds, and returns them. Waits for the reads in progress.
+    pub(crate) fn release_all(&self) -> Vec<View> {
+        let release = |slot: &Arc<Slot>| {
+            let before = std::mem::replace(&mut *slot.holding.lock(), Holding::Released);
+            match before {
+                Holding::Pinned(pinned) => Some(pinned.view),
+                Holding::Live | Holding::Released => None,
+            }
+        };
+        self.views.all().iter().filter_map(release).collect()
     }
 
     /// Takes their views from the holds that `space` objects to, and returns them with the reasons.

@@ -1,6 +1,6 @@
 //! The read side of the store.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use backend::{Backend, Position, View};
@@ -90,6 +90,8 @@ pub struct Store {
     pub(crate) orders: CreateOrders,
     pub(crate) recent_hashes: RecentHashes,
     pub(crate) compaction: Compaction,
+    /// Whether the NOSPACE alarm is active.
+    pub(crate) has_alarm: AtomicBool,
     pub(crate) sink: OnceLock<Arc<dyn EventSink>>,
     pub(crate) corrupt: Registry,
     /// Locked while the index is being rebuilt.
@@ -115,6 +117,7 @@ impl Store {
             orders: CreateOrders::default(),
             recent_hashes: RecentHashes::default(),
             compaction: Compaction::default(),
+            has_alarm: AtomicBool::new(false),
             sink: OnceLock::new(),
             corrupt: Registry::default(),
             rebuild: Mutex::default(),
@@ -255,10 +258,10 @@ impl Store {
         self.compaction.finished()
     }
 
-    /// Returns whether compacted records up to `revision` still await their deletion. After a failed
+    /// Returns whether compacted records still await their deletion. After a failed
     /// compaction, none do.
-    pub fn is_compacting(&self, revision: i64) -> bool {
-        self.compaction.is_pending(revision)
+    pub fn is_compacting(&self) -> bool {
+        self.compaction.is_pending()
     }
 
     /// Returns statistics for metrics.
@@ -307,11 +310,6 @@ impl Store {
     /// will.
     pub fn wait_compaction(&self, revision: i64) -> Result<(), Error> {
         self.compaction.wait(revision)
-    }
-
-    /// Lets the compactions applied so far run at full speed, because space is short.
-    pub fn hurry_compactions(&self) {
-        self.compaction.hurry();
     }
 
     /// Returns a pacer for a job that reads the whole store.

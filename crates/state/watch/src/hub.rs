@@ -317,18 +317,13 @@ fn run(dispatcher: &Mutex<Dispatcher>, work: &Sender<CatchUp>) {
     dispatcher.lock().close_all();
 }
 
-/// Total history read rate for unsynced watchers. These bytes are also encoded, sent and decoded,
-/// all of which competes with writes for CPU.
-const MAX_HISTORY_BYTES_PER_SEC: f64 = (128 << 20) as f64;
-
-/// Returns the delay after a history read, which limits the thread to a fifth of one core and to
-/// [`MAX_HISTORY_BYTES_PER_SEC`]. A graceful stop has no delay, because its time is limited.
-pub(crate) fn throttle_delay(shared: &HubState, read_time: Duration, bytes: usize) -> Duration {
+/// Returns the delay after a history read. As in etcd, it equals the time of that read, which leaves at
+/// least half of the core to the writes. A graceful stop has no delay, because its time is limited.
+pub(crate) fn throttle_delay(shared: &HubState, read_time: Duration) -> Duration {
     if shared.is_finishing.load(Ordering::Relaxed) {
         return Duration::ZERO;
     }
-    let rate_delay = Duration::from_secs_f64(bytes as f64 / MAX_HISTORY_BYTES_PER_SEC);
-    (read_time * 4).max(rate_delay).min(RETRY_DELAY)
+    read_time.min(RETRY_DELAY)
 }
 
 #[allow(clippy::disallowed_methods)] // the clock only throttles this thread; no replicated state depends on it
@@ -342,11 +337,7 @@ fn read_history(shared: &HubState, jobs: &Receiver<CatchUp>) {
         } else {
             // Revisions that match no watcher are neither encoded nor sent.
             let share = caught_up.delivered_bytes as f64 / caught_up.bytes.max(1) as f64;
-            throttle_delay(
-                shared,
-                began.elapsed().mul_f64(share),
-                caught_up.delivered_bytes,
-            )
+            throttle_delay(shared, began.elapsed().mul_f64(share))
         });
         shared.send(Command::CaughtUp(Box::new(caught_up)));
     }

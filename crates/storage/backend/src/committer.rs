@@ -10,7 +10,7 @@ use crate::{Bucket, Error};
 
 /// Fill factor of the `key` bucket, as in etcd. Revisions are appended in order and old pages
 /// rarely change, so pages can be packed densely.
-const FILL_PERCENT: f64 = 0.9;
+pub(crate) const FILL_PERCENT: f64 = 0.9;
 
 /// Runs until the backend is closed or a commit fails.
 pub(crate) fn run(shared: &BackendState) {
@@ -62,11 +62,13 @@ fn commit(shared: &BackendState, force_position: bool) -> Result<(), Error> {
         if let Some(tracker) = &mut *shared.defrag_tracker.lock() {
             tracker.record(&frozen.batches);
         }
+        // The ledger counts these changes from before they leave the layers until the sizes show them.
+        let additions = frozen.batches.iter().map(|batch| batch.layer.additions());
+        shared.ledger.lock().usage.uncommitted = additions.sum();
         let replaced = shared.layers_mut().committed(watermark, base);
         // Dropping the old state unpins the pages that this commit replaced.
         drop((replaced, frozen));
-        store.db.reclaim();
-        shared.refresh_sizes(&store.db);
+        shared.measure_commit(&store.db, watermark);
         drop(store);
         if let Some(observer) = &shared.config.observer {
             observer.committed(start.elapsed(), &stats);

@@ -48,7 +48,7 @@ impl DefragTracker {
     pub fn record(&mut self, batches: &[Arc<Batch>]) {
         for batch in batches {
             self.appended.records += batch.layer.bucket(Bucket::Key).len();
-            self.appended.bytes += batch.layer.record_bytes();
+            self.appended.bytes += batch.layer.additions().bytes() as usize;
         }
         for bucket in Bucket::ALL {
             for batch in batches {

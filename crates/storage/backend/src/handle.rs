@@ -13,7 +13,9 @@ use crate::layer::Change;
 use crate::position::Position;
 use crate::shared::BackendState;
 use crate::view::Frozen;
-use crate::{Bucket, Error, Pacer, SnapshotImage, Ticket, View, defrag, hash, replace, writer};
+use crate::{
+    Bucket, Error, FileUsage, Pacer, SnapshotImage, Ticket, View, defrag, hash, replace, writer,
+};
 
 /// Callback for each key and value. Returning `Break` stops the iteration.
 pub type Visitor<'f> = &'f mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
@@ -253,30 +255,44 @@ impl Backend {
         self.shared.layers().pending()
     }
 
-    /// Returns the size of the uncommitted records of the `key` bucket, in bytes.
-    pub fn pending_record_bytes(&self) -> u64 {
-        self.shared.layers().pending_record_bytes() as u64
-    }
-
-    /// Announces the quota in bytes, for [`Backend::room`]. The backend does not enforce it.
+    /// Announces the quota in bytes. The backend does not enforce it. Only the first call has an effect.
     pub fn set_quota(&self, bytes: u64) {
-        self.shared.set_quota(bytes);
+        let _ = self.shared.quota.set(bytes);
     }
 
-    /// Returns the bytes by which the pages in use are below the quota.
-    pub fn room(&self) -> u64 {
-        self.shared.room()
+    /// Returns the quota in bytes, if there is one.
+    pub fn quota(&self) -> Option<u64> {
+        self.shared.quota()
     }
 
-    /// Returns whether the file has grown since it was opened or rewritten, or since
-    /// [`Backend::accept_size`].
-    pub fn has_grown(&self) -> bool {
-        self.shared.has_grown()
+    /// Returns the space of the file. A commit that ends meanwhile may count twice, but is not missed.
+    pub fn usage(&self) -> FileUsage {
+        let buffered = self.shared.layers().additions();
+        let mut usage = self.shared.ledger.lock().usage.clone();
+        usage.uncommitted = usage.uncommitted + buffered;
+        usage
     }
 
-    /// Counts the file's growth from its present size.
+    /// Resets [`FileUsage::is_outgrown`]. The growth by the entries completed so far does not set it.
     pub fn accept_size(&self) {
-        self.shared.accept_size(self.size());
+        let has_uncommitted = !self.usage().uncommitted.is_empty();
+        let uncommitted = has_uncommitted.then(|| self.shared.layers().watermark());
+        self.shared.ledger.lock().accept(uncommitted);
+    }
+
+    /// Runs a compaction, during which the file's growth does not set [`FileUsage::is_outgrown`].
+    pub fn compacting<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.shared.ledger.lock().is_compacting = true;
+        let result = work();
+        self.shared.ledger.lock().is_compacting = false;
+        result
+    }
+
+    /// Returns what a commit would allocate that deletes these committed records.
+    pub fn demand_of_deletions(&self, keys: &[Bytes]) -> Result<bbolt::Demand, Error> {
+        let base = self.committed().base.clone();
+        let name = Bucket::Key.name().as_bytes();
+        Ok(base.demand_of_deletions(name, keys, crate::committer::FILL_PERCENT)?)
     }
 
     /// Returns whether at most half of the limit on uncommitted bytes is used, so that a small entry
@@ -321,6 +337,13 @@ impl Backend {
         MaintenanceGuard {
             _guard: self.shared.maintenance(),
         }
+    }
+
+    /// Like [`Backend::maintenance`], but returns `None` during a defragmentation.
+    pub fn try_maintenance(&self) -> Option<MaintenanceGuard<'_>> {
+        Some(MaintenanceGuard {
+            _guard: self.shared.try_maintenance()?,
+        })
     }
 
     /// Makes a running defragmentation fail soon, as well as any that starts before the guard is

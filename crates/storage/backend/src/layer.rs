@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use bbolt::Additions;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -22,12 +23,16 @@ pub(crate) fn cost(key: &[u8], change: Option<&Bytes>) -> usize {
     CHANGE_OVERHEAD_BYTES + key.len() + change.map_or(0, Bytes::len)
 }
 
-/// Returns a lower bound on what a change adds to the file. Only the `key` bucket counts, because
-/// puts to the others usually replace a value.
-fn record_bytes(bucket: Bucket, key: &[u8], change: Option<&Bytes>) -> usize {
-    match change {
-        Some(value) if bucket == Bucket::Key => key.len() + value.len(),
-        _ => 0,
+/// Returns what a change adds to the file. Every commit allows for the small buckets, and a compaction
+/// plans its deletions itself.
+fn additions(bucket: Bucket, key: &[u8], change: Option<&Bytes>) -> Additions {
+    match (bucket, change) {
+        (Bucket::Key, Some(value)) => {
+            let len = key.len() + value.len();
+            Additions::record(len..=len)
+        }
+        (Bucket::Lease | Bucket::AuthUsers | Bucket::AuthRoles, _) => Additions::scattered_change(),
+        _ => Additions::default(),
     }
 }
 
@@ -38,7 +43,7 @@ pub(crate) struct Layer {
     buckets: [BTreeMap<Key, Change>; Bucket::COUNT],
     ops: usize,
     bytes: usize,
-    record_bytes: usize,
+    additions: Additions,
 }
 
 impl Layer {
@@ -48,7 +53,7 @@ impl Layer {
         let counted = changes.inspect(|(key, change)| {
             layer.ops += 1;
             layer.bytes += cost(key, change.as_ref());
-            layer.record_bytes += record_bytes(bucket, key, change.as_ref());
+            layer.additions = layer.additions + additions(bucket, key, change.as_ref());
         });
         layer.buckets[bucket.index()] = counted.collect();
         layer
@@ -65,9 +70,9 @@ impl Layer {
         self.bytes
     }
 
-    /// Returns the size of the records that are added to the `key` bucket.
-    pub fn record_bytes(&self) -> usize {
-        self.record_bytes
+    /// Returns what the changes add to the file.
+    pub fn additions(&self) -> Additions {
+        self.additions
     }
 
     pub fn is_empty(&self) -> bool {
@@ -77,7 +82,7 @@ impl Layer {
     pub fn insert(&mut self, bucket: Bucket, key: Key, change: Change) {
         self.ops += 1;
         self.bytes += cost(&key, change.as_ref());
-        self.record_bytes += record_bytes(bucket, &key, change.as_ref());
+        self.additions = self.additions + additions(bucket, &key, change.as_ref());
         self.buckets[bucket.index()].insert(key, change);
     }
 
@@ -123,7 +128,7 @@ impl Layer {
         debug_assert!(newer.bytes >= newer.ops * CHANGE_OVERHEAD_BYTES);
         self.ops += newer.ops;
         self.bytes += newer.bytes;
-        self.record_bytes += newer.record_bytes;
+        self.additions = self.additions + newer.additions;
         for (mine, theirs) in self.buckets.iter_mut().zip(newer.buckets) {
             if mine.is_empty() {
                 *mine = theirs;

@@ -152,10 +152,10 @@ impl Layers {
         self.frozen_bytes + self.open.bytes() + self.current.layer.bytes()
     }
 
-    /// Returns the size of the uncommitted records of completed entries.
-    pub fn pending_record_bytes(&self) -> usize {
+    /// Returns what the uncommitted changes of completed entries add to the file.
+    pub fn additions(&self) -> bbolt::Additions {
         let sealed = self.frozen.batches.iter().map(|batch| &batch.layer);
-        sealed.chain([&self.open]).map(Layer::record_bytes).sum()
+        sealed.chain([&self.open]).map(Layer::additions).sum()
     }
 
     pub fn push(&mut self, bucket: Bucket, key: Key, change: Change) {

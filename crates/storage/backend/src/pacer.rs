@@ -57,7 +57,8 @@ impl Pacer {
         self.allowance -= work;
         let entries = self.shared.layers().watermark().entry;
         let is_idle = std::mem::replace(&mut self.entries, entries) == entries;
-        if is_idle || self.shared.room() < self.shared.quota() / SHORT_ROOM_DIVISOR {
+        let is_short = |quota| self.shared.in_use() > quota - quota / SHORT_ROOM_DIVISOR;
+        if is_idle || self.shared.quota().is_some_and(is_short) {
             return Duration::ZERO;
         }
         (work / WORK_PER_REST).min(MAX_REST)

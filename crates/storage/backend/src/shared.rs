@@ -1,15 +1,16 @@
 //! State shared by the handles and threads of one backend.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use disk::Fs;
 use primitives::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::control::CommitControl;
 use crate::defrag_tracker::DefragTracker;
-use crate::layers::Layers;
+use crate::layers::{Layers, Watermark};
+use crate::ledger::{FileUsage, Ledger, tail_of};
 use crate::readers::LongReaders;
 use crate::{Config, Error};
 
@@ -40,13 +41,13 @@ pub(crate) struct BackendState {
     defrag_cancel_count: AtomicUsize,
     /// A handle to the database for reading during a commit. The lock is only held briefly.
     handle: Mutex<bbolt::Db>,
+    /// Copies of the ledger's sizes, which need no lock.
     size: AtomicU64,
     in_use: AtomicU64,
     /// The highest `in_use` since the peak was last reset.
     peak_in_use: AtomicU64,
-    /// The size from which the file's growth counts.
-    accepted_size: AtomicU64,
-    quota: AtomicU64,
+    pub ledger: Mutex<Ledger>,
+    pub quota: OnceLock<u64>,
 }
 
 /// Cancels any defragmentation until it is dropped. See [`crate::Backend::cancel_defrag`].
@@ -68,8 +69,8 @@ impl BackendState {
             control: Arc::default(),
             long_readers: LongReaders::default(),
             handle: Mutex::new(db.clone()),
-            accepted_size: AtomicU64::new(db.size()),
-            quota: AtomicU64::new(u64::MAX),
+            ledger: Mutex::new(Ledger::new(FileUsage::of(&db, tail_of(&db)))),
+            quota: OnceLock::new(),
             store: Mutex::new(Store { db }),
             store_turnstile: Mutex::default(),
             defrag_tracker: Mutex::default(),
@@ -102,6 +103,10 @@ impl BackendState {
         self.maintenance.lock()
     }
 
+    pub fn try_maintenance(&self) -> Option<MutexGuard<'_, ()>> {
+        self.maintenance.try_lock()
+    }
+
     pub fn cancel_defrag(&self) -> CancelDefragGuard<'_> {
         self.defrag_cancel_count.fetch_add(1, Ordering::SeqCst);
         CancelDefragGuard(self)
@@ -117,9 +122,8 @@ impl BackendState {
 
     /// Publishes the file that has replaced the previous one, and its sizes.
     pub fn set_handle(&self, db: bbolt::Db) {
-        self.accept_size(u64::MAX);
-        self.refresh_sizes(&db);
-        self.accept_size(db.size());
+        let usage = self.measure(&db, tail_of(&db));
+        self.ledger.lock().usage = usage;
         *self.handle.lock() = db;
     }
 
@@ -131,37 +135,34 @@ impl BackendState {
         self.in_use.load(Ordering::Relaxed)
     }
 
-    pub fn quota(&self) -> u64 {
-        self.quota.load(Ordering::Relaxed)
+    pub fn quota(&self) -> Option<u64> {
+        self.quota.get().copied()
     }
 
-    pub fn set_quota(&self, bytes: u64) {
-        self.quota.store(bytes, Ordering::Relaxed);
+    /// Frees the pages of finished readers, and publishes the sizes. The caller holds the store lock.
+    fn measure(&self, db: &bbolt::Db, tail: bbolt::Tail) -> FileUsage {
+        let usage = FileUsage::of(db, tail);
+        self.size.store(usage.size, Ordering::Relaxed);
+        self.in_use.store(usage.in_use, Ordering::Relaxed);
+        self.peak_in_use.fetch_max(usage.in_use, Ordering::Relaxed);
+        usage
     }
 
-    pub fn room(&self) -> u64 {
-        self.quota().saturating_sub(self.in_use())
+    /// Measures the file after the commit of the state `watermark`.
+    pub fn measure_commit(&self, db: &bbolt::Db, watermark: Watermark) {
+        let usage = self.measure(db, tail_of(db));
+        self.ledger.lock().committed(watermark, usage, self.quota());
     }
 
-    pub fn has_grown(&self) -> bool {
-        // A smaller file publishes its size first, so it never seems to have grown.
-        self.accepted_size.load(Ordering::Acquire) < self.size()
-    }
-
-    pub fn accept_size(&self, size: u64) {
-        self.accepted_size.store(size, Ordering::Release);
-    }
-
+    /// Measures the file again between two commits, without reading it.
     pub fn refresh_sizes(&self, db: &bbolt::Db) {
-        self.size.store(db.size(), Ordering::Relaxed);
-        let in_use = db.size_in_use();
-        self.in_use.store(in_use, Ordering::Relaxed);
-        self.peak_in_use.fetch_max(in_use, Ordering::Relaxed);
+        let tail = self.ledger.lock().usage.room.tail;
+        let usage = self.measure(db, tail);
+        self.ledger.lock().update(usage);
     }
 
     pub fn try_reclaim(&self) {
         if let Some(store) = self.store.try_lock() {
-            store.db.reclaim();
             self.refresh_sizes(&store.db);
         }
     }

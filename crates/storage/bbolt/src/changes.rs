@@ -98,7 +98,8 @@ impl Changes {
     pub(crate) fn space(&self) -> Space<'_> {
         // SAFETY: these are the pages of the committed state at which the write transaction began,
         // and its high-water mark lies inside the file. No other transaction commits while this one
-        // is open, and its own commit writes only pages outside that state.
+        // is open, and its own commit writes only pages outside that state. A read transaction
+        // that plans deletions keeps its state pinned for as long as its changes exist.
         unsafe {
             Space::new(
                 &self.map,

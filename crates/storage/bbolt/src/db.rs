@@ -12,6 +12,7 @@ use crate::commit::CommitStats;
 use crate::error::Error;
 use crate::format::{Meta, TxId};
 use crate::freelist::{Freelist, Readers, Span};
+use crate::growth::FreeRuns;
 use crate::options::Options;
 use crate::read::ReadTx;
 use crate::space::Space;
@@ -194,6 +195,17 @@ impl Db {
         if let Ok(writer) = self.shared.take_writer() {
             self.shared.return_writer(writer);
         }
+    }
+
+    /// Returns the runs of free pages, as far as they are known. Like [`Db::reclaim`], it first frees the
+    /// pages of finished readers, and blocks while a write transaction is open.
+    pub fn free_runs(&self) -> Vec<FreeRuns> {
+        let Ok(writer) = self.shared.take_writer() else {
+            return Vec::new();
+        };
+        let runs = writer.freelist.runs();
+        self.shared.return_writer(writer);
+        runs
     }
 
     /// Returns the page size in bytes.

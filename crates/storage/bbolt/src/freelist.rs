@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 
 use crate::format::{PageId, TxId};
+use crate::growth::FreeRuns;
 
 /// A run of consecutive pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +27,8 @@ impl Span {
 pub(crate) struct Freelist {
     by_start: BTreeMap<PageId, u64>,
     by_len: BTreeSet<(u64, PageId)>,
+    /// The number of spans of each length in `by_len`.
+    counts: HashMap<u64, u64>,
     /// The span that pages are currently allocated from, so that a commit's pages are adjacent.
     active: Option<Span>,
     free_pages: u64,
@@ -57,6 +61,12 @@ impl Freelist {
         self.pending_pages
     }
 
+    /// Returns the free spans by their length, in any order.
+    pub(crate) fn runs(&self) -> Vec<FreeRuns> {
+        let runs = |(&pages, &count)| FreeRuns { pages, count };
+        self.counts.iter().map(runs).collect()
+    }
+
     /// Adds unused pages.
     pub(crate) fn insert(&mut self, span: Span) {
         debug_assert!(span.start >= 2 && span.len > 0, "meta pages are never free");
@@ -83,11 +93,18 @@ impl Freelist {
         }
         self.by_start.insert(span.start, span.len);
         self.by_len.insert((span.len, span.start));
+        *self.counts.entry(span.len).or_default() += 1;
     }
 
     fn remove(&mut self, span: Span) {
         self.by_start.remove(&span.start);
         self.by_len.remove(&(span.len, span.start));
+        if let Entry::Occupied(mut count) = self.counts.entry(span.len) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
     }
 
     /// Allocates `len` consecutive pages. Uses the active span if it is long enough. Otherwise uses

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use disk::Map;
 
 use crate::bucket::{Bucket, BucketNames};
+use crate::changes::Changes;
 use crate::check::{self, CheckError, Findings};
 use crate::db::DbInner;
 use crate::error::Error;
 use crate::format::{ELEMENT_BUCKET, Meta};
+use crate::growth::{self, Demand};
 use crate::lookups::{self, Placement};
 use crate::space::{NodeRef, Space};
 
@@ -110,6 +112,19 @@ impl ReadTx {
         if let Ok(Some(bucket)) = self.bucket(bucket) {
             let _ = lookups::request(&bucket, keys);
         }
+    }
+
+    /// Returns exactly what a commit would allocate that deletes `keys` from a top-level bucket of this
+    /// state, with this fill factor.
+    pub fn demand_of_deletions<K: AsRef<[u8]>>(
+        &self,
+        bucket: &[u8],
+        keys: &[K],
+        fill_percent: f64,
+    ) -> Result<Demand, Error> {
+        let Pin { shared, map, meta } = &*self.pin;
+        let changes = Changes::new(Arc::clone(map), meta, shared.options.fill_percent);
+        growth::demand_of_deletions(changes, bucket, keys, fill_percent)
     }
 
     /// Returns the placement of each of the ascending `keys` in a top-level bucket, and reads the

@@ -1,5 +1,5 @@
 //! Rebalancing and spilling: merges underfull nodes, splits oversized ones and allocates pages for
-//! each part. This module writes nothing.
+//! each part. This module writes nothing. The bounds in [`crate::growth`] depend on its rules.
 
 use crate::changes::{BucketId, Changes, ROOT_BUCKET, Root};
 use crate::encode;
@@ -419,7 +419,7 @@ const NEGLIGIBLE_WASTE_DIVISOR: usize = 128;
 ///
 /// Go's bbolt stores large elements in pairs. One stands alone only if a pair would save no page, or
 /// a negligible part of its size. Otherwise the file would reach its quota sooner than etcd's.
-fn stands_alone(bytes: usize, page_size: usize) -> bool {
+pub(crate) fn stands_alone(bytes: usize, page_size: usize) -> bool {
     let waste = bytes.next_multiple_of(page_size) - bytes;
     bytes > page_size && waste < (page_size / 2).max(bytes / NEGLIGIBLE_WASTE_DIVISOR)
 }

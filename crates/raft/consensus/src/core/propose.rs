@@ -7,13 +7,19 @@ use membership::{Link, Reconfiguration, Voter};
 use raft::{StateRole, eraftpb};
 
 use super::Core;
-use crate::{Handoff, Proposal, translate};
+use crate::{Gate, Handoff, Position, Proposal, translate};
 
 /// Maximum size of several proposals in one message to the leader, which hears nothing from this
 /// follower until the whole message has arrived.
 const MAX_FORWARDED_BYTES: u64 = 64 << 10;
 
 impl Core {
+    /// Lets `gate` delay proposals, forwarded ones too, while this member leads. Every poll offers them
+    /// again. Conf changes and proposals with a [`Proposal::term`] do not pass the gate.
+    pub fn set_gate(&mut self, gate: Gate) {
+        self.gate = gate;
+    }
+
     /// Queues proposals to be appended or forwarded to the leader. Those with a [`Proposal::term`]
     /// bypass the queue.
     pub fn propose(&mut self, proposals: impl IntoIterator<Item = Proposal>) {
@@ -179,12 +185,20 @@ impl Core {
     pub(super) fn flush_proposals(&mut self) {
         self.flush_conf_changes();
         let term = self.node.raft.term;
-        let mut max_bytes = self.config.max_size_per_message;
-        if self.node.raft.state != StateRole::Leader {
-            max_bytes = max_bytes.min(MAX_FORWARDED_BYTES);
-        }
+        let max_bytes = self.config.max_size_per_message;
         while !self.proposals.is_empty() && self.can_propose() {
-            let entries = self.proposals.take(max_bytes, term);
+            let entries = if self.node.raft.state == StateRole::Leader {
+                let index = self.node.raft.raft_log.last_index() + 1;
+                let first = Position { index, term };
+                self.proposals
+                    .take_admitted(max_bytes, first, &mut self.gate)
+            } else {
+                self.proposals
+                    .take(max_bytes.min(MAX_FORWARDED_BYTES), term)
+            };
+            if entries.is_empty() {
+                break;
+            }
             self.propose_entries(entries);
         }
     }

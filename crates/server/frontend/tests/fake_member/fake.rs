@@ -31,7 +31,7 @@ pub enum Recorded {
     Range(pb::RangeRequest),
     Put(pb::PutRequest),
     Txn(pb::TxnRequest),
-    Quota(i64),
+    Quota(u64),
 }
 
 pub struct Fake {
@@ -253,7 +253,7 @@ impl State for Fake {
         self.learner.load(Ordering::SeqCst)
     }
 
-    fn check_quota(&self, cost: i64) -> Result<(), Error> {
+    fn check_quota(&self, cost: u64) -> Result<(), Error> {
         self.record(Recorded::Quota(cost));
         if self.full.load(Ordering::SeqCst) {
             Err(Error::NoSpace)

@@ -14,11 +14,12 @@ use bootstrap::StartError;
 use bytes::Bytes;
 use consensus::ApplyBatch;
 use metrics::{op_name, slowlog};
+use mvcc::quota::Pace;
 use threads::InlinePhase;
+use threads::roles::Role;
 use wal::snap::Snapshotter;
 
 use crate::Event;
-use crate::applying::backpressure::Backpressure;
 use crate::applying::pause::Pause;
 use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
@@ -60,7 +61,6 @@ pub(crate) struct Applier {
     /// The waiter of an entry that has just hit a corrupt record.
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
-    pub backpressure: Backpressure,
     /// The term that is being applied, if this member has led it and no snapshot has skipped any of
     /// its entries.
     led_term: Option<u64>,
@@ -90,7 +90,6 @@ impl Applier {
             v2_requests: V2Requests::new(member.corruption.replay_end),
             postponed: None,
             pause: None,
-            backpressure: Backpressure::default(),
             led_term: None,
             last_submitted: None,
             stopped: false,
@@ -169,7 +168,18 @@ impl Applier {
         let (mut wakes, mut last) = (WakeBatch::default(), None);
         let mut entries = entries.into_iter();
         let mut count = 0_usize;
+        // The Ready loop must not block, so it applies only batches that have room.
+        let may_wait = Role::current() == Role::Apply;
         while let Some(entry) = entries.next() {
+            if may_wait && self.pace(std::slice::from_ref(&entry)) != Pace::Proceed {
+                if let Some(last) = last {
+                    self.announce_applied(last, &mut wakes);
+                    self.member.node.applied(last);
+                }
+                if self.wait_for_room(&entry).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
             let (machine, mut host) = self.split(&mut wakes);
             match machine.apply_entry(&entry, &mut host) {
                 Ok(ControlFlow::Continue(())) => {}
@@ -184,13 +194,7 @@ impl Applier {
             self.observe(&entry);
             self.snapshots.add_entry(entry.data.len());
             (last, count) = (Some(entry.index), count + 1);
-            if self.backpressure.must_wait(&self.member) {
-                self.announce_applied(entry.index, &mut wakes);
-                self.member.node.applied(entry.index);
-                if self.backpressure.wait(&self.member).is_break() {
-                    return Ok(ControlFlow::Break(()));
-                }
-            } else if count.is_multiple_of(ENTRIES_PER_WAKE) {
+            if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.announce_applied(entry.index, &mut wakes);
             }
         }
@@ -337,8 +341,6 @@ impl Applier {
         &'a mut self,
         wakes: &'a mut WakeBatch,
     ) -> (&'a mut StateMachine, MemberHost<'a>) {
-        self.machine
-            .set_is_leader(self.member.node.leader() == self.member.id);
         let host = MemberHost {
             member: &self.member,
             snapshots: &mut self.snapshots,

@@ -56,6 +56,12 @@ impl Events for ConsensusHooks {
         member.on_leadership_change(&change);
     }
 
+    fn may_append(&self, entry: consensus::NextEntry<'_>) -> bool {
+        self.member
+            .get()
+            .is_none_or(|member| member.may_append(entry))
+    }
+
     fn replicating(&self, entries: &[Entry]) {
         if let Some(member) = self.member.get() {
             member.leases.note_changes(entries);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use api::raftpb::{Entry, EntryType};
 use apply::Request;
 use consensus::ApplyBatch;
+use mvcc::quota::Pace;
 use primitives::StrictMutex;
 use threads::Inbox;
 use threads::roles::{MAX_INLINE_APPLY_ENTRIES, MAX_INLINE_BYTES, Role, Shortcuts, Work};
@@ -55,8 +56,8 @@ fn is_cheap_batch(applier: &Applier, batch: &ApplyBatch) -> bool {
         && !failpoint::may_sleep!(beforeApplyOneEntryNormal)
         // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
         && member.backend.is_keeping_up()
-        && !applier.backpressure.is_due()
         && batch.entries.iter().all(|entry| is_cheap(member, entry))
+&& applier.pace(&batch.entries) == Pace::Proceed
 }
 
 /// Returns whether an entry is a small request on single keys. Conf changes are excluded, because

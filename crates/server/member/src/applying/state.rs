@@ -67,6 +67,9 @@ impl State {
             responses: in_flight::InFlight::responses(),
             ..settings.store.clone()
         };
+        // Opening the store can resume a compaction, which must know the quota.
+        let quota = Quota::new(config.quota_backend_bytes);
+        announce_quota(backend, quota);
         let build_index = || mvcc::open(Arc::clone(backend), store);
         let restored = match deferred_scan {
             Some(scan) => scan.run_with(build_index)?,
@@ -80,9 +83,7 @@ impl State {
         let lessor = Arc::new(Mutex::new(lessor));
         let membership = Arc::new(RwLock::new(membership));
         let alarms = Arc::new(AlarmView::default());
-        let quota = Quota::new(config.quota_backend_bytes);
         log_quota(config.quota_backend_bytes, quota);
-        announce_quota(backend, quota);
         let auth = AuthView::new(token_provider(config)?);
         // An overflowing cost is replaced like any other invalid cost.
         let cost = Cost::new(u32::try_from(config.bcrypt_cost).unwrap_or(u32::MAX));
@@ -94,7 +95,6 @@ impl State {
             kv: restored.writer,
             lessor: Arc::clone(&lessor),
             membership: Arc::clone(&membership),
-            quota,
             alarm_view: Arc::clone(&alarms),
             auth: users.map_err(failed)?,
         });
@@ -147,7 +147,7 @@ fn log_quota(configured: i64, quota: Quota) {
             "quota-size" = size,
             "enabled backend quota with default value"
         );
-    } else if bytes < 0 {
+    } else if quota.limit().is_none() {
         tracing::info!(
             "quota-name" = QUOTA_NAME,
             "quota-size-bytes" = bytes,

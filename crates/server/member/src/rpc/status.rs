@@ -85,25 +85,18 @@ impl State for Member {
 
     /// Checks the quota before any other validation, as etcd does. Raises the NOSPACE alarm if it
     /// is exceeded.
-    fn check_quota(&self, cost: i64) -> Result<(), Error> {
-        let fits = if self.alarms.no_space() {
-            // The request will be rejected anyway. Choose the error as etcd does, from the file
-            // size only.
-            let size = self.backend.size();
-            self.space.quota.available(size, size, cost)
-        } else {
-            self.space.quota.admits(
-                &self.backend,
-                &self.store,
-                cost,
-                self.node.leader() == self.id,
-            )
-        };
-        if fits {
-            return Ok(());
+    fn check_quota(&self, cost: u64) -> Result<(), Error> {
+        if !self.store.admits(&self.backend, cost) {
+            self.raise_no_space_alarm();
+            return Err(Error::NoSpace);
         }
-        self.raise_no_space_alarm();
-        Err(Error::NoSpace)
+        // During the alarm, the request fails anyway, and gets the error that etcd would give it. That
+        // must not raise this member's alarm again, because a disarm ends the alarms one at a time.
+        let is_full = |quota| !mvcc::quota::can_append(quota, self.backend.size(), cost);
+        if self.alarms.no_space() && self.backend.quota().is_some_and(is_full) {
+            return Err(Error::NoSpace);
+        }
+        Ok(())
     }
 
     fn versions(&self) -> Versions {

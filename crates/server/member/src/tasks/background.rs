@@ -77,6 +77,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(crate::tasks::apply_survey::run);
     member.spawn(sweep_tokens);
     member.spawn(sweep_store);
+    member.spawn(crate::write_gate::make_room);
     crate::tasks::versions::start(member, config.downgrade_check_time);
     let auto_join = config.auto_join;
     if config.serve_without_leader {

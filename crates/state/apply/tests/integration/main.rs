@@ -5,6 +5,7 @@
 mod support;
 
 mod encoding;
+mod footprint;
 mod permissions;
 mod replicas;
 mod rules;

@@ -161,13 +161,13 @@ fn over_quota_request_is_applied_but_fails_and_proposes_alarm() {
 #[test]
 fn a_compaction_makes_room_below_the_quota_but_does_not_lift_it() {
     let dir = tempfile::tempdir().unwrap();
-    let mut host = Host::open(dir.path(), -1);
+    let mut host = Host::open(dir.path(), 1_500_000);
     host.put("a", &"x".repeat(1 << 20));
     host.backend.flush().unwrap();
-    let revision = host.put("a", "small");
+    host.put("a", "rewrites the leaf of the large value");
     host.backend.flush().unwrap();
-    let quota = apply::Quota::new(host.backend.size() as i64);
-    let admits = |host: &Host, cost| quota.admits(&host.backend, &host.store, cost, true);
+    let revision = host.revision();
+    let admits = |host: &Host, cost| host.store.admits(&host.backend, cost);
     assert!(!admits(&host, 1000));
 
     let compaction = pb::CompactionRequest {
@@ -175,7 +175,7 @@ fn a_compaction_makes_room_below_the_quota_but_does_not_lift_it() {
         physical: true,
     };
     host.run(Op::Compaction(compaction)).unwrap();
-    while host.store.is_compacting(revision) {
+    while host.store.is_compacting() {
         std::thread::yield_now();
     }
     // The file has grown to its quota, so writes resume only when the alarm is disarmed.
@@ -183,7 +183,7 @@ fn a_compaction_makes_room_below_the_quota_but_does_not_lift_it() {
     host.alarm(ACTIVATE, LOCAL, NOSPACE);
     host.alarm(DEACTIVATE, LOCAL, NOSPACE);
     assert!(admits(&host, 1000));
-    assert!(!admits(&host, quota.bytes()));
+    assert!(!admits(&host, 1_500_000));
 }
 
 /// The list of corrupt records takes their leases from the lessor, and then commits the completed

@@ -40,6 +40,9 @@ impl Host {
     pub fn open(dir: &Path, quota: i64) -> Self {
         let config = backend::Config::new(dir.join("db"));
         let (backend, mut db) = backend::open(Arc::new(disk::RealFs), config).unwrap();
+        if let Some(limit) = Quota::new(quota).limit() {
+            backend.set_quota(limit);
+        }
         let config = mvcc::Config {
             compaction_sleep: Some(Duration::ZERO),
             ..mvcc::Config::default()
@@ -74,7 +77,6 @@ impl Host {
             kv: restored.writer,
             lessor: Arc::clone(&lessor),
             membership: Arc::clone(&membership),
-            quota: Quota::new(quota),
             alarm_view: Arc::clone(&alarms),
             auth,
         })

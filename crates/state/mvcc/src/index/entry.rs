@@ -52,7 +52,7 @@ pub struct KeyMeta {
     /// Checksum of the stored record.
     pub(crate) checksum: u32,
     /// Length of the stored record; 0 if it was corrupt when the index was built.
-    pub(crate) size: u32,
+    pub size: u32,
 }
 
 /// One key with its history. In the common case, a live key with one version, only the key is

@@ -294,7 +294,28 @@ fn wait_for_a_compaction_outlasts_the_installation_of_a_snapshot() {
     let client = std::thread::Builder::new().spawn(move || job.wait());
 
     follower.writer.suspend();
-    assert!(follower.store.is_compacting(20));
+    assert!(follower.store.is_compacting());
     follower.writer.restore(leader.backend.clone()).unwrap();
     client.unwrap().join().unwrap().unwrap();
+}
+
+/// Each deletion rewrites a large neighbor, whose old pages the view would keep.
+#[test]
+fn view_is_released_before_a_compaction_fills_the_quota() {
+    for (quota_percent, is_released) in [(130, true), (1000, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = open(dir.path(), false);
+        let mut revision = 0;
+        for number in 0..300 {
+            member.put("overwritten", "small");
+            revision = member.put(&number.to_string(), &"x".repeat(40_000));
+        }
+        member.backend.flush().unwrap();
+        let quota = member.backend.size() * quota_percent / 100;
+        member.backend.set_quota(quota);
+        let hold = member.store.hold(1);
+        member.compact(revision).unwrap();
+        assert!(member.backend.size() < quota);
+        assert_eq!(hold.is_released(), is_released);
+    }
 }

@@ -394,8 +394,8 @@ fn graceful_stop_ends_the_throttling_of_catch_ups() {
     let mut sim = Sim::new();
     let (control, _receiver) = sim.stream();
     let read_time = std::time::Duration::from_millis(5);
-    let delay = || crate::hub::throttle_delay(&sim.shared, read_time, 1 << 20);
-    assert_eq!(delay(), 4 * read_time);
+    let delay = || crate::hub::throttle_delay(&sim.shared, read_time);
+    assert_eq!(delay(), read_time);
     control.finish();
     assert!(delay().is_zero());
 }

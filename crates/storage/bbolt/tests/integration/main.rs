@@ -10,6 +10,7 @@ mod support;
 mod costs;
 mod crash;
 mod diagnosis;
+mod growth;
 mod hostile;
 mod model;
 mod scattered;

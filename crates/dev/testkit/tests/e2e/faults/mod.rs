@@ -14,6 +14,7 @@ mod large_responses;
 mod large_restart;
 pub(crate) mod leadership;
 mod memory_budget;
+mod near_quota;
 mod new_watchers;
 mod outdated_permissions;
 mod refusals;

@@ -10,10 +10,10 @@ use testkit::{Cluster, Server, own, wait};
 use super::corruption::{eventually, put};
 
 /// Matches the database and its temporary copy, but not the WAL.
-const DATABASE: &str = "snap/db";
+pub(super) const DATABASE: &str = "snap/db";
 const SYNC_DELAY: Duration = Duration::from_millis(150);
 
-fn start(args: &[&str]) -> (Server, Clients) {
+pub(super) fn start(args: &[&str]) -> (Server, Clients) {
     let server = Server::builder(own::etcd())
         .syncs()
         .args(args)
@@ -25,7 +25,7 @@ fn start(args: &[&str]) -> (Server, Clients) {
 }
 
 /// Writes one key `megabytes` times, commits that, and returns the revision.
-async fn fill(clients: &mut Clients, megabytes: usize) -> i64 {
+pub(super) async fn fill(clients: &mut Clients, megabytes: usize) -> i64 {
     for _ in 0..megabytes {
         clients.put("key", &"x".repeat(1_000_000)).await.unwrap();
     }
@@ -87,7 +87,7 @@ async fn back_to_back_commits_do_not_starve_a_defragmentation() {
 }
 
 /// Returns the size of the database after a commit of all that the member has acknowledged or served.
-async fn file_size(clients: &mut Clients) -> i64 {
+pub(super) async fn file_size(clients: &mut Clients) -> i64 {
     clients.flush_to_disk().await.unwrap();
     let status = clients.maintenance.status(pb::StatusRequest {}).await;
     status.unwrap().into_inner().db_size
@@ -252,7 +252,7 @@ async fn leader_enforces_the_quota_while_all_compactions_lag() {
 }
 
 /// The flags with which a compaction does not finish.
-const STALLED_COMPACTION: [&str; 2] = [
+pub(super) const STALLED_COMPACTION: [&str; 2] = [
     "--compaction-batch-limit=1",
     "--compaction-sleep-interval=1h",
 ];
@@ -269,14 +269,15 @@ async fn writers_wait_for_a_slow_compaction_instead_of_filling_the_quota() {
     assert!(size < 8_000_000, "{size}");
 }
 
-/// Returns a cluster that is far below its quota of 8 MB. Its leader, member 2, was restarted while it
-/// lagged behind its compactions.
+/// Returns a cluster that is far below its quota of 8 MB. Its leader, member 2, is above it, because it
+/// was restarted while it lagged behind its compactions. Only a larger quota lets it lag that far.
 async fn with_leader_that_restarted_while_compacting() -> Cluster {
     let mut cluster = Cluster::start(&vec![own::etcd(); 3], &["--quota-backend-bytes=8000000"]);
     cluster.move_leader(0).await;
     for flag in STALLED_COMPACTION {
         cluster.servers[2].add_arg(flag);
     }
+    cluster.servers[2].add_arg("--quota-backend-bytes=80000000");
     cluster.servers[2].restart().unwrap();
     cluster.servers[1].stop();
     let mut clients = Clients::new(&cluster.servers[0].url());
@@ -289,6 +290,7 @@ async fn with_leader_that_restarted_while_compacting() -> Cluster {
     eventually(async || local.revision().await).await;
     local.flush_to_disk().await.unwrap();
     cluster.servers[2].kill();
+    cluster.servers[2].add_arg("--quota-backend-bytes=8000000");
     cluster.servers[2].restart().unwrap();
     cluster.servers[1].restart().unwrap();
     cluster.move_leader(2).await;
@@ -299,6 +301,9 @@ async fn with_leader_that_restarted_while_compacting() -> Cluster {
 async fn leader_that_restarted_during_its_catch_up_raises_only_a_true_alarm() {
     let cluster = with_leader_that_restarted_while_compacting().await;
     let mut clients = Clients::new(&cluster.servers[2].url());
+    let status = clients.maintenance.status(pb::StatusRequest {}).await;
+    let in_use = status.unwrap().into_inner().db_size_in_use;
+    assert!(in_use > 8_000_000, "{in_use}");
     for _ in 0..3 {
         clients.put("small", "v").await.unwrap();
     }

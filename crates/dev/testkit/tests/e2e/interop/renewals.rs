@@ -398,7 +398,7 @@ async fn follower_needs_one_connection_per_stream_and_a_fixed_pool() {
     cluster.move_leader(0).await;
     let follower = &cluster.servers[1];
     Clients::new(&follower.url()).grant(1, 1000).await.unwrap();
-    let descriptors = format!("/proc/{}/fd", follower.pid());
+    let descriptors = format!("/proc/{}/fd", follower.pid().unwrap());
     let open_files = || std::fs::read_dir(&descriptors).unwrap().count();
     let before = open_files();
 

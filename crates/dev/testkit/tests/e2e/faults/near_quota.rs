@@ -1,0 +1,221 @@
+//! Maintenance near the quota, which may delay writes but raises no alarm.
+
+use std::time::Duration;
+
+use api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request};
+use primitives::Rng;
+use testkit::grpc::Clients;
+use testkit::{Builder, Cluster, Server, own};
+
+use super::corruption::eventually;
+use super::leadership::renew;
+use super::slow_commits::{DATABASE, STALLED_COMPACTION, file_size, fill, start};
+
+/// Puts values of these sizes in one transaction, and returns its revision.
+async fn put_all(clients: &mut Clients, records: &[(String, usize)]) -> i64 {
+    let put = |(key, size): &(String, usize)| pb::RequestOp {
+        request: Some(Request::RequestPut(client::put(
+            key.clone(),
+            "x".repeat(*size),
+        ))),
+    };
+    let txn = pb::TxnRequest {
+        success: records.iter().map(put).collect(),
+        ..Default::default()
+    };
+    let response = clients.kv.txn(txn).await.unwrap().into_inner();
+    response.header.unwrap().revision
+}
+
+async fn alarms(clients: &mut Clients) -> Vec<pb::AlarmMember> {
+    let response = clients.maintenance.alarm(pb::AlarmRequest::default()).await;
+    response.unwrap().into_inner().alarms
+}
+
+fn restart_with_quota(server: &mut Server, bytes: i64) -> Clients {
+    server.add_arg(&format!("--quota-backend-bytes={bytes}"));
+    server.restart().unwrap();
+    Clients::new(&server.url())
+}
+
+/// Compacts a drawn mixture of records, while a client writes as much again as the room that is left.
+/// It compacts after each eighth of that, so a member that waited for its compactions would have room.
+async fn compact_mixture(seed: u64) {
+    let mut rng = Rng::new(seed);
+    let large = 20_000 + rng.below(60_000_usize);
+    // The size of each record of a group, and whether it is kept.
+    let group = match seed % 3 {
+        0 => [(rng.below(400), false), (large, true), (300, true)],
+        1 => [(2100, false), (2100, true), (2100, rng.chance(50))],
+        _ => [true, false, rng.chance(50)].map(|is_kept| (rng.pick(&[300, 2100, large]), is_kept)),
+    };
+    let sync = Duration::from_millis(10 + rng.below(50_u64));
+    let percent = rng.between(60, 85);
+    println!("seed {seed}: {group:?}, syncs of {sync:?}, {percent}% of the quota");
+
+    // The request timeout follows the election timeout.
+    let (mut server, mut clients) = start(&["--election-timeout=20000"]);
+    let group_bytes: usize = group.iter().map(|(size, _)| size + 1000).sum();
+    let groups = (400_000 / group_bytes).min(40);
+    let mut revision = 0;
+    for round in 0..14_000_000 / (groups * group_bytes) {
+        let records = group.iter().cycle().take(3 * groups).enumerate();
+        let records = records.map(|(at, (size, is_kept))| {
+            let version = if *is_kept { round } else { 0 };
+            (format!("{version}/{at}"), *size)
+        });
+        revision = put_all(&mut clients, &Vec::from_iter(records)).await;
+    }
+    let before = file_size(&mut clients).await;
+    let quota = before * 100 / percent;
+    let mut clients = restart_with_quota(&mut server, quota);
+    server.syncs().delay(DATABASE, sync);
+
+    let page_count = (quota - before) as usize / 8 / 4096;
+    let overwrites = Vec::from_iter((0..page_count).map(|at| (format!("hot/{at}"), 2100)));
+    for _ in 0..8 {
+        clients.compact(revision, false).await.unwrap();
+        for part in overwrites.chunks(50) {
+            revision = put_all(&mut clients, part).await;
+        }
+    }
+    clients.compact(revision, true).await.unwrap();
+    let after = file_size(&mut clients).await;
+    assert!(after < quota, "{before} to {after} of {quota}");
+    assert_eq!(alarms(&mut clients).await, []);
+}
+
+#[tokio::test]
+async fn compactions_of_any_mixture_stay_within_the_quota() {
+    let is_long = std::env::var_os("STELE_LONG").is_some_and(|value| value == "1");
+    for seed in 0..if is_long { 60 } else { 3 } {
+        compact_mixture(seed).await;
+    }
+}
+
+#[tokio::test]
+async fn burst_into_free_pages_waits_for_no_commit() {
+    let (mut server, mut clients) = start(&["--backend-batch-interval=1h"]);
+    let revision = fill(&mut clients, 12).await;
+    clients.compact(revision, true).await.unwrap();
+    let size = file_size(&mut clients).await;
+    let mut clients = restart_with_quota(&mut server, size + 100_000);
+    clients.flush_to_disk().await.unwrap();
+    server.syncs().hang(DATABASE);
+    for number in 0..16 {
+        put_all(&mut clients, &[(number.to_string(), 500_000)]).await;
+    }
+    server.syncs().clear();
+    assert_eq!(file_size(&mut clients).await, size);
+}
+
+/// Writes 12 MB to one key, with a compaction after each put.
+async fn churn(mut clients: Clients) {
+    for _ in 0..30 {
+        let revision = clients.put("key", &"x".repeat(400_000)).await.unwrap();
+        clients.compact(revision, false).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn defragmenting_leader_delays_forwarded_writes_but_serves_all_else() {
+    let flags = ["--quota-backend-bytes=8000000", "--election-timeout=5000"];
+    let cluster = Cluster::start_with(&vec![own::etcd(); 2], &flags, Builder::syncs);
+    let at = cluster.leader().await;
+    let leader = &cluster.servers[at];
+    let mut clients = Clients::new(&leader.url());
+    clients.grant(1, 1000).await.unwrap();
+    leader.syncs().hang("snap/db.tmp");
+    let mut operator = clients.clone();
+    let defrag = tokio::spawn(async move {
+        operator
+            .maintenance
+            .defragment(pb::DefragmentRequest {})
+            .await
+    });
+    leader.wait_for_log("defragmenting");
+    let writer = tokio::spawn(churn(Clients::new(&cluster.servers[1 - at].url())));
+
+    // The writer comes to a halt during these rounds.
+    let mut unchanged_rounds = 0;
+    while unchanged_rounds < 10 {
+        let before = clients.revision().await.unwrap();
+        clients
+            .kv
+            .delete_range(client::delete("missing"))
+            .await
+            .unwrap();
+        assert_eq!(renew(clients.clone(), 1).await.unwrap(), 1000);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let has_halted = before > 10 && clients.revision().await.unwrap() == before;
+        unchanged_rounds = if has_halted { unchanged_rounds + 1 } else { 0 };
+        assert!(!writer.is_finished());
+    }
+    assert!(file_size(&mut clients).await < 8_000_000);
+    leader.syncs().clear();
+    defrag.await.unwrap().unwrap();
+    writer.await.unwrap();
+    assert_eq!(alarms(&mut clients).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_whose_database_hangs_near_the_quota_does_not_stop_its_followers() {
+    let flags = ["--quota-backend-bytes=8000000"];
+    let cluster = Cluster::start_with(&vec![own::etcd(); 3], &flags, Builder::syncs);
+    let at = cluster.leader().await;
+    cluster.servers[at].syncs().hang(DATABASE);
+    let mut clients = Clients::new(&cluster.servers[(at + 1) % 3].url());
+    for _ in 0..25 {
+        // A request can fail when the leader steps aside.
+        eventually(async || {
+            let revision = clients.put("key", &"x".repeat(400_000)).await?;
+            clients.compact(revision, false).await
+        })
+        .await;
+    }
+    cluster.servers[at].syncs().clear();
+    let mut local = Clients::new(&cluster.servers[at].url());
+    eventually(async || local.put("key", "small").await).await;
+    assert!(!cluster.servers[at].log().contains("raising alarm"));
+}
+
+/// Member 1 is still compacting at the disarm, which grows its file further.
+#[tokio::test(flavor = "multi_thread")]
+async fn disarm_holds_while_clients_retry_and_a_member_still_compacts() {
+    let flags = ["--quota-backend-bytes=4000000", "--election-timeout=3000"];
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &flags);
+    for flag in STALLED_COMPACTION {
+        cluster.servers[1].add_arg(flag);
+    }
+    cluster.servers[1].restart().unwrap();
+    cluster.move_leader(0).await;
+    let mut both = [0, 1].map(|at| Clients::new(&cluster.servers[at].url()));
+    let value = "x".repeat(100_000);
+    while both[0].put("key", &value).await.is_ok() {}
+    // The files differ a little, but neither has room for this.
+    let large = "x".repeat(1_400_000);
+    while alarms(&mut both[0]).await.len() < 2 {
+        for clients in &mut both {
+            let _ = clients.put("key", &large).await;
+        }
+    }
+    let revision = both[0].revision().await.unwrap();
+    both[0].compact(revision, true).await.unwrap();
+    for alarm in alarms(&mut both[0]).await {
+        for clients in &mut both {
+            clients.revision().await.unwrap();
+            clients.put("key", &value).await.unwrap_err();
+        }
+        let disarm = pb::AlarmRequest {
+            action: AlarmAction::Deactivate as i32,
+            member_id: alarm.member_id,
+            alarm: alarm.alarm,
+        };
+        both[0].maintenance.alarm(disarm).await.unwrap();
+    }
+    for clients in &mut both {
+        clients.revision().await.unwrap();
+        clients.put("key", &value).await.unwrap();
+    }
+    assert_eq!(alarms(&mut both[0]).await, []);
+}
