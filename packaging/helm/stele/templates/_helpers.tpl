@@ -39,6 +39,27 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{/* A string or an integer. Integers from a values file are floats, which would print as 1e+06. */}}
 {{- define "stele.text" -}}{{ kindIs "string" . | ternary . (int64 .) }}{{- end -}}
 
+{{/*
+Not empty if a number is above a maximum. Takes a list of both as text, because templates lack unsigned 64-bit numbers.
+JSON writes a number with an exponent from 1e+21 on.
+*/}}
+{{- define "stele.exceeds" -}}
+{{- $number := regexReplaceAll "^0+" (first .) "" -}}
+{{- if or (contains "e+" $number) (gt (len $number) 20) (gt (printf "%020s" $number) (printf "%020s" (last .))) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* Fails unless a duration fits into 64 bits of nanoseconds. Takes a list of the value's name and the duration. */}}
+{{- define "stele.checkDuration" -}}
+{{- $duration := toString (last .) -}}
+{{- $now := now -}}
+{{- /* dateModify ignores a duration that it cannot parse. */ -}}
+{{- if and (regexMatch "[1-9]" $duration) ($now.Equal (dateModify $duration $now)) -}}
+{{- fail (printf "%s must be a duration of at most 2562047h, not %s" (first .) $duration) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The image reference. `image` itself may be one, in place of the map. */}}
 {{- define "stele.image" -}}
 {{- $image := kindIs "string" .Values.image | ternary (dict "repository" .Values.image) .Values.image -}}

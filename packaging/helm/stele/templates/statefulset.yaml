@@ -11,6 +11,16 @@
 {{- if and (.Values.auth).passwordSecrets (not (.Values.auth).secretName) }}
 {{- fail "auth.passwordSecrets needs auth.secretName, without which authentication stays off" }}
 {{- end }}
+{{- $retention := toJson .Values.compaction.retention | trimAll "\"" }}
+{{- if regexMatch "[smh]$" $retention }}
+{{- include "stele.checkDuration" (list "compaction.retention" $retention) }}
+{{- else if include "stele.exceeds" (list $retention "9223372036854775807") }}
+{{- fail "compaction.retention does not fit into 64 bits" }}
+{{- end }}
+{{- if .Values.backup.url }}
+{{- include "stele.checkDuration" (list "backup.interval" .Values.backup.interval) }}
+{{- include "stele.checkDuration" (list "backup.retention" .Values.backup.retention) }}
+{{- end }}
 {{- $shutdownDelay := include "stele.shutdownDelay" . | int }}
 {{- $secrets := list }}
 {{- range $role, $tls := dict "peer" .Values.tls.peer "server" .Values.tls.client }}

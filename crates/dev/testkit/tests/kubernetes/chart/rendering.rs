@@ -89,6 +89,12 @@ fn mistakes_in_values_are_rejected() {
         // Without the unknown key, the selector would admit every pod.
         ("networkPolicy.clients[0].podSelector.app=shop", "'app'"),
         ("backup.retention=7d", "/backup/retention"),
+        (
+            "backup.url=s3://b,backup.retention=2562048h",
+            "at most 2562047h",
+        ),
+        ("compaction.retention=2562048h", "at most 2562047h"),
+        ("compaction.retention=9223372036854775808", "64 bits"),
         // The server would read the default, 1h, as a number of revisions.
         ("compaction.mode=revision", "/compaction/retention"),
         (
@@ -114,6 +120,46 @@ fn mistakes_in_values_are_rejected() {
             "{setting}: {error}"
         );
     }
+}
+
+#[test]
+fn limits_are_accepted_only_within_64_bits() {
+    let tools = need!(Tools::install());
+    let units = [
+        ("", 1),
+        ("k", 1000),
+        (" MB", 1_000_000),
+        ("G", 1_000_000_000),
+        ("Ki", 1 << 10),
+        ("MiB", 1 << 20),
+        ("GiB", 1 << 30),
+    ];
+    let mut cases = vec![
+        ("max-keys", json!(1.8e19), json!(1.9e19)),
+        ("max-bytes", json!(9), json!(1e30)),
+    ];
+    for (unit, bytes) in units {
+        let largest = u128::from(u64::MAX) / bytes;
+        let size = |number: u128| json!(format!("{number}{unit}"));
+        cases.push(("max-bytes", size(largest), size(largest + 1)));
+    }
+    let args = [IMAGE, "--set=tls.peer.enabled=false"];
+    let mut valid = Vec::new();
+    for (setting, within, beyond) in cases {
+        valid.push(json!({"prefix": format!("/{}/", valid.len()), setting: within}));
+        let values = json!({"prefixLimits": {"limits": [{"prefix": "/", setting: beyond}]}});
+        let error = template(&tools, &args, &values).err();
+        assert!(error.contains("64 bits"), "{beyond}: {error}");
+    }
+    let manifest = render(
+        &tools,
+        &[IMAGE],
+        &json!({"prefixLimits": {"limits": valid}}),
+    );
+    assert!(
+        manifest.contains("max-keys: 18000000000000000000\n"),
+        "{manifest}"
+    );
 }
 
 #[test]
