@@ -3,64 +3,44 @@ The pods of `helm test`. Each runs `etcdctl endpoint health`, which fails unless
 reports no alarm. There are two checks, because the pods and the member list can differ: a pod may not have joined, and
 a member may have lost its pod in a scale-down. Helm 3 cannot print the logs of a pod with two containers.
 */}}
-{{- $name := include "stele.name" . }}
-{{- $scheme := include "stele.clientScheme" . }}
-{{- $pods := list }}
-{{- range until (int .Values.replicas) }}
-{{- $pods = append $pods (printf "%s://%s-%d.%s:2379" $scheme $name . (include "stele.domain" $)) }}
-{{- end }}
-{{- $service := printf "%s://%s.%s.svc.%s:2379" $scheme $name .Release.Namespace .Values.clusterDomain }}
-{{- $checks := list (dict "name" "pods" "endpoints" $pods) (dict "name" "members" "endpoints" (list $service)) }}
 
-{{- $test := .Values.test | default dict }}
-{{- $tls := .Values.tls.client }}
+{{- /* The specification of a pod. Takes a list of the root context and the check. */}}
+{{- define "stele.testSpec" }}
+{{- $root := first . }}
+{{- $check := last . }}
+{{- $name := include "stele.name" $root }}
+{{- $test := $root.Values.test | default dict }}
+{{- $tls := $root.Values.tls.client }}
 {{- /* The check accepts any user, even an unknown one, so the common name of a certificate suffices. */}}
 {{- $hasCertificate := and $tls.enabled $tls.clientCertAuth }}
 {{- $passwordSecret := $test.passwordSecret }}
 {{- if not (or $passwordSecret $hasCertificate) }}
-{{- $passwordSecret = (.Values.auth).secretName }}
+{{- $passwordSecret = ($root.Values.auth).secretName }}
 {{- end }}
 {{- $user := $test.user | default "root" }}
-{{- $labels := include "stele.testSelector" . | fromYaml }}
-{{- $labels = merge $labels ($test.podLabels | default dict) (.Values.podLabels | default dict) }}
-{{- $labels = omit $labels "stele/cluster" }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-
-{{- range $weight, $check := $checks }}
-{{- /* A finished pod stays until the next run, so that its log can be read. */}}
-{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
-{{- $hook = set $hook "helm.sh/hook-weight" (toString $weight) }}
-{{- $annotations := merge $hook ($test.podAnnotations | default dict) ($.Values.podAnnotations | default dict) }}
----
-apiVersion: v1
-kind: Pod
-metadata:
-  name: {{ $name }}-test-{{ $check.name }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels: {{- toYaml $labels | nindent 4 }}
-  annotations: {{- toYaml $annotations | nindent 4 }}
+{{- $installed := lookup "apps/v1" "StatefulSet" $root.Release.Namespace $name -}}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   enableServiceLinks: false
-  securityContext: {{- include "stele.podSecurityContext" (list $ $installed) | nindent 4 }}
-  {{- with include "stele.serviceAccountName" $ }}
+  securityContext: {{- include "stele.podSecurityContext" (list $root $installed) | nindent 4 }}
+  {{- with include "stele.serviceAccountName" $root }}
   serviceAccountName: {{ quote . }}
   {{- end }}
   {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
-  {{- with get $.Values $key }}
+  {{- with get $root.Values $key }}
   {{ $key }}: {{ toJson . }}
   {{- end }}
   {{- end }}
-  {{- with $.Values.nodeAffinity }}
+  {{- with $root.Values.nodeAffinity }}
   affinity:
     nodeAffinity: {{- toYaml . | nindent 6 }}
   {{- end }}
   containers:
     - name: etcdctl
-      image: {{ include "stele.image" $ | quote }}
-      {{- if kindIs "map" $.Values.image }}
-      imagePullPolicy: {{ $.Values.image.pullPolicy }}
+      image: {{ include "stele.image" $root | quote }}
+      {{- if kindIs "map" $root.Values.image }}
+      imagePullPolicy: {{ $root.Values.image.pullPolicy }}
       {{- end }}
       command: [/usr/local/bin/etcdctl, endpoint, health]
       args:
@@ -108,4 +88,46 @@ spec:
         secretName: {{ $tls.secretName | default (printf "%s-server" $name) | quote }}
         defaultMode: 288 # 0440
       {{- end }}
+{{- end }}
+
+{{- $name := include "stele.name" . }}
+{{- $scheme := include "stele.clientScheme" . }}
+{{- $pods := list }}
+{{- range until (int .Values.replicas) }}
+{{- $pods = append $pods (printf "%s://%s-%d.%s:2379" $scheme $name . (include "stele.domain" $)) }}
+{{- end }}
+{{- $service := printf "%s://%s.%s.svc.%s:2379" $scheme $name .Release.Namespace .Values.clusterDomain }}
+{{- $checks := list (dict "name" "pods" "endpoints" $pods) (dict "name" "members" "endpoints" (list $service)) }}
+
+{{- $test := .Values.test | default dict }}
+{{- $labels := include "stele.testSelector" . | fromYaml }}
+{{- $labels = merge $labels ($test.podLabels | default dict) (.Values.podLabels | default dict) }}
+{{- $labels = omit $labels "stele/cluster" }}
+
+{{- range $weight, $check := $checks }}
+{{- /*
+A finished pod stays until its next run, so that its log can be read. If the first check fails, however, the second does
+not run, and `--logs` would print its old log. Helm 4.2 can delete a pod after it has printed the log; Helm 3 cannot.
+*/}}
+{{- $deletion := "before-hook-creation" }}
+{{- if and (gt $weight 0) (semverCompare ">=4.2.0-0" $.Capabilities.HelmVersion.Version) }}
+{{- $deletion = "before-hook-creation,hook-succeeded,hook-failed" }}
+{{- end }}
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" $deletion "helm.sh/hook-weight" (toString $weight) }}
+{{- $annotations := merge $hook ($test.podAnnotations | default dict) ($.Values.podAnnotations | default dict) }}
+{{- $spec := include "stele.testSpec" (list $ $check) }}
+{{- /*
+`kubectl apply` takes a hook for an ordinary pod, whose specification and security annotations cannot change. A different
+pod therefore gets a different name.
+*/}}
+{{- $digest := list $spec $annotations | toJson | sha256sum | trunc 8 }}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ $name }}-test-{{ $check.name }}-{{ $digest }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+  annotations: {{- toYaml $annotations | nindent 4 }}
+{{ $spec }}
 {{- end }}

@@ -120,6 +120,7 @@ fn api_server_accepts_installations_and_upgrades() {
     test_pods_run_like_members_but_are_not_selected(&namespace);
     aliases_select_only_their_own_pods(&namespace);
     network_policy_admits_the_given_sources(&namespace);
+    rendered_objects_can_be_applied_after_a_change_of_values(&namespace);
     running_release_keeps_its_user_on_openshift(&namespace);
 }
 
@@ -357,7 +358,8 @@ fn network_policy_admits_the_given_sources(namespace: &Namespace) {
         let pods = namespace.admitted_test_pods(release);
         let test_name = format!("{name}-test-pods");
         let mut pods = pods.iter().map(|pod| &pod["metadata"]);
-        let labels = &pods.find(|pod| pod["name"] == test_name).unwrap()["labels"];
+        let pod = pods.find(|pod| text(&pod["name"]).starts_with(&test_name));
+        let labels = &pod.unwrap()["labels"];
         let tests = json!([{"podSelector": {"matchLabels": labels}}]);
         let policy = namespace.get(
             "apis/networking.k8s.io/v1",
@@ -373,6 +375,35 @@ fn network_policy_admits_the_given_sources(namespace: &Namespace) {
         assert_eq!(sources(2379), [&members, &clients, &tests]);
         assert_eq!(sources(2380), [&members]);
         assert_eq!(sources(2381), [&metrics]);
+    }
+}
+
+/// `kubectl apply` also creates the pods of `helm test`, and cannot change a pod.
+fn rendered_objects_can_be_applied_after_a_change_of_values(namespace: &Namespace) {
+    let mut values = json!({"tls": {"peer": {"enabled": false}}});
+    for (key, value) in [
+        ("replicas", json!(3)),
+        ("replicas", json!(5)),
+        ("auth", json!({"secretName": "users"})),
+        (
+            "tolerations",
+            json!([{"key": "dedicated", "operator": "Exists"}]),
+        ),
+        // This one leaves those pods as they are.
+        ("maintenance", json!(true)),
+    ] {
+        values[key] = value;
+        let args = ["template", "applied", IMAGE];
+        let manifest = helm(&namespace.tools, namespace.api.home(), &args, &values).ok();
+        let apply = ["apply", "--filename=-"];
+        let applied = namespace.api.kubectl_with_input(&apply, &manifest).ok();
+        // An earlier chart has left pods whose names lack the suffix.
+        for pod in [
+            "pod/applied-stele-test-pods-",
+            "pod/applied-stele-test-members-",
+        ] {
+            assert!(applied.contains(pod), "{applied}");
+        }
     }
 }
 

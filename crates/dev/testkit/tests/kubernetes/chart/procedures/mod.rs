@@ -73,14 +73,25 @@ fn install(runner: &Runner, flags: &str) -> String {
     output
 }
 
+/// Returns the name of the pod that runs a check of `helm test`.
+fn test_pod(runner: &Runner, check: &str) -> String {
+    let find = format!("helm get hooks etcd | grep -o 'etcd-test-{check}-.*'");
+    retry(runner, &find).trim().to_owned()
+}
+
 /// Runs `helm test`, and asserts that both of its pods have checked three members.
 fn assert_helm_test_passes(runner: &Runner) {
     let [test] = manual("Check the cluster");
     retry(runner, &test);
-    for pod in ["etcd-test-pods", "etcd-test-members"] {
+    let first = test_pod(runner, "pods");
+    let second = test_pod(runner, "members");
+    for pod in [&first, &second] {
         let log = runner.shell(&format!("kubectl logs {pod}")).ok();
         assert_eq!(log.matches(" is healthy: ").count(), 3, "{log}");
     }
+    // A later run that stops at the first pod must find no log of the second.
+    let remaining = retry(runner, "kubectl get pods --output name");
+    assert!(!remaining.contains(&second), "{remaining}");
 }
 
 /// Runs `helm test`, and asserts that it fails because of the pod with this ordinal.
@@ -88,10 +99,11 @@ fn assert_helm_test_fails(runner: &Runner, ordinal: usize) {
     let [test] = manual("Check the cluster");
     let pod = pod_name(ordinal);
     let verdict = format!("{pod}.etcd-members.default.svc.cluster.local:2379 is unhealthy");
+    let read_log = format!("kubectl logs {}", test_pod(runner, "pods"));
     eventually(&verdict, || {
         let output = runner.shell(&test);
         assert_ne!(output.code, 0, "{}", output.out());
-        let log = runner.shell("kubectl logs etcd-test-pods").out();
+        let log = runner.shell(&read_log).out();
         log.contains(&verdict).then_some(()).ok_or(output.err())
     });
 }
