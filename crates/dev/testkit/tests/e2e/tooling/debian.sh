@@ -40,7 +40,9 @@ stop() {
 start() {
   ! is_running || return 0
   [ -f /lib/systemd/system/etcd.service ] || [ -f /usr/lib/systemd/system/etcd.service ] || exit 5
-  sed -n 's/^ExecStartPre=//p' /etc/systemd/system/etcd.service.d/*.conf 2>/dev/null | sh -e || exit 1
+  # Only a command with the prefix + runs as root.
+  sed -n 's/^ExecStartPre=+//p; s|^ExecStartPre=|chroot --userspec=etcd:etcd / |p' \
+    /etc/systemd/system/etcd.service.d/*.conf 2>/dev/null | sh -e || exit 1
   install -d -o etcd -g etcd -m 700 /var/lib/etcd
   set -a
   ETCD_DATA_DIR=/var/lib/etcd/default ETCD_HEARTBEAT_INTERVAL=10 ETCD_ELECTION_TIMEOUT=100
@@ -141,6 +143,7 @@ replace_purge_and_roll_back() {
   expect_setting 0
 
   # dpkg removes the old package after it has unpacked the new one.
+  install -d -m 750 /etc/systemd/system/etcd.service.d
   dpkg --unpack dist/*.deb
   # Another unit that wants the service must not start it before the release is set.
   ! systemctl start etcd || exit 1
@@ -188,7 +191,7 @@ expect_only_enabling() {
   run_script postinst configure 0.0.1
   run_script prerm remove
   reconfigure
-  [ "$(grep -v -e daemon-reload -e reset-failed -e show calls | xargs)" = 'disable etcd.service enable etcd.service' ]
+  [ "$(grep -v -e daemon-reload -e reset-failed -e show -e is-enabled calls | xargs)" = 'disable etcd.service enable etcd.service' ]
 }
 
 find_the_data_through_all_settings() {
@@ -231,6 +234,52 @@ allow_a_linked_state_directory() {
   mv /srv/state /var/lib/etcd
   run_script postinst configure 0.0.1
   [ ! -e $addition ]
+
+  mv /srv/data '/srv/100% data'
+  ln -s '100% data' /srv/data
+  run_script postinst configure 0.0.1
+  grep -x 'RequiresMountsFor="/srv/100%% data"' $addition
+  rm /srv/data
+  mv '/srv/100% data' /srv/data
+}
+
+start_again_after_an_aborted_removal() {
+  run_script prerm remove
+  run_script postinst abort-remove
+  expect_member stele
+}
+
+manage_only_a_service_that_runs_the_packaged_program() {
+  local command unit=/etc/systemd/system/etcd.service block=/etc/systemd/system/etcd.service.d/stele-takeover.conf
+  printf '#!/bin/sh\n/usr/bin/docker run \\\n  image /usr/bin/etcd\n' >in-container
+  printf '#!/bin/sh\nexec /usr/bin/etcd\n' >wrapper
+  ln -s /usr/bin/etcd link
+  for command in '/test/etcd --name etcd' '/bin/sh -c "X=1 /test/etcd"' /test/in-container; do
+    echo "ExecStart=$command" >$unit
+    : >calls
+    run_script preinst install
+    [ ! -e $block ]
+    run_script postinst configure
+    run_script postinst configure 0.0.1
+    run_script prerm remove
+    ! grep -v daemon-reload calls || exit 1
+  done
+  for command in -/usr/bin/etcd /test/link /test/wrapper '/bin/sh -c "$SERVER"'; do
+    echo "ExecStart=$command" >$unit
+    run_script preinst install
+    rm $block
+  done
+  rm $unit /var/lib/misc/stele.installing
+}
+
+keep_a_handwritten_unit() {
+  echo ExecStart=/opt/server >/lib/systemd/system/etcd.service
+  rm /etc/systemd/system/etcd.service.d/mine.conf
+  # Only the script runs, because another unpacking would take long.
+  dpkg-deb --control dist/*.deb control
+  control/preinst install
+  grep -x ExecStart=/opt/server /etc/systemd/system/etcd.service
+  [ ! -e /etc/systemd/system/etcd.service.d/stele-takeover.conf ]
 }
 
 expect_no_start() {
@@ -244,7 +293,8 @@ stay_stopped_if_the_data_cannot_be_found_or_read() {
   mkdir /run/systemd/system
   echo 'name: mine' >config
   local setting units=/etc/systemd/system/etcd.service.d
-  for setting in 'ETCD_DATA_DIR=/srv/${NAME}' ETCD_DATA_DIR=/srv/%H ETCD_DATA_DIR=srv/data \
+  ln -s /unmounted/data /srv/dangling
+  for setting in ETCD_DATA_DIR=/srv/dangling 'ETCD_DATA_DIR=/srv/${NAME}' ETCD_DATA_DIR=/srv/%H ETCD_DATA_DIR=srv/data \
     ETCD_WAL_DIR=wal ETCD_CONFIG_FILE=/test/config 'ETCD_CONFIG_FILE=/test/$NAME'; do
     echo "$setting" >/etc/default/etcd
     expect_no_start
@@ -274,6 +324,9 @@ install_systemctl
 publish_old_packages
 replace_purge_and_roll_back
 obey_the_policy_and_never_wait_for_a_quorum
+start_again_after_an_aborted_removal
+manage_only_a_service_that_runs_the_packaged_program
 find_the_data_through_all_settings
 allow_a_linked_state_directory
 stay_stopped_if_the_data_cannot_be_found_or_read
+keep_a_handwritten_unit

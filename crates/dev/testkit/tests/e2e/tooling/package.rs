@@ -129,6 +129,12 @@ fn check_debian_package(packages: &Path, root: &Path) {
     let setting = |prefix| unit.lines().find_map(|line| line.strip_prefix(prefix));
     let data_dir = setting("Environment=ETCD_DATA_DIR=").expect("the unit sets a data directory");
     assert_eq!(setting("RequiresMountsFor="), Some(data_dir));
+    // A stop has four timed phases, and a restart must outlast them.
+    let seconds = |prefix| -> u32 {
+        let value = setting(prefix).expect("the unit sets the timeout");
+        value.parse().expect("a number of seconds")
+    };
+    assert!(4 * seconds("TimeoutStopSec=") < seconds("JobRunningTimeoutSec="));
     for file in [
         "usr/share/man/man8/etcd.8.gz",
         "usr/share/bash-completion/completions/etcd",
