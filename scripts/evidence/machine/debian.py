@@ -23,6 +23,14 @@ WantedBy=multi-user.target
 CONNECTED_APPLICATION = APPLICATION.replace("[Service]", "StartLimitIntervalSec=0\n[Service]").replace(
     "/bin/sleep infinity", "/bin/bash -c 'exec 3<>/dev/tcp/127.0.0.1/2379; read -u 3'"
 )
+# An etcd from upstream's archive, with a unit that its administrator has written.
+OTHER_UNIT = f"""[Service]
+Type=notify
+EnvironmentFile={SETTINGS}
+ExecStart=/usr/local/bin/etcd --data-dir /srv/other
+[Install]
+WantedBy=multi-user.target
+"""
 
 
 def boot(artifacts: Artifacts) -> tuple[Guest, Audit]:
@@ -58,6 +66,43 @@ def boot_without_quorum(guest: Guest) -> None:
     expect(guest.run(MAIN_PID) == waiting, "systemd has restarted the waiting member")
 
 
+def restart_hung_member(guest: Guest) -> None:
+    """A frozen process ignores SIGTERM. Under the freezer of cgroup v1, it also survives SIGKILL, as on a hung disk."""
+    hung = guest.run(MAIN_PID)
+    guest.run(f"""mkdir /run/freezer && mount -t cgroup -o freezer none /run/freezer && cd /run/freezer &&
+        mkdir hung && echo {hung} >hung/cgroup.procs && echo FROZEN >hung/freezer.state""")
+    # The new process cannot become ready while the old one holds the ports.
+    guest.attempt("systemctl restart etcd")
+    guest.run("echo THAWED >/run/freezer/hung/freezer.state")
+    guest.wait_for(f"{MAIN_PID} | grep -vx -e 0 -e {hung}")
+
+
+def expect_no_start_without_volume(guest: Guest) -> None:
+    guest.run("! systemctl start etcd")
+    guest.run("test ! -e /srv/volume/member")
+
+
+def lose_linked_volume(guest: Guest) -> None:
+    """The link leads to a mount point in which the member could create its files."""
+    guest.run("""systemctl stop etcd
+        mke2fs -q -t ext4 /dev/vdb 1G
+        install -d -o etcd -m 700 /srv/volume
+        mount /dev/vdb /srv/volume
+        cp -a /var/lib/etcd/default/. /srv/volume
+        umount /srv/volume
+        rm -r /var/lib/etcd/default
+        ln -s /srv/volume /var/lib/etcd/default
+        echo '/dev/vdb /srv/volume ext4 noauto,broken' >>/etc/fstab
+        systemctl daemon-reload""")
+    # The package has not seen the link yet.
+    expect_no_start_without_volume(guest)
+    guest.run(block(PAGE, "dpkg-reconfigure"))
+    guest.reboot()
+    expect_no_start_without_volume(guest)
+    # With noauto, only the service's dependency mounts the volume.
+    guest.run("sed -i s/,broken// /etc/fstab && systemctl daemon-reload && systemctl start etcd")
+
+
 def install(artifacts: Artifacts) -> str:
     guest, audit = boot(artifacts)
     guest.run(block(PAGE, "apt install ./dist"))
@@ -74,12 +119,36 @@ def install(artifacts: Artifacts) -> str:
     guest.run(block(PAGE, "apt install ./dist"))
     expect_service(guest, audit, "stele")
     step("purged and installed again")
+    restart_hung_member(guest)
+    expect_service(guest, audit, "stele")
+    step("restarted a hung member")
+    lose_linked_volume(guest)
+    expect_service(guest, audit, "stele")
+    step("waited for a linked volume")
     boot_without_quorum(guest)
     return audit.summary()
 
 
+def install_beside_other_etcd(guest: Guest) -> None:
+    """No step of the package may stop, block or disable a service that runs another program."""
+    guest.run("dpkg-deb --extract /srv/packages/etcd-server*.deb /tmp/old && cp /tmp/old/usr/bin/etcd /usr/local/bin")
+    guest.write("/lib/systemd/system/etcd.service", OTHER_UNIT)
+    guest.run("systemctl enable --now etcd")
+    for action in ["--unpack dist/*.deb", "--configure stele", "--install dist/*.deb", "--purge stele"]:
+        before = guest.run(MAIN_PID)
+        guest.run(f"dpkg {action}")
+        expect(guest.run(MAIN_PID) == before, f"dpkg {action} has stopped the other etcd")
+        guest.run(f"""systemctl is-enabled etcd
+            systemctl restart etcd
+            test /proc/$({MAIN_PID})/exe -ef /usr/local/bin/etcd""")
+    guest.reboot()
+    guest.wait_for("systemctl is-active etcd")
+    guest.run("systemctl disable --now etcd && rm /etc/systemd/system/etcd.service /usr/local/bin/etcd")
+
+
 def interrupt_takeover(guest: Guest) -> None:
     """Runs dpkg's steps one by one. Neither another unit nor a reboot may start the member before the last one."""
+    guest.run("umask 027 && mkdir /etc/systemd/system/etcd.service.d")
     guest.run("dpkg --remove etcd-server etcd-client && dpkg --unpack dist/*.deb")
     is_blocked = "journalctl --boot --unit etcd | grep 'The start is blocked'"
     guest.run("systemctl kill --signal=KILL application")
@@ -100,6 +169,8 @@ def link_data_and_connect_application(guest: Guest) -> None:
 def takeover(artifacts: Artifacts) -> str:
     guest, audit = boot(artifacts)
     guest.write(SETTINGS, LISTEN)
+    install_beside_other_etcd(guest)
+    step("installed beside another etcd")
     guest.write("/etc/systemd/system/application.service", APPLICATION)
     guest.run("apt install etcd-server etcd-client && systemctl enable --now application")
     expect_service(guest, audit, "etcd-server")
