@@ -33,6 +33,12 @@ pub enum Error {
     /// Another process is staging files for this directory.
     #[error("another restore to {} is running", .0.display())]
     Busy(PathBuf),
+    /// A replacement of the files in this directory was cut short.
+    #[error(
+        "'etcdutl recover --apply' or a migration of v2 keys has not finished replacing the files in {}; run that command again",
+        .0.display()
+    )]
+    HalfReplaced(PathBuf),
     /// A member holds the lock on this WAL segment.
     #[error("another process has locked {}; stop the member first", .0.display())]
     Running(PathBuf),

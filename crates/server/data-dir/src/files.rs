@@ -8,6 +8,8 @@ use disk::{DirEntry, Fs, OpenOptions};
 use crate::Error;
 
 pub(crate) const DIR_MODE: u32 = 0o700;
+/// A file is copied in chunks of this many bytes.
+const COPY_CHUNK_BYTES: usize = 1 << 20;
 
 /// Creates a directory and its parents durably, unless it exists.
 pub(crate) fn create(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
@@ -41,6 +43,34 @@ pub(crate) fn move_entry(fs: &dyn Fs, name: &str, from: &Path, to: &Path) -> Res
     rename(fs, &from.join(name), &to.join(name))?;
     sync(fs, to)?;
     sync(fs, from)
+}
+
+/// Creates a symbolic link to `target` at `path`, durably.
+pub(crate) fn link(fs: &dyn Fs, target: &Path, path: &Path) -> Result<(), Error> {
+    let dir = disk::parent(path);
+    create(fs, &dir)?;
+    std::os::unix::fs::symlink(target, path).map_err(Error::file("symlink", path))?;
+    sync(fs, &dir)
+}
+
+/// Copies a file to a new one, durably.
+pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<(), Error> {
+    let open = |path, how| fs.open(path, how).map_err(Error::file("open", path));
+    let source = open(from, OpenOptions::read())?;
+    let target = open(to, OpenOptions::create())?;
+    let length = source.len().map_err(Error::file("stat", from))?;
+    let mut chunk = vec![0; COPY_CHUNK_BYTES];
+    for offset in (0..length).step_by(COPY_CHUNK_BYTES) {
+        chunk.truncate((length - offset).min(COPY_CHUNK_BYTES as u64) as usize);
+        source
+            .read_exact_at(&mut chunk, offset)
+            .map_err(Error::file("read", from))?;
+        target
+            .write_all_at(&chunk, offset)
+            .map_err(Error::file("write", to))?;
+    }
+    target.sync_all().map_err(Error::file("sync", to))?;
+    sync(fs, &disk::parent(to))
 }
 
 /// Reads up to `limit` bytes from the start of a file.

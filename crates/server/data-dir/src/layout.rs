@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use disk::{Fs, OpenOptions};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
-use crate::paths::{normalize, spell_below};
+use crate::Error;
+use crate::paths::{follow_links, normalize, resolve, spell_below};
 
 /// The directory that `mkfs` creates at the root of a volume.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
@@ -76,6 +77,12 @@ impl DataDir {
         dirs
     }
 
+    /// Returns the absolute path of the database if `db` is a link into an existing directory.
+    pub fn linked_db(&self) -> Option<PathBuf> {
+        let target = self.db().is_symlink().then(|| follow_links(&self.db()))?;
+        disk::parent(&target).is_dir().then(|| resolve(&target))
+    }
+
     /// Returns whether a directory next to the root would have the root's owner and volume. That
     /// holds too if the root does not exist yet.
     pub fn is_like_its_parent(&self) -> bool {
@@ -129,6 +136,19 @@ impl DataDir {
     /// Returns the data directory in which a replacement for `member` is built.
     pub(crate) fn replacement_dir(&self) -> PathBuf {
         self.root.join("member.staging")
+    }
+
+    /// Returns the file that exists while a replacement moves files one by one.
+    pub(crate) fn replacement_journal(&self) -> PathBuf {
+        self.wal.join("unfinished-replacement.wal")
+    }
+
+    /// Fails if a tool has replaced only some of the files.
+    pub fn require_settled(&self, fs: &dyn Fs) -> Result<(), Error> {
+        if fs.exists(&self.replacement_journal()) {
+            return Err(Error::HalfReplaced(self.root.clone()));
+        }
+        Ok(())
     }
 }
 

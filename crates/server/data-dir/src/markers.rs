@@ -70,7 +70,7 @@ impl Marker {
         listed.expect("every marker has a name").1.to_owned()
     }
 
-    fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         let index = name.strip_prefix(RECEIVED_RECORDS_PREFIX);
         let received = index.and_then(|index| index.parse().ok().map(Self::ReceivedRecords));
         let mut candidates = Self::NAMES.iter().map(|it| it.0).chain(received);

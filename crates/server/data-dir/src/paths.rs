@@ -2,6 +2,9 @@
 
 use std::path::{Component, Path, PathBuf};
 
+/// Maximum number of links in a chain, as in Linux.
+const MAX_LINKS: usize = 40;
+
 /// Removes `.`, repeated and trailing slashes, and each `name/..` where `name` is no link. The
 /// result can be created, renamed and extended by a suffix.
 pub(crate) fn normalize(path: &Path) -> PathBuf {
@@ -28,6 +31,13 @@ pub(crate) fn resolve(path: &Path) -> PathBuf {
         resolved = resolved.canonicalize().unwrap_or(resolved);
     }
     resolved
+}
+
+/// Returns where the link `path` leads, even if nothing is there. Any other path is returned as is.
+pub(crate) fn follow_links(path: &Path) -> PathBuf {
+    let target = |link: &PathBuf| Some(disk::parent(link).join(link.read_link().ok()?));
+    let chain = std::iter::successors(Some(path.to_owned()), target);
+    chain.take(MAX_LINKS).last().unwrap_or_default()
 }
 
 /// Spells `path` with `dir` as its prefix, if it lies in `dir` or is reached through it.

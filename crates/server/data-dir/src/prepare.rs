@@ -35,6 +35,8 @@ impl DataDir {
         if !fs.exists(&self.root) {
             return Ok("empty");
         }
+        self.require_settled(fs)
+            .map_err(|error| PrepareError::Failed(error.to_string()))?;
         let entries = files::list(fs, &self.root).map_err(|error| PrepareError::Fatal {
             message: "failed to list data directory",
             error: error.to_string(),

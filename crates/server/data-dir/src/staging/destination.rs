@@ -133,7 +133,8 @@ impl Destination {
             return false;
         };
         let default = DataDir::new(&self.dirs.root, None);
-        let needed = [&default.snap, &default.wal, &self.dirs.wal].map(|dir| resolve(dir));
+        let needed =
+            [&default.member, &default.snap, &default.wal, &self.dirs.wal].map(|dir| resolve(dir));
         entries.all(|entry| {
             let Ok(path) = entry.map(|entry| entry.path()) else {
                 return false;
@@ -151,8 +152,9 @@ impl Destination {
         let own = [&self.dirs.member, &self.dirs.wal];
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_temporary = path.extension().is_some_and(|end| end == "tmp");
-        let is_kept =
-            wal::is_set_aside(&name) || own.iter().any(|dir| Kept::is_name_for(dir, path));
+        let is_kept = wal::is_set_aside(&name)
+            || Kept::is_name_for(&self.dirs.member.join("member"), path)
+            || own.iter().any(|dir| Kept::is_name_for(dir, path));
         name == crate::prepare::PROBE
             || (is_temporary && own.iter().any(|dir| path.starts_with(dir)))
             || (path.is_dir() && (is_kept || name == LOST_AND_FOUND))

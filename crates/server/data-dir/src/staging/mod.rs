@@ -4,6 +4,7 @@
 mod destination;
 mod replacement;
 mod stage;
+mod volumes;
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use disk::{Fs, LockKind, OpenOptions};
 
-use super::{clear, lock};
+use super::{clear, lock, volumes};
 use crate::files::{self, create, remove_tree, rename, sync};
 use crate::paths::{first_free, is_unused, resolve, with_suffix};
 use crate::{DataDir, Error, unused_name};
@@ -22,7 +22,7 @@ pub enum Kept {
 }
 
 impl Kept {
-    fn suffix(self) -> &'static str {
+    pub(super) fn suffix(self) -> &'static str {
         match self {
             Self::BeforeRecovery => ".before-recovery",
             Self::V2 => ".v2",
@@ -61,13 +61,30 @@ pub struct Replacement<'f> {
     member: Option<PathBuf>,
     /// The WAL directory, if it is replaced by itself.
     wal: Option<PathBuf>,
+    /// The member's directories, if links or mount points keep them from being replaced as a whole.
+    spread: Option<DataDir>,
     _lock: std::fs::File,
 }
 
 impl<'f> Replacement<'f> {
+    /// Completes or undoes a replacement that was cut short while it moved files. A tool calls this
+    /// before it reads the files that it is going to replace.
+    pub fn settle(fs: &dyn Fs, dirs: &DataDir) -> Result<(), Error> {
+        if dirs.require_settled(fs).is_ok() {
+            return Ok(());
+        }
+        ensure_stopped(fs, &dirs.wal)?;
+        let root = dirs.replacement_dir();
+        let _lock = lock(fs, &root, &dirs.root)?;
+        volumes::settle(fs, dirs)?;
+        volumes::remove_staged(fs, dirs)?;
+        remove_tree(fs, &root)
+    }
+
     /// Checks that no member runs on `old`, and removes what an interrupted replacement has left.
     pub fn begin(fs: &'f dyn Fs, old: &DataDir, kept: Kept) -> Result<Self, Error> {
         ensure_stopped(fs, &old.wal)?;
+        old.require_settled(fs)?;
         let root = old.replacement_dir();
         let mut replacement = Self {
             fs,
@@ -76,8 +93,15 @@ impl<'f> Replacement<'f> {
             staged: old.moved_to(&root),
             member: (kept != Kept::OldLog).then(|| old.member.clone()),
             wal: None,
+            spread: None,
         };
         clear(fs, &root)?;
+        let is_spread = !old.attached_dirs().is_empty() || old.linked_db().is_some();
+        if is_spread && kept != Kept::OldLog {
+            replacement.staged = volumes::staged(old);
+            replacement.spread = Some(old.clone());
+            return volumes::stage(fs, old).map(|()| replacement);
+        }
         if kept == Kept::OldLog || old.has_separate_wal() {
             // The new WAL must be on the disk that a link leads to.
             let mut dir = old.wal.clone();
@@ -96,8 +120,11 @@ impl<'f> Replacement<'f> {
         &self.staged
     }
 
-    /// Swaps the staged files in, durably. Returns the new paths of the replaced directories.
+    /// Swaps the staged files in, durably. Returns where the old ones are, `member` first.
     pub fn finish(mut self) -> Result<Vec<PathBuf>, Error> {
+        if let Some(live) = &self.spread {
+            return volumes::swap(self.fs, live, self.kept);
+        }
         let (fs, staged) = (self.fs, &self.staged);
         let mut kept = Vec::new();
         // The database goes first: a migrated one is still correct with the old WAL, while the new
@@ -120,6 +147,15 @@ impl<'f> Replacement<'f> {
 
 impl Drop for Replacement<'_> {
     fn drop(&mut self) {
+        if let Some(live) = &self.spread {
+            // The next run needs the staged files to settle the moves.
+            if live.require_settled(self.fs).is_err() {
+                return;
+            }
+            if let Err(error) = volumes::remove_staged(self.fs, live) {
+                tracing::warn!(%error, "failed to remove unfinished data");
+            }
+        }
         let wal = self.wal.as_ref().map(|_| &self.staged.wal);
         for dir in wal.into_iter().chain([&self.staged.root]) {
             if let Err(error) = self.fs.remove_dir_all(dir) {
