@@ -101,6 +101,7 @@ impl Status {
         let status = &self.response;
         // A member that cannot read the store knows of no backup, although there may be one.
         let moment = |revision, time: &str| match time {
+            "" if status.empty => "none".to_owned(),
             "" => "unknown".to_owned(),
             time => format!("revision {revision} at {time}"),
         };

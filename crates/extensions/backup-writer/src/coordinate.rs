@@ -8,7 +8,7 @@ use backup::write::{Lineage, Report, elect, url_id};
 use member::extension::{MemberView, Peers};
 
 use super::requests::{REPORT, ask};
-use super::{Backups, Shared, marker};
+use super::{Backups, Shared, keys, marker};
 
 /// Until there is a history and a writer, reports are exchanged this many times per election
 /// timeout.
@@ -20,8 +20,10 @@ pub(super) struct Poll {
     pub reports: Vec<Report>,
     /// Whether the leader and every other connected member have responded.
     is_complete: bool,
-    /// The members that have not responded.
+    /// The members that have not responded, or whose cluster lacks this member.
     silent: Vec<u64>,
+    /// Whether a member that is up to date does not count this one as part of its cluster.
+    is_excluded: bool,
 }
 
 impl Poll {
@@ -29,7 +31,17 @@ impl Poll {
     pub async fn take(member: &MemberView, peers: &Peers) -> Self {
         let others = peers.all();
         let requests = others.iter().map(|peer| ask(member, peers, peer, REPORT));
-        let responses = futures_util::future::join_all(requests).await;
+        let mut responses = futures_util::future::join_all(requests).await;
+        let mut is_excluded = false;
+        for response in &mut responses {
+            // After a forcing, its history and its progress are those of another log.
+            if let Ok(Some(report)) = response
+                && report.excludes(member.id)
+            {
+                is_excluded |= report.is_current;
+                *response = Err(());
+            }
+        }
         let is_needed = |id| id == member.leader() || peers.active_since(id).is_some();
         let failed = others
             .iter()
@@ -39,6 +51,7 @@ impl Poll {
         Self {
             is_complete: !silent.iter().copied().any(is_needed),
             silent,
+            is_excluded,
             reports: responses.into_iter().flatten().flatten().collect(),
         }
     }
@@ -54,7 +67,13 @@ pub(super) async fn run(backups: Arc<Backups>) {
         let started = member.now();
         let poll = Poll::take(member, &backups.peers).await;
         let known = backups.shared().lineage;
-        learn(&backups, &poll, member.now().saturating_sub(started));
+        learn(
+            &backups,
+            &poll,
+            is_current,
+            member.now().saturating_sub(started),
+        );
+        keys::compare(&backups, &poll.reports).await;
         let is_settled = decide(&backups, &poll, is_current, started);
         marker::store(&backups).await;
         backups.wake.notify_one();
@@ -114,7 +133,7 @@ pub(super) async fn wait_for_peers(backups: &Backups) {
 }
 
 /// Adopts what the peers know about the history, from a poll that has taken `took`.
-fn learn(backups: &Backups, poll: &Poll, took: Duration) {
+fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
     let mut shared = backups.shared();
     let reports = || poll.reports.iter();
     shared.does_peer_encrypt = reports().any(|r| r.is_eligible && r.status.is_encrypted);
@@ -128,7 +147,9 @@ fn learn(backups: &Backups, poll: &Poll, took: Duration) {
     if shared.current_at.is_none() {
         return;
     }
-    let newest = reports().filter_map(|report| report.lineage).max();
+    // An earlier release does not say whether it has removed this member.
+    let trusted = reports().filter(|report| is_current || report.members.is_some());
+    let newest = trusted.filter_map(|report| report.lineage).max();
     if newest > shared.lineage {
         (shared.lineage, shared.unannounced_since) = (newest, None);
     }
@@ -163,7 +184,8 @@ fn learn(backups: &Backups, poll: &Poll, took: Duration) {
 fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -> bool {
     let member = &backups.member;
     let own = backups.report();
-    let is_writer = elect(poll.reports.iter().chain([&own])) == Some(member.id);
+    let is_writer =
+        !poll.is_excluded && elect(poll.reports.iter().chain([&own])) == Some(member.id);
     let suspects = suspects(member, poll);
     let mut shared = backups.shared();
     shared.suspects.extend(suspects);
@@ -200,6 +222,7 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
     }
     let other_writer = writer.filter(|_| !is_writer);
     let saved = other_writer.and_then(|writer| writer.status.progress.head);
+    shared.status.is_empty &= saved.is_none();
     let has_stored = writer.is_some_and(|writer| writer.status.progress.head.is_some());
     let is_settled =
         lineage.is_some() && shared.unannounced_since.is_none() && (is_writer || has_stored);

@@ -81,6 +81,9 @@ impl Shared {
                  replace the wrong member, then run 'etcdctl backup now --full'"
             );
         }
+        if !has_yielded && let Some(error) = &self.copy_error {
+            return format!("the last full copy has failed: {error}");
+        }
         (self.misconfiguration(settings, member.id)).unwrap_or_default()
     }
 }
@@ -111,7 +114,8 @@ pub(super) async fn watch_over(backups: Arc<Backups>) {
             if shared.watchdog.is_stalled(now, activity, is_working) && is_overdue {
                 shared.failing_until = now + settings.hold;
             }
-            let is_failing = shared.is_writer && !shared.status.error.is_empty();
+            let has_error = !shared.status.error.is_empty() || shared.copy_error.is_some();
+            let is_failing = shared.is_writer && has_error;
             (
                 shared.age(now),
                 is_overdue,

@@ -5,6 +5,7 @@
 //! * `first_history` waits for unreachable members that may have started a history.
 //! * `write` drives the writer, and limits the space that its views pin.
 //! * `health` reports problems, and detects a store that hangs or trickles.
+//! * `keys` compares the members' public keys.
 //! * `marker` keeps the history across restarts.
 //! * `requests` serves `etcdctl backup`.
 //!
@@ -15,6 +16,7 @@ mod coordinate;
 mod environment;
 mod first_history;
 mod health;
+mod keys;
 mod marker;
 mod requests;
 mod write;
@@ -92,11 +94,14 @@ impl Extension for BackupWriter {
 
     /// Without a backup URL, responds as etcd does.
     fn serve(&self, request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
-        let report = self.handle(&request.body);
-        let json = report.and_then(|report| serde_json::to_string(&report).ok());
-        Box::pin(std::future::ready(
-            json.map_or_else(routes::not_found, routes::json),
-        ))
+        Box::pin(async move {
+            if let Some(backups) = &self.backups {
+                keys::refresh(backups).await;
+            }
+            let report = self.handle(&request.body);
+            let json = report.and_then(|report| serde_json::to_string(&report).ok());
+            json.map_or_else(routes::not_found, routes::json)
+        })
     }
 
     fn database_replaced(&self) {
@@ -133,6 +138,8 @@ struct Backups {
     is_urgent: Arc<AtomicBool>,
     /// What this process has last written to the marker file, without the directory.
     marker: tokio::sync::Mutex<Option<Marker>>,
+    /// Held while the key files are read.
+    key_reading: Arc<tokio::sync::Mutex<()>>,
     shared: Mutex<Shared>,
 }
 
@@ -159,6 +166,13 @@ struct Shared {
     has_forgotten: bool,
     /// Whether a peer that can write has recipients.
     does_peer_encrypt: bool,
+    /// The last result of [`Settings::keys`].
+    keys: Option<Id>,
+    /// The same for the last known writer.
+    writer_keys: Option<Id>,
+    peers_with_other_keys: Vec<u64>,
+    /// Why this writer's last full copy has failed, until one has completed.
+    copy_error: Option<String>,
     /// Why the writer has refused to write, until a peer has written without encryption.
     yielded: Option<&'static str>,
     is_writer: bool,
@@ -222,6 +236,15 @@ impl Backups {
             was_encrypted: false,
             has_forgotten: false,
             does_peer_encrypt: false,
+            // A start must not wait for key files.
+            keys: if env.settings.encrypts() {
+                None
+            } else {
+                env.settings.keys()
+            },
+            writer_keys: None,
+            peers_with_other_keys: Vec::new(),
+            copy_error: None,
             yielded: None,
             is_writer: false,
             is_working: false,
@@ -252,6 +275,7 @@ impl Backups {
             wake,
             is_urgent,
             marker: tokio::sync::Mutex::default(),
+            key_reading: Arc::default(),
             shared: Mutex::new(shared),
         }
     }
@@ -261,6 +285,14 @@ impl Backups {
     }
 
     fn report(&self) -> Report {
+        let mut report = self.report_without_members();
+        // They are read after the history, so a forced cluster's never comes with the old members.
+        let members = self.member.membership().members().map(|it| it.id).collect();
+        report.members = Some(members);
+        report
+    }
+
+    fn report_without_members(&self) -> Report {
         let member = &self.member;
         let (now, condition) = (member.now(), member.condition());
         let poll = self.settings.poll_interval + 2 * member.intervals.peer_request;
@@ -282,6 +314,9 @@ impl Backups {
             is_failing: now < shared.failing_until || is_in_doubt,
             is_writer: shared.is_writer,
             is_leader: member.is_leader(),
+            members: None,
+            keys: shared.keys,
+            would_change_keys: Some(shared.would_change_keys()),
             lineage: shared.lineage,
             stored: shared.stored,
             clock: self.journal.clocks().aligned_reading(),

@@ -11,7 +11,7 @@ use member_api::BackupFuture;
 use peer_transport::routes::{self, Route};
 
 use super::coordinate::Poll;
-use crate::BackupWriter;
+use crate::{BackupWriter, keys};
 
 /// The peer route that responds with a member's report on its backups.
 pub(super) const ROUTE: Route = Route::post("/members/backup");
@@ -47,7 +47,7 @@ pub(super) async fn ask(
 
 impl member_api::Backup for BackupWriter {
     fn status(&self) -> BackupFuture<'_> {
-        Box::pin(async { Ok(self.status_response(self.find_writer().await?)) })
+        Box::pin(async { Ok(self.status_response(&self.find_writer().await?)) })
     }
 
     fn back_up(&self, full: bool) -> BackupFuture<'_> {
@@ -76,7 +76,7 @@ impl BackupWriter {
             Some(peer) => ask(&self.member, &self.peers, peer, body).await.ok()?,
             None => self.handle(body.as_bytes()),
         };
-        report.filter(|report| report.is_writer && !report.has_yielded)
+        report.filter(|it| it.is_writer && !it.has_yielded && !it.excludes(self.member.id))
     }
 
     /// Returns the report of the member that writes, or is about to. If all have yielded, it is
@@ -132,7 +132,8 @@ impl BackupWriter {
             if now.completed >= before.requested
                 && (!full || now.progress.fulls > before.progress.fulls)
             {
-                return Ok(self.status_response(report));
+                self.compare_keys().await;
+                return Ok(self.status_response(&report));
             }
             if now.failures > before.failures && !now.error.is_empty() {
                 return Err(failed(&now.error));
@@ -142,6 +143,14 @@ impl BackupWriter {
                 return Err(failed("see the log of the member that writes"));
             }
             self.member.runtime.sleep(PROGRESS_INTERVAL).await;
+        }
+    }
+
+    /// Brings the comparison of the keys up to date, for an operator who has just changed them.
+    async fn compare_keys(&self) {
+        if let Some(backups) = self.backups.as_ref().filter(|it| it.settings.encrypts()) {
+            let poll = Poll::take(&self.member, &self.peers).await;
+            keys::compare(backups, &poll.reports).await;
         }
     }
 
@@ -174,16 +183,16 @@ impl BackupWriter {
         self.member.runtime.timeout(CLOSING_TIMEOUT, wait).await;
     }
 
-    fn status_response(&self, report: Report) -> BackupStatusResponse {
+    fn status_response(&self, report: &Report) -> BackupStatusResponse {
         let (status, progress) = (&report.status, report.status.progress);
-        let backups = self.backups.as_ref();
-        let own =
-            backups.and_then(|own| own.shared().misconfiguration(&own.settings, self.member.id));
-        let error = match own {
-            Some(own) if status.error.is_empty() => own,
-            Some(own) if status.error != own => format!("{}; {own}", status.error),
-            _ => status.error.clone(),
-        };
+        let mut errors = vec![status.error.clone()];
+        if let Some(backups) = &self.backups {
+            let shared = backups.shared();
+            errors.extend(shared.misconfiguration(&backups.settings, self.member.id));
+            errors.extend(shared.key_mismatch(self.member.id));
+        }
+        errors.retain(|error| !error.is_empty());
+        errors.dedup();
         BackupStatusResponse {
             header: Some(self.member.header()),
             writer: if report.has_yielded { 0 } else { report.member },
@@ -205,8 +214,9 @@ impl BackupWriter {
                 .unwrap_or_default(),
             failures: status.failures,
             gaps: progress.gaps,
-            url: report.status.url,
-            error,
+            url: status.url.clone(),
+            error: errors.join("; "),
+            empty: status.is_empty,
         }
     }
 }

@@ -45,7 +45,6 @@ struct Driver {
     next_warning: Duration,
 }
 
-#[derive(Clone, Copy)]
 #[allow(clippy::struct_excessive_bools)] // They are independent facts.
 struct WriterState {
     is_busy: bool,
@@ -53,6 +52,8 @@ struct WriterState {
     needs_round: bool,
     was_copying: bool,
     is_changing_keys: bool,
+    is_history_empty: bool,
+    copy_error: Option<String>,
     audited_request: u64,
     progress: Progress,
 }
@@ -65,6 +66,8 @@ impl WriterState {
             needs_round: writer.needs_round(),
             was_copying: writer.was_copying(),
             is_changing_keys: writer.is_changing_keys(),
+            is_history_empty: writer.is_history_empty(),
+            copy_error: writer.copy_error().map(Error::to_string),
             audited_request: writer.audited_request(),
             progress: writer.progress(),
         }
@@ -255,10 +258,8 @@ impl Driver {
         };
         let done = self.member.runtime.blocking("backup", work).await;
         let (outcome, state) = done.map_err(|error| Error::Store(error.to_string()))?;
-        let (before, after) = (
-            std::mem::replace(&mut self.state, state).progress,
-            state.progress,
-        );
+        let after = state.progress;
+        let before = std::mem::replace(&mut self.state, state).progress;
         let metrics = &self.member.metrics.backup;
         metrics.fulls.inc_by(after.fulls - before.fulls);
         metrics.gaps.inc_by(after.gaps - before.gaps);
@@ -274,6 +275,11 @@ impl Driver {
             shared.suspects.clear();
         }
         shared.status.progress = after;
+        shared.copy_error.clone_from(&self.state.copy_error);
+        // A member that has yielded still reports what it has found.
+        if self.is_active {
+            shared.status.is_empty = self.state.is_history_empty;
+        }
         (shared.watchdog).call_ended(self.member.now(), outcome.is_ok());
         outcome
     }
@@ -319,7 +325,7 @@ impl Driver {
             marker::store(&self.backups).await;
             coordinate::wait_for_peers(&self.backups).await;
         }
-        if std::mem::take(&mut self.consecutive_failures) > 0 {
+        if std::mem::take(&mut self.consecutive_failures) > 0 && self.state.copy_error.is_none() {
             tracing::info!("backups work again");
         }
         (self.next_warning, self.has_just_saved) = (Duration::ZERO, true);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -80,8 +81,8 @@ impl Recipients {
 }
 
 /// The private keys with which pieces are decrypted.
-#[derive(Default)]
-pub struct Identities(Vec<keys::Private>);
+#[derive(Clone, Default)]
+pub struct Identities(Arc<[keys::Private]>);
 
 impl Identities {
     /// Reads files as `age-keygen` writes them.
@@ -104,7 +105,7 @@ impl Identities {
                 return Err(invalid());
             }
         }
-        Ok(Self(all))
+        Ok(Self(all.into()))
     }
 
     /// Returns whether there is no key.

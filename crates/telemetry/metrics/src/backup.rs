@@ -25,10 +25,12 @@ pub struct BackupMetrics {
     pub uploaded_bytes: IntCounter,
     /// 1 while the backup is older than it may be.
     pub overdue: IntGauge,
-    /// 1 while the member writes, and its last attempt has failed.
+    /// 1 while the member writes, and its last attempt or its last full copy has failed.
     pub failing: IntGauge,
     /// 1 while the member does not write, because that would drop encryption.
     pub unencrypted: IntGauge,
+    /// 1 while a peer has other public keys.
+    pub differing_keys: IntGauge,
     /// 1 if the retention is ignored, because it is shorter than the interval.
     pub short_retention: IntGauge,
 }
@@ -47,6 +49,7 @@ impl BackupMetrics {
             overdue: problem("overdue"),
             failing: problem("failing"),
             unencrypted: problem("encryption"),
+            differing_keys: problem("keys"),
             short_retention: problem("retention"),
             enabled: gauge("enabled", "Whether this member has a backup URL. 1 if it has, 0 otherwise."),
             writer: gauge("writer", "Whether this member writes the backups. 1 if it does, 0 otherwise."),

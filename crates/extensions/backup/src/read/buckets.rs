@@ -21,6 +21,14 @@ impl Reader {
     }
 }
 
+impl Buckets {
+    /// Returns the content of one bucket.
+    pub fn pairs(&self, bucket: Bucket) -> BTreeMap<&[u8], &[u8]> {
+        let pairs = self.0.get(&bucket).into_iter().flatten();
+        pairs.map(|(key, value)| (&**key, &**value)).collect()
+    }
+}
+
 impl Source for Buckets {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, SourceError> {
         let value = self.0.get(&bucket).and_then(|pairs| pairs.get(key));

@@ -42,6 +42,11 @@ impl Moment {
         is_dated && !self.is_approximate
     }
 
+    /// Returns whether everything that a restore reads is encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        self.manifests.iter().all(|manifest| manifest.encrypted)
+    }
+
     /// Returns the manifest that contains the moment.
     pub fn manifest(&self) -> &Manifest {
         &self.manifests[self.manifests.len() - 1]
@@ -135,6 +140,20 @@ impl Reader {
             revision,
             time,
         })
+    }
+
+    /// Decrypts one piece for each set of public keys that `moment` depends on.
+    pub fn try_identities(&self, moment: &Moment) -> Result<(), Error> {
+        for manifests in moment
+            .manifests
+            .chunk_by(|a, b| a.recipients == b.recipients)
+        {
+            let encrypted = manifests.iter().filter(|manifest| manifest.encrypted);
+            if let Some(piece) = encrypted.flat_map(PieceRef::of).next() {
+                self.load(piece)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the clock of the first readable manifest in `ends`.

@@ -18,6 +18,8 @@ pub struct Verification {
     pub bytes: u64,
     /// How many of them are encrypted and were checked only by their checksum, for lack of a key.
     pub undecrypted: usize,
+    /// How many of them are not encrypted.
+    pub unencrypted: usize,
     /// What is missing or corrupt.
     pub problems: Vec<String>,
 }
@@ -98,6 +100,7 @@ impl Reader {
                 match checked {
                     Ok(bounds) => {
                         result.pieces += 1;
+                        result.unencrypted += usize::from(!piece.manifest.encrypted);
                         result.bytes += piece.description().bytes;
                         result.undecrypted += usize::from(self.lacks_key(*piece));
                         if let Some(((first, end), previous)) = bounds.zip(last) {

@@ -36,6 +36,8 @@ pub(super) enum Verdict {
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     pub head: Option<Head>,
+    /// Whether the last listing has shown no manifest, and none has been stored since.
+    pub is_empty: bool,
     /// The first moment of the history, if it is known.
     pub origin: Option<Origin>,
     /// The full copy from which the head is restored.
@@ -159,6 +161,7 @@ impl Chain {
     fn follow(&mut self, history: &History, tip: Option<&Name>, manifest: Option<&Manifest>) {
         let known_base = std::mem::take(&mut self.base);
         self.strays.clone_from(&history.strays);
+        self.is_empty = history.entries.is_empty();
         // If the store was emptied, the old head stays, so that the next start records a gap.
         let Some(tip) = tip else { return };
         let is_new = self.head.is_none_or(|head| head.name != *tip);
@@ -218,6 +221,7 @@ impl Chain {
             (self.is_encrypted, self.origin) = (Some(manifest.encrypted), manifest.origin);
             self.recent.clear();
         }
+        self.is_empty = false;
         self.recent.insert(name.id);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use backup::store::{Child, Memory, Object, Store};
+use backup::write::{Report, elect};
 use backup::{Error, Manifest, Name, Target};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -35,6 +36,9 @@ impl Troubled {
 
 impl Store for Troubled {
     fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        if name.contains("-full-") {
+            self.enter("put full")?;
+        }
         self.enter("put")?.put(name, content)
     }
 
@@ -116,6 +120,42 @@ fn a_start_that_is_given_up_leaves_no_pieces_and_is_repeated_ever_later() {
         rig.tick(SECOND);
     }
     rig.save();
+}
+
+#[test]
+fn increments_do_not_hide_a_failed_full_copy_which_is_repeated() {
+    let store = Arc::new(Troubled::default());
+    let mut rig = Rig::new("a", Arc::clone(&store) as _, settings());
+    rig.save();
+    store.refuse("put full");
+    assert!(rig.back_up(true).is_err());
+    while rig.back_up(false).is_err() {}
+    rig.put("k", "v", 0);
+    rig.save();
+    assert_eq!(
+        rig.writer.copy_error().unwrap().to_string(),
+        "put full refused"
+    );
+    store.refuse("");
+    rig.tick(rig.settings.hold.as_secs() * SECOND);
+    rig.save();
+    assert!(rig.writer.copy_error().is_none());
+    assert_eq!(rig.writer.progress().fulls, 2);
+}
+
+#[test]
+fn a_member_with_other_keys_takes_over_last_if_all_candidates_compare_keys() {
+    let report = |member, would_change_keys| Report {
+        member,
+        would_change_keys,
+        is_eligible: true,
+        is_leader: member == 1,
+        ..Report::default()
+    };
+    let leader = report(1, Some(true));
+    assert_eq!(elect([&leader, &report(2, Some(false))]), Some(2));
+    assert_eq!(elect([&leader, &report(2, None)]), Some(1));
+    assert_eq!(elect([&leader]), Some(1));
 }
 
 #[test]

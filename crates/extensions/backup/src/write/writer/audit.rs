@@ -92,6 +92,11 @@ impl Writer {
         self.audits.completed
     }
 
+    /// Returns whether the store is known to have no backup of the history.
+    pub fn is_history_empty(&self) -> bool {
+        self.audits.is_own && self.chain.is_empty
+    }
+
     /// Forgets the results of all listings.
     pub(super) fn invalidate_audit(&mut self) {
         (self.audits.is_own, self.audits.has_newer_format) = (false, false);

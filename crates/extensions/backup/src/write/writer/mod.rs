@@ -142,6 +142,8 @@ pub struct Writer {
     /// When that step ended.
     stepped_at: Duration,
     copy: Option<Copy>,
+    /// The last error of a full copy, until one has completed.
+    copy_error: Option<Error>,
     /// Whether the last step belonged to `copy`.
     was_copying: bool,
     /// Whether the last step belonged to an audit or to pruning.
@@ -167,6 +169,7 @@ impl Writer {
             is_stuck: false,
             stepped_at: Duration::ZERO,
             copy: None,
+            copy_error: None,
             was_copying: false,
             was_upkeep: false,
             counts: Progress::default(),
@@ -197,6 +200,12 @@ impl Writer {
         self.was_copying
     }
 
+    /// Returns the last error of a full copy, unless one has completed since. Increments can
+    /// succeed meanwhile.
+    pub fn copy_error(&self) -> Option<&Error> {
+        self.copy_error.as_ref()
+    }
+
     /// Returns the state of the backup.
     pub fn progress(&self) -> Progress {
         let head = self.chain.head.filter(|_| self.chain.base != Base::Missing);
@@ -215,6 +224,7 @@ impl Writer {
     pub fn resign(&mut self) {
         self.abandon_uploads();
         (self.lineage, self.chain) = (None, Chain::default());
+        self.copy_error = None;
         self.invalidate_audit();
     }
 
@@ -332,7 +342,9 @@ impl Writer {
         let has_other_keys = self.has_other_keys(recipients);
         let is_unsound = is_tainted || self.chain.has_damaged_copy || has_other_keys;
         let is_awaited = round.wants_full || (round.is_forced && has_other_keys);
-        is_awaited || (is_old || is_long || is_unsound) && self.next_copy <= self.now()
+        let has_failed = self.copy_error.is_some();
+        is_awaited
+            || (is_old || is_long || is_unsound || has_failed) && self.next_copy <= self.now()
     }
 
     /// Returns whether the chain needs other keys than those of `recipients`.

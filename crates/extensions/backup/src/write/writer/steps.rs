@@ -4,7 +4,7 @@ use super::{Backoff, Copy, Outcome, Writer};
 use crate::write::rivals::find_gap;
 use crate::write::trace::Base;
 use crate::write::upload::{Step, Upload};
-use crate::{Error, Kind, Manifest, Name, format_time};
+use crate::{Error, History, Id, Kind, Manifest, Name, format_time};
 
 /// A full copy gives up its view after this many consecutive failures.
 const MAX_COPY_FAILURES: u32 = 5;
@@ -37,7 +37,11 @@ impl Writer {
         let is_turn = self.next.is_none() || !self.was_copying;
         if is_turn && self.copy.as_ref().is_some_and(is_linked) {
             self.was_copying = true;
-            return self.step_copy();
+            return self.step_copy().inspect_err(|error| {
+                if !matches!(error, Error::Cancelled) {
+                    self.copy_error = Some(error.clone());
+                }
+            });
         }
         self.step_next()
     }
@@ -169,7 +173,30 @@ impl Writer {
         })
     }
 
+    /// Returns the hash of the keys of the backup before `manifest`, if another process wrote it.
+    fn inherited_keys(&self, manifest: &Manifest) -> Option<Id> {
+        if let Some(head) = self.chain.head {
+            return self.chain.is_adopted.then_some(head.recipients?.id);
+        }
+        // A parent that is unreadable must not fail this history.
+        let store = self.parts.store.as_ref();
+        let tips = History::list_end(store, manifest.parent?).ok()?.tips();
+        Some(Manifest::read(store, tips.first()?).ok()?.recipients?.id)
+    }
+
     fn published(&mut self, name: Name, manifest: &Manifest) {
+        let keys = manifest.recipients.map(|set| set.id);
+        if self
+            .inherited_keys(manifest)
+            .is_some_and(|earlier| Some(earlier) != keys)
+        {
+            tracing::warn!(
+                history = %name.history,
+                revision = name.revision,
+                hint = "unless you have just changed the keys, correct this member's --backup-encryption-recipient",
+                "the backups are no longer encrypted to the public keys of the previous writer"
+            );
+        }
         if name.kind == Kind::Start {
             if let Some(before) = self.end_before_gap(manifest) {
                 self.counts.gaps += 1;
@@ -197,6 +224,7 @@ impl Writer {
         self.parts.journal.set_copy(None);
         self.counts.fulls += 1;
         self.backoff = None;
+        self.copy_error = None;
         self.audits.restart();
         tracing::info!(
             history = %name.history,
