@@ -25,17 +25,6 @@ pub fn must_exist(path: &Path) -> Result<(), Error> {
         .map_err(Error::file("stat", path))
 }
 
-/// Fails with `advice` if replacing `member` would take data off its volume.
-pub(crate) fn require_one_volume(dirs: &data_dir::DataDir, advice: &str) -> Result<(), Error> {
-    let Some(dir) = dirs.attached_dirs().first().copied() else {
-        return Ok(());
-    };
-    Err(Error::Other(format!(
-        "{} is a link or a mount point, which cannot be replaced in place; {advice}",
-        dir.display()
-    )))
-}
-
 /// A read-only view of a database file.
 #[derive(Clone, Debug)]
 pub struct Database {

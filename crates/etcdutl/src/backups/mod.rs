@@ -1,9 +1,10 @@
 //! Continuous backups: the choice of a history and a moment, and restores.
 
+mod left_out;
 mod restore;
 
 use std::cell::Cell;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use backup::read::{Moment, Reader};
@@ -26,6 +27,8 @@ pub struct Source {
     pub identities: Vec<String>,
     /// `--history`: empty, a history's ID, or that and a branch's ID with `/` between them.
     pub history: String,
+    /// The content of `identities`, which all clones share. A pipe can be read only once.
+    pub(crate) keys: Arc<OnceLock<Result<Identities, backup::Error>>>,
 }
 
 /// The histories at a URL.
@@ -35,6 +38,8 @@ pub struct Backups<'i> {
     pub reader: Reader,
     /// All histories, or the chosen one. It is never empty.
     pub histories: Vec<History>,
+    /// Whether a restore fails if it would read anything that is not encrypted.
+    pub requires_encryption: bool,
     url: String,
     branch: Option<Id>,
     interrupt: &'i Interrupt,
@@ -54,8 +59,11 @@ impl<'i> Backups<'i> {
     pub fn open(source: &Source, interrupt: &'i Interrupt) -> Result<Self, Error> {
         let signal = interrupt.clone();
         let options = OpenOptions::new(Arc::new(move || signal.check().is_err()));
+        let keys = source
+            .keys
+            .get_or_init(|| Identities::load(&source.identities));
         let reader = Reader {
-            identities: Identities::load(&source.identities)?,
+            identities: keys.clone()?,
             store: Location::parse_url_or_path(&source.url)?.open(options),
         };
         let (chosen, branch) = parse_choice(&source.history)?;
@@ -74,6 +82,7 @@ impl<'i> Backups<'i> {
         Ok(Self {
             reader,
             histories,
+            requires_encryption: false,
             url: source.member_url(),
             branch,
             interrupt,
@@ -167,7 +176,7 @@ impl<'i> Backups<'i> {
     pub fn moment(&mut self, at: usize, target: Target) -> Result<Moment, Error> {
         let line = self.line(&self.histories[at])?;
         check_time(&line, target)?;
-        let found = self.find_moment(at, &line, target);
+        let found = self.find_readable_moment(at, &line, target);
         let moment = found.or_else(|error| self.avoid(at, target, error))?;
         warn_if_inexact(&moment);
         Ok(moment)
@@ -195,6 +204,45 @@ impl<'i> Backups<'i> {
             }
         }
         Err(error.into())
+    }
+
+    /// Like [`Self::find_moment`], but a full copy of the same revision stands in for a moment that
+    /// needs another private key. A change of keys causes such a copy.
+    fn find_readable_moment(
+        &self,
+        at: usize,
+        line: &Line,
+        target: Target,
+    ) -> Result<Moment, backup::Error> {
+        let mut copies = line
+            .full_copies()
+            .filter(|copy| target == Target::Revision(copy.revision))
+            .peekable();
+        if copies.peek().is_none() {
+            return self.find_moment(at, line, target);
+        }
+        let open = |target| {
+            let moment = self.find_moment(at, line, target)?;
+            match self.reader.try_identities(&moment) {
+                Err(error) if error.is_missing_key() => Err(error),
+                // A damaged piece matters only to a caller that needs it.
+                _ => Ok(moment),
+            }
+        };
+        let error = match open(target) {
+            Err(error) if error.is_missing_key() => error,
+            found => return found,
+        };
+        let moment = copies
+            .find_map(|copy| open(Target::Time(copy.time)).ok())
+            .ok_or(error)?;
+        tracing::warn!(
+            revision = moment.revision,
+            "as-of" = format_time(moment.time),
+            "the moment at which the revision was created needs another private key, so a later full copy of that \
+             revision is used; its users and leases are those of the later time"
+        );
+        Ok(moment)
     }
 
     fn find_moment(&self, at: usize, line: &Line, target: Target) -> Result<Moment, backup::Error> {
@@ -412,6 +460,7 @@ mod tests {
                 identities: Identities::default(),
                 store: Arc::new(store),
             },
+            requires_encryption: false,
             url: String::new(),
             branch: None,
             interrupt: &interrupt,

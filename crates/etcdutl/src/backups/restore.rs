@@ -36,6 +36,8 @@ pub struct Outcome {
     pub restored: Restored,
     /// The bump of a data directory, or the advisable one for a snapshot.
     pub bump: u64,
+    /// The later changes without a revision that the database lacks.
+    pub left_out: Vec<String>,
 }
 
 /// A file that is removed unless it is published.
@@ -190,6 +192,7 @@ impl Backups<'_> {
         bump: Bump,
     ) -> Result<Outcome, Error> {
         let restored = loop {
+            self.check_encryption(&moment)?;
             file.set_len(0).map_err(Error::file("truncate", path))?;
             let restore = |progress: backup::read::Progress<'_>| {
                 self.reader.restore(&moment, leases, file, progress)
@@ -214,10 +217,32 @@ impl Backups<'_> {
             }
         };
         Ok(Outcome {
+            left_out: self.left_out(at, &moment)?,
             moment,
             restored,
             bump,
         })
+    }
+
+    /// A restore that succeeds with a key must not pass for proof that the backup is encrypted.
+    fn check_encryption(&self, moment: &Moment) -> Result<(), Error> {
+        if moment.is_encrypted() {
+            return Ok(());
+        }
+        if self.requires_encryption {
+            return Err(Error::Other(format!(
+                "all or part of the backup of revision {} is not encrypted; set --backup-encryption-recipient on all \
+                 members, and run 'etcdctl backup now'",
+                moment.revision
+            )));
+        }
+        if !self.reader.identities.is_empty() {
+            tracing::warn!(
+                revision = moment.revision,
+                "--identity was given, but all or part of this backup is not encrypted"
+            );
+        }
+        Ok(())
     }
 
     /// Returns the SHA-256 of the first `len` bytes of `file`.

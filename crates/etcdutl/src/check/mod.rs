@@ -32,6 +32,7 @@ use v2::V2Summary;
 const MAX_SHOWN_ERRORS: usize = 5;
 
 /// Everything that was read from the directory of a stopped member.
+#[allow(clippy::struct_excessive_bools)] // They are independent facts.
 pub struct Inspection {
     /// The directory, as the operator has named it.
     pub dir: PathBuf,
@@ -58,6 +59,8 @@ pub struct Inspection {
     pub(crate) log_enables_auth: bool,
     /// The database, unless it is missing or corrupt.
     pub(crate) content: Option<Content>,
+    /// Whether there is a database, but it is corrupt.
+    pub(crate) has_corrupt_database: bool,
     /// The `.snap` file at which the WAL starts.
     file: Option<SnapshotFile>,
     /// The v2 store, unless a database shows release 3.6 or later.
@@ -156,6 +159,7 @@ impl Inspection {
             log,
             log_enables_auth: false,
             content: None,
+            has_corrupt_database: false,
             file: None,
             v2: None,
             pending: None,
@@ -173,6 +177,7 @@ impl Inspection {
         let mut found = Self::vacant(dir, wal_dir);
         let dirs = &found.dirs.clone();
         found.require_directory()?;
+        found.live.require_settled(&RealFs)?;
         found.state = dirs.local_state(&RealFs);
         found.has_wal = dirs.has_log(&RealFs);
         found.lacks_wal = !found.has_wal && dirs.member.exists();
@@ -187,7 +192,11 @@ impl Inspection {
                 Err(problem) => found.problems.push(problem),
             }
         }
-        if found.content.is_some() || found.has_wal && !has_database {
+        found.has_corrupt_database = has_database && found.content.is_none();
+        if found.has_corrupt_database && found.has_wal && found.log.snapshot().index == 0 {
+            // A recovery may rebuild the database from the WAL.
+            found.replay();
+        } else if found.content.is_some() || found.has_wal && !has_database {
             let content = found.content.as_ref();
             if content.is_none_or(|it| it.release == Version::V3_5) {
                 // An unreadable v2 store must not prevent the report on the rest.
@@ -294,6 +303,13 @@ impl Inspection {
     fn cluster(&self) -> Option<Cluster> {
         let stored = self.content.as_ref().map(|it| (&it.review.members).into());
         self.v2.as_ref().map(|v2| v2.cluster.clone()).or(stored)
+    }
+
+    /// Returns the cluster version, if the files show it.
+    pub(crate) fn cluster_version(&self) -> Option<Version> {
+        self.members
+            .version()
+            .max(self.cluster().and_then(|it| it.version))
     }
 
     /// Fails if the directory is a file, or lies inside a data directory.

@@ -229,6 +229,9 @@ impl Inspection {
         let is_intact = self.has_wal && self.worst_effect() < Some(Effect::Unknown);
         let starts = is_intact && !self.is_excluded() && !self.is_set_aside();
         let has_data = self.applied() > 0 || self.can_rebuild_database();
+        // A recovery discards a corrupt database, so then only the WAL must be intact.
+        let is_log_enough =
+            self.has_corrupt_database && self.damage().is_empty() && !self.is_removed();
         let members = self.members.conf_state();
         Remnant {
             member_id: self.log.ids.node_id,
@@ -241,7 +244,7 @@ impl Inspection {
             learners: members.learners,
             pending_voters: self.pending.as_ref().map(|it| it.conf_state().voters),
             vote: self.run(false).ok().filter(|_| starts).map(|it| it.vote),
-            can_force: is_intact && has_data && self.run(true).is_ok(),
+            can_force: (is_intact || is_log_enough) && has_data && self.run(true).is_ok(),
             is_suspect: self.content.is_some() && !self.marked_corruption().is_empty(),
         }
     }

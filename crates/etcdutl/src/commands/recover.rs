@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use backup::format_time;
 use cli::{Command, Failure, Flag, Invocation};
-use data_dir::DataDir;
+use data_dir::{DataDir, Replacement};
 use go_compat::Hex;
 use serde_json::{Value, json};
 
@@ -96,6 +96,10 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
                     .push("The directory does not exist".to_owned());
                 return Ok(missing);
             }
+            if wants_apply {
+                let (_, live) = DataDir::locate(dir, wal_dir);
+                Replacement::settle(live.file_system().as_ref(), &live)?;
+            }
             Inspection::read(dir, wal_dir, timeout, interrupt)
         });
         let survivors = survivors.collect::<Result<Vec<_>, Error>>()?;
@@ -122,8 +126,19 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
 
 /// The result of `--apply`.
 struct Applied {
-    /// Where the old `member` directory is now, if there was one.
-    kept: Option<PathBuf>,
+    /// Where the old `member` directory is now, if there was one, and the places that it links to.
+    kept: Vec<PathBuf>,
+}
+
+impl Applied {
+    /// Returns where the old files are on linked or mounted volumes.
+    fn on_volumes(&self) -> Vec<String> {
+        self.kept
+            .iter()
+            .skip(1)
+            .map(|path| path.display().to_string())
+            .collect()
+    }
 }
 
 fn describe(survivor: &Inspection) -> String {
@@ -135,6 +150,9 @@ fn describe(survivor: &Inspection) -> String {
             content.revision(),
             remnant.applied
         ),
+        None if remnant.is_usable() && survivor.has_corrupt_database => {
+            "a complete WAL beside a corrupt database".to_owned()
+        }
         None if remnant.is_usable() => "a complete WAL without a database".to_owned(),
         None => return format!("{dir}: no usable data"),
     };
@@ -183,22 +201,23 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     let set_aside = recovery.set_aside.iter();
     facts.extend(set_aside.map(|data| ("Set aside", data.to_string())));
     facts.extend(recovery.notes().into_iter().map(|note| ("Note", note)));
-    let live = &recovery.home().live;
-    let is_replaceable = !live.has_separate_wal() && live.attached_dirs().is_empty();
+    let is_replaceable = !recovery.home().live.has_separate_wal();
     let can_apply = recovery.method != Method::Restart && is_replaceable;
     let home = data_dir(recovery).display();
     facts.push((
         "Changed",
-        match applied {
-            Some(Applied { kept: Some(kept) }) => format!(
+        match applied.map(|applied| applied.kept.first()) {
+            Some(Some(kept)) => format!(
                 "{home} is a single-member cluster; its old data is in {}",
                 kept.display()
             ),
-            Some(Applied { kept: None }) => format!("{home} is a single-member cluster"),
+            Some(None) => format!("{home} is a single-member cluster"),
             None if !can_apply => "nothing".to_owned(),
             None => format!("nothing; --apply prepares {home} for you"),
         },
     ));
+    let places = applied.into_iter().flat_map(Applied::on_volumes);
+    facts.extend(places.map(|path| ("Kept", format!("old data on its volume, as {path}"))));
     facts
 }
 
@@ -247,7 +266,8 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
         "lost": recovery.lost,
         "notes": recovery.notes(),
         "applied": applied.is_some(),
-        "kept": applied.and_then(|applied| applied.kept.as_ref()).map(|kept| kept.to_string_lossy()),
+        "kept": applied.and_then(|applied| applied.kept.first()).map(|kept| kept.to_string_lossy()),
+        "kept_on_volumes": applied.map(Applied::on_volumes).unwrap_or_default(),
         "steps": steps.collect::<Vec<_>>(),
     })
 }

@@ -88,6 +88,10 @@ impl MigrateV2 {
         let fs = files::real();
         let old = DataDir::new(&self.data_dir, self.wal_dir.as_deref());
         files::must_exist(&old.root)?;
+        match self.output {
+            Some(_) => old.require_settled(fs.as_ref())?,
+            None => Replacement::settle(old.file_system().as_ref(), &old)?,
+        }
         if !old.has_log(fs.as_ref()) {
             return Err(Error::Other(format!(
                 "there is no WAL in {}; is it elsewhere (--wal-dir)?",
@@ -157,9 +161,6 @@ impl MigrateV2 {
         fill: impl FnOnce(&Arc<dyn Fs>, &DataDir) -> Result<(), Error>,
     ) -> Result<Vec<PathBuf>, Error> {
         let Some(output) = &self.output else {
-            let advice = "migrate a copy of the directory, or pass --output to migrate-v2, and then put the new files \
-                          in the place of the old ones";
-            files::require_one_volume(old, advice)?;
             let fs = old.file_system();
             let replacement = Replacement::begin(fs.as_ref(), old, Kept::V2)?;
             fill(&fs, replacement.staged())?;

@@ -1,7 +1,7 @@
 //! The commands that lead to a working cluster.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use backup::format_time;
 use data_dir::peer::shares_url;
@@ -12,7 +12,7 @@ use membership::Member;
 
 use super::identity::named;
 use super::keep::{self, path_word, wal_flag};
-use super::{BackupEnd, Method, Recovery};
+use super::{BackupEnd, Method, Recovery, service_user};
 use crate::restrictions::Login;
 
 /// The bump of a restored database, which etcd's documentation advises.
@@ -23,6 +23,8 @@ const MAX_ATTEMPTS: u32 = 30;
 const STABLE_CONNECTION_SECONDS: u32 = 5;
 /// Where a member serves clients unless a flag says otherwise.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
+/// Stands for the file with the private key.
+const KEY_PLACEHOLDER: &str = "KEY_FILE";
 
 /// One step of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl Recovery {
         let mut steps = Vec::new();
         for id in self.newer().iter().map(|newer| newer.history.id) {
             let text = format!(
-                "If history {id} is your cluster's and not a drill's, stop here and run recover again with --history {id}."
+                "If history {id} is your cluster's, and not that of a drill or of a recovery that you are undoing, stop here and run recover again with --history {id}."
             );
             steps.push(step(text, []));
         }
@@ -137,7 +139,13 @@ impl Recovery {
                 None => format!("Restore on the host of {name}; --name selects another member."),
             };
             let restore = self.restore_command(first);
-            steps.push(step(text, aside.into_iter().chain([restore])));
+            steps.push(step(
+                text,
+                aside
+                    .into_iter()
+                    .chain([restore])
+                    .chain(keep::relink_database(home)),
+            ));
         }
         // The files do not show whether the WAL is lost, or `--wal-dir` was forgotten.
         if home.lacks_wal && wal_flag(&home.live).is_empty() {
@@ -159,6 +167,13 @@ impl Recovery {
         } else {
             step("Keep a copy.", keep::copy(home))
         }];
+        if home.has_corrupt_database {
+            let text = "Empty the corrupt database. The member rebuilds it from the WAL.";
+            steps.push(step(
+                text,
+                [format!("truncate -s 0 {}", path_word(&home.live.db()))],
+            ));
+        }
         if let Some(Plan::IgnoreForce(_)) = home.auto_join_step(true) {
             let text =
                 "Delete the record that makes --auto-join ignore a repeated --force-new-cluster.";
@@ -206,7 +221,7 @@ impl Recovery {
         }
         let additions = self.additions(first);
         // The record outlasts the flag, so the additions must stay.
-        if !additions.is_empty() && self.home().state.join.is_some() {
+        if !additions.is_empty() && self.home().state.join.is_some() && self.has_learners() {
             let text = "If the other members have --auto-join, skip the steps that add them: move their old data aside, \
                         and start them with their usual configuration. They join by themselves.";
             steps.push(step(text, []));
@@ -246,35 +261,29 @@ impl Recovery {
             shell_word(&member.peer_urls.join(",")),
         );
         // A voter that fails to start would cost the quorum again.
-        let add = format!("member add {name} --peer-urls {urls} --learner");
+        let role = if self.has_learners() {
+            " --learner"
+        } else {
+            ""
+        };
+        let add = format!("member add {name} --peer-urls {urls}{role}");
         let pause = (cluster.len() > 2).then(|| format!("sleep {STABLE_CONNECTION_SECONDS}"));
         let mut commands = Vec::from_iter(pause);
         commands.push(self.etcdctl(first, &add));
+        let dir = self.new_directory(&member.name);
+        let creation = service_user::create_for(&self.home().live, &dir);
+        commands.extend(creation.clone());
         commands.push(format!(
             "{} --initial-cluster {} --initial-cluster-state existing",
-            start(
-                &DataDir::new(&self.new_directory(&member.name), None),
-                &member
-            ),
+            start(&DataDir::new(&dir, None), &member),
             shell_word(&initial_cluster(cluster))
         ));
-        let (name, has_started) = (&member.name, !old.name.is_empty());
-        let is_promoted = has_started && !member.is_learner;
-        commands.extend(is_promoted.then(|| self.promotion(first, name)));
-        let mut text = if has_started {
-            let end = if is_promoted {
-                " Then promote it; repeat that command until it has caught up."
-            } else {
-                ""
-            };
-            format!(
-                "Add {name} as a learner, and start it on its host with an empty data directory and its other usual flags.{end}"
-            )
-        } else {
-            format!(
-                "Skip this step unless you need {name}, which never started. Add it as a learner, start it, and promote it once it has caught up."
-            )
-        };
+        let is_promoted = self.has_learners() && !old.name.is_empty() && !old.is_learner;
+        commands.extend(is_promoted.then(|| self.promotion(first, &member.name)));
+        let mut text = addition_text(old, self.has_learners());
+        if creation.is_some() {
+            text.push_str(" Run 'install' on that host too, so that the directory belongs to the service's user.");
+        }
         if self.home().live.has_separate_wal() {
             text.push_str(" If it has a --wal-dir, move the files in that aside before the start.");
         }
@@ -328,6 +337,25 @@ impl Recovery {
     }
 }
 
+/// Explains the step that adds the `old` member again.
+fn addition_text(old: &Member, has_learners: bool) -> String {
+    let name = named(old).name;
+    let start = "start it on its host with an empty data directory and its other usual flags";
+    let skip = format!("Skip this step unless you need {name}, which never started.");
+    let risk = "Clusters before 3.4 have no learners, so the quorum can be lost until it runs.";
+    match (has_learners, old.name.is_empty()) {
+        (false, true) => format!("{skip} Add it as a voter, and start it. {risk}"),
+        (false, false) => format!("Add {name} as a voter, and {start}. {risk}"),
+        (true, true) => {
+            format!("{skip} Add it as a learner, start it, and promote it once it has caught up.")
+        }
+        (true, false) if old.is_learner => format!("Add {name} as a learner, and {start}."),
+        (true, false) => format!(
+            "Add {name} as a learner, and {start}. Then promote it; repeat that command until it has caught up."
+        ),
+    }
+}
+
 /// Returns the variables that `etcdctl` needs.
 fn credentials(uses_tls: bool, login: Login) -> Vec<&'static str> {
     let tls = match login {
@@ -353,8 +381,14 @@ fn restore_backup(backup: &BackupEnd, live: &DataDir) -> String {
         let moved = path.and_then(|path| keep::moved(live, &path));
         moved.map_or_else(|| shell_word(text), |path| path_word(&path))
     };
-    let keys = source.identities.iter().map(|it| word(it, Some(it.into())));
-    let keys = keys.chain(backup.lacks_key().then(|| "KEY_FILE".to_owned()));
+    let keys = source.identities.iter().map(|it| {
+        if can_read_again(Path::new(it)) {
+            word(it, Some(it.into()))
+        } else {
+            KEY_PLACEHOLDER.to_owned()
+        }
+    });
+    let keys = keys.chain(backup.lacks_key().then(|| KEY_PLACEHOLDER.to_owned()));
     let keys: String = keys.flat_map(|key| [" --identity ".into(), key]).collect();
     let (url, history) = (
         word(&source.url, source.directory()),
@@ -362,6 +396,12 @@ fn restore_backup(backup: &BackupEnd, live: &DataDir) -> String {
     );
     let time = format_time(backup.manifest.time);
     format!("etcdutl backup restore {url} --history {history} --to-time {time}{keys}")
+}
+
+/// Returns whether another command finds the same content at `path`.
+fn can_read_again(path: &Path) -> bool {
+    let descriptors = ["/dev/stdin", "/dev/fd", "/proc/self"];
+    path.is_file() && !descriptors.iter().any(|it| path.starts_with(it))
 }
 
 pub(super) fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {

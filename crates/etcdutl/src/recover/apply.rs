@@ -15,21 +15,17 @@ use super::advice::{DATABASE_BUMP, initial_cluster};
 use super::{Method, Recovery};
 use crate::backups::{Backups, Bump};
 use crate::check::Inspection;
-use crate::{Error, Interrupt, Progress, Restore, files, snapshot_file};
+use crate::{Error, Interrupt, Progress, Restore, snapshot_file};
 
 impl Recovery {
     /// Prepares the directory of the first member. Returns where its old content is kept, if it had
-    /// any.
-    pub fn apply(&mut self, interrupt: &Interrupt) -> Result<Option<PathBuf>, Error> {
+    /// any: the former `member` directory, and the places on other volumes that it links to.
+    pub fn apply(&mut self, interrupt: &Interrupt) -> Result<Vec<PathBuf>, Error> {
         let live = self.home().live.clone();
         if live.has_separate_wal() {
             let advice = "--apply cannot replace a separate WAL directory; run the commands that recover prints without it";
             return Err(Error::Other(advice.to_owned()));
         }
-        files::require_one_volume(
-            &live,
-            "run the commands that recover prints without --apply",
-        )?;
         let Some(first) = self.first_member() else {
             return Err(Error::Other(format!(
                 "{} does not say which member it belongs to; pass --name and --initial-advertise-peer-urls",
@@ -40,10 +36,12 @@ impl Recovery {
         let replacement = Replacement::begin(fs.as_ref(), &live, Kept::BeforeRecovery)?;
         self.build(&fs, replacement.staged(), &first, interrupt)?;
         interrupt.check()?;
-        let kept = replacement.finish()?.pop();
-        // Data that was set aside inside `member` has moved with it.
+        let kept = replacement.finish()?;
+        // Data that was set aside inside `member` may have moved with it.
         for data in &mut self.set_aside {
-            if let (Some(kept), Ok(name)) = (&kept, data.dir.strip_prefix(&live.member)) {
+            if let (Some(kept), Ok(name)) = (kept.first(), data.dir.strip_prefix(&live.member))
+                && !data.dir.exists()
+            {
                 data.dir = kept.join(name);
             }
         }
@@ -83,7 +81,7 @@ impl Recovery {
                 new.end_backup_history(fs.as_ref())?;
             }
             (Method::Force(_), _) => {
-                if fs.exists(&old.snap) {
+                if fs.exists(&old.snap) && !self.home().has_corrupt_database {
                     copy_files(fs.as_ref(), &old.snap, &new.snap, interrupt)?;
                 }
                 copy_files(fs.as_ref(), &old.wal, &new.wal, interrupt)?;
@@ -99,11 +97,12 @@ impl Recovery {
     }
 }
 
-/// Copies the files of a directory durably, except temporary ones.
+/// Copies the files of a directory durably, except temporary ones and broken links.
 fn copy_files(fs: &dyn Fs, from: &Path, to: &Path, interrupt: &Interrupt) -> Result<(), Error> {
     disk::create_dir_durably(fs, to, 0o700).map_err(Error::file("mkdir", to))?;
     let mut entries = fs.read_dir(from).map_err(Error::file("open", from))?;
     entries.retain(|entry| !entry.is_dir && !entry.name.contains("tmp"));
+    entries.retain(|entry| fs.exists(&from.join(&entry.name)));
     let open = |path: &Path, how| fs.open(path, how).map_err(Error::file("open", path));
     for entry in entries {
         let (from, to) = (from.join(&entry.name), to.join(&entry.name));

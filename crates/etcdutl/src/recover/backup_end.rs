@@ -2,7 +2,7 @@
 
 use backend::{Bucket, Source as _};
 use backup::{History, Id, Manifest, Span, Target};
-use membership::Member;
+use membership::{Member, Version};
 
 use super::origin::own_history;
 use crate::backups::{Backups, Source, ends};
@@ -25,6 +25,8 @@ pub struct BackupEnd {
     pub last_revision: i64,
     /// The members at that moment. Empty if they cannot be read, as without the key.
     pub members: Vec<Member>,
+    /// The cluster version at that moment, if it can be read.
+    pub cluster_version: Option<Version>,
     /// The authentication and the alarms at that moment.
     pub restrictions: Restrictions,
     /// Why a restore would fail, if that is known.
@@ -88,6 +90,7 @@ impl BackupEnd {
             target: Target::Time(end.time),
             last_revision: line.names().last().unwrap_or(&ends(history).1).revision,
             members: Vec::new(),
+            cluster_version: None,
             restrictions: Restrictions::default(),
             problem: None,
             newer: newer_than(id, &lineage),
@@ -124,6 +127,11 @@ impl BackupEnd {
         let listed = buckets.for_each(Bucket::Members, &mut add);
         listed.map_err(|error| Error::Other(error.to_string()))?;
         self.restrictions = Restrictions::read(&buckets)?;
+        let version = buckets
+            .get(Bucket::Cluster, b"clusterVersion")
+            .ok()
+            .flatten();
+        self.cluster_version = version.and_then(|text| String::from_utf8_lossy(&text).parse().ok());
         Ok(())
     }
 }

@@ -51,7 +51,23 @@ pub(super) fn copy(home: &Inspection) -> Option<String> {
 /// [`place`], if there is any. Everything else stays where it is: backups, keys and certificates
 /// are often kept in a data directory.
 pub(super) fn move_aside(home: &Inspection) -> Option<String> {
-    command(home, "mv")
+    let mut commands = vec![command(home, "mv")?];
+    if let Some(db) = home.live.linked_db().filter(|db| db.exists()) {
+        let kept = path_word(&Kept::BeforeRecovery.name_for(&db));
+        let link = path_word(&place(&home.live).db());
+        commands.push(format!(
+            "mv {} {kept} && ln -sf {kept} {link}",
+            path_word(&db)
+        ));
+    }
+    Some(commands.join(" && "))
+}
+
+/// Returns the command that moves a new database to where the old one was linked, if it was.
+pub(super) fn relink_database(home: &Inspection) -> Option<String> {
+    let target = path_word(&home.live.linked_db()?);
+    let db = path_word(&home.live.db());
+    Some(format!("mv {db} {target} && ln -s {target} {db}"))
 }
 
 /// Returns the command that replaces a member's data with a copy of what it has set aside.
@@ -61,7 +77,7 @@ pub(super) fn put_back(home: &Inspection) -> String {
         format!("cp -a {}{files} {}", path_word(from), path_word(to))
     };
     let (old, live) = (&home.dirs, &home.live);
-    let mut commands = Vec::from_iter(move_aside(home));
+    let mut commands = Vec::from_iter(command(home, "mv"));
     commands.push(copy(&old.member, &live.member, member_stays(home)));
     let wal = live
         .has_separate_wal()

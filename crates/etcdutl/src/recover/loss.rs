@@ -5,6 +5,7 @@ use disk::RealFs;
 
 use super::origin::own_history;
 use super::{Method, Newer, Recovery};
+use crate::check::Inspection;
 
 impl Recovery {
     /// Returns which copy holds the most.
@@ -100,6 +101,12 @@ impl Recovery {
             parts.extend(survivor.nested().iter().map(|dir| {
                 format!("any later entries in {}, which was not compared (pass it instead of its parent)", dir.display())
             }));
+            parts.extend(self.is_unknown_to_backup(survivor).then(|| {
+                format!(
+                    "any writes that only {dir} has, if a forced cluster has removed its member and written the backup \
+                     (to keep them, leave out --backup)"
+                )
+            }));
             let is_compared = (self.survivors.iter()).any(|it| it.dirs.member == live.member);
             if !is_compared && live.has_database(&RealFs) {
                 let member = live.member.display();
@@ -109,6 +116,14 @@ impl Recovery {
             }
         }
         parts
+    }
+
+    /// Returns whether a backup replaces the data of a member that the backup's cluster lacks. The
+    /// two may be the sides of a fork although they name one history, as after a forcing by etcd.
+    fn is_unknown_to_backup(&self, survivor: &Inspection) -> bool {
+        let members = self.restored().map_or(&[][..], |end| &end.members);
+        let is_listed = members.iter().any(|it| it.id == survivor.log.ids.node_id);
+        survivor.has_wal && !members.is_empty() && !is_listed && !self.is_superseded()
     }
 
     /// Returns what else the operator should know.

@@ -11,10 +11,12 @@ mod identity;
 mod keep;
 mod loss;
 mod origin;
+mod service_user;
 mod set_aside;
 
 pub use data_dir::recovery::Method;
 use data_dir::recovery::{Remnant, best_method};
+use membership::Version;
 
 pub use self::advice::Step;
 pub use self::backup_end::{BackupEnd, Newer};
@@ -120,6 +122,14 @@ impl Recovery {
             ..Restrictions::default()
         });
         (readable.map(|end| end.restrictions).or(stored).or(logged)).unwrap_or_default()
+    }
+
+    /// Returns whether the recovered cluster accepts learners, which came with release 3.4.
+    fn has_learners(&self) -> bool {
+        let restored = self.restored().and_then(|end| end.cluster_version);
+        let version = restored.or_else(|| self.home().cluster_version());
+        // A new cluster of any release has the lowest version at first.
+        version.is_none_or(|it| it >= Version::V3_4 || it <= Version::MIN_CLUSTER)
     }
 
     /// Returns the number of entries that some directory has, and the method does not keep.

@@ -213,12 +213,21 @@ fn migration_in_place_never_takes_a_linked_wal_off_its_volume() {
     let (wal, elsewhere) = (dir.join("member/wal"), dir.with_file_name("volume"));
     std::fs::rename(&wal, &elsewhere).unwrap();
     std::os::unix::fs::symlink(&elsewhere, &wal).unwrap();
-    let refused = run(&["migrate-v2", text(&dir)]);
-    assert!(refused.code != 0 && refused.err.contains("pass --output"));
-    assert!(wal.is_symlink());
-    let output = dir.with_file_name("migrated");
-    ok(&["migrate-v2", text(&dir), "--output", text(&output)]);
-    assert_eq!(line(&ok(&["check", text(&output)]), "Verdict"), "sound");
+    let migrated = ok(&["migrate-v2", text(&dir)]);
+    assert_eq!(wal.read_link().unwrap(), elsewhere);
+    assert_eq!(line(&ok(&["check", text(&dir)]), "Verdict"), "sound");
+    // The kept directory is complete, so it migrates to the same state.
+    std::fs::rename(dir.join("member"), dir.join("undone")).unwrap();
+    std::fs::rename(dir.join("member.v2"), dir.join("member")).unwrap();
+    assert!(
+        wal.read_link()
+            .unwrap()
+            .starts_with(elsewhere.canonicalize().unwrap())
+    );
+    assert_eq!(
+        line(&ok(&["migrate-v2", text(&dir)]), "Hash"),
+        line(&migrated, "Hash")
+    );
 }
 
 #[test]

@@ -50,6 +50,7 @@ pub(super) fn source(call: &Invocation, url: &str) -> Source {
         url: url.to_owned(),
         identities: call.flags.get(&IDENTITY),
         history: call.flags.get(&HISTORY),
+        ..Source::default()
     }
 }
 

@@ -18,7 +18,7 @@ use crate::backups::{Backups, Bump, Outcome, format_error};
 const TO_REVISION: Flag<i64> = Flag::int(
     "to-revision",
     0,
-    "Restore the moment at which this revision was created",
+    "Restore the moment at which this revision was created, without later changes of users and roles",
 );
 const TO_TIME: Flag<String> = Flag::text(
     "to-time",
@@ -34,6 +34,10 @@ const DROP_LEASES: Flag<bool> = Flag::switch(
 const ALLOW_OTHER_FILES: Flag<bool> = Flag::switch(
     "allow-other-files",
     "Accept a data directory that holds no member's data, but other files such as backups or logs",
+);
+const REQUIRE_ENCRYPTION: Flag<bool> = Flag::switch(
+    "require-encryption",
+    "Fail if any part of the backup that the restore reads is not encrypted",
 );
 
 const EXAMPLES: &str = "  # Write the state of 15 minutes ago to a snapshot file.
@@ -60,6 +64,7 @@ pub(super) fn command() -> Command {
         .flag(&OUTPUT)
         .flag(&DROP_LEASES)
         .flag(&ALLOW_OTHER_FILES)
+        .flag(&REQUIRE_ENCRYPTION)
         .exactly(1)
         .run(run)
 }
@@ -124,6 +129,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     };
     let outcome = interruptible(|interrupt| {
         let mut backups = Backups::open(&source, interrupt)?;
+        backups.requires_encryption = call.flags.get(&REQUIRE_ENCRYPTION);
         if is_snapshot {
             backups.restore_snapshot(target, leases, Path::new(&output))
         } else {
@@ -190,6 +196,7 @@ impl Report {
             moment,
             restored,
             bump,
+            ..
         } = &self.outcome;
         let (history, time) = (moment.manifest().history, format_time(moment.time));
         let (size, leases, users) = (human_bytes(restored.bytes), restored.leases, restored.users);
@@ -218,6 +225,8 @@ impl Report {
             );
             lines.push(("Left out", text));
         }
+        let changes = self.outcome.left_out.iter();
+        lines.extend(changes.map(|change| ("Left out", change.clone())));
         if !moment.clock_error.is_zero() {
             let error = format_error(moment.clock_error);
             let text = format!("that time may be wrong by {error}, because a clock was changed");
@@ -266,6 +275,7 @@ impl Report {
             moment,
             restored,
             bump,
+            ..
         } = &self.outcome;
         json!({
             "history": moment.manifest().history,
@@ -275,6 +285,8 @@ impl Report {
             "may_lack_until_revision": moment.may_lack_until,
             "clock_error_seconds": moment.clock_error.as_micros() as f64 / 1e6,
             "approximate": !moment.is_exact(),
+            "left_out": self.outcome.left_out,
+            "encrypted": moment.is_encrypted(),
             "path": self.path,
             "bytes": restored.bytes,
             "leases": restored.leases,

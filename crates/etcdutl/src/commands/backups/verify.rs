@@ -57,7 +57,10 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             &json!({ "ok": problems.is_empty(), "histories": histories }),
         )?;
     } else {
-        for (heading, text) in all.iter().flat_map(lines) {
+        for (heading, text) in all
+            .iter()
+            .flat_map(|it| lines(it, !source.identities.is_empty()))
+        {
             writeln!(call.out, "{heading:<12}{text}")?;
         }
     }
@@ -72,7 +75,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     }
 }
 
-fn lines(Verified { id, result, gaps }: &Verified) -> Vec<(&'static str, String)> {
+fn lines(Verified { id, result, gaps }: &Verified, has_key: bool) -> Vec<(&'static str, String)> {
     let (manifests, pieces, size) = (result.manifests, result.pieces, human_bytes(result.bytes));
     let mut lines = vec![
         ("History", id.to_string()),
@@ -84,6 +87,13 @@ fn lines(Verified { id, result, gaps }: &Verified) -> Vec<(&'static str, String)
     if result.undecrypted > 0 {
         let note = "encrypted pieces were checked only by their checksums; pass --identity to decrypt them too";
         lines.push(("Note", note.to_owned()));
+    }
+    let plain = result.unencrypted;
+    if plain > 0 && (has_key || plain < pieces) {
+        lines.push((
+            "Note",
+            format!("{plain} of {pieces} pieces are not encrypted"),
+        ));
     }
     lines.extend(gaps.iter().map(|gap| ("Gap", describe_gap(gap))));
     lines.extend(
@@ -102,6 +112,7 @@ fn to_json(Verified { id, result, gaps }: &Verified) -> Value {
         "pieces": result.pieces,
         "bytes": result.bytes,
         "undecrypted_pieces": result.undecrypted,
+        "unencrypted_pieces": result.unencrypted,
         "gaps": gaps.len(),
         "problems": result.problems,
     })

@@ -5,6 +5,7 @@ mod bad_files;
 mod directories;
 mod histories;
 mod load;
+mod omissions;
 mod plaintext;
 mod prediction;
 mod prune;
@@ -178,6 +179,12 @@ fn wait_for_metric(server: &Server, name: &str, is_reached: impl Fn(f64) -> bool
     };
     let reached = wait::until(wait::TIMEOUT, || value().filter(|value| is_reached(*value)));
     assert!(reached.is_some(), "{name} is {:?}", value());
+}
+
+/// Corrupts the database in `dir`, and marks the member so that its WAL cannot stand in for it.
+fn ruin(dir: &Path) {
+    std::fs::write(dir.join("member/snap/db"), "garbage").unwrap();
+    std::fs::write(dir.join("member/quarantined"), "a test").unwrap();
 }
 
 /// Returns the `value` of a key as `etcdctl` prints it.

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use testkit::{Cluster, Server, Version, files, interop, need, own, wait};
 
-use super::{Backup, IDENTITY, back_up, ctl, shell, value};
+use super::{Backup, IDENTITY, back_up, ctl, ruin, shell, value};
 
 fn recover(backup: &Backup, servers: &[&Server], flags: &[&str]) -> Value {
     let dirs: Vec<&str> = servers
@@ -78,7 +78,7 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
         [&*old, &*new].map(|server| files::state(server.data_dir())),
         before
     );
-    std::fs::write(other.data_dir().join("member/snap/db"), "garbage").unwrap();
+    ruin(other.data_dir());
     let plan = recover(&backup, &[other, new], &with_backup);
     assert_eq!(
         [&plan["method"], &plan["data_dir"]],
@@ -218,7 +218,7 @@ fn the_printed_commands_keep_the_data_of_a_linked_directory_under_an_unused_name
     server.kill();
     std::os::unix::fs::symlink(server.data_dir(), backup.path("link")).unwrap();
     std::fs::create_dir(backup.path("link.before-recovery")).unwrap();
-    std::fs::write(backup.path("link/member/snap/db"), "garbage").unwrap();
+    ruin(&backup.path("link"));
     let flags = [
         "recover",
         "link",

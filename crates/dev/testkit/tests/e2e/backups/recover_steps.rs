@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use serde_json::Value;
 use testkit::{Cluster, Etcdctl, Server, files, guard, own, wait};
 
-use super::{Backup, back_up, ctl, value};
+use super::{Backup, back_up, ctl, ruin, value};
 
 /// The members that the printed commands have started. They are killed on drop.
 pub(super) struct Started(Vec<Child>);
@@ -46,10 +46,10 @@ pub(super) fn operator_shell(backup: &Backup) -> Etcdctl {
     sh
 }
 
-/// Like [`follow`], with this variable for the login.
-fn follow_with(backup: &Backup, plan: &Value, login: (&str, &str)) -> Started {
+/// Like [`follow`], with this variable in place of the password.
+fn follow_with(backup: &Backup, plan: &Value, variable: (&str, &str)) -> Started {
     let mut sh = operator_shell(backup);
-    sh.env.push((login.0.into(), login.1.into()));
+    sh.env.push((variable.0.into(), variable.1.into()));
     let steps = plan["steps"].as_array().unwrap().iter();
     let mut started = Started(Vec::new());
     for command in steps.flat_map(|step| step["commands"].as_array().unwrap()) {
@@ -159,10 +159,14 @@ fn a_bind_mount_counts_as_a_mount_point() {
     }
     let script = r#"unshare --mount sh -c 'mount --bind "$0/member/wal" "$0/member/wal" &&
         exec etcdutl recover "$0" --apply' "$0""#;
-    let refusal = sh
-        .run(["-c", script, text(cluster.servers[0].data_dir())])
-        .err();
-    assert!(refusal.contains("is a link or a mount point"), "{refusal}");
+    let survivor = &mut cluster.servers[0];
+    let report = sh.ok(&["-c", script, text(survivor.data_dir())]);
+    assert!(
+        report.contains("member/wal/removed-wal-before-recovery"),
+        "{report}"
+    );
+    survivor.respawn();
+    eventually(survivor, &["put", "k", "recovered"]);
 }
 
 #[test]
@@ -250,7 +254,7 @@ fn backups_inside_the_data_directory_are_found_after_it_is_moved_aside() {
         server.kill();
         let dir = server.data_dir();
         files::copy_dir(&backup.path("backups"), &dir.join(inside));
-        std::fs::write(dir.join("member/snap/db"), "garbage").unwrap();
+        ruin(dir);
         std::fs::write(dir.join("server.crt"), "stays").unwrap();
 
         let url = format!("file://{}", dir.join(inside).display());
@@ -291,33 +295,98 @@ fn a_complete_wal_without_its_database_becomes_a_cluster() {
 }
 
 #[test]
-fn linked_directories_stay_on_their_volumes() {
-    for (linked, has_other_file) in [
-        ("member", false),
-        ("member/wal", false),
-        ("member/wal", true),
+fn a_complete_wal_replaces_a_corrupt_database() {
+    let backup = Backup::directory();
+    let mut cluster = cluster(1, &backup.url);
+    let server = &mut cluster.servers[0];
+    server.stop();
+    for (dir, flag) in [("printed", "--apply=false"), ("applied", "--apply")] {
+        files::copy_dir(server.data_dir(), &backup.path(dir));
+        std::fs::write(backup.path(dir).join("member/snap/db"), "garbage").unwrap();
+        let _started = follow(&backup, &plan(&backup, &[dir, flag]));
+        assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
+    }
+}
+
+#[test]
+fn linked_directories_and_databases_stay_on_their_volumes() {
+    let backup = Backup::directory();
+    let mut cluster = cluster(1, &backup.url);
+    let server = &mut cluster.servers[0];
+    back_up(server, &[]);
+    server.kill();
+    let all = ["member", "member/snap", "member/wal", "member/snap/db"];
+    for (links, has_other_file, flag) in [
+        (&all[..1], false, "--apply=false"),
+        (&all[2..3], false, "--apply=false"),
+        (&all[2..], true, "--apply=false"),
+        (&all[3..], false, "--apply"),
+        (&all[..], true, "--apply"),
     ] {
-        let backup = Backup::directory();
-        let mut cluster = cluster(1, &backup.url);
-        let server = &mut cluster.servers[0];
-        back_up(server, &[]);
-        server.kill();
-        let (dir, volume) = (server.data_dir(), server.home().join("volume"));
-        std::fs::rename(dir.join(linked), &volume).unwrap();
-        std::os::unix::fs::symlink(&volume, dir.join(linked)).unwrap();
-        std::fs::write(dir.join("member/snap/db"), "garbage").unwrap();
+        let scratch = Backup::directory();
+        let dir = scratch.path("data");
+        files::copy_dir(server.data_dir(), &dir);
+        let volume = |link: &str| scratch.path(&link.replace('/', "-"));
+        for link in links {
+            std::fs::rename(dir.join(link), volume(link)).unwrap();
+            std::os::unix::fs::symlink(volume(link), dir.join(link)).unwrap();
+        }
+        ruin(&dir);
         if has_other_file {
             std::fs::write(dir.join("server.crt"), "stays").unwrap();
         }
 
-        let args = [text(dir), "--backup", &backup.url];
-        let apply = ["recover", "--apply"].into_iter().chain(args);
-        let refusal = backup.etcdutl().run(apply).err();
-        assert!(refusal.contains("is a link or a mount point"), "{refusal}");
-        let _started = follow(&backup, &plan(&backup, &args));
+        let plan = plan(&scratch, &["data", "--backup", &backup.url, flag]);
+        let _started = follow(&scratch, &plan);
         assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
-        assert!(dir.join(linked).is_symlink());
+        for link in links {
+            assert_eq!(dir.join(link).read_link().unwrap(), volume(link));
+        }
+        let kept = plan["kept"]
+            .as_str()
+            .unwrap_or("data.before-recovery/member");
+        assert_eq!(
+            std::fs::read(scratch.path(kept).join("snap/db")).unwrap(),
+            b"garbage"
+        );
     }
+}
+
+#[test]
+fn a_cluster_without_learners_gets_its_members_back_as_voters() {
+    let backup = Backup::directory();
+    let flags = ["--act-as-release=3.3", &backup.flags()[0]];
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &flags);
+    let first = &cluster.servers[0];
+    first.wait_for_log(r#""cluster-version":"3.3"#);
+    eventually(first, &["put", "k", "v"]);
+    back_up(first, &[]);
+    cluster.servers[0].stop();
+    cluster.servers[1].kill();
+    let steps = plan(&backup, &["--backup", &backup.url])["steps"].to_string();
+    assert!(steps.contains("as a voter") && !steps.contains("--learner"));
+    let plan = plan(&backup, &[text(cluster.servers[0].data_dir())]);
+    let _started = follow_with(&backup, &plan, ("ETCD_ACT_AS_RELEASE", "3.3"));
+    assert_eq!(eventually(&cluster.servers[1], &["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn root_creates_the_new_directories_for_the_user_of_the_service() {
+    if !disk::may_change_owners() {
+        return testkit::skip::report(&testkit::Skip::new("needs root"));
+    }
+    let backup = Backup::directory();
+    let mut cluster = cluster(2, &backup.url);
+    cluster.servers[0].stop();
+    cluster.servers[1].kill();
+    files::copy_dir(cluster.servers[0].data_dir(), &backup.path("lib/m1"));
+    let sh = operator_shell(&backup);
+    sh.ok(&["-c", "chown -R 1:2 lib"]);
+    drop(follow(&backup, &plan(&backup, &["lib/m1", "--apply"])));
+    assert_eq!(
+        sh.ok(&["-c", "stat -c %u:%g lib/*/member/snap/db"]),
+        "1:2\n1:2\n"
+    );
 }
 
 #[test]

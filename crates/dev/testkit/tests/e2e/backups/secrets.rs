@@ -228,7 +228,7 @@ fn instance_metadata_is_asked_only_when_selected_and_errors_hide_the_token() {
 }
 
 /// Starts a server that responds to each request with the body that `respond` returns for it.
-fn serve(respond: impl Fn(&str) -> String + Send + 'static) -> u16 {
+pub(super) fn serve(respond: impl Fn(&str) -> String + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
