@@ -230,7 +230,10 @@ mod tests {
             assert_eq!(proposals.take_admitted(1000, first, &mut gate), [entry(1)]);
         }
         assert!(proposals.has_delayed());
-        assert_eq!(proposals.take(1000, 4), Vec::from_iter((10..17).map(entry)));
+        assert_eq!(
+            proposals.take(1000, 4),
+            [10, 11, 12, 13, 14, 15, 16].map(entry)
+        );
     }
 
     #[test]

@@ -90,6 +90,7 @@ impl Leases {
         let leads = self.led_term() == Some(term);
         if leads {
             lessor.promote(term, self.now(), lease::extension(self.election_timeout));
+            self.rounds.lock().quorum_heard_at = self.now();
         }
         leads
     }
@@ -138,7 +139,7 @@ impl Leases {
             match rounds.machine.decide(&mut lessor, *id, arrival, &present) {
                 Decision::Final(outcome) => verdicts.push(Verdict::Final(outcome)),
                 Decision::Wait(need @ (Need::Promotion | Need::Round(_))) => {
-                    shared_need = Some(need)
+                    shared_need = Some(need);
                 }
                 Decision::Wait(_) => verdicts.push(Verdict::RenewAlone),
                 Decision::NotLeader => return BatchDecision::NotLeader,

@@ -13,7 +13,7 @@ use crate::propose::waiter::{Slot, WakeBatch};
 const MAX_WAITING_RENEWALS: usize = 1 << 16;
 /// The number of connections to the leader that all streams share for single renewals, in addition to
 /// one for each stream. The peer transport must keep this many idle connections.
-const POOLED_CONNECTIONS: usize = 32;
+const POOLED_CONNECTIONS: usize = 16;
 
 /// Gathers the renewals of all streams into batches.
 #[derive(Debug)]

@@ -26,8 +26,8 @@ pub(super) struct Rounds {
     waiting: Vec<(Stamp, Arc<Slot<()>>)>,
     /// The round that was requested since the last tick, until it is answered.
     requested: Option<Stamp>,
-    /// When a quorum last answered any round.
-    answered_at: Duration,
+    /// When a quorum last answered any round, or elected this member.
+    pub quorum_heard_at: Duration,
 }
 
 /// How long one renewal or batch has waited for rounds.
@@ -70,7 +70,7 @@ impl Leases {
         let mut wakes = WakeBatch::default();
         let mut rounds = self.rounds.lock();
         rounds.machine.round_answered(term, round);
-        rounds.answered_at = now;
+        rounds.quorum_heard_at = now;
         rounds.requested.take_if(|requested| *requested <= round);
         for (_, slot) in rounds
             .waiting
@@ -112,7 +112,7 @@ impl Leases {
             if rounds.machine.is_answered(arrival, round) || self.led_term().is_none() {
                 return Ok(());
             }
-            let silence = now.saturating_sub(rounds.answered_at);
+            let silence = now.saturating_sub(rounds.quorum_heard_at);
             let is_cut_off = silence >= MAX_SILENT_TIMEOUTS * self.election_timeout;
             if is_cut_off && patience.expired_timers >= TIMERS_PER_WAIT {
                 return Err(Error::Timeout);

@@ -64,7 +64,7 @@ async fn compact_mixture(seed: u64) {
             let version = if *is_kept { round } else { 0 };
             (format!("{version}/{at}"), *size)
         });
-        revision = put_all(&mut clients, &Vec::from_iter(records)).await;
+        revision = put_all(&mut clients, &records.collect::<Vec<_>>()).await;
     }
     let before = file_size(&mut clients).await;
     let quota = before * 100 / percent;
@@ -72,7 +72,9 @@ async fn compact_mixture(seed: u64) {
     server.syncs().delay(DATABASE, sync);
 
     let page_count = (quota - before) as usize / 8 / 4096;
-    let overwrites = Vec::from_iter((0..page_count).map(|at| (format!("hot/{at}"), 2100)));
+    let overwrites: Vec<_> = (0..page_count)
+        .map(|at| (format!("hot/{at}"), 2100))
+        .collect();
     for _ in 0..8 {
         clients.compact(revision, false).await.unwrap();
         for part in overwrites.chunks(50) {

@@ -392,7 +392,7 @@ async fn cut_off_leader_fails_renewals_before_it_steps_down() {
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_needs_one_connection_per_stream_and_a_fixed_pool() {
     const STREAMS: usize = 10;
-    const POOL: usize = 32;
+    const POOL: usize = 16;
     let binaries = [need!(interop::etcd(Version::V37)), own::etcd()];
     let cluster = Cluster::start(&binaries, &["--election-timeout=3000"]);
     cluster.move_leader(0).await;
