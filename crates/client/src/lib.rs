@@ -22,6 +22,9 @@
 // A network client needs the real clock for deadlines and backoff.
 #![allow(clippy::disallowed_methods)]
 
+// Shared with `etcdctl`, and no part of the released API.
+#[doc(hidden)]
+pub mod backlog;
 mod builder;
 mod client;
 mod concurrency;

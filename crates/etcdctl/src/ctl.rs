@@ -7,11 +7,16 @@ use std::time::{Duration, Instant};
 
 use cli::{Failure, FlagType, Invocation, Output, exit};
 use client::{Client, Config};
+use tokio::time::timeout;
 
 use crate::diagnosis::{self, Symptoms};
 use crate::globals::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
 use crate::print::{Format, Printable, Style};
-use crate::{connect, environment};
+use crate::spool::Spool;
+use crate::{connect, environment, signals};
+
+/// How long a command that a signal has stopped waits for its remaining output.
+const OUTPUT_GRACE: Duration = Duration::from_secs(2);
 
 /// The context of one command invocation.
 ///
@@ -22,6 +27,8 @@ pub struct Ctl<'a> {
     pub call: &'a mut Invocation,
     style: Style,
     config: Option<Config>,
+    /// The spool of standard output, in a [`long_running`] command.
+    spool: Option<Spool>,
     /// What the command's clients have run into.
     pub(crate) symptoms: Arc<Symptoms>,
     /// Additional `ETCDCTL_*` variables that must not be reported as unrecognized.
@@ -36,6 +43,47 @@ pub fn online(
         let (err, symptoms) = (call.err.clone(), Arc::default());
         let mut ctl = Ctl::new(call, Arc::clone(&symptoms));
         block_on(pin!(work(&mut ctl)), &symptoms, err)
+    }
+}
+
+/// Like [`online`], for a command that must keep working while its output is blocked. What it
+/// prints goes through a [`Spool`].
+pub(crate) fn long_running(
+    work: impl AsyncFn(&mut Ctl<'_>) -> Result<(), Failure> + 'static,
+) -> impl Fn(&mut Invocation) -> Result<(), Failure> + 'static {
+    move |call| {
+        let (out, err) = Spool::standard()?;
+        call.out = call.out.relayed_by(out.clone());
+        call.err = call.err.relayed_by(err.clone());
+        let messages = call.err.clone();
+        let symptoms = Arc::default();
+        let mut ctl = Ctl::new(call, Arc::clone(&symptoms));
+        ctl.spool = Some(out.clone());
+        let result = block_on(pin!(work(&mut ctl)), &symptoms, messages);
+        finish_output(result, &out, &err)
+    }
+}
+
+/// Waits for the output of a command that has ended with `result`.
+fn finish_output(result: Result<(), Failure>, out: &Spool, err: &Spool) -> Result<(), Failure> {
+    // Nothing is left to clean up, and the wait may never end.
+    cli::signals::hand_back();
+    let limit = if signals::is_stopping() {
+        OUTPUT_GRACE
+    } else {
+        Duration::MAX
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()?;
+    let (printed, logged) = runtime.block_on(async {
+        tokio::join!(timeout(limit, out.written()), timeout(limit, err.written()))
+    });
+    match (result, printed) {
+        // The error message would block too.
+        (Err(failure), _) if logged.is_err() => Err(Failure::silent(failure.code)),
+        (Ok(()), Ok(Err(error))) => Err(error.into()),
+        (result, _) => result,
     }
 }
 
@@ -64,6 +112,7 @@ impl<'a> Ctl<'a> {
                 hex: false,
             },
             config: None,
+            spool: None,
             symptoms,
             known_variables: &[],
         }
@@ -119,15 +168,19 @@ impl<'a> Ctl<'a> {
 
     /// Prints a response in the selected format.
     pub fn print(&mut self, response: &dyn Printable) -> Result<(), Failure> {
-        let bytes = self.style.print(response);
-        let bytes = bytes.map_err(|error| Failure::new(exit::BAD_FEATURE, error))?;
+        let bytes = self.format(response)?;
         Ok(self.call.out.write_all(&bytes)?)
     }
 
-    /// Like [`Ctl::print`], but flushes the output. For long-running commands.
-    pub fn print_and_flush(&mut self, response: &dyn Printable) -> Result<(), Failure> {
-        self.print(response)?;
-        Ok(self.call.out.flush()?)
+    /// Returns a response in the selected format.
+    pub(crate) fn format(&self, response: &dyn Printable) -> Result<Vec<u8>, Failure> {
+        let bytes = self.style.print(response);
+        bytes.map_err(|error| Failure::new(exit::BAD_FEATURE, error))
+    }
+
+    /// Returns standard output of a [`long_running`] command, for data that must not be dropped.
+    pub(crate) fn spool(&self) -> Spool {
+        self.spool.clone().expect("the command is long-running")
     }
 
     /// Prints a line regardless of the selected format.

@@ -24,9 +24,11 @@ mod progress;
 mod prompt;
 mod range;
 mod signals;
+mod spool;
 mod words;
 
 pub use commands::program;
+use ctl::long_running;
 pub use ctl::{Ctl, online};
 
 /// Default session TTL for `lock` and `elect`: other clients notice a dead holder after this time.

@@ -1,8 +1,21 @@
 //! Graceful shutdown on SIGINT and SIGTERM.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Records that a signal has asked the command to stop.
+pub fn record_stop() {
+    IS_STOPPING.store(true, Ordering::Relaxed);
+}
+
+/// Returns whether a signal has asked the command to stop.
+pub fn is_stopping() -> bool {
+    IS_STOPPING.load(Ordering::Relaxed)
+}
 
 /// Handlers for SIGINT and SIGTERM. Once they are installed, the command must wait on
 /// [`StopSignal::received`] and can then clean up. A second signal terminates the process.
@@ -25,6 +38,7 @@ impl StopSignal {
     /// Waits for the first signal and returns its number.
     pub async fn received(&mut self) -> i32 {
         let signal = self.next().await;
+        record_stop();
         if let Ok(mut second) = Self::new() {
             tokio::spawn(async move {
                 cli::signals::terminate(second.next().await);

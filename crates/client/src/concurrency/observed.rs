@@ -51,7 +51,10 @@ impl Observed {
     /// are skipped, but the latest one never is. Cancel safe.
     pub async fn next(&mut self) -> Result<RangeResponse, Error> {
         loop {
-            if let Some(change) = self.unreported.pop_front() {
+            // The watch must run before the caller gets the first leader, on which it may work for long.
+            if self.watch.is_some()
+                && let Some(change) = self.unreported.pop_front()
+            {
                 return Ok(change);
             }
             if let Err(error) = self.advance().await {

@@ -14,7 +14,7 @@ use crate::retry::final_error;
 use crate::transport::frame::encode;
 use crate::transport::response::with_deadline;
 use crate::watch::task::{Command, NewWatch, WatchTask};
-use crate::{Client, Error, Status};
+use crate::{Client, Error, Status, backlog};
 
 /// Multiplexes any number of watches over one stream. If the stream breaks, it is reopened and each
 /// watch resumes after the last revision it received, without gaps or duplicates.
@@ -39,11 +39,14 @@ pub struct Watcher {
 }
 
 /// A single watch. Dropping it cancels the watch.
+///
+/// It keeps receiving while it is not read, up to 256 MiB. Beyond that it is suspended until it has
+/// been read, and fails if its next events are compacted meanwhile.
 #[derive(Debug)]
 pub struct Watch {
     id: u64,
     revision: i64,
-    responses: mpsc::Receiver<WatchResponse>,
+    responses: backlog::Receiver<WatchResponse>,
     state: Arc<WatchState>,
     commands: mpsc::UnboundedSender<Command>,
 }
@@ -124,7 +127,7 @@ impl Watch {
             // If the task has exited, `recv` reports that below.
             let _ = self.commands.send(Command::Resume(self.id));
         }
-        if let Some(response) = self.responses.recv().await {
+        if let Some(response) = self.responses.recv().await? {
             return Ok(Some(response));
         }
         let mut final_error = self.state.final_error.lock();

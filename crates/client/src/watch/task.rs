@@ -9,15 +9,10 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::watch::{WatchCanceled, WatchState};
-use crate::{Client, Duplex, Error, Messages, Reconnect, Requests};
-
-/// Maximum number of unread responses per watch. A watch that exceeds it is parked, so that it does
-/// not block the others, and resumes once it has read them.
-const MAX_QUEUED_RESPONSES: usize = 64;
+use crate::{Client, Duplex, Error, Messages, Reconnect, Requests, backlog};
 
 /// A request from a handle. The channel is unbounded, but holds at most one per handle that is
 /// waiting or dropped.
@@ -40,14 +35,14 @@ pub(crate) struct NewWatch {
 pub(crate) struct CreatedWatch {
     pub id: u64,
     pub revision: i64,
-    pub responses: mpsc::Receiver<WatchResponse>,
+    pub responses: backlog::Receiver<WatchResponse>,
     pub state: Arc<WatchState>,
 }
 
 /// The caller that waits for the watch's first creation, and the receiver to hand to it.
 type PendingCreate = (
     oneshot::Sender<Result<CreatedWatch, Error>>,
-    mpsc::Receiver<WatchResponse>,
+    backlog::Receiver<WatchResponse>,
 );
 
 struct Entry {
@@ -56,7 +51,7 @@ struct Entry {
     wants_progress: bool,
     /// A one-time progress request is pending.
     progress_requested: bool,
-    queue: mpsc::Sender<WatchResponse>,
+    queue: backlog::Sender<WatchResponse>,
     state: Arc<WatchState>,
     /// Set until the watch is first created.
     created: Option<PendingCreate>,
@@ -95,6 +90,9 @@ pub(crate) struct WatchTask {
     /// Whether progress has been requested on the current stream.
     has_requested_progress: bool,
     outbox: VecDeque<WatchRequest>,
+    /// Maximum size of the unread responses of a watch. A watch that exceeds it is parked, so that it
+    /// does not block the others, and resumes once it has read them.
+    backlog_bytes: u32,
 }
 
 impl WatchTask {
@@ -110,6 +108,7 @@ impl WatchTask {
             creating: None,
             has_requested_progress: false,
             outbox: VecDeque::new(),
+            backlog_bytes: backlog::MAX_BYTES,
         }
     }
 
@@ -245,7 +244,7 @@ impl WatchTask {
     }
 
     fn add(&mut self, new: NewWatch) {
-        let (queue, responses) = mpsc::channel(MAX_QUEUED_RESPONSES);
+        let (queue, responses) = backlog::channel(self.backlog_bytes);
         let wants_progress = new.request.progress_notify;
         let entry = Entry {
             // Progress notifications keep an idle watch's resume revision ahead of compaction.
@@ -384,12 +383,11 @@ impl WatchTask {
         let should_deliver = !response.events.is_empty()
             || entry.wants_progress
             || std::mem::take(&mut entry.progress_requested);
-        if should_deliver {
-            match entry.queue.try_send(response) {
-                Ok(()) => {}
-                Err(TrySendError::Closed(_)) => return self.remove(id),
-                Err(TrySendError::Full(_)) => return self.park(id),
-            }
+        if entry.queue.is_closed() {
+            return self.remove(id);
+        }
+        if should_deliver && entry.queue.try_send(&response).is_err() {
+            return self.park(id);
         }
         if !may_be_stale {
             entry.request.start_revision = next.max(reached.saturating_add(1));
@@ -406,7 +404,7 @@ impl WatchTask {
         entry.state.parked.store(true, Ordering::SeqCst);
         // The reader may have drained the queue before the flag was set, and would then never send
         // `Resume`.
-        let all_read = entry.queue.capacity() == MAX_QUEUED_RESPONSES;
+        let all_read = entry.queue.is_empty();
         if all_read && entry.state.parked.swap(false, Ordering::SeqCst) {
             self.waiting.push_back(id);
         }
@@ -437,6 +435,7 @@ fn union(request: RequestUnion) -> WatchRequest {
 mod tests {
     use api::etcdserverpb::ResponseHeader;
     use api::mvccpb::Event;
+    use futures_util::FutureExt as _;
 
     use super::*;
 
@@ -451,35 +450,76 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn progress_response_that_created_has_overtaken_drops_no_events() {
+    fn put_at(revision: i64) -> WatchResponse {
+        let event = Event {
+            kv: Some(api::RawKv::encode(b"k", 2, revision, 1, b"v", 0)),
+            ..Event::default()
+        };
+        WatchResponse {
+            events: vec![event],
+            ..response(1)
+        }
+    }
+
+    async fn task() -> WatchTask {
         // The task is driven by hand, so nothing needs to accept the client's connection.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let client = Client::builder([endpoint]).build().await.unwrap();
-        let mut task = WatchTask::new(&client, mpsc::unbounded_channel().1);
-        task.handle_command(Command::Progress);
-        let (created, watch) = oneshot::channel();
-        let request = WatchCreateRequest {
-            start_revision: 2,
-            ..WatchCreateRequest::default()
-        };
-        task.handle_command(Command::Create(NewWatch { request, created }));
+        WatchTask::new(&client, mpsc::unbounded_channel().1)
+    }
+
+    fn confirm_creation(task: &mut WatchTask) {
         task.create_next();
         task.handle_response(WatchResponse {
             created: true,
             ..response(1)
         });
+    }
+
+    fn create(task: &mut WatchTask) -> CreatedWatch {
+        let (created, mut watch) = oneshot::channel();
+        let request = WatchCreateRequest {
+            start_revision: 2,
+            ..WatchCreateRequest::default()
+        };
+        task.handle_command(Command::Create(NewWatch { request, created }));
+        confirm_creation(task);
+        watch.try_recv().unwrap().unwrap()
+    }
+
+    fn take(watch: &mut CreatedWatch) -> WatchResponse {
+        let queued = watch.responses.recv().now_or_never();
+        queued.unwrap().unwrap().unwrap()
+    }
+
+    #[tokio::test]
+    async fn progress_response_that_created_has_overtaken_drops_no_events() {
+        let mut task = task().await;
+        task.handle_command(Command::Progress);
+        let mut watch = create(&mut task);
         task.handle_response(response(-1));
-        let events = vec![Event {
-            kv: Some(api::RawKv::encode(b"k", 2, 2, 1, b"v", 0)),
-            ..Event::default()
-        }];
-        task.handle_response(WatchResponse {
-            events: events.clone(),
-            ..response(1)
-        });
-        let mut watch = watch.await.unwrap().unwrap();
-        assert_eq!(watch.responses.try_recv().unwrap().events, events);
+        task.handle_response(put_at(2));
+        assert_eq!(take(&mut watch), put_at(2));
+    }
+
+    #[tokio::test]
+    async fn watch_with_a_full_backlog_resumes_at_its_first_missed_event() {
+        let mut task = task().await;
+        task.backlog_bytes = 1;
+        let mut watch = create(&mut task);
+        for revision in 2..5 {
+            task.handle_response(put_at(revision));
+        }
+        assert!(watch.state.parked.load(Ordering::SeqCst));
+        assert_eq!(take(&mut watch), put_at(2));
+        assert!(watch.responses.is_empty());
+        task.handle_command(Command::Resume(watch.id));
+        confirm_creation(&mut task);
+        let request = task.outbox.pop_back().unwrap().request_union;
+        assert!(matches!(request, Some(RequestUnion::CreateRequest(it)) if it.start_revision == 3));
+        task.handle_response(put_at(3));
+        let header = take(&mut watch).header.unwrap();
+        assert_eq!(header.revision, 3, "the header is ahead of the events");
     }
 }

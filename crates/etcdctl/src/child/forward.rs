@@ -40,6 +40,9 @@ impl Forwarded {
                     signal,
                     is_from_keyboard: info.si_code == libc::SI_KERNEL && signal != Signal::HUP,
                 };
+                if received.is_termination() {
+                    crate::signals::record_stop();
+                }
                 if sender.blocking_send(received).is_err() {
                     return;
                 }

@@ -5,7 +5,7 @@ use client::{Client, Error, Session};
 
 use super::hold::{close, lost, read_held, while_alive};
 use crate::signals::StopSignal;
-use crate::{Ctl, SESSION_TTL_SECS, online};
+use crate::{Ctl, SESSION_TTL_SECS, long_running};
 
 const LISTEN: Flag<bool> =
     Flag::switch("listen", "observe the election instead of campaigning").short('l');
@@ -16,7 +16,7 @@ pub(super) fn command() -> Command {
         "Campaigns in a named election, or follows its leaders with --listen",
     )
     .flag(&LISTEN)
-    .run(online(elect))
+    .run(long_running(elect))
 }
 
 async fn elect(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -45,14 +45,18 @@ async fn observe(ctl: &mut Ctl<'_>, client: &Client, name: &[u8]) -> Result<(), 
     let _ = election.leader().await;
     let mut stop = StopSignal::new()?;
     let mut elected = election.observe();
-    loop {
-        tokio::select! {
-            response = elected.next() => {
-                let response = response.map_err(|_| Failure::error("elect: observer lost"))?;
-                ctl.print_and_flush(&response)?;
-            }
-            _ = stop.received() => return Ok(()),
+    let out = ctl.spool();
+    let print = async {
+        loop {
+            let response = elected.next().await;
+            let response = response.map_err(|_| Failure::error("elect: observer lost"))?;
+            out.send(ctl.format(&response)?).await?;
+            out.written().await?;
         }
+    };
+    tokio::select! {
+        failed = print => failed,
+        _ = stop.received() => Ok(()),
     }
 }
 
@@ -90,7 +94,7 @@ async fn lead(
         elected = elected => elected.map_err(failure)?,
         _ = stop.received() => return Err(failure(Error::Canceled)),
     };
-    ctl.print_and_flush(&held)?;
+    ctl.print(&held)?;
     tokio::select! {
         _ = stop.received() => {}
         () = lost(session, leadership.deleted()) => return Err(failure(Error::SessionExpired)),

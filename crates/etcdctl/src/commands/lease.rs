@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::arguments::exactly;
 use crate::globals::DIAL_TIMEOUT;
 use crate::print::{Acknowledged, Format, LeaseId, LeaseTimeToLive};
-use crate::{Ctl, online};
+use crate::{Ctl, long_running, online};
 
 const KEYS: Flag<bool> = Flag::switch("keys", "also list the keys attached to the lease");
 const ONCE: Flag<bool> = Flag::switch("once", "renew the lease once and exit");
@@ -51,7 +51,7 @@ pub(super) fn command() -> Command {
             "Renews a lease until interrupted",
         )
         .flag(&ONCE)
-        .run(online(keep_alive)),
+        .run(long_running(keep_alive)),
     )
 }
 
@@ -113,7 +113,7 @@ async fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut renewal = first.unwrap_or_else(|_| Err(api::Error::LeaseNotFound.into()));
     loop {
         match renewal {
-            Ok(renewal) => ctl.print_and_flush(&renewal)?,
+            Ok(renewal) => ctl.print(&renewal)?,
             Err(error) if error.is(&api::Error::LeaseNotFound) => break,
             Err(error) => return Err(bad_connection(error)),
         }

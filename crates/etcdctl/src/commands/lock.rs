@@ -11,7 +11,7 @@ use super::hold::{close, lost, read_held, while_alive};
 use crate::child::{ChildError, Forwarded, Supervised};
 use crate::connect::Log;
 use crate::signals::StopSignal;
-use crate::{Ctl, SESSION_TTL_SECS, online};
+use crate::{Ctl, SESSION_TTL_SECS, long_running};
 
 const TTL: Flag<i64> = Flag::int(
     "ttl",
@@ -28,7 +28,7 @@ pub(super) fn command() -> Command {
         "Waits for a lock, and holds it until interrupted or while a command runs",
     )
     .flag(&TTL)
-    .run(online(lock))
+    .run(long_running(lock))
 }
 
 async fn lock(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -80,7 +80,7 @@ async fn hold_until_signal(
 ) -> Result<(), Failure> {
     let mut stop = StopSignal::new()?;
     let (lock, held) = acquire(session, name, stop.received()).await?;
-    ctl.print_and_flush(&held)?;
+    ctl.print(&held)?;
     tokio::select! {
         _ = stop.received() => {}
         () = lost(session, lock.deleted()) => return Err(Failure::error(Error::SessionExpired)),

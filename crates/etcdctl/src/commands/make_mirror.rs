@@ -6,17 +6,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest};
+use api::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
+};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use cli::{Command, Failure, Flag};
-use client::{Client, Config, Error, Tls};
+use client::{Client, Config, Error, Tls, Watch, backlog};
 
 use super::arguments::exactly;
 use super::mirror_writer::Writer;
 use crate::range::open_range;
-use crate::{Ctl, connect, online, prompt};
+use crate::{Ctl, connect, long_running, prompt};
 
 const PREFIX: Flag<Vec<u8>> = Flag::bytes("prefix", "", "mirror only keys with this prefix");
 const REV: Flag<i64> = Flag::int(
@@ -85,7 +87,7 @@ pub(super) fn command() -> Command {
     .flag(&DEST_INSECURE_TRANSPORT)
     .flag(&DEST_USER)
     .flag(&DEST_PASSWORD)
-    .run(online(make_mirror))
+    .run(long_running(make_mirror))
 }
 
 async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -125,7 +127,6 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             writeln!(out, "{}", total.load(Ordering::Relaxed))?;
-            out.flush()?;
         }
     };
     tokio::select! {
@@ -170,18 +171,11 @@ struct Mirror {
 
 impl Mirror {
     /// Mirrors until an error occurs. If `revision` is 0, it first copies the existing keys.
-    async fn run(&mut self, mut revision: i64) -> Result<(), Error> {
-        if revision == 0 {
-            revision = self.copy().await?;
-        }
-        let (key, range_end) = open_range(self.prefix.clone(), true);
-        let request = WatchCreateRequest {
-            key: key.into(),
-            range_end: range_end.into(),
-            start_revision: revision.saturating_add(1),
-            ..Default::default()
+    async fn run(&mut self, revision: i64) -> Result<(), Error> {
+        let mut watch = match revision {
+            0 => Box::pin(self.copy()).await?,
+            _ => self.watch_after(revision).await?,
         };
-        let mut watch = self.source.watch(request).await?;
         while let Some(response) = watch.next().await? {
             // Changes of one source revision share a destination transaction, up to `max_txn_ops`.
             let revision_of = |event: &Event| event.kv.as_ref().map(api::RawKv::mod_revision);
@@ -197,34 +191,48 @@ impl Mirror {
         Ok(())
     }
 
-    /// Copies the existing keys and returns the revision at which they were read.
-    async fn copy(&mut self) -> Result<i64, Error> {
-        let (mut key, range_end) = open_range(self.prefix.clone(), true);
-        let mut revision = 0;
-        loop {
-            let request = RangeRequest {
-                key: key.into(),
-                range_end: range_end.clone().into(),
-                limit: PAGE_KEYS,
-                revision,
-                ..Default::default()
-            };
-            let page = self.source.range(request).await?;
-            if revision == 0 {
-                revision = page.header.map_or(0, |header| header.revision);
-            }
+    async fn watch_after(&self, revision: i64) -> Result<Watch, Error> {
+        let (key, range_end) = open_range(self.prefix.clone(), true);
+        let request = WatchCreateRequest {
+            key: key.into(),
+            range_end: range_end.into(),
+            start_revision: revision.saturating_add(1),
+            ..Default::default()
+        };
+        self.source.watch(request).await
+    }
+
+    /// Copies the existing keys, and returns the watch of all later changes. Neither the reads nor
+    /// the watch wait for the destination, because the source may be compacted at any time.
+    async fn copy(&mut self) -> Result<Watch, Error> {
+        let (key, range_end) = open_range(self.prefix.clone(), true);
+        let mut request = RangeRequest {
+            key: key.into(),
+            range_end: range_end.into(),
+            limit: PAGE_KEYS,
+            ..Default::default()
+        };
+        let first = self.source.range(request.clone()).await?;
+        request.revision = first.header.map_or(0, |header| header.revision);
+        let watch = self.watch_after(request.revision).await?;
+        let (read, unwritten) = backlog::channel(backlog::MAX_BYTES);
+        let reading = read_pages(self.source.clone(), request, first, read);
+        tokio::try_join!(reading, self.write_pages(unwritten))?;
+        Ok(watch)
+    }
+
+    async fn write_pages(
+        &mut self,
+        mut pages: backlog::Receiver<RangeResponse>,
+    ) -> Result<(), Error> {
+        while let Some(page) = pages.recv().await? {
             for kv in &page.kvs {
                 let put = Request::RequestPut(self.put(kv));
                 self.destination.write(vec![put]).await?;
                 self.total.fetch_add(1, Ordering::Relaxed);
             }
-            let Some(last) = page.kvs.last().filter(|_| page.more) else {
-                return Ok(revision);
-            };
-            // Continue at the smallest key after it.
-            key = last.key().to_vec();
-            key.push(0);
         }
+        Ok(())
     }
 
     async fn replay(&mut self, changes: &[Event]) -> Result<(), Error> {
@@ -256,5 +264,24 @@ impl Mirror {
     fn dest_key(&self, key: &[u8]) -> Bytes {
         let rest = key.strip_prefix(&self.prefix[..]).unwrap_or(key);
         [&self.dest_prefix, rest].concat().into()
+    }
+}
+
+/// Adds `page` and the following pages of `request` to `pages`.
+async fn read_pages(
+    source: Client,
+    mut request: RangeRequest,
+    mut page: RangeResponse,
+    pages: backlog::Sender<RangeResponse>,
+) -> Result<(), Error> {
+    loop {
+        pages.send(&page).await;
+        let Some(last) = page.kvs.last().filter(|_| page.more) else {
+            return Ok(());
+        };
+        // Continue at the smallest key after it.
+        request.key = [last.key_slice(), &[0]].concat().into();
+        drop(page);
+        page = source.range(request.clone()).await?;
     }
 }

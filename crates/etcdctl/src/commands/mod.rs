@@ -30,6 +30,7 @@ mod txn;
 mod user;
 mod utility;
 mod watch;
+mod watch_receiver;
 
 use cli::{Command, Layout, Program};
 

@@ -2,21 +2,20 @@
 
 use std::io::{self, Write as _};
 
-use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
+use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
 use cli::{Command, Failure, Flag, Flags, Output, exit};
-use client::{Client, Code, Error, Reconnect, Status, WatchCanceled};
+use client::{Client, backlog};
 use tokio::sync::{broadcast, mpsc};
 
 use super::get::{DECODE, check_decode};
+use super::watch_receiver::Receiver;
 use crate::input::Lines;
 use crate::print::{Decoded, Format, Style};
 use crate::range::open_range;
+use crate::spool::Spool;
 use crate::words::split;
-use crate::{Ctl, child, online};
+use crate::{Ctl, child, long_running};
 
 const INTERACTIVE: Flag<bool> =
     Flag::switch("interactive", "read watch commands from standard input").short('i');
@@ -46,7 +45,7 @@ pub(super) fn command() -> Command {
     .flag(&PREV_KV)
     .flag(&PROGRESS_NOTIFY)
     .flag(&DECODE)
-    .run(online(watch))
+    .run(long_running(watch))
 }
 
 async fn watch(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -137,7 +136,7 @@ impl WatchArgs {
 struct Watcher {
     style: Style,
     decodes: bool,
-    out: Output,
+    out: Spool,
     err: Output,
     exec_argv: Vec<Vec<u8>>,
 }
@@ -150,7 +149,7 @@ impl Watcher {
         Ok(Self {
             style: ctl.style(),
             decodes,
-            out: ctl.call.out.clone(),
+            out: ctl.spool(),
             err: ctl.call.err.clone(),
             exec_argv: watch_args.exec_argv,
         })
@@ -161,110 +160,40 @@ impl Watcher {
     async fn watch(
         mut self,
         client: Client,
-        mut request: WatchCreateRequest,
-        mut progress_requests: broadcast::Receiver<()>,
+        request: WatchCreateRequest,
+        progress_requests: broadcast::Receiver<()>,
     ) -> Result<(), Failure> {
-        let mut reconnect = Reconnect::new(&client);
-        loop {
-            let stream = self.stream(
-                &client,
-                &mut request,
-                &mut progress_requests,
-                &mut reconnect,
-            );
-            let (error, canceled) = match stream.await? {
-                StreamEnd::Closed => return Ok(()),
-                StreamEnd::Failed(error) => (error, None),
-                StreamEnd::Canceled(response) => {
-                    let canceled = WatchCanceled {
-                        reason: response.cancel_reason.clone(),
-                        compact_revision: response.compact_revision,
-                    };
-                    (canceled.into(), Some(response))
-                }
-            };
-            let Err(error) = reconnect.after(error).await else {
-                continue;
-            };
-            return match canceled {
-                Some(response) if !is_rejection(&response) => {
-                    let reason = cancel_reason(&response);
-                    self.print_response(response, &reason).await
-                }
-                _ => self.print_rejection(&error.to_string()).await,
-            };
-        }
-    }
-
-    /// Runs the watch on one stream, and advances `request` past everything that was printed.
-    async fn stream(
-        &mut self,
-        client: &Client,
-        request: &mut WatchCreateRequest,
-        progress_requests: &mut broadcast::Receiver<()>,
-        reconnect: &mut Reconnect,
-    ) -> Result<StreamEnd, Failure> {
-        let (requests, mut responses) = match client.watch_stream().await {
-            Ok(stream) => stream.split(),
-            Err(error) => return Ok(StreamEnd::Failed(error)),
+        let (backlog, mut unprinted) = backlog::channel(backlog::MAX_BYTES);
+        let receiver = Receiver {
+            client,
+            request,
+            progress_requests,
+            backlog,
         };
-        let mut next = Some(RequestUnion::CreateRequest(request.clone()));
-        loop {
-            if next.is_some() {
-                let request_union = next.take();
-                // If the connection is lost, the response stream reports the error.
-                let _ = requests.send(&WatchRequest { request_union }).await;
-            }
-            let response = tokio::select! {
-                response = responses.message() => response,
-                Ok(()) = progress_requests.recv() => {
-                    next = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-                    continue;
-                }
-            };
-            let response = match response {
-                Ok(Some(response)) => response,
-                Ok(None) => return Ok(StreamEnd::Closed),
-                Err(error) => return Ok(StreamEnd::Failed(error)),
-            };
-            if response.canceled || is_rejection(&response) {
-                return Ok(StreamEnd::Canceled(response));
-            }
-            reconnect.succeeded();
-            request.start_revision = resume_revision(request.start_revision, &response);
-            if !response.created {
-                self.print_response(response, "").await?;
+        let receiving = tokio::spawn(receiver.run());
+        while let Some(response) = unprinted.recv().await.map_err(Failure::error)? {
+            self.print_response(response).await?;
+            if unprinted.is_empty() {
+                // Otherwise only the next event would reveal a failed write.
+                self.out.written().await?;
             }
         }
-    }
-
-    /// Reports a watch that could not be created. Like Go's client, it prints a synthetic response
-    /// instead of the server's.
-    async fn print_rejection(&mut self, reason: &str) -> Result<(), Failure> {
-        let response = WatchResponse {
-            header: Some(ResponseHeader::default()),
-            canceled: true,
-            ..Default::default()
+        let Some(canceled) = receiving.await.map_err(Failure::error)? else {
+            return Ok(());
         };
-        self.print_response(response, reason).await
+        writeln!(self.err, "watch was canceled ({})", canceled.reason)?;
+        self.print_response(canceled.response).await
     }
 
-    /// Prints a response and runs the command for its events. `reason` is used only if the watch
-    /// was canceled.
-    async fn print_response(
-        &mut self,
-        response: WatchResponse,
-        reason: &str,
-    ) -> Result<(), Failure> {
-        if response.canceled {
-            writeln!(self.err, "watch was canceled ({reason})")?;
-        }
+    /// Prints a response and runs the command for its events.
+    async fn print_response(&mut self, response: WatchResponse) -> Result<(), Failure> {
+        let mut text = Vec::new();
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.events.is_empty() && !response.canceled {
             // In YAML, the line would be a field of the previous object.
             let is_yaml = self.decodes && self.style.format == Format::Simple;
             let comment = if is_yaml { "# " } else { "" };
-            writeln!(self.out, "{comment}progress notify: {revision}")?;
+            writeln!(text, "{comment}progress notify: {revision}")?;
         }
         let printed = if self.decodes {
             self.style.print(&Decoded(&response))
@@ -272,11 +201,13 @@ impl Watcher {
             self.style.print(&response)
         };
         let printed = printed.map_err(|error| Failure::new(exit::BAD_FEATURE, error))?;
-        self.out.write_all(&printed)?;
-        self.out.flush()?;
+        text.extend(printed);
+        self.out.send(text).await?;
         if self.exec_argv.is_empty() {
             return Ok(());
         }
+        // The command writes to the same output, and its lines belong after the event.
+        self.out.written().await?;
         for event in &response.events {
             self.run_command(revision, event).await?;
         }
@@ -311,51 +242,6 @@ impl Watcher {
         writeln!(self.err, "command [{}] error ({error})", words.join(" "))?;
         Err(Failure::silent(exit::ERROR))
     }
-}
-
-/// How a watch stream ended.
-enum StreamEnd {
-    /// The server closed the stream without an error.
-    Closed,
-    Failed(Error),
-    /// The server canceled the watch, or rejected its creation.
-    Canceled(WatchResponse),
-}
-
-fn is_rejection(response: &WatchResponse) -> bool {
-    response.created && (response.watch_id == -1 || !response.cancel_reason.is_empty())
-}
-
-/// Returns the revision at which to resume after `response`. `before` is the previous resume
-/// revision.
-fn resume_revision(before: i64, response: &WatchResponse) -> i64 {
-    let last = response.events.last().and_then(|event| event.kv.as_ref());
-    if let Some(kv) = last {
-        return kv.mod_revision().saturating_add(1);
-    }
-    // Progress notifications also advance it, because revisions without events may be compacted
-    // before the watch resumes.
-    let is_progress = !response.created && !response.canceled;
-    if is_progress || response.created && before == 0 {
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        return before.max(revision.saturating_add(1));
-    }
-    before
-}
-
-/// Returns the reason why the server canceled a watch.
-fn cancel_reason(response: &WatchResponse) -> String {
-    if response.compact_revision != 0 {
-        return api::Error::Compacted.text().to_owned();
-    }
-    if response.cancel_reason.is_empty() {
-        return api::Error::FutureRev.text().to_owned();
-    }
-    let status = Status {
-        code: Code::FailedPrecondition,
-        message: response.cancel_reason.clone(),
-    };
-    Error::from(status).to_string()
 }
 
 /// `watch -i`: each input line starts a watch or requests progress from all watches.

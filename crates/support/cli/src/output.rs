@@ -29,6 +29,11 @@ struct Sink {
 enum Target {
     Stdout,
     Stderr,
+    /// A writer that stands in for a standard stream.
+    Relay {
+        writer: Box<dyn Write + Send>,
+        is_terminal: bool,
+    },
     /// Captures the output, for tests.
     Memory(Vec<u8>),
 }
@@ -44,6 +49,25 @@ impl Output {
     /// Returns two in-memory outputs, to be read with [`Output::written`].
     pub fn memory() -> (Self, Self) {
         Self::pair(Target::Memory(Vec::new()), Target::Memory(Vec::new()))
+    }
+
+    /// Returns an unbuffered output that passes each write to `writer`, which relays it to this
+    /// output's destination.
+    #[must_use]
+    pub fn relayed_by(&self, writer: impl Write + Send + 'static) -> Self {
+        let target = Target::Relay {
+            writer: Box::new(writer),
+            is_terminal: self.is_terminal(),
+        };
+        let sink = Sink {
+            target,
+            pending: Vec::new(),
+            limit: 0,
+        };
+        Self {
+            sink: Arc::new(Mutex::new(sink)),
+            flush_first: None,
+        }
     }
 
     fn pair(out: Target, err: Target) -> (Self, Self) {
@@ -72,6 +96,7 @@ impl Output {
         match self.sink.lock().target {
             Target::Stdout => io::stdout().is_terminal(),
             Target::Stderr => io::stderr().is_terminal(),
+            Target::Relay { is_terminal, .. } => is_terminal,
             Target::Memory(_) => false,
         }
     }
@@ -81,7 +106,7 @@ impl Output {
         let mut sink = self.sink.lock();
         let mut all = match &mut sink.target {
             Target::Memory(bytes) => std::mem::take(bytes),
-            Target::Stdout | Target::Stderr => Vec::new(),
+            Target::Stdout | Target::Stderr | Target::Relay { .. } => Vec::new(),
         };
         all.append(&mut sink.pending);
         all
@@ -130,6 +155,7 @@ impl Sink {
         let written = match &mut self.target {
             Target::Stdout => write_now(&mut io::stdout().lock(), &pending),
             Target::Stderr => write_now(&mut io::stderr().lock(), &pending),
+            Target::Relay { writer, .. } => write_now(writer, &pending),
             Target::Memory(bytes) => bytes.write_all(&pending),
         };
         match written {

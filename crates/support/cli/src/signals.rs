@@ -18,9 +18,12 @@ fn is_init() -> bool {
 
 /// Makes SIGINT and SIGTERM terminate PID 1 like any other process.
 pub(crate) fn install_default_actions() {
-    if !is_init() {
-        return;
+    if is_init() {
+        terminate_unless_handled();
     }
+}
+
+fn terminate_unless_handled() {
     for signal in [SIGINT, SIGTERM] {
         let action = move || {
             if !IS_HANDLED.load(Ordering::SeqCst) {
@@ -36,6 +39,13 @@ pub(crate) fn install_default_actions() {
 /// Leaves SIGINT and SIGTERM to the handlers that the command has just installed.
 pub fn take_over() {
     IS_HANDLED.store(true, Ordering::SeqCst);
+}
+
+/// Ends [`take_over`]: SIGINT and SIGTERM terminate the process again.
+pub fn hand_back() {
+    if IS_HANDLED.swap(false, Ordering::SeqCst) {
+        terminate_unless_handled();
+    }
 }
 
 /// Terminates the process as `signal` does by default. It is async-signal-safe.

@@ -16,7 +16,7 @@ use client::{Client, Error};
 use go_compat::quote;
 
 use crate::range::open_range;
-use crate::{Ctl, connect, online};
+use crate::{Ctl, connect, long_running, online};
 
 const LOAD: Flag<String> = Flag::text(
     "load",
@@ -42,7 +42,7 @@ pub(super) fn command() -> Command {
             .flag(&perf::PREFIX)
             .flag(&AUTO_COMPACT)
             .flag(&AUTO_DEFRAG)
-            .run(online(perf::check)),
+            .run(long_running(perf::check)),
     )
     .command(
         Command::new(

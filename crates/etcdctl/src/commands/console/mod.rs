@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 use self::guard::{Guard, Target};
 use self::upstream::Upstream;
 use crate::signals::StopSignal;
-use crate::{Ctl, online};
+use crate::{Ctl, long_running};
 
 const PORT: Flag<u32> = Flag::uint32("port", 0, "port on 127.0.0.1; 0 chooses a free one");
 const EDIT: Flag<bool> = Flag::switch(
@@ -85,7 +85,7 @@ pub(super) fn command() -> Command {
     .flag(&PORT)
     .flag(&EDIT)
     .exactly(0)
-    .run(online(console))
+    .run(long_running(console))
 }
 
 async fn console(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

@@ -21,10 +21,10 @@ use tokio::task::spawn_blocking;
 
 use super::arguments::exactly;
 use crate::connect::{self, Log};
-use crate::globals::COMMAND_TIMEOUT;
+use crate::globals::{COMMAND_TIMEOUT, DIAL_TIMEOUT};
 use crate::progress::progress;
 use crate::signals::StopSignal;
-use crate::{Ctl, online};
+use crate::{Ctl, long_running};
 use part::{Part, sync_error};
 use stream::{DialLog, Stream};
 
@@ -52,7 +52,7 @@ pub(super) fn command() -> Command {
             "Downloads a consistent copy of one member's database",
         )
         .examples(EXAMPLES)
-        .run(online(save)),
+        .run(long_running(save)),
     )
     .forwarder(offline::status())
     .forwarder(offline::restore())
@@ -72,12 +72,14 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         )));
     };
     let endpoint = endpoint.clone();
-    let dial_timeout = config.dial_timeout;
+    // etcd's tool waits for as long as a member takes to start, so the default is no limit here.
+    let is_limited = ctl.call.flags.is_given(&DIAL_TIMEOUT) && !config.dial_timeout.is_zero();
+    let dial_timeout = is_limited.then_some(config.dial_timeout);
     let dial_log = DialLog::new(Log::for_member(ctl.call, &ctl.symptoms));
     config.observer = dial_log.clone();
     let mut client = connect::quiet_client(config).await?;
     if ctl.call.flags.is_given(&COMMAND_TIMEOUT) {
-        client = client.with_timeout(ctl.timeout());
+        client = client.with_deadline(Instant::now() + ctl.timeout());
     }
     let mut stop = StopSignal::new()?;
     let err = ctl.call.err.clone();
@@ -123,7 +125,7 @@ async fn download(
     let started = Instant::now();
     let opened = Record::new(Level::Info, "opened snapshot stream; downloading");
     log(err, &opened.logger("client"))?;
-    let first = match stream.next().await {
+    let first = match stream.first().await {
         Ok(first) => first.unwrap_or_default(),
         Err(error) => {
             let message = "failed to receive from snapshot stream; closing";

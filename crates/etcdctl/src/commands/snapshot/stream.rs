@@ -1,5 +1,6 @@
 //! The snapshot stream, with timeouts for connecting and for stalls.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,16 @@ use client::{Client, Error, Event, Messages, Observer};
 use go_compat::GoDuration;
 use logging::{Level, Record};
 use primitives::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::connect::Log;
 
 /// The longest wait for the next chunk, unless `--dial-timeout` is longer.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time without a connection after which the command says why it waits.
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
+/// Pause before the next request to a member that has not found its cluster yet.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The client's log, which also remembers why the last connection attempt failed.
 #[derive(Debug)]
@@ -28,13 +33,27 @@ impl DialLog {
         Arc::new(Self { log, last_error })
     }
 
+    fn cause(&self) -> String {
+        let cause = self.last_error.lock().clone();
+        cause.unwrap_or_else(|| "the member does not respond".to_owned())
+    }
+
+    async fn explain_wait(&self) -> Infallible {
+        sleep(NOTICE_DELAY).await;
+        let record = Record::new(
+            Level::Warn,
+            "waiting for a connection; --dial-timeout limits this wait",
+        );
+        self.log.write(record.field("error", self.cause()));
+        std::future::pending().await
+    }
+
     /// Logs the line that etcd's client logs when its deadline passes without a connection.
     fn timed_out(&self, limit: Duration) {
-        let cause = self.last_error.lock().take();
         let error = format!(
             "no connection within {} (--dial-timeout): {}",
             GoDuration(limit),
-            cause.as_deref().unwrap_or("the member does not respond")
+            self.cause()
         );
         let record = Record::new(Level::Error, "streamer failed to create ClientStream");
         self.log.write(record.field("error", error));
@@ -54,41 +73,74 @@ impl Observer for DialLog {
 /// The chunks of a snapshot.
 pub(super) struct Stream {
     chunks: Messages<SnapshotResponse>,
-    stall_timeout: Duration,
+    client: Client,
+    dial_timeout: Option<Duration>,
 }
 
 impl Stream {
-    /// Connects and sends the request. A `dial_timeout` of zero means no limit.
+    /// Connects and sends the request. Without a `dial_timeout`, only a download that has begun can
+    /// time out.
     pub async fn open(
         client: &Client,
-        dial_timeout: Duration,
+        dial_timeout: Option<Duration>,
         log: &DialLog,
     ) -> Result<Self, String> {
-        let limit = match dial_timeout {
-            Duration::ZERO => Duration::MAX,
-            limit => limit,
+        let limit = dial_timeout.unwrap_or(Duration::MAX);
+        let opened = tokio::select! {
+            opened = timeout(limit, client.snapshot(SnapshotRequest {})) => opened,
+            never = log.explain_wait(), if dial_timeout.is_none() => match never {},
         };
-        let Ok(opened) = timeout(limit, client.snapshot(SnapshotRequest {})).await else {
+        let Ok(opened) = opened else {
             log.timed_out(limit);
             return Err("context deadline exceeded".to_owned());
         };
         Ok(Self {
             chunks: opened.map_err(|error| error.to_string())?,
-            stall_timeout: STALL_TIMEOUT.max(dial_timeout),
+            client: client.clone(),
+            dial_timeout,
         })
+    }
+
+    /// The first chunk. A starting member can hold the request, or refuse it until it has a leader.
+    pub async fn first(&mut self) -> Result<Option<SnapshotResponse>, String> {
+        let limit = self
+            .dial_timeout
+            .map_or(Duration::MAX, |_| self.stall_timeout());
+        let chunk = async {
+            loop {
+                match self.chunks.message().await {
+                    Err(error) if error.is(&api::Error::NoLeader) => sleep(RETRY_PAUSE).await,
+                    chunk => return chunk,
+                }
+                self.chunks = self.client.snapshot(SnapshotRequest {}).await?;
+            }
+        };
+        within(limit, Box::pin(chunk)).await
     }
 
     /// The next chunk, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<SnapshotResponse>, String> {
-        match timeout(self.stall_timeout, self.chunks.message()).await {
-            Ok(Ok(chunk)) => Ok(chunk),
-            // etcdctl shows the status code here and nowhere else.
-            Ok(Err(Error::Rpc(status))) => Err(status.to_string()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!(
-                "snapshot stream stalled: no data for {} (a longer --dial-timeout raises this limit)",
-                GoDuration(self.stall_timeout)
-            )),
-        }
+        within(self.stall_timeout(), self.chunks.message()).await
+    }
+
+    fn stall_timeout(&self) -> Duration {
+        STALL_TIMEOUT.max(self.dial_timeout.unwrap_or_default())
+    }
+}
+
+/// Waits up to `limit` for a chunk, and describes a failure.
+async fn within<T>(
+    limit: Duration,
+    chunk: impl Future<Output = Result<T, Error>>,
+) -> Result<T, String> {
+    match timeout(limit, chunk).await {
+        Ok(Ok(chunk)) => Ok(chunk),
+        // etcdctl shows the status code here and nowhere else.
+        Ok(Err(Error::Rpc(status))) => Err(status.to_string()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!(
+            "snapshot stream stalled: no data for {} (a longer --dial-timeout raises this limit)",
+            GoDuration(limit)
+        )),
     }
 }

@@ -1,5 +1,6 @@
 //! End-to-end tests of the client library, under member failures, token expiry and compaction.
 
+mod blocked_output;
 mod builder;
 mod cancelling;
 mod commands;

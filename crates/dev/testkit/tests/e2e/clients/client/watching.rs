@@ -116,9 +116,8 @@ async fn watches_have_no_gaps_or_duplicates_while_members_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_watch_blocks_no_other_and_misses_nothing() {
-    // The slow watch misses more than the 1,000 revisions of one catch-up batch.
-    const PUTS: i64 = 1100;
+async fn slow_watch_blocks_no_other_and_outlasts_a_compaction() {
+    const PUTS: i64 = 300;
     let server = start(&[]);
     let client = client_of(&server).await;
     let watcher = client.watcher();
@@ -134,6 +133,11 @@ async fn slow_watch_blocks_no_other_and_misses_nothing() {
             .events;
         assert_eq!(events.len(), 1);
     }
+    let compaction = pb::CompactionRequest {
+        revision: quick.revision() + PUTS,
+        physical: true,
+    };
+    client.compact(compaction).await.unwrap();
     let mut revision = slow.revision();
     while revision < quick.revision() + PUTS {
         let response = timeout(TIMEOUT, slow.next()).await.unwrap();

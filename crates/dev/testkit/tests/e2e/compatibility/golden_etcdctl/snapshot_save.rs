@@ -54,3 +54,19 @@ fn snapshot_save_gives_up_when_the_stream_stalls() {
     assert_eq!(std::fs::read(dir.path().join("s.db")).unwrap(), b"older");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
+
+#[test]
+fn snapshot_save_waits_for_a_new_member_without_a_leader_until_the_command_timeout() {
+    let mut site = crate::auto_join::Site::new(2, "http");
+    let hasty = ["--heartbeat-interval=20", "--election-timeout=100"];
+    let server = site.spawn_as(&own::etcd(), 0, &hasty);
+    server.wait_for_log("found no leader");
+    let client = server.etcdctl(own::etcdctl());
+    let output = client.run(["snapshot", "save", "s.db", "--command-timeout=5s"]);
+    assert_eq!(output.code, 5);
+    assert!(
+        output.err().contains("deadline exceeded"),
+        "{}",
+        output.err()
+    );
+}
