@@ -6,6 +6,7 @@
 //!
 //! Architecture invariant: this crate knows no file format.
 
+mod ext4;
 mod map;
 mod ownership;
 mod real;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 
 pub use map::{KernelReadAhead, Map};
 pub use ownership::{for_file, for_member, may_change_owners};
-pub use real::RealFs;
+pub use real::{RealFs, volume_bytes};
 pub use residency::{if_cached, may_wait};
 pub use write_behind::WriteBehind;
 

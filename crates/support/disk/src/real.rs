@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rustix::fs::{CWD, FallocateFlags, FlockOperation, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, unlinked};
+use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, ext4, unlinked};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -99,22 +99,10 @@ pub(crate) fn free_bytes(stats: &rustix::fs::StatVfs) -> u64 {
     }
 }
 
-/// Returns whether `path` is on ext4, and this process is the root for which that reserves blocks.
-/// The root of a user namespace is not. Other file systems count blocks as free that no user can allocate.
-fn may_use_reserved_blocks(path: &Path) -> bool {
-    let is_identity = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
-    // The type of `EXT4_SUPER_MAGIC` differs between C libraries.
-    rustix::process::geteuid().is_root()
-        && rustix::fs::statfs(path).is_ok_and(|stats| stats.f_type == 0xEF53)
-        && fs::read_to_string("/proc/self/uid_map").is_ok_and(is_identity)
-}
-
-/// Counts the blocks that ext4 reserves for root as available.
-fn add_reserved_blocks(stats: &mut rustix::fs::StatVfs) {
-    /// Maximum number of free blocks that ext4 keeps for its own metadata, even from root.
-    const INTERNAL_BLOCKS: u64 = 4096;
-    let usable = stats.f_bfree.saturating_sub(INTERNAL_BLOCKS);
-    stats.f_bavail = stats.f_bavail.max(usable);
+/// Returns the size of the file system that contains `path`, or 0 if it reports none.
+pub fn volume_bytes(path: &Path) -> io::Result<u64> {
+    let stats = rustix::fs::statvfs(path)?;
+    Ok(stats.f_blocks.saturating_mul(stats.f_frsize))
 }
 
 fn id_of(metadata: &fs::Metadata) -> FileId {
@@ -330,11 +318,9 @@ impl Fs for RealFs {
     }
 
     fn free_space(&self, path: &Path) -> io::Result<u64> {
-        let mut stats = rustix::fs::statvfs(path)?;
-        if may_use_reserved_blocks(path) {
-            add_reserved_blocks(&mut stats);
-        }
-        Ok(free_bytes(&stats))
+        let stats = rustix::fs::statvfs(path)?;
+        let for_root = ext4::free_bytes_for_root(path, &stats);
+        Ok(free_bytes(&stats).max(for_root.unwrap_or(0)))
     }
 }
 
@@ -351,16 +337,6 @@ mod tests {
         assert_eq!(free_bytes(&stats), 0);
         stats.f_bavail = 3;
         assert_eq!(free_bytes(&stats), 3 * 4096);
-    }
-
-    #[test]
-    fn root_may_use_its_reserved_blocks_but_not_the_internal_ones() {
-        let mut stats = rustix::fs::statvfs("/").unwrap();
-        for (free, available, expected) in [(5000, 0, 904), (4000, 0, 0), (300, 100, 100)] {
-            (stats.f_bfree, stats.f_bavail) = (free, available);
-            add_reserved_blocks(&mut stats);
-            assert_eq!(stats.f_bavail, expected);
-        }
     }
 
     #[test]
