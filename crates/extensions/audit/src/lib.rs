@@ -12,6 +12,7 @@ mod fields;
 mod output;
 mod policy;
 mod queue;
+mod reserve;
 mod subject;
 mod writer;
 

@@ -11,11 +11,12 @@ use config::AuditConfig;
 use disk::Fs;
 use logging::RotatingFile;
 
+use crate::reserve;
+
 /// Size up to which a write to a pipe does not interleave with others, such as the server's log.
 const ATOMIC_PIPE_BYTES: usize = 4096;
-/// Free space that the log leaves on a volume that it shares with the data: a WAL segment, and room
-/// for commits.
-const RESERVED_BYTES: u64 = 96 << 20;
+/// Size from which a write to a file ends with its line. A whole batch may never fit on a small volume.
+const FILE_WRITE_BYTES: usize = 64 << 10;
 
 /// An open audit log.
 #[derive(Debug)]
@@ -118,16 +119,25 @@ impl Output {
 
     /// Fails if `bytes` more would take the last space of a data volume. A full disk stops the
     /// member, and on XFS prevents its next start.
-    fn check_space(&self, bytes: usize) -> io::Result<()> {
+    fn check_space(&self, bytes: u64) -> io::Result<()> {
         if matches!(self.target, Target::Stream(_)) {
             return Ok(());
         }
         let path = Path::new(&self.config.output);
         let device = |path: &Path| self.fs.id(path).ok().map(|id| id.device);
-        let needed = RESERVED_BYTES + bytes as u64;
-        if self.fs.free_space(path).is_ok_and(|free| free < needed)
-            && self.data_dirs.iter().any(|dir| device(dir) == device(path))
-        {
+        let free = match self.fs.free_space(path) {
+            // The file has just been deleted, and the retry creates it again.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error),
+            free => free.unwrap_or(u64::MAX),
+        };
+        let left = free.saturating_sub(bytes);
+        let is_shared = || self.data_dirs.iter().any(|dir| device(dir) == device(path));
+        if left >= reserve::MAX_BYTES || !is_shared() {
+            return Ok(());
+        }
+        let volume_bytes = disk::volume_bytes(path).unwrap_or(u64::MAX);
+        let log_bytes = reserve::log_bytes(path).unwrap_or(u64::MAX);
+        if left < reserve::bytes(volume_bytes, log_bytes.saturating_add(bytes)) {
             let text = "the remaining space of the volume is reserved for the member's data";
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
@@ -136,7 +146,9 @@ impl Output {
 
     /// Writes a prefix of `lines`, and returns its length.
     pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        self.check_space(lines.len())?;
+        let line_end = (FILE_WRITE_BYTES..lines.len()).find(|at| lines[*at] == b'\n');
+        let lines = line_end.map_or(lines, |end| &lines[..=end]);
+        self.check_space(lines.len() as u64)?;
         match &mut self.target {
             Target::File(file) => file.write(lines),
             Target::Linked(file) => file.write(lines),
@@ -177,8 +189,9 @@ mod tests {
             fs: Arc::<RecordingFs>::clone(&fs),
             data_dirs: vec![dir.path().to_owned()],
         };
-        fs.set_free_space(RESERVED_BYTES + 2);
+        fs.set_free_space(reserve::MAX_BYTES + 2);
         assert_eq!(output.write(b"a\n").unwrap(), 2);
+        fs.set_free_space(30);
         let error = output.write(b"ab\n").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         output.data_dirs = vec![dir.path().join("not mounted")];

@@ -98,7 +98,9 @@ impl Flusher {
         if !self.batch.is_empty() && self.output.recreate_if_missing()? {
             tracing::warn!("the audit log was deleted or moved; continuing in a new file");
             // The old file may have ended within a line.
-            self.written = 0;
+            let written = &self.batch.as_bytes()[..self.written];
+            let line_end = written.iter().rposition(|&byte| byte == b'\n');
+            self.written = line_end.map_or(0, |end| end + 1);
         }
         while self.written < self.batch.len() {
             match self.output.write(&self.batch.as_bytes()[self.written..])? {

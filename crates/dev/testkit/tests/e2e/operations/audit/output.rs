@@ -239,3 +239,29 @@ async fn a_file_that_another_program_truncates_is_rotated_by_its_real_size() {
     }
     assert_eq!(fs::read_dir(log.dir.path()).unwrap().count(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_takes_an_eighth_of_a_small_data_volume() {
+    let mount = testkit::need!(testkit::inject::tmpfs::Tmpfs::mount(32));
+    let mut log = Log::new();
+    log.path = mount.path().join("audit.log");
+    let server = log
+        .server(&[])
+        .data_dir(mount.path().join("data"))
+        .start()
+        .unwrap();
+    for _ in 0..14 {
+        write_large_record(&server).await;
+    }
+    server.wait_for_log("reserved for the member's data");
+    let written = parse(&log.text());
+    let size = log.path.metadata().unwrap().len();
+    assert!((300_000..=4 << 20).contains(&size), "{size} bytes");
+
+    fs::remove_file(&log.path).unwrap();
+    server.wait_for_log("continuing in a new file");
+    let last = written.last().unwrap()["seq"].as_u64().unwrap();
+    log.expect(&json!({"seq": last + 1}));
+    assert!(log.matching(&json!({"seq": last})).is_empty());
+    write_large_record(&server).await;
+}
