@@ -1,6 +1,7 @@
 //! The admission of an empty member by a running one.
 
 use data_dir::peer::{Status, shares_url};
+use futures_util::future::select_ok;
 use go_compat::{Hex, parse_url_list, quote};
 use member::extension::{MemberView, Peers, Reconfigure};
 use membership::{Member, Membership};
@@ -12,6 +13,8 @@ use crate::protocol::{JoinRequest, STATUS_ROUTE, parse_status};
 pub(crate) const SILENT_ELECTIONS: u32 = 3;
 /// How often per election timeout the old ID is checked meanwhile.
 const CHECKS_PER_ELECTION: u32 = 10;
+/// Ratio of the election timeout to the head start of a peer URL over the next.
+const HEAD_STARTS_PER_ELECTION: u32 = 10;
 
 /// Handles join requests, one at a time.
 pub(crate) struct Admission {
@@ -204,17 +207,44 @@ impl Admission {
 }
 
 /// Requests the status of the process at a member's URLs.
-pub(crate) async fn status_at(
+async fn status_at(
     view: &MemberView,
     peers: &Peers,
     urls: &[String],
 ) -> Result<Status, ClientError> {
-    let parse = |_: &str, response| parse_status(response)?.ok_or(ClientError::NoResponse);
-    let timeout = view
-        .intervals
-        .peer_request
-        .max(view.limits.election_timeout);
-    peers
-        .request(urls, STATUS_ROUTE.request(""), timeout, parse)
-        .await
+    let (_, status) = locate(view, peers, urls).await?;
+    Ok(status)
+}
+
+/// Returns a URL at which a member responds, and the status there. Each URL has only a head start
+/// over the next, because it may drop all packets.
+pub(crate) async fn locate(
+    view: &MemberView,
+    peers: &Peers,
+    urls: &[String],
+) -> Result<(String, Status), ClientError> {
+    if urls.is_empty() {
+        return Err(ClientError::NoResponse);
+    }
+    let parse = |url: &str, response| {
+        let status = parse_status(response)?.ok_or(ClientError::NoResponse)?;
+        Ok((url.to_owned(), status))
+    };
+    let election = view.limits.election_timeout;
+    let timeout = view.intervals.peer_request.max(election);
+    let mut queries = Vec::new();
+    for (turn, url) in (0..).zip(urls.chunks(1)) {
+        queries.push(Box::pin(async move {
+            if turn > 0 {
+                view.runtime
+                    .sleep(election / HEAD_STARTS_PER_ELECTION * turn)
+                    .await;
+            }
+            peers
+                .request(url, STATUS_ROUTE.request(""), timeout, parse)
+                .await
+        }));
+    }
+    let (first, _) = select_ok(queries).await?;
+    Ok(first)
 }

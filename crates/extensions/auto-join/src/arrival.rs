@@ -1,6 +1,6 @@
 //! The end of a start with `--auto-join`: its record of the member that the bootstrap has opened.
 
-use bootstrap::{Boot, Grounds, StartError};
+use bootstrap::{Boot, Grounds, Placement, StartError};
 use data_dir::{Fork, JoinRecord, JoinStage};
 use membership::Member;
 
@@ -32,6 +32,11 @@ pub struct Started {
 }
 
 impl Arrival {
+    /// Returns whether the member starts as an initial member of a new cluster.
+    pub fn forms_cluster(&self) -> bool {
+        matches!(self.grounds.placement, Some(Placement::Initial(_)))
+    }
+
     /// Returns the initial members with which a restart finishes an interrupted bootstrap, or `None`
     /// if the member has not chosen its ID.
     pub fn initial_members(&self) -> Option<Vec<Member>> {

@@ -9,7 +9,7 @@ use member::extension::{Condition, Extension, MemberView, Peers, Reconfigure};
 use peer_transport::BoxFuture;
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 
-use crate::admission::{Admission, status_at};
+use crate::admission::{Admission, locate};
 use crate::arrival::{Origin, Started};
 use crate::gather::gather;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, encode, rejection};
@@ -113,20 +113,22 @@ impl AutoJoin {
     async fn request_promotion(&self) -> Result<(), String> {
         let Admission { view, peers, .. } = &self.admission;
         let others = peers.all();
-        let statuses = others.iter().map(|peer| status_at(view, peers, &peer.urls));
-        let is_enough = |status: &Result<Status, _>| status.as_ref().is_ok_and(Status::can_admit);
+        let statuses = others.iter().map(|peer| locate(view, peers, &peer.urls));
+        let is_enough = |found: &Result<(_, Status), _>| {
+            found.as_ref().is_ok_and(|(_, status)| status.can_admit())
+        };
         let grace = view.intervals.promotion;
         let statuses = gather(view.runtime.as_ref(), statuses.collect(), is_enough, grace).await;
         let admitters = statuses
             .iter()
             .zip(&others)
             .filter_map(|(status, peer)| match status {
-                Some(Ok(Status::Running(it))) if it.id == peer.id && it.can_admit() => {
-                    Some((it.preference(), peer))
+                Some(Ok((url, Status::Running(it)))) if it.id == peer.id && it.can_admit() => {
+                    Some((it.preference(), url))
                 }
                 _ => None,
             });
-        let (_, peer) = admitters
+        let (_, url) = admitters
             .min_by_key(|(preference, _)| *preference)
             .ok_or("no voter with --auto-join has a leader")?;
         view.linearizable()
@@ -141,7 +143,8 @@ impl AutoJoin {
             has_caught_up: true,
         }));
         let timeout = 3 * view.limits.request_timeout;
-        let response = peers.request(&peer.urls, request, timeout, |_, it| Ok(rejection(&it)));
+        let urls = std::slice::from_ref(url);
+        let response = peers.request(urls, request, timeout, |_, it| Ok(rejection(&it)));
         response
             .await
             .map_err(|error| error.to_string())?

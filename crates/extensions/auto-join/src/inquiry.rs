@@ -86,11 +86,11 @@ impl Startup {
 
     /// Requests the status of one peer, or its member list if it lacks `--auto-join`.
     async fn status_at(&self, urls: &[String], timeout: Duration) -> Result<Status, ClientError> {
-        let (_, status) = first_response(self.env.peers.as_ref(), urls, timeout).await?;
+        let (url, status) = first_response(self.env.peers.as_ref(), urls, timeout).await?;
         if let Some(status) = status {
             return Ok(status);
         }
-        let cluster = self.env.peers.cluster(urls, timeout).await?;
+        let cluster = self.env.peers.cluster(&[url.to_owned()], timeout).await?;
         let own = cluster.members.iter().find(|it| shares_url(it, urls));
         Ok(Status::Running(View {
             cluster_id: cluster.id,

@@ -8,7 +8,7 @@ use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTime
 use api::leasepb::LeaseInternalRequest;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::stream::FuturesOrdered;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use go_compat::Hex;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use membership::{Member, Version};
@@ -197,7 +197,7 @@ impl PeerClient {
         urls: &[String],
         timeout: Duration,
     ) -> Result<Versions, ClientError> {
-        self.try_urls(urls, |url| async move {
+        race_urls(urls, |url| async move {
             let response = self.get(&url, "/version", timeout).await?;
             parse_versions(response.body()).map_err(ClientError::InvalidResponse)
         })
@@ -210,7 +210,7 @@ impl PeerClient {
         urls: &[String],
         timeout: Duration,
     ) -> Result<bool, ClientError> {
-        self.try_urls(urls, |url| async move {
+        race_urls(urls, |url| async move {
             let response = self.get(&url, "/downgrade/enabled", timeout).await?;
             match response.body().as_ref() {
                 b"true" => Ok(true),
@@ -401,6 +401,23 @@ impl PeerClient {
             None => unexpected(&response).into(),
         })
     }
+}
+
+/// Sends a query to all URLs of a member at once, because one of them may drop all packets. Returns
+/// the first success, or the last error.
+async fn race_urls<T, F: Future<Output = Result<T, ClientError>>>(
+    urls: &[String],
+    query: impl Fn(String) -> F,
+) -> Result<T, ClientError> {
+    let mut pending: FuturesUnordered<F> = urls.iter().cloned().map(query).collect();
+    let mut last_error = ClientError::NoResponse;
+    while let Some(result) = pending.next().await {
+        match result {
+            Ok(response) => return Ok(response),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 /// Returns the error for a response with an unexpected status.

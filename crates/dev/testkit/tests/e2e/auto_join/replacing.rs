@@ -149,12 +149,13 @@ fn a_voter_starts_although_it_cannot_write_the_marker() {
 }
 
 /// Requests the admission of member 5, and returns the response.
-fn request_join(admitter: &Server, name: &str, url: &str) -> String {
+fn request_join(admitter: &Server, name: &str, urls: &str) -> String {
+    let urls: Vec<&str> = urls.split(',').collect();
     let endpoint = admitter.peer_endpoint();
     let status = testkit::web::get(&endpoint, "/members/auto-join");
     let status: serde_json::Value = serde_json::from_slice(&status.body).unwrap();
     let body = serde_json::json!({
-        "cluster_id": status["cluster_id"], "id": 5, "name": name, "peer_urls": [url], "has_caught_up": false,
+        "cluster_id": status["cluster_id"], "id": 5, "name": name, "peer_urls": urls, "has_caught_up": false,
     });
     let path = "/members/auto-join/request";
     let request = raw_http::request("POST", path, "", body.to_string().as_bytes());
@@ -418,4 +419,20 @@ fn a_member_that_was_renamed_without_the_flag_starts_under_its_new_name() {
         log_line(&server, &["published local member"]);
         has_key(&server);
     }
+}
+
+#[test]
+fn an_admission_does_not_wait_for_a_silent_first_peer_url() {
+    // A request to a peer times out after no less than the election timeout.
+    let servers = form(1, &["--election-timeout=20000"]);
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let urls = format!(
+        "http://{},{}",
+        silent.local_addr().unwrap(),
+        joiner_that_never_starts()
+    );
+    let started = std::time::Instant::now();
+    let response = request_join(&servers[0], "m1", &urls);
+    assert_eq!(members(&servers[0]).len(), 2, "{response}");
+    assert!(started.elapsed().as_secs() < 20);
 }
