@@ -1,7 +1,9 @@
 //! The parser, which rejects whatever a cluster would reject halfway through a file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use api::authpb::{Permission, permission::Type};
@@ -37,9 +39,18 @@ pub struct AuthFile {
     /// Whether it and its password files are regular files. A pipe can be read only once.
     pub is_rereadable: bool,
     path: PathBuf,
-    /// Whether a starting member reads the file, and so must accept what earlier releases did.
-    is_start: bool,
+    reader: Reader,
     user_lines: BTreeMap<String, u64>,
+    /// What each password file holds. Several users may share a pipe, which can be read only once.
+    logins: BTreeMap<PathBuf, Login>,
+}
+
+/// Who reads a file. A member must accept what earlier releases did.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Tool,
+    StartingMember,
+    RunningMember,
 }
 
 #[derive(Deserialize)]
@@ -94,17 +105,22 @@ enum Access {
 impl AuthFile {
     /// Reads a file and its password files.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        Self::load(path, false)
+        Self::load(path, Reader::Tool)
     }
 
     /// Like [`AuthFile::read`], but only warns about a mistake with which a member used to start.
     pub fn read_at_start(path: &Path) -> Result<Self, Error> {
-        Self::load(path, true)
+        Self::load(path, Reader::StartingMember)
     }
 
-    fn load(path: &Path, is_start: bool) -> Result<Self, Error> {
+    /// Like [`AuthFile::read_at_start`], but fails instead of waiting for a pipe or a device.
+    pub fn read_again(path: &Path) -> Result<Self, Error> {
+        Self::load(path, Reader::RunningMember)
+    }
+
+    fn load(path: &Path, reader: Reader) -> Result<Self, Error> {
         let in_file = |error: &dyn std::error::Error| Error(format!("{}: {error}", path.display()));
-        let content = read(path).map_err(|error| in_file(&error))?;
+        let content = read(path, reader).map_err(|error| in_file(&error))?;
         let text = Text::decode(&content).map_err(|error| in_file(&error))?;
         let Document { users, roles } = text.parse().map_err(|error| in_file(&error))?;
         let mut file = Self {
@@ -112,8 +128,9 @@ impl AuthFile {
             warnings: Vec::new(),
             is_rereadable: path.is_file(),
             path: path.to_owned(),
-            is_start,
+            reader,
             user_lines: BTreeMap::new(),
+            logins: BTreeMap::new(),
         };
         // Pruning with a file that a failed command has left empty would delete everything.
         if users.is_none() && roles.is_none() {
@@ -205,7 +222,7 @@ impl AuthFile {
         let login = match (user.password_file.value(), user.no_password) {
             (None, false) => Login::Unknown,
             (None, true) => Login::NoPassword,
-            (Some(file), false) => self.read_password(file)?,
+            (Some(file), false) => self.login(file)?,
             (Some(file), true) => {
                 return Err(self.error_at(file, "no-password excludes password-file"));
             }
@@ -224,12 +241,22 @@ impl AuthFile {
         Ok(())
     }
 
-    fn read_password(&mut self, name: &Spanned<String>) -> Result<Login, Error> {
+    fn login(&mut self, name: &Spanned<String>) -> Result<Login, Error> {
         let path = self.path.with_file_name("").join(&name.value);
+        // A regular file is read for each user, so that each gets its warnings.
+        if let Some(known) = self.logins.get(&path).filter(|_| !path.is_file()) {
+            return Ok(known.clone());
+        }
+        let login = self.read_password(name, &path)?;
+        self.logins.insert(path, login.clone());
+        Ok(login)
+    }
+
+    fn read_password(&mut self, name: &Spanned<String>, path: &Path) -> Result<Login, Error> {
         self.is_rereadable &= path.is_file();
         let in_file = |problem: &str| format!("{}: {problem}", path.display());
         let error = |problem: &str| self.error_at(name, &in_file(problem));
-        let content = read(&path).map_err(|cause| error(&cause.to_string()))?;
+        let content = read(path, self.reader).map_err(|cause| error(&cause.to_string()))?;
         if let Some(damage) = self.damage(&content) {
             self.warn_at(name, &in_file(&format!("{damage}, so {DAMAGE_EFFECT}")));
             return Ok(Login::Damaged);
@@ -259,10 +286,11 @@ impl AuthFile {
         let decoded = go_compat::decode_bom(content);
         let text = decoded.strip_suffix(b"\n").unwrap_or(&decoded[..]);
         let text = text.strip_suffix(b"\r").unwrap_or(text);
+        let is_member = self.reader != Reader::Tool;
         let mark = BYTE_ORDER_MARK.as_bytes();
         if text.starts_with(b"\0") || text.ends_with(b"\0") {
             Some(ZEROED)
-        } else if text == mark || text.is_empty() && self.is_start && content.starts_with(mark) {
+        } else if text == mark || text.is_empty() && is_member && content.starts_with(mark) {
             Some(ONLY_MARK)
         } else {
             None
@@ -338,6 +366,22 @@ impl PermissionEntry {
     }
 }
 
-fn read(path: &Path) -> io::Result<Vec<u8>> {
-    yaml_file::read(std::fs::File::open(path)?, MAX_FILE_BYTES)
+fn read(path: &Path, reader: Reader) -> io::Result<Vec<u8>> {
+    let file = match reader {
+        Reader::Tool | Reader::StartingMember => File::open(path)?,
+        Reader::RunningMember => open_regular(path)?,
+    };
+    yaml_file::read(file, MAX_FILE_BYTES)
+}
+
+fn open_regular(path: &Path) -> io::Result<File> {
+    // Without the flag, opening a named pipe waits for a writer.
+    let file = File::options()
+        .read(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    Ok(file)
 }

@@ -1,68 +1,27 @@
 //! `--initial-auth-file`: seeds a new cluster with users and roles, and withholds the member from
 //! clients until authentication is enabled. docs/internals/auth.md#seeding has the safety argument.
 
+mod seed;
 mod stage;
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
 use auth::{AuthOp, AuthResponse};
-use auth_file::{Accounts, AuthFile, ROOT, SEEDING_USER};
+use auth_file::SEEDING_USER;
 use member::extension::{AuthSetup, Extension, Inspector, LeaderTransfer, MemberView};
 use peer_transport::BoxFuture;
 use tokio::sync::SetOnce;
 
+pub use seed::{Reading, Seed, log_unread, read};
 use stage::{Stage, has_published};
 
 /// How often a waiting member checks its state.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between two warnings of a waiting member.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The content of a file, or what is wrong with the file.
-pub type Seed = Result<Content, auth_file::Error>;
-
-/// The users and roles of a file.
-pub struct Content {
-    /// The requests that create them.
-    requests: Vec<AuthOp>,
-    /// The file, if it can be read again.
-    path: Option<PathBuf>,
-}
-
-impl Content {
-    /// Returns the requests for what the file holds now. A member can wait long for its peers, and
-    /// the passwords may be changed meanwhile.
-    fn current_requests(&self) -> Vec<AuthOp> {
-        match self.path.as_deref().map(read) {
-            Some(Ok(current)) => return current.requests,
-            Some(Err(error)) => tracing::warn!(
-                %error,
-                "failed to read --initial-auth-file again; using its content from this member's start"
-            ),
-            None => {}
-        }
-        self.requests.clone()
-    }
-}
-
-/// Reads the file and its passwords.
-pub fn read(path: &Path) -> Seed {
-    let file = AuthFile::read_at_start(path)?;
-    for error in &file.warnings {
-        tracing::warn!(%error, "possible mistake in --initial-auth-file");
-    }
-    file.require_root()?;
-    let root_role = AuthOp::RoleAdd(pb::AuthRoleAddRequest { name: ROOT.into() });
-    let changes = file.plan(&Accounts::default())?.into_iter().map(|it| it.op);
-    Ok(Content {
-        requests: std::iter::once(root_role).chain(changes).collect(),
-        path: file.is_rereadable.then(|| path.to_owned()),
-    })
-}
 
 /// The extension.
 pub struct InitialAuth {
@@ -105,12 +64,16 @@ impl InitialAuth {
     async fn run(self: Arc<Self>) {
         let view = &self.view;
         let (mut next_attempt, mut next_warning) = (Duration::ZERO, view.now() + WARN_INTERVAL);
+        let mut attempts = 0;
         while self.is_pending() {
             if view.is_stopping() {
                 return;
             }
             if view.now() >= next_warning {
-                self.stage().log_wait();
+                match self.stage() {
+                    Stage::New if self.seed.get().is_none() => log_unread(),
+                    stage => stage.log_wait(),
+                }
                 next_warning = view.now() + WARN_INTERVAL;
             }
             // A leader that serves clients before the seeding has no file.
@@ -118,9 +81,10 @@ impl InitialAuth {
             let is_needed =
                 leader == view.id || view.membership().member(leader).is_some_and(has_published);
             if is_needed && view.now() >= next_attempt {
-                if let Err(error) = self.attempt(leader).await {
+                if let Err(error) = self.attempt(leader, attempts).await {
                     tracing::warn!(%error, "failed to set up authentication; retrying");
                 }
+                attempts += 1;
                 // A transfer blocks proposals for up to one election timeout.
                 next_attempt = view.now() + 2 * view.limits.election_timeout;
             }
@@ -140,15 +104,16 @@ impl InitialAuth {
     }
 
     /// Finishes the seeding within the current term, or asks `leader` for the leadership.
-    async fn attempt(&self, leader: u64) -> Result<(), api::Error> {
+    async fn attempt(&self, leader: u64, earlier_attempts: usize) -> Result<(), api::Error> {
         let term = self.view.raft_status().term;
         self.view.linearizable().await?;
-        match (self.stage(), &self.seed) {
-            (Stage::Done | Stage::Abandoned, _) => {}
+        match (self.stage(), self.seed.get()) {
+            (Stage::New, None) if leader == self.view.id => self.hand_over(earlier_attempts),
+            (Stage::Done | Stage::Abandoned, _) | (Stage::New, None) => {}
             _ if leader != self.view.id => self.transfer.request(),
             (Stage::Enabled, _) => self.finish(term).await?,
-            (Stage::New, Err(error)) => self.setup.fail(error.to_string()),
-            (Stage::New, Ok(seed)) => {
+            (Stage::New, Some(Err(error))) => self.setup.fail(error.to_string()),
+            (Stage::New, Some(Ok(seed))) => {
                 self.begin(term).await?;
                 let enable = AuthOp::Enable(pb::AuthEnableRequest {});
                 for op in seed.current_requests().into_iter().chain([enable]) {
@@ -158,6 +123,21 @@ impl InitialAuth {
             }
         }
         Ok(())
+    }
+
+    /// Leaves the seeding to another voter, whose file may have arrived. The voters take turns,
+    /// because some may be down.
+    fn hand_over(&self, turn: usize) {
+        let others: Vec<u64> = self
+            .view
+            .membership()
+            .members()
+            .filter(|it| !it.is_learner && it.id != self.view.id)
+            .map(|it| it.id)
+            .collect();
+        if let Some(at) = turn.checked_rem(others.len()) {
+            self.transfer.start(others[at]);
+        }
     }
 
     /// Marks the seeding as begun, and deletes what an earlier attempt has created, possibly from

@@ -22,6 +22,7 @@ mod ports;
 mod prepare;
 mod ready_file;
 mod reload;
+mod seed;
 mod server;
 mod stand_in;
 mod telemetry;

@@ -6,7 +6,7 @@ use std::sync::mpsc::Sender;
 
 use auto_join::{Arrival, Started};
 use bootstrap::{Boot, Bootstrap, DataDir, DatabaseLock, Observers, StartError};
-use config::Config;
+use config::{ClusterState, Config};
 use disk::Fs;
 use initial_auth::Seed;
 use member::{DiskObserver, Event};
@@ -19,7 +19,7 @@ use super::log::{log_configuration, log_kind};
 use super::ports::{self, Ports};
 use super::ready_file::ReadyFile;
 use super::stand_in::StandIn;
-use super::{Options, initial_members, port_zero, telemetry};
+use super::{Options, initial_members, port_zero, seed, telemetry};
 
 /// A server whose ports and data directory are open.
 pub(super) struct Prepared {
@@ -51,7 +51,13 @@ impl Prepared {
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         // Reject malformed flags of extensions before a new member is bootstrapped.
         standard_extensions::Settings::from_config(&configured)?;
-        let seed = read_seed(&configured, wal::exists(fs.as_ref(), &dirs.wal))?;
+        let reading = seed::read(&configured)?;
+        let is_founder = forms_cluster(&configured) && !wal::exists(fs.as_ref(), &dirs.wal);
+        match &reading {
+            Some(reading) if is_founder => seed::require(reading, abort)?,
+            Some(reading) => seed::check(reading),
+            None => {}
+        }
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         process::connection_limit()?;
@@ -65,6 +71,11 @@ impl Prepared {
         }
         let arrive = || super::auto_join::arrive(&configured, &fs, &ports, abort);
         let (arrival, stand_in) = configured.auto_join.then(arrive).transpose()?.unzip();
+        if let Some(reading) = &reading
+            && arrival.as_ref().is_some_and(Arrival::forms_cluster)
+        {
+            seed::require(reading, abort)?;
+        }
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         let mut config = port_zero::resolve(&configured, &ports.chosen);
         log_configuration(&config, options, initialized, local_address);
@@ -94,7 +105,7 @@ impl Prepared {
             metrics,
             ready_file,
             auto_join: record.zip(stand_in),
-            seed,
+            seed: reading.map(|reading| reading.seed),
         })
     }
 }
@@ -106,7 +117,10 @@ pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
 /// Runs the configuration checks that are not part of flag parsing. Returns the source address for
 /// peer connections, if one is required.
 fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
-    membership::select_release(&config.act_as_release).map_err(failed)?;
+    membership::select_release(&config.act_as_release).map_err(|error| StartError::Fatal {
+        message: "invalid --act-as-release",
+        error,
+    })?;
     config.auto_compaction().map_err(failed)?;
     let address = local_address(config);
     if config.data_dir_is_default {
@@ -118,19 +132,9 @@ fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
     Ok(address)
 }
 
-/// Reads `--initial-auth-file`. A member with data rarely needs it, so a password file that was
-/// deleted after the first start must not keep that member down.
-fn read_seed(config: &Config, has_data: bool) -> Result<Option<Seed>, StartError> {
-    let path = &config.initial_auth_file;
-    let seed = (!path.is_empty()).then(|| initial_auth::read(path.as_ref()));
-    if let Some(Err(error)) = &seed {
-        let (message, error) = ("invalid --initial-auth-file", error.to_string());
-        if !has_data {
-            return Err(StartError::Fatal { message, error });
-        }
-        tracing::warn!(error, "{message}");
-    }
-    Ok(seed)
+/// Returns whether the flags alone make a member without data form a new cluster.
+fn forms_cluster(config: &Config) -> bool {
+    !config.auto_join && config.initial_cluster_state != ClusterState::Existing
 }
 
 /// The inputs that decide how a member bootstraps.

@@ -40,6 +40,12 @@ roles:
         std::fs::write(self.0.path().join(name), content).unwrap();
     }
 
+    fn replace_by_pipe(&self, name: &str) {
+        let path = self.0.path().join(name);
+        std::fs::remove_file(&path).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+    }
+
     fn path(&self) -> String {
         self.0.path().join("auth.yaml").display().to_string()
     }

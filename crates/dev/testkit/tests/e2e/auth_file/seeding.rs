@@ -171,7 +171,7 @@ fn another_leader_replaces_a_partial_seed_with_its_own_file() {
 }
 
 #[test]
-fn auto_join_seeds_once_although_auth_is_disabled_and_a_volume_is_lost() {
+fn auto_join_seeds_once_although_auth_is_disabled_and_a_volume_and_a_password_are_lost() {
     let (files, mut site) = (Files::with_user("ann"), Site::new(3, "http"));
     let mut servers =
         [0, 1, 2].map(|at| spawn_member(&mut site, at, &[&files.flag(), "--auto-join"]));
@@ -181,6 +181,7 @@ fn auto_join_seeds_once_although_auth_is_disabled_and_a_volume_is_lost() {
     retry(&servers[0], &[ROOT, "auth", "disable"]);
     let before = status(&servers[0]);
     wipe(&mut servers[2]);
+    std::fs::remove_file(files.0.path().join("other")).unwrap();
     servers[2].respawn();
     assert_eq!(status(&servers[2]), before);
     servers[2].wait_for_log(NOT_SEEDED);
@@ -299,4 +300,63 @@ fn a_member_with_data_needs_a_valid_file_only_to_seed() {
     seeded.respawn();
     assert_eq!(seeded_user(&mut seeded), "ann");
     seeded.wait_for_log("auth.yaml: line 3: ");
+}
+
+#[test]
+fn only_the_first_start_waits_for_a_named_pipe_which_users_may_share() {
+    let files = Files::new(
+        "users:
+- {name: root, password-file: secret, roles: [root]}
+- {name: ann, password-file: secret, roles: [root]}",
+    );
+    files.replace_by_pipe("secret");
+    let mut server = spawn(&[&files.flag()]);
+    server.wait_for_log("still reading --initial-auth-file");
+    files.write("secret", "secret");
+    server.wait_ready().unwrap();
+    server.restart().unwrap();
+    retry(&server, &["--user=ann:secret", "get", "k"]);
+    server.stop();
+}
+
+#[test]
+fn a_file_that_has_become_a_named_pipe_does_not_block_the_seeding() {
+    let files = Files::with_user("ann");
+    let mut site = Site::new(2, "http");
+    let mut first = spawn_member(&mut site, 0, &[&files.flag()]);
+    first.wait_for_log("serving peer traffic");
+    files.replace_by_pipe("other");
+    let _second = spawn_member(&mut site, 1, &[]);
+    assert_eq!(seeded_user(&mut first), "ann");
+    first.wait_for_log("not a regular file");
+}
+
+#[test]
+fn auto_join_forms_no_cluster_with_an_invalid_file() {
+    let files = Files::new("users: []");
+    let mut site = Site::new(1, "http");
+    let mut server = spawn_member(&mut site, 0, &[&files.flag(), "--auto-join"]);
+    assert_eq!(server.wait_exit(wait::TIMEOUT).unwrap().code(), Some(1));
+    assert!(!server.data_dir().join("member/wal").exists());
+    let valid = Files::with_user("ann");
+    server.add_arg(&valid.flag());
+    server.respawn();
+    assert_eq!(seeded_user(&mut server), "ann");
+}
+
+#[test]
+fn a_leader_that_still_waits_for_its_pipe_lets_another_member_seed() {
+    let waiting = Files::with_user("ann");
+    let mut site = Site::new(2, "http");
+    let mut first = spawn_member(&mut site, 0, &[&waiting.flag()]);
+    first.wait_for_log("serving peer traffic");
+    waiting.replace_by_pipe("other");
+    first.respawn();
+    let files = Files::with_user("bob");
+    let reluctant = [
+        "--election-timeout=20000",
+        "--initial-election-tick-advance=false",
+    ];
+    let _second = spawn_member(&mut site, 1, &[&files.flag(), reluctant[0], reluctant[1]]);
+    assert_eq!(seeded_user(&mut first), "bob");
 }

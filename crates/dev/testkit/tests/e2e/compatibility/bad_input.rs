@@ -487,3 +487,15 @@ async fn full_disk_loses_no_acknowledged_write() {
     assert!(violations.is_empty(), "{violations:#?}");
     Clients::new(&server.url()).put("after", "1").await.unwrap();
 }
+
+#[test]
+fn an_unknown_release_is_reported_as_an_invalid_flag() {
+    let mut server = Server::builder(own::etcd())
+        .arg("--act-as-release=9.9")
+        .spawn();
+    server.wait_for_log(r#""msg":"invalid --act-as-release""#);
+    assert_eq!(
+        server.wait_exit(testkit::wait::TIMEOUT).unwrap().code(),
+        Some(1)
+    );
+}
