@@ -205,17 +205,19 @@ fn renewal_restores_the_full_ttl() {
     assert_eq!(lessor.renew(9, s(0)), Err(Error::NotFound));
 }
 
-/// Right after an election a lease has its TTL plus the extension. A keep-alive then moves its
-/// expiry *earlier*, and the timer must follow.
+/// The former leader may acknowledge a later renewal, but only of a lease that it knows.
 #[test]
-fn renewal_may_move_the_expiry_earlier() {
+fn renewal_keeps_the_extension_of_an_inherited_lease() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
-    lessor.promote(1, s(0), s(100));
-    assert_eq!(drain(&mut lessor, s(1)), [0; 0]);
-    lessor.renew(1, s(1)).unwrap();
+    lessor.promote(1, s(0), s(2));
+    lessor.grant(&mut bucket, 2, 10, s(0)).unwrap();
+    for id in [1, 2] {
+        lessor.renew(id, s(1)).unwrap();
+    }
     assert_eq!(drain(&mut lessor, s(10)), [0; 0]);
-    assert_eq!(drain(&mut lessor, s(11)), [1]);
+    assert_eq!(drain(&mut lessor, s(11)), [2]);
+    assert_eq!(drain(&mut lessor, s(12)), [1]);
 }
 
 #[test]

@@ -24,7 +24,7 @@ enum Omission {
 
 #[derive(Clone, Copy, Default)]
 struct Rules {
-    /// The number of rounds.
+    renewals: u8,
     rounds: u8,
     window: Window,
     /// Whether the lease is granted only after the election.
@@ -82,12 +82,18 @@ fn check(rules: Rules) -> Option<&'static str> {
     Some(property)
 }
 
+/// Returns a bound that is 2 only in the long mode, because it multiplies the states.
+fn one_or_two() -> u8 {
+    let is_long = std::env::var_os("STELE_LONG").is_some_and(|value| value == "1");
+    1 + u8::from(is_long)
+}
+
 /// The default flags. One round confirms both renewals, also at different leaders, because the
 /// successor can form a quorum with the member that forwards.
 fn fast() -> Rules {
-    let is_long = std::env::var_os("STELE_LONG").is_some_and(|value| value == "1");
     Rules {
-        rounds: 1 + u8::from(is_long),
+        renewals: 2,
+        rounds: one_or_two(),
         is_mixed: true,
         ..Rules::default()
     }
@@ -104,13 +110,7 @@ fn strict() -> Rules {
 
 #[test]
 fn leases_last_while_clocks_run() {
-    assert_eq!(
-        check(Rules {
-            rounds: 2,
-            ..fast()
-        }),
-        None
-    );
+    assert_eq!(check(fast()), None);
 }
 
 #[test]
@@ -147,6 +147,7 @@ fn revocations_hold() {
     for cluster in [fast(), strict()] {
         let rules = Rules {
             revokes: true,
+            renewals: one_or_two(),
             ..cluster
         };
         assert_eq!(check(rules), None);
@@ -158,6 +159,7 @@ fn checkpoints_shorten_no_renewed_lease() {
     for cluster in [fast(), strict()] {
         let rules = Rules {
             checkpoints: true,
+            renewals: one_or_two(),
             ..cluster
         };
         assert_eq!(check(rules), None);
@@ -172,10 +174,12 @@ fn model_finds_the_fault_without_each_safeguard() {
     };
     let revokes = Rules {
         revokes: true,
+        renewals: one_or_two(),
         ..fast()
     };
     let checkpoints = Rules {
         checkpoints: true,
+        renewals: one_or_two(),
         ..fast()
     };
     for (omission, mut rules, property) in [
@@ -185,6 +189,7 @@ fn model_finds_the_fault_without_each_safeguard() {
         (Omission::WaitForCheckpoint, checkpoints, LASTS),
         (Omission::Expiry, fast(), ENDS),
     ] {
+        rules.renewals = 1;
         rules.omission = Some(omission);
         assert_eq!(check(rules), Some(property));
     }
@@ -205,6 +210,7 @@ fn window_has_three_costs() {
     assert_eq!(check(hasty_successor), Some(LASTS));
     let missed_revocation = Rules {
         revokes: true,
+        renewals: one_or_two(),
         is_strict: true,
         ..fast()
     };

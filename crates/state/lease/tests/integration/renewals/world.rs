@@ -17,7 +17,6 @@ use super::{Omission, Rules};
 
 const ID: i64 = 1;
 const TTL: u64 = 3;
-const RENEWALS: u8 = 2;
 const MAX_SECONDS: u64 = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -281,7 +280,7 @@ impl World {
                 .iter()
                 .chain(&self.leaders[last].log)
                 .any(|it| matches!(it, Entry::Revoke(_)));
-        let (may_tick, may_arrive) = (self.now < MAX_SECONDS, self.renewals < RENEWALS);
+        let (may_tick, may_arrive) = (self.now < MAX_SECONDS, self.renewals < rules.renewals);
         let may_grant = last > 0 && !self.leaders[last].log.contains(&Entry::Grant);
         let mut all = vec![
             (may_grant, Action::Grant),
