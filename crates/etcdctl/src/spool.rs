@@ -16,17 +16,26 @@ use tokio::sync::watch;
 const MAX_UNWRITTEN_BYTES: u64 = 4 << 20;
 /// Unwritten bytes from which [`Spool::send`] waits.
 const SEND_WINDOW_BYTES: u64 = 64 << 10;
+/// How long a message waits for an idle stream. Unless the stream blocks, the message thus precedes
+/// whatever the command does next, such as writing to the other stream or starting a child.
+const MESSAGE_WAIT: Duration = Duration::from_millis(100);
 /// Time between two writes to a full stream that another process has made non-blocking.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The queue of a stream. Clones share it.
 ///
-/// [`Write`] is for messages such as log lines: it never waits or fails, and drops a whole message
+/// [`Write`] is for messages such as log lines: it never fails, and drops a whole message
 /// if the queue is full. [`Spool::send`] is for data that must not be lost.
 #[derive(Clone)]
 pub struct Spool {
-    queue: mpsc::Sender<Vec<u8>>,
+    queue: mpsc::Sender<Chunk>,
     progress: watch::Sender<Progress>,
+}
+
+struct Chunk {
+    bytes: Vec<u8>,
+    /// Dropped after the write.
+    waiter: Option<mpsc::Sender<()>>,
 }
 
 #[derive(Default)]
@@ -58,17 +67,18 @@ impl Spool {
     }
 
     fn start(stream: impl Write + Send + 'static) -> io::Result<Self> {
-        let (queue, queued) = mpsc::channel::<Vec<u8>>();
+        let (queue, queued) = mpsc::channel::<Chunk>();
         let progress = watch::Sender::<Progress>::default();
         let reported = progress.clone();
         let mut stream = Blocking(stream);
         let write = move || {
-            for bytes in queued {
+            for Chunk { bytes, waiter } in queued {
                 let error = stream.write_all(&bytes).err();
                 reported.send_modify(|progress| {
                     progress.finished_bytes += bytes.len() as u64;
                     progress.first_error = progress.first_error.take().or(error);
                 });
+                drop(waiter);
             }
         };
         let thread = std::thread::Builder::new().name("output".to_owned());
@@ -80,7 +90,7 @@ impl Spool {
     pub async fn send(&self, bytes: Vec<u8>) -> io::Result<()> {
         self.wait_for(|it| it.unwritten_bytes() < SEND_WINDOW_BYTES)
             .await?;
-        self.push(bytes);
+        self.push(bytes, None);
         Ok(())
     }
 
@@ -103,19 +113,23 @@ impl Spool {
         Err(code.map_or_else(|| error.kind().into(), io::Error::from_raw_os_error))
     }
 
-    fn push(&self, bytes: Vec<u8>) {
+    fn push(&self, bytes: Vec<u8>, waiter: Option<mpsc::Sender<()>>) {
         self.progress
             .send_modify(|it| it.queued_bytes += bytes.len() as u64);
         // The thread runs for as long as there is a sender.
-        let _ = self.queue.send(bytes);
+        let _ = self.queue.send(Chunk { bytes, waiter });
     }
 }
 
 impl Write for Spool {
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
-        let has_room = self.progress.borrow().unwritten_bytes() < MAX_UNWRITTEN_BYTES;
-        if has_room {
-            self.push(message.to_vec());
+        let unwritten = self.progress.borrow().unwritten_bytes();
+        if unwritten == 0 {
+            let (waiter, written) = mpsc::channel();
+            self.push(message.to_vec(), Some(waiter));
+            let _ = written.recv_timeout(MESSAGE_WAIT);
+        } else if unwritten < MAX_UNWRITTEN_BYTES {
+            self.push(message.to_vec(), None);
         }
         Ok(message.len())
     }

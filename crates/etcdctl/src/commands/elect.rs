@@ -95,7 +95,10 @@ async fn lead(
         _ = stop.received() => return Err(failure(Error::Canceled)),
     };
     ctl.print(&held)?;
+    let out = ctl.spool();
     tokio::select! {
+        // The caller would never learn that it holds the key.
+        Err(error) = out.written() => return Err(error.into()),
         _ = stop.received() => {}
         () = lost(session, leadership.deleted()) => return Err(failure(Error::SessionExpired)),
     }

@@ -81,7 +81,10 @@ async fn hold_until_signal(
     let mut stop = StopSignal::new()?;
     let (lock, held) = acquire(session, name, stop.received()).await?;
     ctl.print(&held)?;
+    let out = ctl.spool();
     tokio::select! {
+        // The caller would never learn that it holds the key.
+        Err(error) = out.written() => return Err(error.into()),
         _ = stop.received() => {}
         () = lost(session, lock.deleted()) => return Err(Failure::error(Error::SessionExpired)),
     }
