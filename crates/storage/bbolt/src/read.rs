@@ -41,6 +41,9 @@ impl Drop for Pin {
 impl ReadTx {
     pub(crate) fn begin(shared: &Arc<DbInner>) -> Result<ReadTx, Error> {
         let (meta, map) = shared.begin_read()?;
+        if meta.high_water * u64::from(meta.page_size) > shared.options.max_cached_bytes() {
+            map.report_accesses();
+        }
         Ok(ReadTx {
             pin: Arc::new(Pin {
                 shared: shared.clone(),

@@ -104,6 +104,13 @@ impl Map {
         self.is_kernel_reading_ahead.store(is_on, Ordering::Relaxed);
     }
 
+    /// From now on, tells the kernel which cached pages are requested, at the cost of a system call for
+    /// each in every half second. Since Linux 6.4, reclaim ignores accesses through a mapping without
+    /// read-ahead, and would evict the hot pages of a large file as readily as the cold ones.
+    pub fn report_accesses(&self) {
+        self.residency.report_accesses();
+    }
+
     /// Returns a pointer to the start of the mapping.
     ///
     /// Reading a page beyond the end of the file kills the process, and writes to the file change

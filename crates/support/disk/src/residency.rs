@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::io::IoSliceMut;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
@@ -12,6 +13,7 @@ use rustix::io::{ReadWriteFlags, preadv2};
 use rustix::thread::{SecureComputingMode, secure_computing_mode};
 
 use crate::Map;
+use crate::recent::RecentRanges;
 
 /// Number of pages in a window, which one system call examines.
 const WINDOW_PAGES: u64 = 32;
@@ -63,6 +65,8 @@ pub(crate) struct Residency {
     /// Whether a read can probe a page. It must not update the access time, which waits for ext4's
     /// journal.
     may_read: AtomicBool,
+    /// The pages whose access was reported in this period, once [`Map::report_accesses`] was called.
+    reported: OnceLock<RecentRanges>,
 }
 
 impl Residency {
@@ -77,6 +81,22 @@ impl Residency {
             // systemd's usual filter, `@system-service`, kills a process that calls `mincore`.
             may_call_mincore: !is_filtered,
             may_read: AtomicBool::new(disable_atime().is_ok()),
+            reported: OnceLock::new(),
+        }
+    }
+
+    /// Implements [`Map::report_accesses`]. Without `mincore`, each probe is a read already.
+    pub fn report_accesses(&self) {
+        if self.may_call_mincore {
+            self.reported.get_or_init(RecentRanges::new);
+        }
+    }
+
+    /// Reads a byte of a cached page, which the kernel counts as an access.
+    fn report_access(&self, map: &Map, page: u64) {
+        let is_new = self.reported.get().is_some_and(|it| it.insert(page, 1));
+        if is_new {
+            self.probe_page(map, page);
         }
     }
 
@@ -100,6 +120,7 @@ impl Residency {
             if !self.is_cached(map, page, period)? {
                 return Some(false);
             }
+            self.report_access(map, page);
         }
         Some(true)
     }

@@ -158,3 +158,35 @@ fn new_file_has_mode_0600_and_create_new_rejects_existing_file() {
         .unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::NotFound);
 }
+
+/// Reclaim ignores accesses through the mapping, but counts a read.
+#[test]
+fn a_request_for_a_cached_page_can_count_as_an_access() {
+    const PAGE_COUNT: u64 = 16;
+    const MAX_PAGE_BYTES: u64 = 64 << 10;
+    let read_calls = || {
+        let io = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+        let calls = io.lines().find_map(|it| it.strip_prefix("syscr: "))?;
+        calls.parse::<u64>().ok()
+    };
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = dir.path().join("f");
+    std::fs::write(&path, vec![1; 1 << 20]).unwrap();
+    let buffer = &mut [0];
+    let supports_probes = rustix::io::preadv2(
+        std::fs::File::open(&path).unwrap(),
+        &mut [std::io::IoSliceMut::new(buffer)],
+        0,
+        rustix::io::ReadWriteFlags::NOWAIT,
+    );
+    let file = RealFs.open(&path, OpenOptions::create()).unwrap();
+    let map = file.map(1 << 20).unwrap();
+    map.report_accesses();
+    let (Ok(1), Some(before)) = (supports_probes, read_calls()) else {
+        return;
+    };
+    for page in 0..PAGE_COUNT {
+        disk::if_cached(|| map.request(page * MAX_PAGE_BYTES, 1));
+    }
+    assert!(read_calls().unwrap() - before >= PAGE_COUNT);
+}
