@@ -59,8 +59,8 @@ impl Batch {
         }
     }
 
-    /// Sizes the batch for the `latency` of the last sync. A
-    /// compaction that `is_behind` gets the largest size.
+    /// Sizes the batch for the `latency` of the last sync. A compaction that `is_behind` gets the
+    /// largest size.
     pub fn resize(&mut self, latency: Duration, is_behind: bool) {
         self.latency = self.latency.min(latency);
         let scale = (self.latency.div_duration_f32(LATENCY_PER_SCALE) as usize).clamp(1, MAX_SCALE);

@@ -274,24 +274,24 @@ impl Deleter<'_> {
     fn commit(&mut self, complete: bool) -> Result<bool, Error> {
         let keys = std::mem::take(&mut self.keys);
         self.deleted += keys.len();
-        let mut rest = &keys[..];
+        let mut rest = keys.into_iter();
         let mut wanted = rest.len();
         loop {
             let began = now();
             let _no_rewrite = self.wait_for_defragmentation();
-            let part = self.fitting_part(&rest[..wanted]);
-            rest = &rest[part.len()..];
-            self.commit_part(part, complete && rest.is_empty())?;
+            let count = self.fitting_part(&rest.as_slice()[..wanted]).len();
+            let is_last = count == rest.len();
+            self.commit_part(rest.by_ref().take(count), complete && is_last)?;
             if let Some(observer) = &self.store.config.observer {
-                observer.step(began.elapsed(), part.len());
+                observer.step(began.elapsed(), count);
             }
-            if rest.is_empty() {
+            if is_last {
                 return Ok(true);
             }
             if !self.store.compaction.pause(Duration::ZERO) {
                 return Ok(false);
             }
-            wanted = rest.len().min(MAX_PART_GROWTH * part.len());
+            wanted = rest.len().min(MAX_PART_GROWTH * count);
         }
     }
 
@@ -323,15 +323,15 @@ impl Deleter<'_> {
         keys
     }
 
-    fn commit_part(&self, keys: &[Bytes], complete: bool) -> Result<(), Error> {
+    fn commit_part(&self, keys: impl Iterator<Item = Bytes>, complete: bool) -> Result<(), Error> {
         // etcd takes the batch transaction lock here. Stele has none, so writers wait for a compaction
         // only near the quota.
         failpoint::pass!(compactAfterAcquiredBatchTxLock);
-        let delete = |key: &Bytes| Op::Delete {
+        let delete = |key| Op::Delete {
             bucket: Bucket::Key,
-            key: key.clone(),
+            key,
         };
-        let mut ops: Vec<Op> = keys.iter().map(delete).collect();
+        let mut ops: Vec<Op> = keys.map(delete).collect();
         if complete {
             // `finishedCompactRev` is committed with the last deletions, so the two batch commit
             // failpoints fire between this one and its counterpart.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use primitives::{Mutex, MutexGuard};
 
 use crate::defrag::Mode;
-use crate::layer::Change;
+use crate::layer::{Change, Layer};
 use crate::position::Position;
 use crate::shared::BackendState;
 use crate::view::Frozen;
@@ -188,7 +188,13 @@ impl Backend {
             Op::Delete { bucket, key } => (bucket, writer::validated_key(bucket, &key), None),
         });
         let changes: Vec<_> = changes.collect();
-        let watermark = self.shared.layers_mut().background(changes.into_iter());
+        let mut layer = Layer::default();
+        // A run of ascending keys needs no search for each one.
+        for run in changes.chunk_by(|a, b| a.0 == b.0 && a.1 < b.1) {
+            let changes = run.iter().cloned().map(|(_, key, change)| (key, change));
+            layer.absorb(Layer::of(run[0].0, changes));
+        }
+        let watermark = self.shared.layers_mut().background(layer);
         self.shared.control.request(watermark, watermark);
         Ticket::new(self.shared.control.clone(), watermark)
     }

@@ -292,13 +292,9 @@ impl Layers {
     /// Adds a batch of changes that belong to no entry, on top of all earlier changes. The position
     /// is sealed first; otherwise a watermark that counts an entry could become durable before that
     /// entry's position.
-    pub fn background(&mut self, ops: impl Iterator<Item = (Bucket, Key, Change)>) -> Watermark {
+    pub fn background(&mut self, layer: Layer) -> Watermark {
         self.seal(true);
         debug_assert!(self.open.is_empty() && self.sealed == self.watermark);
-        let mut layer = Layer::default();
-        for (bucket, key, change) in ops {
-            layer.insert(bucket, key, change);
-        }
         self.watermark.background += 1;
         self.freeze(Batch {
             layer,

@@ -335,7 +335,8 @@ impl Changes {
         Ok(true)
     }
 
-    fn remove_element(&mut self, id: BucketId, key: &[u8]) -> Result<(), Error> {
+    /// Removes `key` without looking it up first, so its leaf is rewritten even if it is missing.
+    pub(crate) fn remove_element(&mut self, id: BucketId, key: &[u8]) -> Result<(), Error> {
         let leaf = self.leaf_for(id, key)?;
         let (index, exact) = self.position(leaf, key)?;
         if exact {
@@ -346,12 +347,14 @@ impl Changes {
     }
 
     /// Returns the index at which `key` is or would be inserted in a leaf, and whether it exists.
-    /// Appends need only one comparison.
+    /// Appends need only one comparison, and deletions in ascending order often only two.
     fn position(&self, leaf: NodeId, key: &[u8]) -> Result<(usize, bool), Error> {
         let view = self.space().view(NodeRef::Node(leaf))?;
         let len = view.count();
         if len == 0 || view.key(len - 1)? < key {
             Ok((len, false))
+        } else if view.key(0)? == key {
+            Ok((0, true))
         } else {
             view.search(key)
         }

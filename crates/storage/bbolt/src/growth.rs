@@ -242,7 +242,7 @@ pub(crate) fn demand_of_deletions<K: AsRef<[u8]>>(
     let id = id.ok_or(Error::BucketNotFound)?;
     changes.buckets[id].fill_percent = fill_percent;
     for key in keys {
-        changes.delete(id, key.as_ref())?;
+        changes.remove_element(id, key.as_ref())?;
     }
     spill::rebalance(&mut changes, page_size)?;
     let mut allocator = Allocator {
