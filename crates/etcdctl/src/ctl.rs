@@ -59,7 +59,15 @@ pub(crate) fn long_running(
         let symptoms = Arc::default();
         let mut ctl = Ctl::new(call, Arc::clone(&symptoms));
         ctl.spool = Some(out.clone());
-        let result = block_on(pin!(work(&mut ctl)), &symptoms, messages);
+        let mut result = block_on(pin!(work(&mut ctl)), &symptoms, messages);
+        // After a signal, the last message must not wait for longer than the others.
+        if let Err(failure) = &mut result
+            && signals::is_stopping()
+            && let Some(message) = failure.message.take()
+        {
+            let _ = writeln!(ctl.call.err, "Error: {message}");
+            failure.advice.clear();
+        }
         finish_output(result, &out, &err)
     }
 }

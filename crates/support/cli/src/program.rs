@@ -133,7 +133,8 @@ impl Program {
         let Err(failure) = handler(&mut call) else {
             return Ok(0);
         };
-        self.report_failure(&failure, &path, err)?;
+        // The exit code must survive a standard error that cannot be written.
+        let _ = self.report_failure(&failure, &path, err);
         Ok(failure.code)
     }
 

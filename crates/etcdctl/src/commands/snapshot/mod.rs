@@ -84,15 +84,12 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut stop = StopSignal::new()?;
     let err = ctl.call.err.clone();
     let work = async {
-        let part = Part::new(disk::for_file(Path::new(&path)), &path).map_err(interrupted)?;
+        // A bad path fails at once, but a run that waits for its member must not lock later ones out.
+        let temporary_path = new_part(&path)?.path.display().to_string();
         let created = Record::new(Level::Info, "created temporary db file");
-        log(
-            &err,
-            &created.field("path", part.path.display().to_string()),
-        )?;
+        log(&err, &created.field("path", temporary_path))?;
         let stream = Stream::open(&client, dial_timeout, &dial_log).await;
-        let version = download(stream.map_err(interrupted)?, &part, endpoint, &err).await?;
-        part.finish(Path::new(&path)).map_err(interrupted)?;
+        let version = download(stream.map_err(interrupted)?, &path, endpoint, &err).await?;
         let saved = Record::new(Level::Info, "saved");
         log(&err, &saved.field("path", path.clone()))?;
         Ok::<_, Failure>(version)
@@ -115,10 +112,14 @@ fn interrupted(message: impl std::fmt::Display) -> Failure {
     Failure::new(exit::INTERRUPTED, message)
 }
 
-/// Writes the stream to `part` and logs each step. Returns the member's storage version.
+fn new_part(path: &str) -> Result<Part, Failure> {
+    Part::new(disk::for_file(Path::new(path)), path).map_err(interrupted)
+}
+
+/// Saves the stream at `path` and logs each step. Returns the member's storage version.
 async fn download(
     mut stream: Stream,
-    part: &Part,
+    path: &str,
     endpoint: String,
     err: &Output,
 ) -> Result<String, Failure> {
@@ -134,10 +135,13 @@ async fn download(
             return Err(interrupted(error));
         }
     };
+    let part = new_part(path)?;
     let version = first.version.clone();
     let fetching = Record::new(Level::Info, "fetching snapshot");
     log(err, &fetching.field("endpoint", endpoint.clone()))?;
-    let size = fetch(first, stream, part, err).await.map_err(interrupted)?;
+    let size = fetch(first, stream, &part, err)
+        .await
+        .map_err(interrupted)?;
     let completed = Record::new(Level::Info, "completed snapshot read; closing");
     log(err, &completed.logger("client"))?;
     let fetched = Record::new(Level::Info, "fetched snapshot")
@@ -146,6 +150,7 @@ async fn download(
         .field("took", GoDuration(started.elapsed()).to_string())
         .field("etcd-version", version.clone());
     log(err, &fetched)?;
+    part.finish(Path::new(path)).map_err(interrupted)?;
     Ok(version)
 }
 

@@ -215,3 +215,19 @@ async fn a_mirror_outlasts_a_compaction_during_its_first_copy() {
     wait_for_line(&mirrored, &["copied"], "v");
     wait_for_line(&mirrored, &["k/1"], &LAST.to_string());
 }
+
+#[test]
+fn a_save_that_waits_for_its_member_locks_no_other_save_out() {
+    let mut stopped = start(&[]);
+    stopped.kill();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let save = ["snapshot", "save", path.to_str().unwrap()];
+    let unreachable = stopped.etcdctl(own::etcdctl());
+    let waiting = Running::start(&unreachable, &save);
+    let is_waiting = || waiting.err().contains("waiting for a connection");
+    wait::until(TIMEOUT, || is_waiting().then_some(())).unwrap();
+    let healthy = start(&[]);
+    healthy.etcdctl(own::etcdctl()).ok(&save);
+    assert!(path.exists());
+}
