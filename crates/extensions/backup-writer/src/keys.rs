@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::write::Report;
+use backup::{Error, Id};
 use go_compat::Hex;
 
 use super::{Backups, Shared};
@@ -26,7 +27,7 @@ pub(super) async fn refresh(backups: &Arc<Backups>) {
         let backups = Arc::clone(backups);
         let work = move || {
             let keys = backups.settings.keys();
-            backups.shared().keys = keys;
+            backups.shared().note_keys(keys);
             drop(turn);
         };
         runtime.blocking("backup", work).await
@@ -38,7 +39,10 @@ pub(super) async fn refresh(backups: &Arc<Backups>) {
 pub(super) async fn compare(backups: &Arc<Backups>, peers: &[Report]) {
     refresh(backups).await;
     let mut shared = backups.shared();
-    let differs = |peer: &&Report| shared.keys.zip(peer.keys).is_some_and(|(a, b)| a != b);
+    let differs = |peer: &&Report| {
+        let is_other = |own| peer.has_unusable_keys || peer.keys.is_some_and(|it| it != own);
+        shared.keys.is_some_and(is_other)
+    };
     let differing: Vec<u64> = peers.iter().filter(differs).map(|it| it.member).collect();
     if !differing.is_empty() && differing != shared.peers_with_other_keys {
         tracing::warn!(
@@ -48,7 +52,8 @@ pub(super) async fn compare(backups: &Arc<Backups>, peers: &[Report]) {
         );
     }
     let metrics = &backups.member.metrics.backup;
-    metrics.differing_keys.set((!differing.is_empty()).into());
+    let has_problem = !differing.is_empty() || shared.key_error.is_some();
+    metrics.differing_keys.set(has_problem.into());
     shared.peers_with_other_keys = differing;
     if shared.is_writer {
         shared.writer_keys = shared.keys;
@@ -63,13 +68,29 @@ fn list(members: &[u64]) -> String {
 }
 
 impl Shared {
+    /// Records a reading of the key files, and logs a new error.
+    fn note_keys(&mut self, keys: Result<Option<Id>, Error>) {
+        let error = keys.as_ref().err().map(ToString::to_string);
+        if error.is_some() && error != self.key_error {
+            tracing::warn!(error, "cannot use the public keys for backups");
+        }
+        self.key_error = error;
+        self.keys = keys.unwrap_or_default();
+    }
+
     /// Returns whether a takeover by this member is known to change the keys of the backups.
     pub(super) fn would_change_keys(&self) -> bool {
         self.writer_keys.is_some() && self.keys != self.writer_keys
     }
 
-    /// Describes how this member, which has the ID `id`, differs from its peers, if it does.
-    pub(super) fn key_mismatch(&self, id: u64) -> Option<String> {
+    /// Describes what is wrong with the keys of this member, which has the ID `id`, if anything.
+    pub(super) fn key_problem(&self, id: u64) -> Option<String> {
+        if let Some(error) = &self.key_error {
+            return Some(format!(
+                "member {} cannot use its public keys: {error}",
+                Hex(id)
+            ));
+        }
         (!self.peers_with_other_keys.is_empty()).then(|| {
             format!(
                 "member {} has other public keys than {}, so the encryption depends on which member writes; \

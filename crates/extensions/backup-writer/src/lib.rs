@@ -170,6 +170,8 @@ struct Shared {
     keys: Option<Id>,
     /// The same for the last known writer.
     writer_keys: Option<Id>,
+    /// Why the last reading of the key files has failed, if it has.
+    key_error: Option<String>,
     peers_with_other_keys: Vec<u64>,
     /// Why this writer's last full copy has failed, until one has completed.
     copy_error: Option<String>,
@@ -240,9 +242,10 @@ impl Backups {
             keys: if env.settings.encrypts() {
                 None
             } else {
-                env.settings.keys()
+                env.settings.keys().unwrap_or_default()
             },
             writer_keys: None,
+            key_error: None,
             peers_with_other_keys: Vec::new(),
             copy_error: None,
             yielded: None,
@@ -316,6 +319,7 @@ impl Backups {
             is_leader: member.is_leader(),
             members: None,
             keys: shared.keys,
+            has_unusable_keys: shared.key_error.is_some(),
             would_change_keys: Some(shared.would_change_keys()),
             lineage: shared.lineage,
             stored: shared.stored,

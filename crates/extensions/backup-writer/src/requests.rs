@@ -189,7 +189,7 @@ impl BackupWriter {
         if let Some(backups) = &self.backups {
             let shared = backups.shared();
             errors.extend(shared.misconfiguration(&backups.settings, self.member.id));
-            errors.extend(shared.key_mismatch(self.member.id));
+            errors.extend(shared.key_problem(self.member.id));
         }
         errors.retain(|error| !error.is_empty());
         errors.dedup();

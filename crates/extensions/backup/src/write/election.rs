@@ -33,6 +33,8 @@ pub struct Report {
     pub members: Option<Vec<u64>>,
     /// The [hash of its public keys](super::Settings::keys).
     pub keys: Option<Id>,
+    /// Whether one of its key files cannot be read or parsed.
+    pub has_unusable_keys: bool,
     /// Whether those differ from the last writer's. Earlier releases do not report it.
     pub would_change_keys: Option<bool>,
     /// The history that it knows.

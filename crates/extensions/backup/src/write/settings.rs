@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Plaintext;
-use crate::{Id, Recipients};
+use crate::{Error, Id, Recipients};
 
 /// When and how a member writes backups.
 #[derive(Clone, Debug)]
@@ -81,10 +81,10 @@ impl Settings {
     }
 
     /// Reads the key files, and returns a hash of the public keys. The flag's value `none` has a hash
-    /// too. Returns `None` if a file is unusable, or the flag has no value.
-    pub fn keys(&self) -> Option<Id> {
-        let id = Recipients::load(&self.recipients).ok()?.id();
-        id.or((self.plaintext == Plaintext::Always).then_some(Id(0)))
+    /// too. Returns `None` if the flag has no value.
+    pub fn keys(&self) -> Result<Option<Id>, Error> {
+        let id = Recipients::load(&self.recipients)?.id();
+        Ok(id.or((self.plaintext == Plaintext::Always).then_some(Id(0))))
     }
 
     /// Returns whether the state of the existing backups can keep this member from writing.

@@ -122,6 +122,12 @@ fn members_report_a_peer_that_has_missed_a_change_of_keys() {
         server.wait_for_log("different public keys");
     }
 
+    set_key(&RECIPIENT[..RECIPIENT.len() - 1]);
+    let missed = &cluster.servers[standby];
+    wait_for_problem(missed, "keys", "cannot use its public keys");
+    missed.wait_for_log("cannot use the public keys");
+    assert_ne!(back_up(&cluster.servers[1 - standby], &[])["error"], "");
+
     set_key(RECIPIENT);
     for server in &cluster.servers {
         let is_clear = || (back_up(server, &[])["error"] == "").then_some(());
