@@ -7,6 +7,7 @@ use cli::{Command, Failure, Flag, Invocation};
 
 use super::{interruptible, lock_timeout};
 use crate::legacy::{MigrateV2, Migrated};
+use crate::recover::undo;
 
 pub(super) const WAL_DIR: Flag<String> = Flag::text(
     "wal-dir",
@@ -153,6 +154,12 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
     line("Hash", migrated.hash.clone())?;
     for kept in &migrated.kept {
         line("Kept", format!("the old data, as {}", kept.display()))?;
+    }
+    for (heading, text) in migrated.links.iter().map(undo::link_fact) {
+        line(heading, text)?;
+    }
+    if let Some(command) = &migrated.undo {
+        line("Undo", command.clone())?;
     }
     let dir = migrated.data_dir.display();
     if migrated.voters > 1 {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use backup::format_time;
 use cli::{Command, Failure, Flag, Invocation};
-use data_dir::{DataDir, Replacement};
+use data_dir::{DataDir, Kept, Undo};
 use go_compat::Hex;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use super::backups::{HISTORY, IDENTITY, is_json, print_json, source};
 use super::{interruptible, lock_timeout};
 use crate::Error;
 use crate::check::{Content, Inspection};
-use crate::recover::{BackupEnd, Identity, Method, Recovery};
+use crate::recover::{BackupEnd, Identity, Method, Recovery, undo};
 
 const BACKUP: Flag<String> = Flag::text(
     "backup",
@@ -39,6 +39,10 @@ const APPLY: Flag<bool> = Flag::switch(
     "apply",
     "Turn the best copy into a single-member cluster, and keep the old data as member.before-recovery",
 );
+const UNDO: Flag<bool> = Flag::switch(
+    "undo",
+    "Put back the old data that --apply or a migration has kept; the arguments are the kept member directory and, with --wal-dir, the kept WAL directory",
+);
 
 const EXAMPLES: &str =
     "  # Compare a stopped member with the backups, and print the steps. This changes nothing.
@@ -59,11 +63,14 @@ pub(super) fn command() -> Command {
     .flag(&WAL_DIR)
     .flag(&NAME)
     .flag(&PEER_URLS)
-    .flag(&APPLY)
+    .flag(&APPLY).flag(&UNDO)
     .run(run)
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
+    if call.flags.get(&UNDO) {
+        return run_undo(call);
+    }
     let (dirs, wal_dirs) = (call.string_args(), call.flags.get(&WAL_DIR));
     let backup =
         Some(source(call, &call.flags.get(&BACKUP))).filter(|source| !source.url.is_empty());
@@ -79,6 +86,15 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     }
     let (is_json, timeout, wants_apply) =
         (is_json(call)?, lock_timeout(call), call.flags.get(&APPLY));
+    let paths = dirs.iter().enumerate().map(|(at, dir)| {
+        let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
+        (Path::new(dir), wal_dir.map(Path::new))
+    });
+    if wants_apply && let Some(applied) = resume(paths.clone()).map_err(Failure::error)? {
+        let change = "has the result of an interrupted recovery, which is now complete; \
+                      this run has compared nothing, so undo and repeat the recovery if you need its report";
+        return applied.print(call, change);
+    }
     // Among several directories, a missing one is more likely a mistake than the place to restore.
     let may_be_missing = backup.is_some() && dirs.len() == 1;
     let identity = Identity {
@@ -86,19 +102,13 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         peer_urls: call.flags.get(&PEER_URLS),
     };
     let (recovery, applied) = interruptible(|interrupt| {
-        let survivors = dirs.iter().enumerate().map(|(at, dir)| {
-            let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
-            let (dir, wal_dir) = (Path::new(dir), wal_dir.map(Path::new));
+        let survivors = paths.map(|(dir, wal_dir)| {
             if may_be_missing && matches!(DataDir::new(dir, None).root.try_exists(), Ok(false)) {
                 let mut missing = Inspection::vacant(dir, wal_dir);
                 missing
                     .summary
                     .push("The directory does not exist".to_owned());
                 return Ok(missing);
-            }
-            if wants_apply {
-                let (_, live) = DataDir::locate(dir, wal_dir);
-                Replacement::settle(live.file_system().as_ref(), &live)?;
             }
             Inspection::read(dir, wal_dir, timeout, interrupt)
         });
@@ -107,7 +117,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         let mut recovery = Recovery::assess(survivors, backup.transpose()?, identity, interrupt)?;
         let applies = wants_apply && recovery.method != Method::Restart;
         let kept = applies.then(|| recovery.apply(interrupt)).transpose()?;
-        Ok((recovery, kept.map(|kept| Applied { kept })))
+        let live = recovery.home().live.clone();
+        Ok((recovery, kept.map(|kept| Applied { live, kept })))
     })?;
     if is_json {
         return print_json(call, &to_json(&recovery, applied.as_ref()));
@@ -124,13 +135,104 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The result of `--apply`.
+/// Settles interrupted replacements in these data and WAL directories, and returns the recovery that
+/// this completes, if any. Its data can no longer be compared with the other copies.
+fn resume<'a>(
+    paths: impl Iterator<Item = (&'a Path, Option<&'a Path>)>,
+) -> Result<Option<Applied>, Error> {
+    for (dir, wal_dir) in paths {
+        let (_, live) = DataDir::locate(dir, wal_dir);
+        let kept = undo::settle(&live)?.unwrap_or_default();
+        if kept
+            .first()
+            .is_some_and(|it| Kept::BeforeRecovery.names(&live.member, it))
+        {
+            return Ok(Some(Applied { live, kept }));
+        }
+    }
+    Ok(None)
+}
+
+fn run_undo(call: &mut Invocation) -> Result<(), Failure> {
+    let dirs = call.string_args();
+    let wal_dirs = call.flags.get(&WAL_DIR);
+    if call.flags.get(&APPLY) || !call.flags.get(&BACKUP).is_empty() {
+        return Err(Failure::arguments(
+            "--undo cannot be combined with --apply or --backup",
+        ));
+    }
+    if !(1..=2).contains(&dirs.len()) || wal_dirs.len() > 1 {
+        return Err(Failure::arguments(
+            "--undo requires the kept directory of one member",
+        ));
+    }
+    // An unknown output format must fail before anything changes.
+    is_json(call)?;
+    let kept_wal = dirs.get(1).map(Path::new);
+    let wal_dir = wal_dirs.first().map(Path::new);
+    let applied = put_back(Path::new(&dirs[0]), kept_wal, wal_dir).map_err(Failure::error)?;
+    applied.print(call, &format!("has a copy of the data in {}", dirs[0]))
+}
+
+fn put_back(
+    member: &Path,
+    kept_wal: Option<&Path>,
+    wal_dir: Option<&Path>,
+) -> Result<Applied, Error> {
+    let request = Undo::new(member, kept_wal, wal_dir)?;
+    undo::settle(&request.live)?;
+    let kept = request.run(request.live.file_system().as_ref())?;
+    Ok(Applied {
+        live: request.live,
+        kept,
+    })
+}
+
+/// The result of `--apply` or `--undo`.
 struct Applied {
+    live: DataDir,
     /// Where the old `member` directory is now, if there was one, and the places that it links to.
     kept: Vec<PathBuf>,
 }
 
 impl Applied {
+    fn undo(&self) -> Option<String> {
+        undo::command(&self.live, &self.kept)
+    }
+
+    /// Prints the report of a run that has made this `change` without comparing any copies.
+    fn print(&self, call: &mut Invocation, change: &str) -> Result<(), Failure> {
+        let change = format!("{} {change}", self.live.root.display());
+        if is_json(call)? {
+            let report = json!({
+                "data_dir": self.live.root.to_string_lossy(),
+                "links": links_to_json(&self.live),
+                "notes": [change],
+                "applied": true,
+                "kept": self.kept.first().map(|kept| kept.to_string_lossy()),
+                "kept_on_volumes": self.on_volumes(),
+                "undo": self.undo(),
+                "steps": [],
+            });
+            return print_json(call, &report);
+        }
+        let mut facts: Vec<_> = self
+            .live
+            .outside_links()
+            .iter()
+            .map(undo::link_fact)
+            .collect();
+        facts.push(("Changed", change));
+        for path in &self.kept {
+            facts.push(("Kept", format!("the replaced data, as {}", path.display())));
+        }
+        facts.extend(self.undo().map(|command| ("Undo", command)));
+        for (heading, text) in facts {
+            writeln!(call.out, "{heading:<12}{text}")?;
+        }
+        Ok(())
+    }
+
     /// Returns where the old files are on linked or mounted volumes.
     fn on_volumes(&self) -> Vec<String> {
         self.kept
@@ -164,6 +266,18 @@ fn describe(survivor: &Inspection) -> String {
     )
 }
 
+fn problems(survivor: &Inspection) -> Vec<String> {
+    let broken_link = survivor
+        .live
+        .require_volumes()
+        .err()
+        .map(|it| it.to_string());
+    broken_link
+        .into_iter()
+        .chain(survivor.summary.clone())
+        .collect()
+}
+
 /// Returns the data directory of the first member.
 fn data_dir(recovery: &Recovery) -> &Path {
     match recovery.home() {
@@ -176,12 +290,7 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     let mut facts = Vec::new();
     for survivor in &recovery.survivors {
         facts.push(("Directory", describe(survivor)));
-        facts.extend(
-            survivor
-                .summary
-                .iter()
-                .map(|problem| ("PROBLEM", problem.clone())),
-        );
+        facts.extend(problems(survivor).into_iter().map(|it| ("PROBLEM", it)));
     }
     facts.extend(recovery.backup.iter().map(|BackupEnd { manifest, .. }| {
         let (history, end, time) = (manifest.history, manifest.end, format_time(manifest.time));
@@ -201,7 +310,9 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     let set_aside = recovery.set_aside.iter();
     facts.extend(set_aside.map(|data| ("Set aside", data.to_string())));
     facts.extend(recovery.notes().into_iter().map(|note| ("Note", note)));
-    let is_replaceable = !recovery.home().live.has_separate_wal();
+    let live = &recovery.home().live;
+    facts.extend(live.outside_links().iter().map(undo::link_fact));
+    let is_replaceable = !live.has_separate_wal() && live.require_volumes().is_ok();
     let can_apply = recovery.method != Method::Restart && is_replaceable;
     let home = data_dir(recovery).display();
     facts.push((
@@ -218,7 +329,13 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     ));
     let places = applied.into_iter().flat_map(Applied::on_volumes);
     facts.extend(places.map(|path| ("Kept", format!("old data on its volume, as {path}"))));
+    facts.extend(applied.and_then(Applied::undo).map(|it| ("Undo", it)));
     facts
+}
+
+fn links_to_json(live: &DataDir) -> Value {
+    let links = live.outside_links().into_iter();
+    links.map(|it| json!({ "path": it.path.to_string_lossy(), "target": it.target.to_string_lossy() })).collect()
 }
 
 fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
@@ -231,7 +348,7 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
             "applied_index": content.map(|_| remnant.applied),
             "committed_index": (content.is_some() || remnant.is_usable()).then_some(remnant.committed),
             "last_index": (survivor.has_wal || content.is_some()).then_some(remnant.last),
-            "problems": survivor.summary,
+            "problems": problems(survivor),
         })
     };
     let set_aside = recovery.set_aside.iter().map(|data| {
@@ -268,6 +385,8 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
         "applied": applied.is_some(),
         "kept": applied.and_then(|applied| applied.kept.first()).map(|kept| kept.to_string_lossy()),
         "kept_on_volumes": applied.map(Applied::on_volumes).unwrap_or_default(),
+        "links": links_to_json(&recovery.home().live),
+        "undo": applied.and_then(Applied::undo),
         "steps": steps.collect::<Vec<_>>(),
     })
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Snapshot, SnapshotMetadata};
-use data_dir::{DataDir, Kept, OtherFiles, Replacement, Stage, chown_like};
+use data_dir::{DataDir, Kept, Link, OtherFiles, Replacement, Stage, chown_like};
 use disk::Fs;
 use membership::{Membership, Settings, StoredMembers, Version};
 use wal::WalSnapshot;
@@ -19,6 +19,7 @@ use super::history::last_timestamp;
 use super::records::{self, Added, Additions, NewKey};
 use super::{History, catch_up, create_empty_wal};
 use crate::files::{self, Database};
+use crate::recover::undo;
 use crate::{Error, Interrupt};
 
 /// Options of `migrate-v2`.
@@ -79,6 +80,10 @@ pub struct Migrated {
     pub data_dir: PathBuf,
     /// The new paths of the old directories.
     pub kept: Vec<PathBuf>,
+    /// The links through which files outside the data directory were replaced.
+    pub links: Vec<Link>,
+    /// The command that puts the old data back, if that is in several places.
+    pub undo: Option<String>,
 }
 
 impl MigrateV2 {
@@ -90,7 +95,7 @@ impl MigrateV2 {
         files::must_exist(&old.root)?;
         match self.output {
             Some(_) => old.require_settled(fs.as_ref())?,
-            None => Replacement::settle(old.file_system().as_ref(), &old)?,
+            None => drop(undo::settle(&old)?),
         }
         if !old.has_log(fs.as_ref()) {
             return Err(Error::Other(format!(
@@ -150,6 +155,10 @@ impl MigrateV2 {
             migrated.hash = state_hash(&new.db(), &cluster, interrupt)?;
             interrupt.check()
         })?;
+        if self.output.is_none() {
+            migrated.links = old.outside_links();
+            migrated.undo = undo::command(&old, &migrated.kept).filter(|_| migrated.kept.len() > 1);
+        }
         Ok(Some(migrated))
     }
 

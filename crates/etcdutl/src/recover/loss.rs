@@ -34,6 +34,12 @@ impl Recovery {
         let index = self.kept;
         let mut parts = self.lost_in_backups();
         parts.extend(self.lost_in_directories());
+        if self.method != Method::Backup && self.content().is_none() {
+            parts.push(
+                "any changes that a tool such as 'etcdctl migrate' made only to the database, which is rebuilt from the WAL"
+                    .to_owned(),
+            );
+        }
         if (self.set_aside.iter()).any(|it| it.has_lost_entries != Ok(false)) {
             parts.push("any writes that only the data that was set aside has".to_owned());
         }

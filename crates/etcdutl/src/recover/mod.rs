@@ -13,6 +13,7 @@ mod loss;
 mod origin;
 mod service_user;
 mod set_aside;
+pub(crate) mod undo;
 
 pub use data_dir::recovery::Method;
 use data_dir::recovery::{Remnant, best_method};

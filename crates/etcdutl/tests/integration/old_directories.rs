@@ -206,6 +206,27 @@ fn assert_serves(binary: &Path, etcdctl: &Path, dir: &Path, want: &[(String, Str
     server.stop();
 }
 
+/// Runs the command in the line `Undo` of a report.
+fn undo(report: &str) {
+    ok(&line(report, "Undo").split(' ').skip(1).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_printed_undo_of_a_migration_puts_back_a_separate_wal() {
+    let unpacked = old::unpack("3.4.15-mixed");
+    let dir = unpacked.member("m1");
+    let wal = dir.with_file_name("link");
+    std::fs::rename(dir.join("member/wal"), dir.with_file_name("volume")).unwrap();
+    std::os::unix::fs::symlink("volume", &wal).unwrap();
+    let migrate = || ok(&["migrate-v2", text(&dir), "--wal-dir", text(&wal)]);
+    let migrated = migrate();
+    let refused = run(&["recover", "--undo", text(&dir.join("member.v2"))]);
+    assert!(refused.code != 0 && refused.err.contains("--wal-dir"));
+    undo(&migrated);
+    assert!(wal.is_symlink());
+    assert_eq!(line(&migrate(), "Hash"), line(&migrated, "Hash"));
+}
+
 #[test]
 fn migration_in_place_never_takes_a_linked_wal_off_its_volume() {
     let unpacked = old::unpack("3.4.15-mixed");
@@ -216,14 +237,9 @@ fn migration_in_place_never_takes_a_linked_wal_off_its_volume() {
     let migrated = ok(&["migrate-v2", text(&dir)]);
     assert_eq!(wal.read_link().unwrap(), elsewhere);
     assert_eq!(line(&ok(&["check", text(&dir)]), "Verdict"), "sound");
-    // The kept directory is complete, so it migrates to the same state.
-    std::fs::rename(dir.join("member"), dir.join("undone")).unwrap();
-    std::fs::rename(dir.join("member.v2"), dir.join("member")).unwrap();
-    assert!(
-        wal.read_link()
-            .unwrap()
-            .starts_with(elsewhere.canonicalize().unwrap())
-    );
+    assert!(line(&migrated, "LINKED").contains("volume"));
+    undo(&migrated);
+    assert_eq!(wal.read_link().unwrap(), elsewhere);
     assert_eq!(
         line(&ok(&["migrate-v2", text(&dir)]), "Hash"),
         line(&migrated, "Hash")

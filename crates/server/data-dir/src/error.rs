@@ -35,10 +35,23 @@ pub enum Error {
     Busy(PathBuf),
     /// A replacement of the files in this directory was cut short.
     #[error(
-        "'etcdutl recover --apply' or a migration of v2 keys has not finished replacing the files in {}; run that command again",
+        "'etcdutl recover' or a migration of v2 keys has not finished replacing the files in {}; run that command again",
         .0.display()
     )]
     HalfReplaced(PathBuf),
+    /// An interrupted replacement needs this file.
+    #[error(
+        "an earlier command has not finished replacing the files, and {} is missing or damaged; \
+         mount all volumes at the paths that they had then, and try again",
+        .0.display()
+    )]
+    CannotSettle(PathBuf),
+    /// A link leads nowhere.
+    #[error("{0}, which does not exist; mount its volume, or remove the link if that data is lost")]
+    BrokenLink(crate::Link),
+    /// The files in this directory cannot be put back, for this reason.
+    #[error("cannot put back {}: {}", .0.display(), .1)]
+    CannotUndo(PathBuf, &'static str),
     /// A member holds the lock on this WAL segment.
     #[error("another process has locked {}; stop the member first", .0.display())]
     Running(PathBuf),

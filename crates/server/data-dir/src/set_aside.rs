@@ -30,7 +30,18 @@ impl DataDir {
         if self.has_separate_wal() && fs.exists(&self.wal) {
             move_aside(fs, &self.wal, id, &last)?;
         }
-        move_aside(fs, &self.member, id, &last)
+        let mut links = self.outside_links();
+        let moved = move_aside(fs, &self.member, id, &last)?;
+        links.retain(|link| !link.path.is_symlink());
+        for link in links {
+            tracing::warn!(
+                path = %link.path.display(),
+                volume = %link.target.display(),
+                hint = "stop the member, move the new data to an unused path on that volume, and link it again",
+                "a link was set aside with the old data, so the new data is not on its volume"
+            );
+        }
+        Ok(moved)
     }
 }
 

@@ -4,6 +4,7 @@
 mod destination;
 mod replacement;
 mod stage;
+mod undo;
 mod volumes;
 
 use std::os::unix::fs::MetadataExt as _;
@@ -16,6 +17,7 @@ use crate::{Error, files};
 pub use destination::OtherFiles;
 pub use replacement::{Kept, Replacement};
 pub use stage::Stage;
+pub use undo::Undo;
 
 /// Creates and locks a staging directory for the data directory `root`.
 fn lock(fs: &dyn Fs, dir: &Path, root: &Path) -> Result<std::fs::File, Error> {

@@ -17,6 +17,8 @@ pub enum Kept {
     BeforeRecovery,
     /// All files from before the migration of v2 keys.
     V2,
+    /// All files from before an [undo](super::Undo).
+    Undone,
     /// Only the WAL, from before a repair.
     OldLog,
 }
@@ -26,6 +28,7 @@ impl Kept {
         match self {
             Self::BeforeRecovery => ".before-recovery",
             Self::V2 => ".v2",
+            Self::Undone => ".undone",
             Self::OldLog => ".old",
         }
     }
@@ -41,13 +44,17 @@ impl Kept {
 
     /// Returns whether `path` holds the old content of `dir`.
     pub(super) fn is_name_for(dir: &Path, path: &Path) -> bool {
+        let all = [Self::BeforeRecovery, Self::V2, Self::Undone, Self::OldLog];
+        all.iter().any(|kept| kept.names(dir, path))
+    }
+
+    /// Returns whether `path` holds the old content of `dir` for this reason.
+    pub fn names(self, dir: &Path, path: &Path) -> bool {
         let number = path
             .extension()
             .and_then(|end| end.to_str()?.parse::<u32>().ok());
         let stem = number.map_or_else(|| path.to_owned(), |_| path.with_extension(""));
-        let all = [Self::BeforeRecovery, Self::V2, Self::OldLog];
-        all.iter()
-            .any(|kept| stem == with_suffix(dir, kept.suffix()))
+        stem == with_suffix(dir, self.suffix())
     }
 }
 
@@ -68,23 +75,30 @@ pub struct Replacement<'f> {
 
 impl<'f> Replacement<'f> {
     /// Completes or undoes a replacement that was cut short while it moved files. A tool calls this
-    /// before it reads the files that it is going to replace.
-    pub fn settle(fs: &dyn Fs, dirs: &DataDir) -> Result<(), Error> {
+    /// before it reads the files that it is going to replace. If it completes one, it returns what
+    /// [`Replacement::finish`] would have.
+    pub fn settle(fs: &dyn Fs, dirs: &DataDir) -> Result<Option<Vec<PathBuf>>, Error> {
         if dirs.require_settled(fs).is_ok() {
-            return Ok(());
+            return Ok(None);
         }
+        dirs.require_volumes()?;
         ensure_stopped(fs, &dirs.wal)?;
         let root = dirs.replacement_dir();
         let _lock = lock(fs, &root, &dirs.root)?;
-        volumes::settle(fs, dirs)?;
+        let kept = volumes::settle(fs, dirs)?;
         volumes::remove_staged(fs, dirs)?;
-        remove_tree(fs, &root)
+        remove_tree(fs, &root)?;
+        Ok(kept)
     }
 
     /// Checks that no member runs on `old`, and removes what an interrupted replacement has left.
     pub fn begin(fs: &'f dyn Fs, old: &DataDir, kept: Kept) -> Result<Self, Error> {
         ensure_stopped(fs, &old.wal)?;
         old.require_settled(fs)?;
+        if kept != Kept::OldLog {
+            old.require_volumes()?;
+            warn_of_links(old);
+        }
         let root = old.replacement_dir();
         let mut replacement = Self {
             fs,
@@ -97,7 +111,8 @@ impl<'f> Replacement<'f> {
         };
         clear(fs, &root)?;
         let is_spread = !old.attached_dirs().is_empty() || old.linked_db().is_some();
-        if is_spread && kept != Kept::OldLog {
+        // An undo needs the journal too: the old database is not correct with the new WAL.
+        if kept == Kept::Undone || (is_spread && kept != Kept::OldLog) {
             replacement.staged = volumes::staged(old);
             replacement.spread = Some(old.clone());
             return volumes::stage(fs, old).map(|()| replacement);
@@ -120,7 +135,8 @@ impl<'f> Replacement<'f> {
         &self.staged
     }
 
-    /// Swaps the staged files in, durably. Returns where the old ones are, `member` first.
+    /// Swaps the staged files in, durably. Returns where the old ones are, `member` first and a
+    /// separate WAL last.
     pub fn finish(mut self) -> Result<Vec<PathBuf>, Error> {
         if let Some(live) = &self.spread {
             return volumes::swap(self.fs, live, self.kept);
@@ -162,6 +178,17 @@ impl Drop for Replacement<'_> {
                 tracing::warn!(path = %dir.display(), %error, "failed to remove unfinished data");
             }
         }
+    }
+}
+
+fn warn_of_links(dirs: &DataDir) {
+    for link in dirs.outside_links() {
+        tracing::warn!(
+            path = %link.path.display(),
+            volume = %link.target.display(),
+            hint = "if this directory is a copy, its original changes too; copy with 'cp -aL'",
+            "replacing files outside the data directory"
+        );
     }
 }
 

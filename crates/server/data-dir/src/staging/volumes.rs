@@ -7,19 +7,19 @@
 //! *journal* lists the moves. It lies among the segments and has their extension, which keeps etcd
 //! too from taking the directory for an empty one.
 
+mod journal;
+
 use std::path::{Path, PathBuf};
 
 use disk::Fs;
 use serde::{Deserialize, Serialize};
 
+use self::journal::Journal;
 use super::Kept;
 use crate::files::{self, create, remove_tree, sync};
-use crate::markers::to_json;
 use crate::paths::{first_free, follow_links, is_unused, resolve, with_suffix};
 use crate::{DataDir, Error, Marker};
 
-/// Maximum size of a journal in bytes.
-const MAX_JOURNAL_BYTES: u64 = 16 << 20;
 /// The end of the name of what is staged on a volume.
 const STAGING_SUFFIX: &str = ".staging.tmp";
 
@@ -98,7 +98,7 @@ impl DataFile {
     /// WAL never lacks its end.
     fn list(fs: &dyn Fs, dirs: &DataDir) -> Result<Vec<Self>, Error> {
         let mut all = Vec::new();
-        for part in Part::ALL {
+        for part in Part::ALL.into_iter().filter(|it| !is_unused(it.of(dirs))) {
             let entries = files::list(fs, part.of(dirs))?.into_iter().rev();
             all.extend(entries.map(|it| Self {
                 part,
@@ -135,64 +135,8 @@ impl DataFile {
     }
 }
 
-/// The moves of a replacement.
-#[derive(Debug, Serialize, Deserialize)]
-struct Journal {
-    /// The name of the kept `member` directory in the data directory.
-    kept: PathBuf,
-    old: Vec<DataFile>,
-    new: Vec<DataFile>,
-}
-
-impl Journal {
-    /// Returns `None` for a torn journal, which no move has followed.
-    fn read(fs: &dyn Fs, live: &DataDir) -> Result<Option<Self>, Error> {
-        let path = live.replacement_journal();
-        let json = files::read(fs, &path, MAX_JOURNAL_BYTES).map_err(Error::file("read", &path))?;
-        Ok(serde_json::from_slice(&json).ok().filter(|it: &Self| {
-            Kept::is_name_for(&live.member, &live.root.join(&it.kept))
-                && it.old.iter().chain(&it.new).all(DataFile::is_valid)
-        }))
-    }
-
-    fn execute(&self, fs: &dyn Fs, live: &DataDir) -> Result<(), Error> {
-        let path = live.replacement_journal();
-        files::write(fs, &path, &to_json(self)).map_err(Error::file("write", &path))?;
-        sync(fs, &live.wal)?;
-        let kept = layout(live, &live.root, &self.kept);
-        for file in self.old.iter().rev() {
-            file.relocate(fs, live, &kept)?;
-        }
-        self.publish(fs, live)
-    }
-
-    fn publish(&self, fs: &dyn Fs, live: &DataDir) -> Result<(), Error> {
-        let staged = staged(live);
-        let mut waiting = self.new.iter().filter(|file| file.is_in(&staged));
-        waiting.try_for_each(|file| file.relocate(fs, &staged, live))
-    }
-
-    /// Returns whether a new segment has arrived, on which etcd may have run since.
-    fn is_committed(&self, live: &DataDir) -> bool {
-        let staged = staged(live);
-        self.new
-            .iter()
-            .any(|file| file.part == Part::Wal && !file.is_in(&staged))
-    }
-
-    fn roll_back(&self, fs: &dyn Fs, live: &DataDir) -> Result<(), Error> {
-        let staged = staged(live);
-        let kept = layout(live, &live.root, &self.kept);
-        for file in self.new.iter().rev().filter(|file| !file.is_in(&staged)) {
-            file.relocate(fs, live, &staged)?;
-        }
-        let mut moved = self.old.iter().filter(|file| file.is_in(&kept));
-        moved.try_for_each(|file| file.relocate(fs, &kept, live))
-    }
-}
-
 /// Returns the layout of `live` for the `member` directory `name` in `root`, with the WAL inside.
-fn layout(live: &DataDir, root: &Path, name: &Path) -> DataDir {
+pub(super) fn layout(live: &DataDir, root: &Path, name: &Path) -> DataDir {
     let member = root.join(name);
     let wal = live
         .wal
@@ -251,8 +195,10 @@ pub(super) fn remove_staged(fs: &dyn Fs, live: &DataDir) -> Result<(), Error> {
 /// volumes that it links to.
 pub(super) fn swap(fs: &dyn Fs, live: &DataDir, reason: Kept) -> Result<Vec<PathBuf>, Error> {
     let staged = staged(live);
-    // `member` keeps its inode, so nothing else would show that the data has changed.
-    staged.end_backup_history(fs)?;
+    if reason != Kept::Undone {
+        // `member` keeps its inode, so nothing else would show that the data has changed.
+        staged.end_backup_history(fs)?;
+    }
     if let Some(db) = live.linked_db().filter(|_| fs.exists(&staged.db())) {
         let copy = with_suffix(&db, STAGING_SUFFIX);
         files::copy(fs, &staged.db(), &copy)?;
@@ -263,45 +209,35 @@ pub(super) fn swap(fs: &dyn Fs, live: &DataDir, reason: Kept) -> Result<Vec<Path
         create(fs, part.of(live))?;
         sync(fs, part.of(&staged))?;
     }
-    let journal = Journal {
-        kept: reason
-            .name_for(&live.member)
-            .file_name()
-            .unwrap_or_default()
-            .into(),
-        old: DataFile::list(fs, live)?,
-        new: DataFile::list(fs, &staged)?,
-    };
-    let kept = layout(live, &live.root, &journal.kept);
-    create_mirror(fs, live, &kept, |part| part.keeping(live, reason))?;
-    if let Some(db) = live.linked_db().filter(|db| fs.exists(db)) {
-        files::link(fs, &reason.name_for(&db), &kept.db())?;
+    let executed = Journal::plan(fs, live, reason)?.execute(fs, live, reason);
+    // If this fails, the journal stays for the next run.
+    match settle(fs, live) {
+        Ok(Some(kept)) => Ok(kept),
+        Ok(None) => executed.and(Err(Error::HalfReplaced(live.root.clone()))),
+        Err(error) => executed.and(Err(error)),
     }
-    let executed = journal.execute(fs, live);
-    if !journal.is_committed(live) {
-        // If this fails too, the journal stays for the next run.
-        let _ = settle(fs, live);
-        remove_unused_mirror(fs, &kept);
-        executed?;
-    }
-    settle(fs, live)?;
-    let links = [kept.member.clone(), kept.snap.clone(), kept.db(), kept.wal];
-    let places = links.iter().filter_map(|link| link.read_link().ok());
-    Ok([kept.member].into_iter().chain(places).collect())
 }
 
-/// Completes or undoes the moves in the journal, and removes it.
-pub(super) fn settle(fs: &dyn Fs, live: &DataDir) -> Result<(), Error> {
-    match Journal::read(fs, live)? {
-        Some(journal) if journal.is_committed(live) => journal.publish(fs, live)?,
-        Some(journal) => {
-            journal.roll_back(fs, live)?;
-            remove_unused_mirror(fs, &layout(live, &live.root, &journal.kept));
-        }
-        None => {}
-    }
+/// Completes or undoes the moves in the journal, and removes it. If they are complete, returns what
+/// [`swap`] does.
+pub(super) fn settle(fs: &dyn Fs, live: &DataDir) -> Result<Option<Vec<PathBuf>>, Error> {
+    let kept = match Journal::read(fs, live)? {
+        Some((journal, phase)) => journal.settle(fs, live, phase)?,
+        None => None,
+    };
     files::remove(fs, &live.replacement_journal())?;
-    sync(fs, &live.wal)
+    sync(fs, &live.wal)?;
+    Ok(kept.map(|kept| {
+        let links = [kept.member.clone(), kept.snap.clone(), kept.db(), kept.wal];
+        let places = links.iter().filter_map(|link| link.read_link().ok());
+        [kept.member].into_iter().chain(places).collect()
+    }))
+}
+
+/// Copies the files that a start reads.
+pub(super) fn copy_data(fs: &dyn Fs, from: &DataDir, to: &DataDir) -> Result<(), Error> {
+    let copy = |file: &DataFile| files::copy(fs, &file.path(from), &file.path(to));
+    DataFile::list(fs, from)?.iter().try_for_each(copy)
 }
 
 /// Removes links and empty directories, which an operator could mistake for the old data. They do

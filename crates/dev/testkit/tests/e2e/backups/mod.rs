@@ -15,6 +15,7 @@ mod recover_steps;
 mod secrets;
 mod stores;
 mod tools;
+mod undo;
 mod unsafe_states;
 
 use std::path::{Path, PathBuf};

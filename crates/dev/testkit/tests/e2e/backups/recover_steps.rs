@@ -303,7 +303,9 @@ fn a_complete_wal_replaces_a_corrupt_database() {
     for (dir, flag) in [("printed", "--apply=false"), ("applied", "--apply")] {
         files::copy_dir(server.data_dir(), &backup.path(dir));
         std::fs::write(backup.path(dir).join("member/snap/db"), "garbage").unwrap();
-        let _started = follow(&backup, &plan(&backup, &[dir, flag]));
+        let plan = plan(&backup, &[dir, flag]);
+        assert!(plan["lost"].to_string().contains("only to the database"));
+        let _started = follow(&backup, &plan);
         assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
     }
 }

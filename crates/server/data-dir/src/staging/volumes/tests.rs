@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use disk::{DirEntry, File, FileId, OpenOptions, RealFs};
 
 use super::*;
-use crate::Replacement;
+use crate::{Replacement, Undo};
 
 const FILES: [&str; 5] = [
     "forks",
@@ -84,8 +84,34 @@ fn assert_holds(member: &Path, content: &str) {
     assert_eq!(found, [content; FILES.len()]);
 }
 
+/// What is out of reach after an interruption.
+#[derive(Clone, Copy)]
+enum Missing {
+    Nothing,
+    Staged,
+    Kept,
+}
+
+/// Settles while `dir` is away. That must fail, or leave a complete member.
+fn settle_without(fs: &dyn Fs, live: &DataDir, dir: &Path) {
+    let away = live.root.join("away");
+    if live.require_settled(fs).is_ok() {
+        return;
+    }
+    RealFs.rename(dir, &away).unwrap();
+    let settled = Replacement::settle(fs, live);
+    match &settled {
+        Ok(Some(_)) => assert_holds(&live.member, "new"),
+        Ok(None) => assert_holds(&live.member, "old"),
+        Err(_) => assert!(live.kind(fs).is_err()),
+    }
+    if !matches!(settled, Ok(None)) {
+        RealFs.rename(&away, dir).unwrap();
+    }
+}
+
 /// Replaces a member with these `links`, and stops after that many `renames`.
-fn replace(links: &[&str], renames: usize) {
+fn replace(links: &[&str], renames: usize, missing: Missing) {
     let home = tempfile::tempdir().unwrap();
     let fs = &Volumes {
         home: resolve(home.path()),
@@ -107,12 +133,20 @@ fn replace(links: &[&str], renames: usize) {
     assert!(live.has_log(fs));
 
     fs.renames_left.store(usize::MAX, Ordering::Relaxed);
+    let kept = live.root.join("member.v2");
+    match missing {
+        Missing::Nothing => {}
+        Missing::Staged => settle_without(fs, &live, &live.replacement_dir()),
+        Missing::Kept => settle_without(fs, &live, &kept),
+    }
     Replacement::settle(fs, &live).unwrap();
     live.kind(fs).unwrap();
-    let kept = live.root.join("member.v2");
     // The last two renames are those of the new segments.
     if renames >= 2 * FILES.len() - 1 {
         assert_holds(&live.member, "new");
+        let undone = Undo::new(&kept, None, None).unwrap().run(fs).unwrap();
+        assert_holds(&live.member, "old");
+        assert_holds(&undone[0], "new");
         assert_holds(&kept, "old");
     } else {
         assert_holds(&live.member, "old");
@@ -127,7 +161,16 @@ fn files_stay_on_their_volumes_and_an_interruption_never_mixes_them() {
     let all = ["member", "member/snap", "member/wal", "member/snap/db"];
     for links in all.chunks(1).chain([&all[..]]) {
         for renames in 0..=2 * FILES.len() {
-            replace(links, renames);
+            replace(links, renames, Missing::Nothing);
+        }
+    }
+}
+
+#[test]
+fn missing_files_never_count_as_moved() {
+    for missing in [Missing::Staged, Missing::Kept] {
+        for renames in 1..2 * FILES.len() {
+            replace(&["member/wal", "member/snap/db"], renames, missing);
         }
     }
 }
