@@ -22,6 +22,8 @@ impl Recovery {
     /// any: the former `member` directory, and the places on other volumes that it links to.
     pub fn apply(&mut self, interrupt: &Interrupt) -> Result<Vec<PathBuf>, Error> {
         let live = self.home().live.clone();
+        // A missing WAL would otherwise show as an unknown member.
+        live.require_volumes()?;
         if live.has_separate_wal() {
             let advice = "--apply cannot replace a separate WAL directory; run the commands that recover prints without it";
             return Err(Error::Other(advice.to_owned()));

@@ -76,12 +76,9 @@ fn a_missing_volume_keeps_its_link_and_a_lost_wal_can_be_undone() {
         &backup,
         "rm data/member/wal && cp data/member/snap/db old.db",
     );
-    sh(
-        &backup,
-        plan(&backup, &["data", "--apply"])["undo"]
-            .as_str()
-            .unwrap(),
-    );
+    let peer = "--initial-advertise-peer-urls=http://127.0.0.1:1";
+    let applied = plan(&backup, &["data", "--apply", "--name=new", peer]);
+    sh(&backup, applied["undo"].as_str().unwrap());
     assert_eq!(
         sh(
             &backup,
