@@ -114,10 +114,7 @@ impl Compaction {
         // still queued or running counts too, because jobs run in order, one at a time.
         job.keep_hash &= queue.failed.is_none();
         if queue.jobs.len() >= MAX_QUEUED_JOBS {
-            queue.jobs.pop_front();
-            if let Some(next) = queue.jobs.front_mut() {
-                next.keep_hash = false;
-            }
+            queue.skip_oldest();
         }
         queue.scheduled = job.revision;
         queue.jobs.push_back(job);
@@ -131,6 +128,10 @@ impl Compaction {
         loop {
             if queue.stop.is_some() {
                 return None;
+            }
+            // Each job would rewrite the same leaves again, while writes wait for all of them.
+            while queue.jobs.len() > 1 && queue.hurried > queue.finished {
+                queue.skip_oldest();
             }
             if let Some(job) = queue.jobs.pop_front() {
                 debug_assert!(queue.finished < job.revision && job.revision <= queue.scheduled);
@@ -238,6 +239,14 @@ impl Compaction {
 }
 
 impl Queue {
+    /// Leaves the oldest job's records to its successor, whose hash then matches no other member's.
+    fn skip_oldest(&mut self) {
+        self.jobs.pop_front();
+        if let Some(next) = self.jobs.front_mut() {
+            next.keep_hash = false;
+        }
+    }
+
     fn is_pending(&self) -> bool {
         self.outcome(self.scheduled).is_none()
     }
@@ -302,4 +311,29 @@ pub(crate) fn spawn(store: Arc<Store>) -> Option<JoinHandle<()>> {
         shared.compaction.fail(Error::Closed);
     }
     spawned.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queued_compactions_run_as_one_only_while_writes_wait_for_them() {
+        let compaction = Compaction::default();
+        for revision in 1..=4 {
+            compaction.enqueue(Job {
+                revision,
+                previous: revision - 1,
+                ticket: None,
+                keep_hash: true,
+            });
+        }
+        let next = || compaction.next().map(|job| (job.revision, job.keep_hash));
+        assert_eq!(next(), Some((1, true)));
+        compaction.hurry();
+        compaction.finish(1);
+        assert_eq!(next(), Some((4, false)));
+        compaction.finish(4);
+        assert!(compaction.wait(2).is_ok());
+    }
 }

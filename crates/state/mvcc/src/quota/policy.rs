@@ -134,23 +134,29 @@ impl Usage {
                 Pace::Wait(Remedy::Commit)
             };
         }
-        Pace::Wait(if self.is_certain_to_fit(write) {
-            Remedy::Commit
-        } else if self.has_costly_views() {
-            Remedy::ReleaseViews
-        } else {
-            Remedy::Compaction
-        })
+        let is_compacting = self.compaction.is_some();
+        Pace::Wait(
+            if self.has_costly_views() && !self.is_certain_to_fit(write) {
+                Remedy::ReleaseViews
+            } else if is_compacting {
+                // Its next commit takes the earlier writes along. One of their own would only delay it.
+                Remedy::Compaction
+            } else {
+                Remedy::Commit
+            },
+        )
     }
 
     /// Decides on a batch that allocates `demand` before it frees anything. It may take a step, or
     /// else half of the room that writes must leave.
     pub fn size_batch(&self, demand: Demand, deletions: usize) -> BatchDecision {
         let file = &self.file;
-        let share = |taken| self.step().max(self.quota.saturating_sub(taken) / 4);
+        let share_above = |taken| self.step().max(self.quota.saturating_sub(taken) / 2);
+        let max_growth = share_above(file.size.midpoint(self.quota));
+        let max_allocated = share_above(file.in_use.max(self.ceiling(self.baseline().in_use)));
         let growth = file.room.growth(demand);
         let allocated = demand.pages * file.room.page_size;
-        let is_too_large = growth > share(file.size) || allocated > share(file.in_use);
+        let is_too_large = growth > max_growth || allocated > max_allocated;
         if is_too_large && deletions > 1 {
             return BatchDecision::Split;
         }

@@ -98,11 +98,12 @@ fn decisions_follow_the_table() {
         (file(99, 98), Full, GO, Split),
         // During a compaction, writes get half of the room, and what it frees.
         (file(68, 68).compacting_since(40, 40), Appends, GO, Commit),
-        (file(68, 68).compacting_since(40, 40).ahead(2), Appends, COMMIT, Commit),
+        (file(68, 68).compacting_since(40, 40).ahead(2), Appends, COMPACTION, Commit),
         (file(70, 70).compacting_since(40, 40), Appends, COMPACTION, Commit),
         (file(70, 60).compacting_since(40, 40), Appends, GO, Commit),
         (file(70, 60).compacting_since(40, 40).in_runs_of(100), Appends, COMPACTION, Commit),
         (file(95, 70).compacting_since(95, 40), Appends, COMPACTION, Commit),
+        (file(98, 90).compacting_since(98, 80), Appends, COMPACTION, Commit),
         (file(96, 96).compacting_since(96, 96), Appends, GO, Split),
         (file(88, 88).compacting_since(40, 40).suspended(), Appends, GO, Split),
         (file(90, 90).compacting_since(40, 40).suspended(), Appends, COMPACTION, Split),
