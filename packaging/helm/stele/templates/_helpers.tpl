@@ -54,8 +54,8 @@ true
 {{- define "stele.checkDuration" -}}
 {{- $duration := toString (last .) -}}
 {{- $now := now -}}
-{{- /* dateModify ignores a duration that it cannot parse. */ -}}
-{{- if and (regexMatch "[1-9]" $duration) ($now.Equal (dateModify $duration $now)) -}}
+{{- /* dateModify ignores a duration that it cannot parse. The added nanosecond distinguishes that from zero. */ -}}
+{{- if and (ne $duration "0") ($now.Equal (dateModify (print $duration "1ns") $now)) -}}
 {{- fail (printf "%s must be a duration of at most 2562047h, not %s" (first .) $duration) -}}
 {{- end -}}
 {{- end -}}

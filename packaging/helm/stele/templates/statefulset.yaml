@@ -16,9 +16,15 @@
 {{- include "stele.checkDuration" (list "compaction.retention" $retention) }}
 {{- else if include "stele.exceeds" (list $retention "9223372036854775807") }}
 {{- fail "compaction.retention does not fit into 64 bits" }}
+{{- else if and (ne (toString .Values.compaction.mode) "revision") (regexMatch "^[0-9]+$" $retention) }}
+{{- include "stele.checkDuration" (list "compaction.retention" (print $retention "h")) }}
 {{- end }}
 {{- if .Values.backup.url }}
 {{- include "stele.checkDuration" (list "backup.interval" .Values.backup.interval) }}
+{{- $now := now }}
+{{- if (dateModify (toString .Values.backup.interval) $now).Before (dateModify "10ms" $now) }}
+{{- fail "backup.interval must be at least 10ms" }}
+{{- end }}
 {{- include "stele.checkDuration" (list "backup.retention" .Values.backup.retention) }}
 {{- end }}
 {{- $shutdownDelay := include "stele.shutdownDelay" . | int }}

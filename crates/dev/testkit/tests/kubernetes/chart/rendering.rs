@@ -94,6 +94,9 @@ fn mistakes_in_values_are_rejected() {
             "at most 2562047h",
         ),
         ("compaction.retention=2562048h", "at most 2562047h"),
+        ("compaction.retention=2562048", "at most 2562047h"),
+        ("compaction.retention=0..0h", "must be a duration"),
+        ("backup.url=s3://b,backup.interval=9ms", "at least 10ms"),
         ("compaction.retention=9223372036854775808", "64 bits"),
         // The server would read the default, 1h, as a number of revisions.
         ("compaction.mode=revision", "/compaction/retention"),
