@@ -99,6 +99,7 @@ def lose_linked_volume(guest: Guest) -> None:
     guest.run(block(PAGE, "dpkg-reconfigure"))
     guest.reboot()
     expect_no_start_without_volume(guest)
+    guest.run("systemctl stop etcd")
     # With noauto, only the service's dependency mounts the volume.
     guest.run("sed -i s/,broken// /etc/fstab && systemctl daemon-reload && systemctl start etcd")
 

@@ -4,6 +4,9 @@
 # apt and dpkg, and a stand-in for systemd.
 set -euo pipefail
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C DEBIAN_FRONTEND=noninteractive TMPDIR=/tmp
+drop_ins=/etc/systemd/system/etcd.service.d
+block=$drop_ins/stele-takeover.conf
+adjustments=$drop_ins/00-stele-linked-state.conf
 
 enter_overlay() {
   [ "$$" = 1 ] && [ "$(id -u)" = 0 ] || exit 1
@@ -26,8 +29,24 @@ enter_overlay() {
   exec chroot "$root" bash /test/debian.sh inside
 }
 
+# Otherwise each of the many runs of apt and dpkg reads this machine's database, or decompresses the package.
+speed_up_dpkg() {
+  dpkg-query --show --showformat 'Package: ${Package}\nStatus: ${Status}\nVersion: ${Version}\nArchitecture: all
+Maintainer: test\nDescription: stand-in\n\n' {libc6,libgcc-s1}:"$(dpkg --print-architecture)" passwd >status
+  mount -t tmpfs none /var/lib/dpkg
+  mkdir /var/lib/dpkg/{info,updates}
+  touch /var/lib/dpkg/info/{libc6,libgcc-s1,passwd}.list
+  mv status /var/lib/dpkg
+  dpkg-deb --raw-extract dist/*.deb unpacked
+  dpkg-deb -Znone --build unpacked dist/*.deb
+  mv unpacked/DEBIAN control
+  rm -r unpacked
+}
+
 install_systemctl() {
-  mkdir -p /run/systemd/system /etc/systemd/system
+  mkdir -p /run/systemd/system /etc/systemd/system /usr/lib/systemd/system/etcd.service.d
+  # The package must not look at this machine's port 2379.
+  echo "Environment=ETCD_LISTEN_CLIENT_URLS=$CLIENT_URL" >/usr/lib/systemd/system/etcd.service.d/address.conf
   cat >/usr/bin/systemctl <<'END'
 #!/bin/bash
 # The main thread can be a zombie while another one still holds the ports.
@@ -40,6 +59,7 @@ stop() {
 start() {
   ! is_running || return 0
   [ -f /lib/systemd/system/etcd.service ] || [ -f /usr/lib/systemd/system/etcd.service ] || exit 5
+  ! grep -qsx InaccessiblePaths=-/usr/bin/etcd /etc/systemd/system/etcd.service.d/*.conf || exit 1
   # Only a command with the prefix + runs as root.
   sed -n 's/^ExecStartPre=+//p; s|^ExecStartPre=|chroot --userspec=etcd:etcd / |p' \
     /etc/systemd/system/etcd.service.d/*.conf 2>/dev/null | sh -e || exit 1
@@ -55,6 +75,7 @@ echo "$*" >>/test/calls
 case " $* " in
   *" is-enabled "*) [ -e /test/enabled ] && echo enabled ;;
   *" is-active "*) is_running ;;
+  *"=FragmentPath /srv/volume "*) echo /etc/systemd/system/srv-volume.mount ;;
   *" show "*) if is_running; then cat /test/pid; else echo 0; fi ;;
   *" enable "*) touch /test/enabled; [[ $* != *--now* ]] || start ;;
   *" disable "*) rm -f /test/enabled; [[ $* != *--now* ]] || stop ;;
@@ -155,7 +176,9 @@ replace_purge_and_roll_back() {
   bash -ec "$ROLL_BACK"
   expect_member etcd-server
   [ -z "$(dpkg-divert --list stele)" ]
+}
 
+replace_and_purge_in_one_step() {
   apt-get install --purge ./dist/*.deb
   expect_member stele
 }
@@ -225,20 +248,21 @@ find_the_data_through_all_settings() {
 }
 
 allow_a_linked_state_directory() {
-  local addition=/etc/systemd/system/etcd.service.d/00-stele-linked-state.conf
   mv /var/lib/etcd /srv/state
   ln -s /srv/state /var/lib/etcd
   run_script postinst configure 0.0.1
-  grep -x StateDirectory= $addition
+  grep -x StateDirectory= $adjustments
   rm /var/lib/etcd
   mv /srv/state /var/lib/etcd
   run_script postinst configure 0.0.1
-  [ ! -e $addition ]
+  [ ! -e $adjustments ]
 
   mv /srv/data '/srv/100% data'
   ln -s '100% data' /srv/data
   run_script postinst configure 0.0.1
-  grep -x 'RequiresMountsFor="/srv/100%% data"' $addition
+  ! hash systemd-escape || grep '^Wants=.*srv-100\\x25\\x20data.mount' $adjustments
+  # The link can move to another volume.
+  ! grep -s Requires $adjustments || exit 1
   rm /srv/data
   mv '/srv/100% data' /srv/data
 }
@@ -250,11 +274,10 @@ start_again_after_an_aborted_removal() {
 }
 
 manage_only_a_service_that_runs_the_packaged_program() {
-  local command unit=/etc/systemd/system/etcd.service block=/etc/systemd/system/etcd.service.d/stele-takeover.conf
-  printf '#!/bin/sh\n/usr/bin/docker run \\\n  image /usr/bin/etcd\n' >in-container
+  local command unit=/etc/systemd/system/etcd.service
   printf '#!/bin/sh\nexec /usr/bin/etcd\n' >wrapper
   ln -s /usr/bin/etcd link
-  for command in '/test/etcd --name etcd' '/bin/sh -c "X=1 /test/etcd"' /test/in-container; do
+  for command in '/test/etcd --name etcd' '/usr/bin/docker run image /usr/bin/etcd'; do
     echo "ExecStart=$command" >$unit
     : >calls
     run_script preinst install
@@ -264,19 +287,105 @@ manage_only_a_service_that_runs_the_packaged_program() {
     run_script prerm remove
     ! grep -v daemon-reload calls || exit 1
   done
-  for command in -/usr/bin/etcd /test/link /test/wrapper '/bin/sh -c "$SERVER"'; do
+  for command in -/usr/bin/etcd /test/link /test/wrapper; do
     echo "ExecStart=$command" >$unit
     run_script preinst install
+    grep ^ExecStartPre=+ $block
+    # This holds even if a later drop-in resets ExecStartPre.
+    grep ^InaccessiblePaths= $block
     rm $block
   done
   rm $unit /var/lib/misc/stele.installing
+}
+
+set_the_release_whatever_a_wrapper_seems_to_run() {
+  install /bin/true /usr/local/bin/etcd
+  for command in 'systemctl is-active docker -q; exec /usr/bin/etcd' 'PATH=/usr/bin exec etcd'; do
+    : >/etc/default/etcd
+    echo "ExecStart=/bin/sh -c '$command'" >$drop_ins/case.conf
+    reconfigure
+    expect_setting 1
+  done
+  rm /usr/local/bin/etcd $drop_ins/case.conf
+}
+
+expand_the_names_of_environment_files() {
+  echo ETCD_DATA_DIR=/srv/unused >/etc/default/etcd
+  echo ETCD_DATA_DIR=/srv/data >"$(uname -n).env"
+  echo 'EnvironmentFile=/test/%H.e*' >$drop_ins/case.conf
+  reconfigure
+  expect_setting 1
+  rm $drop_ins/case.conf
+}
+
+block_only_the_packaged_program_behind_a_wrapper() {
+  echo ETCD_DATA_DIR=/srv/unused >/etc/default/etcd
+  echo "ExecStart=/bin/sh -c '. /test/settings; exec /opt/server'" >$drop_ins/case.conf
+  reconfigure
+  grep ^InaccessiblePaths= $block
+  ! unshare --mount true || { ! grep ^ExecStartPre $block && [ -e enabled ]; } || exit 1
+  rm $block $drop_ins/case.conf
+}
+
+give_stop_hooks_their_time() {
+  echo 'ExecStop=/bin/sleep 25' >$drop_ins/case.conf
+  run_script postinst configure 0.0.1
+  grep -x TimeoutStopSec=90 $adjustments
+  [ "$(sed -n 's/^JobRunningTimeoutSec=//p' $adjustments)" -gt $((5 * 90)) ]
+  rm $drop_ins/case.conf
+}
+
+check_the_volume_after_the_steps_of_the_administrator() {
+  local check
+  ! grep ^ExecStartPre /usr/lib/systemd/system/etcd.service || exit 1
+  check=$(sed -n 's/^ExecStartPre=+//p' "$(printf '%s\n' $drop_ins/{*,zz-mount.conf} | sort | tail -n 1)")
+  mkdir /srv/volume
+  ln -s volume /srv/late-link
+  echo 'data-dir: /srv/late-link' >late.yaml
+  ! ETCD_CONFIG_FILE=/test/late.yaml sh -c "$check" || exit 1
+  mount -t tmpfs none /srv/volume
+  ETCD_CONFIG_FILE=/test/late.yaml sh -c "$check"
+}
+
+leave_the_directory_of_another_etcd_alone() {
+  install -d -o nobody /var/lib/etcd/member
+  printf '%s\n' ETCD_DATA_DIR=/srv/unused ETCD_LISTEN_CLIENT_URLS= >/etc/default/etcd
+  mkdir /run/systemd/system
+  reconfigure | grep 'another etcd'
+  grep -x StateDirectory= $adjustments
+  [ ! -e pid ]
+  rmdir /var/lib/etcd/member /run/systemd/system
+}
+
+# These run only the scripts, while Debian's package is installed and its member runs.
+set_the_release_of_a_member_in_another_unit() {
+  echo 0::/system.slice/system-etcd.slice/etcd@main.service >cgroup
+  mount --bind cgroup "/proc/$(cat pid)/cgroup"
+  control/preinst install
+  umount "/proc/$(cat pid)/cgroup"
+  grep -x Environment=ETCD_ACT_AS_RELEASE=3.4 /etc/systemd/system/etcd@main.service.d/*.conf
+  control/postrm abort-install
+}
+
+keep_an_edited_unit_and_resume_its_server() {
+  echo ExecStart=/test/etcd >>/lib/systemd/system/etcd.service
+  systemctl disable etcd
+  : >calls
+  control/preinst install
+  control/postinst configure
+  grep -x ExecStart=/test/etcd /etc/systemd/system/etcd.service
+  grep 'start etcd.service' calls
+  [ ! -e enabled ]
+  control/postrm abort-install
+  rm /etc/systemd/system/etcd.service
+  sed -i /^ExecStart/d /lib/systemd/system/etcd.service
+  cp etcd-server/DEBIAN/postrm "$(dpkg-query --control-path etcd-server postrm)"
 }
 
 keep_a_handwritten_unit() {
   echo ExecStart=/opt/server >/lib/systemd/system/etcd.service
   rm /etc/systemd/system/etcd.service.d/mine.conf
   # Only the script runs, because another unpacking would take long.
-  dpkg-deb --control dist/*.deb control
   control/preinst install
   grep -x ExecStart=/opt/server /etc/systemd/system/etcd.service
   [ ! -e /etc/systemd/system/etcd.service.d/stele-takeover.conf ]
@@ -320,13 +429,23 @@ stay_stopped_if_the_data_cannot_be_found_or_read() {
 cd /test
 trap 'tail -n 15 etcd.log' EXIT
 set -x
+speed_up_dpkg
 install_systemctl
 publish_old_packages
 replace_purge_and_roll_back
+set_the_release_of_a_member_in_another_unit
+keep_an_edited_unit_and_resume_its_server
+replace_and_purge_in_one_step
 obey_the_policy_and_never_wait_for_a_quorum
 start_again_after_an_aborted_removal
 manage_only_a_service_that_runs_the_packaged_program
 find_the_data_through_all_settings
 allow_a_linked_state_directory
+set_the_release_whatever_a_wrapper_seems_to_run
+expand_the_names_of_environment_files
+block_only_the_packaged_program_behind_a_wrapper
+give_stop_hooks_their_time
+check_the_volume_after_the_steps_of_the_administrator
+leave_the_directory_of_another_etcd_alone
 stay_stopped_if_the_data_cannot_be_found_or_read
 keep_a_handwritten_unit
