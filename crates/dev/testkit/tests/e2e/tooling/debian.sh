@@ -38,6 +38,7 @@ Maintainer: test\nDescription: stand-in\n\n' {libc6,libgcc-s1}:"$(dpkg --print-a
   touch /var/lib/dpkg/info/{libc6,libgcc-s1,passwd}.list
   mv status /var/lib/dpkg
   dpkg-deb --raw-extract dist/*.deb unpacked
+  ! hash strip || strip unpacked/usr/bin/*
   dpkg-deb -Znone --build unpacked dist/*.deb
   mv unpacked/DEBIAN control
   rm -r unpacked
